@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import shutil
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup import last_backup, moment
+from etcdops.backup.fetch_file import require_room
 from etcdops.backup.find import Snapshot
-from etcdops.backup.last_backup import LastBackup
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.metrics import exporting, record
 from etcdops.backup.prune import prune_store
@@ -24,20 +22,17 @@ from etcdops.errors import (
     HostError,
     HostsFailed,
     OpsError,
-    Refused,
     Unhealthy,
     UsageError,
     raise_local,
 )
 from etcdops.etcd import cluster_health
 from etcdops.etcd.cluster_health import Views, quorum
-from etcdops.etcd.database import MIB
 from etcdops.etcd.etcdctl import View
 from etcdops.output import format_size
 from etcdops.runs.run import Run
 from etcdops.snapshot.verify import verify_snapshot
 
-MIN_FREE = 64 * MIB  # bytes that must stay free on this machine
 # Files that files/record-times.sh has written, unless they are of another cluster
 READ_TIMES = r"""
 exec 2>/dev/null
@@ -61,7 +56,7 @@ def backup(run: Run, file: str = "", *, new_store: bool = False) -> None:
     views = run.fleet.try_all(health_gate.ask)
     with open_store(run.config) as store:
         if not new_store:
-            _refuse_other_store(run, store)
+            last_backup.refuse_other_store(run.config, store)
         manifest = _store_snapshot(run, views, store, copy)
         deleted: list[str] = []
         prune_error = None
@@ -101,15 +96,8 @@ def backup_without_pruning(run: Run, views: Views) -> Manifest:
     """Store a snapshot of the cluster before a change that may only be undone with
     it."""
     with open_store(run.config) as store:
-        _refuse_other_store(run, store)
+        last_backup.refuse_other_store(run.config, store)
         return _store_snapshot(run, views, store)
-
-
-def _refuse_other_store(run: Run, store: Store) -> None:
-    """``Refused`` if the last backup is gone: a folder on a disk that is not mounted
-    would be made anew on the disk below it."""
-    if why := last_backup.why_gone(run.config, store.where, store.files()):
-        raise Refused(f"no backup was made: {why}", hint=last_backup.WAY)
 
 
 def _new_file(run: Run, name: str) -> Path:
@@ -161,9 +149,7 @@ def _store_snapshot(
         if copy:
             own = store.read(stored.file) if stored.encrypted else read_chunks(path)
             _copy(own, copy)
-    # who may not write beside config.yaml can make backups nevertheless
-    with suppress(OpsError):
-        LastBackup(store=store.where, manifest=stored).write(run.config)
+    last_backup.remember(run.config, store, stored)
     return stored
 
 
@@ -256,17 +242,6 @@ def snapshot_member(
     for error in answers.errors.values():
         raise error
     return answers[name]
-
-
-def require_room(folder: Path, size: int) -> None:
-    """``OpsError`` if a snapshot of ``size`` bytes would fill the disk of this
-    machine."""
-    free = shutil.disk_usage(folder).free
-    if free < size + MIN_FREE:
-        raise OpsError(
-            f"{folder}: {free // MIB} MiB free, {(size + MIN_FREE) // MIB} MiB needed",
-            hint="free some space there, or set backup.dir to another disk",
-        )
 
 
 def _undamaged_members(run: Run, views: Views) -> list[str]:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import shutil
 import threading
 from collections.abc import Callable
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, sync_file
-from etcdops.errors import HostError
+from etcdops.errors import HostError, OpsError
+from etcdops.etcd.database import MIB
 from etcdops.hosts import script_report
 from etcdops.ssh import Completed, Host
 from etcdops.ssh.background import in_background
@@ -15,6 +17,18 @@ from etcdops.ssh.background import in_background
 # seconds to send a file; the scripts notice much earlier if etcd hangs
 TIMEOUT = 3600
 SYNC_INTERVAL = 0.2  # seconds
+MIN_FREE = 64 * MIB  # bytes that must stay free on this machine
+
+
+def require_room(folder: Path, size: int) -> None:
+    """``OpsError`` if a snapshot of ``size`` bytes would fill the disk of this
+    machine."""
+    free = shutil.disk_usage(folder).free
+    if free < size + MIN_FREE:
+        raise OpsError(
+            f"{folder}: {free // MIB} MiB free, {(size + MIN_FREE) // MIB} MiB needed",
+            hint="free some space there, or set backup.dir to another disk",
+        )
 
 
 def fetch_file(

@@ -10,6 +10,7 @@ from functools import cached_property
 from pathlib import Path
 
 from etcdops.atomic_file import read_chunks
+from etcdops.backup import backups_on_hosts
 from etcdops.backup.latest import latest_backup, warn_of_doubts
 from etcdops.backup.manifest import FILE_NAME, Manifest, NoManifest, manifest_path
 from etcdops.backup.own_backups import own_backups
@@ -64,9 +65,11 @@ class Backups:
         return own_backups(self.run, self.manifests, self.id_, rescues=True)
 
     def find_for_restore(self, which: str) -> Snapshot:
-        """``find``, with a warning if 'latest' may not be the newest backup, or may be
-        another cluster's."""
-        snapshot = self.find(which)
+        """``find``, which also takes the name of a backup that is only on a host.
+
+        Warns if 'latest' may not be the newest backup, or may be another cluster's.
+        """
+        snapshot = self._from_host(which) or self.find(which)
         if which == "latest" and snapshot.manifest:
             warn_of_doubts(self.run, self.manifests, snapshot.manifest, self.id_)
         return snapshot
@@ -124,6 +127,19 @@ class Backups:
         self.manifests.insert(0, manifest)
         self.run.ui.line(f"{manifest.file} in {self.store.where}")
         return manifest
+
+    def _from_host(self, which: str) -> Snapshot | None:
+        """The backup with the name ``which``, if only the host of a member has it."""
+        document = f"{which}.json"
+        if not FILE_NAME.fullmatch(document) or document in self.store.files():
+            return None
+        for host, manifests in backups_on_hosts.manifests_by_host(self.run).items():
+            for manifest in manifests:
+                if manifest.name == which:
+                    self.run.ui.step(f"Verify {which}, from {host}")
+                    copied = backups_on_hosts.copy(self.run, host, manifest, self.work)
+                    return Snapshot(which, *copied, manifest)
+        return None
 
     def _from_file(self, path: Path) -> Snapshot:
         manifest = self._manifest_beside(path)

@@ -1,4 +1,4 @@
-"""The last backup that this machine has made, in a file beside config.yaml.
+"""The last backup that this machine has stored, in a file beside config.yaml.
 
 A store cannot say what it has lost. If the disk of ``backup.dir`` is not mounted, there
 is an empty folder in its place, and the next backup would go to the disk below.
@@ -8,11 +8,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import ClassVar
+from contextlib import suppress
+from typing import TYPE_CHECKING, ClassVar
 
 from etcdops.backup.manifest import Manifest
 from etcdops.config.settings import Config
+from etcdops.errors import OpsError, Refused
 from etcdops.runs.local_record import LocalRecord
+
+if TYPE_CHECKING:
+    from etcdops.backup.stores.store import Store
 
 WAY = (
     "mount its disk; or, if the backups were moved or deleted on purpose: inv backup"
@@ -53,3 +58,17 @@ def why_gone(config: Config, where: str, files: Iterable[str]) -> str:
     """As ``LastBackup.why_gone``, for the one of this folder."""
     last = LastBackup.read(config)
     return last.why_gone(where, files) if last else ""
+
+
+def refuse_other_store(config: Config, store: Store) -> None:
+    """``Refused`` if the last backup is gone: a folder on a disk that is not mounted
+    would be made anew on the disk below it."""
+    if why := why_gone(config, store.where, store.files()):
+        raise Refused(f"no backup was made: {why}", hint=WAY)
+
+
+def remember(config: Config, store: Store, manifest: Manifest) -> None:
+    """Note that this backup is in the store now."""
+    # who may not write beside config.yaml can make backups nevertheless
+    with suppress(OpsError):
+        LastBackup(store=store.where, manifest=manifest).write(config)

@@ -66,13 +66,12 @@ class MissingWrites:
         )
 
 
-def of_backup(backup: Manifest, way: str = "") -> Reached:
-    """``way``: what has to be done before it can be restored."""
+def of_backup(backup: Manifest) -> Reached:
     return Reached(
         int(backup.cluster_id or "0", 16),
         backup.revision,
         f"backup {backup.name}",
-        way=f"{way}inv restore {backup.name}",
+        way=f"inv restore {backup.name}",
         taken=backup.taken,
     )
 
@@ -80,11 +79,7 @@ def of_backup(backup: Manifest, way: str = "") -> Reached:
 def of_schedules(views: Mapping[str, View]) -> list[Reached]:
     """The newest scheduled backup on each host."""
     schedules = filter(None, map(schedule_status.parse, views.values()))
-    return [
-        of_backup(schedule.newest, "inv snapshot.collect, then ")
-        for schedule in schedules
-        if schedule.newest
-    ]
+    return [of_backup(schedule.newest) for schedule in schedules if schedule.newest]
 
 
 def of_records(views: Mapping[str, View]) -> list[Reached]:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.atomic_file import read_chunks
-from etcdops.backup import collect, create, moment, temporary_etcd
+from etcdops.backup import backups_on_hosts, create, moment, temporary_etcd
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
@@ -91,8 +91,7 @@ def last_before(revision: int, backups: Iterable[Manifest]) -> Manifest | None:
 
 def _last_backup_before(backups: Backups, revision: int, cluster_id: str) -> Snapshot:
     """The backup to begin with, from the store or from the host that has made it."""
-    run = backups.run
-    on_hosts = collect.on_hosts(run)
+    on_hosts = backups_on_hosts.manifests_by_host(backups.run)
     manifests = [*backups.own, *chain.from_iterable(on_hosts.values())]
     last = last_before(
         revision,
@@ -100,11 +99,7 @@ def _last_backup_before(backups: Backups, revision: int, cluster_id: str) -> Sna
     )
     if not last:
         raise Refused(f"{DROPPED}, and no backup is from before it", hint=OTHERS)
-    if last in backups.manifests:
-        return backups.find(last.name)
-    run.ui.step(f"Verify {last.name}")
-    name = next(name for name, of_host in on_hosts.items() if last in of_host)
-    return collect.copy(run, name, last, backups.work)
+    return backups.find_for_restore(last.name)
 
 
 def _repeat_log(

@@ -13,7 +13,8 @@ from functools import partial
 from itertools import chain
 
 from etcdops.backup import create
-from etcdops.backup.collect import collect, on_hosts
+from etcdops.backup.backups_on_hosts import manifests_by_host
+from etcdops.backup.collect import collect
 from etcdops.backup.drill import drill
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
@@ -77,7 +78,7 @@ def take_look(run: Run, *, backups_on_hosts: bool = True) -> Look:
     )
     if look.store_error:
         return look
-    manifests = on_hosts(run) if backups_on_hosts else {}
+    manifests = manifests_by_host(run) if backups_on_hosts else {}
     # By name, because two members may have made a backup in the same second. One of
     # them is enough.
     by_name = {

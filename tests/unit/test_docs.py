@@ -22,7 +22,7 @@ from ruamel.yaml import YAML
 
 import tasks
 from dev import pictures
-from etcdops import program_name
+from etcdops import paths, program_name
 from etcdops.cli.program import Inv
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
@@ -84,6 +84,15 @@ def test_a_task_that_is_named_exists(page: Path) -> None:
     )
     # the collection in another Invoke project
     assert {name.removeprefix("etcd.") for name in named} <= TASKS
+
+
+def test_a_task_that_a_message_names_exists() -> None:
+    sources = [*paths.PACKAGE.rglob("*.py"), *paths.FILES.iterdir()]
+    sources += paths.TEMPLATES.rglob("*.j2")
+    text = "\n".join(source.read_text() for source in sources)
+    named = set(re.findall(r"\binv ([a-z][a-z.-]*[a-z])", text))
+    # where inv is the subject of a sentence
+    assert named - TASKS == {"has", "instead", "knows", "of", "starts"}
 
 
 def typed_commands(page: Path) -> Iterator[list[str]]:

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from etcdops.backup import collect
-from etcdops.backup.create import MIN_FREE
-from etcdops.errors import HostsFailed, OpsError, Unreachable
+from etcdops.backup import backups_on_hosts, collect
+from etcdops.backup.fetch_file import MIN_FREE
+from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
 from etcdops.ssh import Completed
 from tests.unit.fleet import FakeFleet, run_of
 from tests.unit.snapshots import NAMES, config, content, manifest
@@ -68,7 +68,15 @@ def test_a_full_disk_here_is_not_blamed_on_a_host(
     def fetch_file(host: Any, script: object, path: Path) -> None:
         raise OpsError("No space left on device", host=host.name)
 
-    monkeypatch.setattr(collect, "fetch_file", fetch_file)
+    monkeypatch.setattr(backups_on_hosts, "fetch_file", fetch_file)
     with pytest.raises(OpsError) as caught:
         collect_from(tmp_path, "etcd01", "etcd02")
     assert str(caught.value) == "No space left on device"
+
+
+def test_nothing_is_stored_below_a_disk_that_is_not_mounted(tmp_path: Path) -> None:
+    collect_from(tmp_path, "etcd01")
+    shutil.rmtree(tmp_path / "backups")
+    with pytest.raises(Refused, match="is no longer in"):
+        collect_from(tmp_path, "etcd01")
+    assert not (tmp_path / "backups").exists()

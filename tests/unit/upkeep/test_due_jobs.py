@@ -214,7 +214,9 @@ def test_one_of_two_backups_of_the_same_second_is_enough(
     monkeypatch.setattr(due_jobs.checkup, "collect", lambda *_: state)
     monkeypatch.setattr(due_jobs.checkup, "open_store", lambda config: store)
     monkeypatch.setattr(
-        due_jobs, "on_hosts", lambda run: {"etcd01": twins[:1], "etcd02": twins[1:]}
+        due_jobs,
+        "manifests_by_host",
+        lambda run: {"etcd01": twins[:1], "etcd02": twins[1:]},
     )
     seen = due_jobs.take_look(run_of(FakeFleet()))  # type: ignore[arg-type]
     assert (len(seen.backups), due_jobs.collect_due(seen)) == (1, "")

@@ -1,0 +1,67 @@
+"""Lists the backups that the members have made by themselves, and copies one of them to
+this machine."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from etcdops import paths
+from etcdops.backup.fetch_file import fetch_file, require_room
+from etcdops.backup.manifest import Manifest
+from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.hosts import script_report
+from etcdops.runs.run import Run
+from etcdops.snapshot.verify import SnapshotInfo, verify_snapshot
+from etcdops.ssh import Host
+
+LIST = r"""
+cd -- "$1" 2>/dev/null || exit 0
+set --
+for file in *Z-r*.json; do
+    [ ! -f "${file%.json}.db" ] || set -- "$@" "key=manifest$tab$file" "$file"
+done
+[ $# = 0 ] || report_files "$@"
+"""
+
+
+def manifests_by_host(run: Run) -> dict[str, list[Manifest]]:
+    """The manifests of the complete backups on each host that answers."""
+
+    def read(host: Host) -> list[Manifest]:
+        text = host.run(paths.script() + LIST, run.config.backup.schedule.dir).stdout
+        manifests = []
+        for name, document in script_report.texts(
+            script_report.rows(text), "manifest"
+        ).items():
+            with suppress(OpsError):  # without a readable manifest it is no backup
+                manifests.append(Manifest.load(document.encode(), name))
+        return manifests
+
+    return run.fleet.try_all(read)
+
+
+def copy(
+    run: Run, name: str, manifest: Manifest, work: Path
+) -> tuple[Path, SnapshotInfo]:
+    """Copy a backup from the host ``name`` into the folder ``work``, and verify it.
+
+    ``HostsFailed`` if it is damaged or gone.
+    """
+    source = f"{run.config.backup.schedule.dir}/{manifest.file}"
+    path = work / manifest.file
+    require_room(work, manifest.size)
+    run.fleet.on(
+        name,
+        lambda host: fetch_file(host, partial(host.run, 'cat -- "$1"', source), path),
+    )
+    try:
+        info = verify_snapshot(path)
+        manifest.check_file(info, path)
+    except OpsError as error:
+        what = error.message.removeprefix(f"{path}: ")
+        hint = f"if this happens again, delete {manifest.name}.db and .json there"
+        damaged = HostError(f"{source}: {what}", host=name, hint=hint)
+        raise HostsFailed([damaged]) from None
+    return path, info
