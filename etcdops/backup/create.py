@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, read_chunks
-from etcdops.backup import last_backup, moment
+from etcdops.backup import last_backup, missing_writes, moment
 from etcdops.backup.fetch_file import require_room
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest
@@ -54,6 +54,9 @@ def backup(run: Run, file: str = "", *, new_store: bool = False) -> None:
     began = time.monotonic()
     run.announce_look()
     views = run.fleet.try_all(health_gate.ask)
+    # before the new backup replaces the last one, which may be all that shows it
+    if missing := missing_writes.find(run, views):
+        run.ui.warn(missing.reason.text)
     with open_store(run.config) as store:
         if not new_store:
             last_backup.refuse_other_store(run.config, store)

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
+from typing import ClassVar
 
 from etcdops import paths
 from etcdops.backup import schedule_status
@@ -22,6 +23,7 @@ from etcdops.errors import OpsError, Reason, Refused
 from etcdops.etcd.cluster_health import Views, has_quorum, statuses_of
 from etcdops.etcd.etcdctl import EndpointStatus, View
 from etcdops.hosts import script_report
+from etcdops.runs.local_record import LocalRecord
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -43,6 +45,14 @@ class Reached:
     behind_since: datetime | None = None
     way: str = ""  # the command that brings this revision back
     taken: datetime | None = None  # if it is a backup
+
+
+class FellBehind(LocalRecord):
+    """What the cluster was seen to have lost. Clients go on writing, so its revision
+    shows that only for a while."""
+
+    kind: ClassVar = "behind"
+    furthest: Reached
 
 
 @dataclass(frozen=True)
@@ -146,12 +156,16 @@ def compare(
     furthest = max(behind, key=lambda one: one.revision)
     revision = now[furthest.cluster_id]
     since = furthest.behind_since
-    useful = [  # they have writes that the cluster lacks
+
+    def has_missing_writes(one: Reached) -> bool:
+        if since and one.taken and one.taken < since:
+            return True
+        return one.revision > revision or one.revision == furthest.revision
+
+    useful = [
         one
         for one in reached
-        if one.way
-        and one.cluster_id == furthest.cluster_id
-        and (one.revision > revision or (since and one.taken and one.taken < since))
+        if one.way and one.cluster_id == furthest.cluster_id and has_missing_writes(one)
     ]
     newest = max(useful, key=lambda one: (one.revision, bool(one.taken)), default=None)
     return MissingWrites(revision, furthest, newest.way if newest else "")
@@ -161,11 +175,13 @@ def find(
     run: Run, views: Views, backups: Sequence[Manifest] = ()
 ) -> MissingWrites | None:
     """Compare the cluster with its ``backups``, the last one that this machine has
-    made, the hosts' records, and the data of members that do not serve.
+    made, the hosts' records, the data of members that do not serve, and what an earlier
+    run has found.
 
     Without ``backups``, the store is read only if writes seem to be missing.
     """
     last = LastBackup.read(run.config)
+    seen = FellBehind.read(run.config)
     reached = [
         *map(of_backup, backups),
         *([of_backup(last.manifest)] if last else []),
@@ -173,6 +189,7 @@ def find(
         *of_records(views),
         *of_members_ahead(views),
         *_silent_members(run, views),
+        *([seen.furthest] if seen else []),
     ]
     if not compare(views, reached):
         return None
@@ -184,7 +201,18 @@ def find(
 
         with suppress(OpsError), open_store(run.config) as store:
             reached += map(of_backup, store.manifests())
-    return compare(run.fleet.try_all(health_gate.ask, list(views)), reached)
+    missing = compare(run.fleet.try_all(health_gate.ask, list(views)), reached)
+    if missing and not (seen and seen.furthest.revision == missing.furthest.revision):
+        _remember(run, missing.furthest)
+    return missing
+
+
+def _remember(run: Run, furthest: Reached) -> None:
+    since = furthest.behind_since or run.now()
+    # Its way may no longer work then: the backup may be deleted.
+    record = FellBehind(furthest=replace(furthest, behind_since=since, way=""))
+    with suppress(OpsError):  # not everybody may write beside config.yaml
+        record.write(run.config)
 
 
 def refuse_to_set_aside(run: Run, name: str) -> None:
@@ -193,23 +221,24 @@ def refuse_to_set_aside(run: Run, name: str) -> None:
     views = run.fleet.try_all(
         lambda host: health_gate.ask(host, "health status", "reached")
     )
-    if name not in views:
-        return
-    if views[name].has_quorum and not of_members_ahead(views):
-        return  # it has the same as the others
+    view = views.get(name)
+    if not view or (view.has_quorum and not of_members_ahead(views)):
+        return  # its host cannot be changed now, or it has the same as the others
     data = run.fleet.try_all(data_of, [name]).get(name)
-    missing = find(run, views) if data else None
-    if data and missing and data.cluster_id == missing.furthest.cluster_id:
-        reason = missing.reason
-        raise Refused(
-            f"its data may be all that is left of them: {reason.message}",
-            host=name,
-            hint=(
-                f"{reason.hint}; or, if nobody needs these writes, on that host:"
-                " systemctl stop etcd; mv /var/lib/etcd/default.etcd"
-                " /var/lib/etcd/default.etcd.old; then the same command again"
-            ),
-        )
+    # an etcd that hangs does not tell what it has
+    missing = find(run, views) if data or view.hangs else None
+    if not missing or (data and data.cluster_id != missing.furthest.cluster_id):
+        return
+    reason = missing.reason
+    raise Refused(
+        f"its data may be all that is left of them: {reason.message}",
+        host=name,
+        hint=(
+            f"{reason.hint}; or, if nobody needs these writes, on that host:"
+            " systemctl stop etcd; mv /var/lib/etcd/default.etcd"
+            " /var/lib/etcd/default.etcd.old; then the same command again"
+        ),
+    )
 
 
 def _silent_members(run: Run, views: Views) -> list[Reached]:

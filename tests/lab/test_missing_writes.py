@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
+import pytest
+
 from tests.hosts import NAMES, Hosts, Project
+from tests.lab.test_schedule import one
 
 DATA, OLD = "/var/lib/etcd/default.etcd", "/var/tmp/old"
 OTHERS = ("etcd01", "etcd02")
@@ -28,8 +33,59 @@ def test_old_data_on_most_hosts(cluster: Project, hosts: Hosts) -> None:
     hosts.eventually(lambda: found in cluster.inv("status").stderr)
     cluster.inv("status").failed(5, found, "inv restore etcd03")
     cluster.inv("replace-member", "etcd03", "--yes").failed(3, found)
+    cluster.inv("remove-member", "etcd03", "--yes").failed(3, found)
     cluster.inv("restore", "etcd03", "--yes").ok()
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n4"
     cluster.inv("status").ok()
     hosts.each(f"rm -rf {OLD}", NAMES)
     cluster.adopt()
+
+
+@pytest.mark.chaos
+def test_whole_disks_come_back_and_clients_go_on(
+    with_store: Project, hosts: Hosts
+) -> None:
+    """Only a backup on this machine knows of the writes, and soon the cluster has such
+    revisions again."""
+    cluster = with_store
+    cluster.inv("stop", "--yes").ok()
+    hosts.each(f"rm -rf {OLD}; cp -a {DATA} {OLD}")
+    cluster.inv("start").ok()
+    cluster.etcdctl("etcd01", "put /late 1")
+    name = cluster.inv("backup", "--json").ok().json()["name"]
+    cluster.inv("stop", "--yes").ok()
+    hosts.each(f"rm -rf {DATA} /var/lib/etcdops/times*; mv {OLD} {DATA}")
+    cluster.inv("start").ok()
+
+    advice = ("writes are missing", f"inv restore {name}")
+    warning = cluster.inv("backup").ok().stderr
+    assert all(words in warning for words in advice)
+    for number in range(3):
+        cluster.etcdctl("etcd01", f"put /other {number}")
+    cluster.inv("status").failed(5, *advice)
+    cluster.inv("restore", name, "--yes").ok()
+    assert cluster.etcdctl("etcd01", "get /late") == "/late\n1"
+    cluster.inv("status").ok()
+
+
+@pytest.mark.chaos
+def test_only_a_scheduled_backup_has_the_writes(
+    with_store: Project, hosts: Hosts
+) -> None:
+    cluster = with_store
+    cluster.inv("snapshot.schedule").ok()
+    cluster.inv("stop", "--yes").ok()
+    hosts.each(f"rm -rf {OLD}; cp -a {DATA} {OLD}")
+    cluster.inv("start").ok()
+    cluster.etcdctl("etcd01", "put /late 2")
+    one(hosts)
+    cluster.inv("stop", "--yes").ok()
+    hosts.each(f"rm -r {DATA}; mv {OLD} {DATA}")
+    cluster.inv("start").ok()
+
+    said = cluster.inv("status").failed(5, "writes are missing").stderr
+    advice = re.search(r"inv (restore test-\S+)", said)
+    assert advice
+    cluster.inv(*advice[1].split(), "--yes").ok()
+    assert cluster.etcdctl("etcd01", "get /late") == "/late\n2"
+    cluster.inv("snapshot.unschedule").ok()

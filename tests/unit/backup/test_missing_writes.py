@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 
 from etcdops.backup.missing_writes import (
     MissingWrites,
     compare,
+    find,
     of_backup,
     of_members_ahead,
     of_records,
 )
+from etcdops.answers import Answers
+from etcdops.backup import missing_writes
+from etcdops.cluster import health_gate
+from etcdops.errors import Refused
 from etcdops.etcd.etcdctl import View
-from tests.unit.build import CLUSTER_ID, NAMES, status, view
-from tests.unit.snapshots import NOW, manifest
+from etcdops.runs.run import Run
+from tests.unit.fleet import Answering, FakeFleet
+from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
+from tests.unit.snapshots import NOW, config, manifest
 
 BEHIND_SINCE = f"{NOW:%Y-%m-%dT%H:%M:%SZ}"
 
@@ -99,3 +107,33 @@ def test_a_member_that_was_asked_later_has_not_lost_anything() -> None:
     """One write came between its two figures; a moment later, all have that."""
     first, later = at((101, 500), (100, 500), (100, 500)), at(*[(105, 505)] * 3)
     assert compare(later, of_members_ahead(first)) is None
+
+
+def run_with(folder: Path, views: dict[str, View]) -> Run:
+    run = Run(folder / "config.yaml")
+    run.config = config(folder)
+    run._fleet = Answering(views)
+    return run
+
+
+def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
+    newer = [manifest(revision=200, cluster_id=f"{CLUSTER_ID:x}")]
+    behind, further = Answers(at(*SAME)), Answers(at(*[(250, 900)] * 3))
+    assert find(run_with(tmp_path, further), further, newer) is None
+    assert find(run_with(tmp_path, behind), behind, newer)
+    missing = find(run_with(tmp_path, further), further, newer)
+    assert missing
+    assert "the cluster was no longer at 200" in missing.reason.message
+    assert missing.reason.hint == f"inv restore {newer[0].name}"
+
+
+def test_data_that_nobody_can_read_is_not_set_aside(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    views = {**at(*SAME, reached=f"{CLUSTER_ID} 200"), "etcd03": hanging()}
+    run = run_with(tmp_path, views)
+    run._fleet = FakeFleet()
+    monkeypatch.setattr(health_gate, "ask", lambda host, *_: views[host.name])
+    monkeypatch.setattr(missing_writes, "data_of", lambda host: None)
+    with pytest.raises(Refused, match="its data may be all that is left"):
+        missing_writes.refuse_to_set_aside(run, "etcd03")
