@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 from etcdops.backup import create, find, moment, replay
@@ -47,7 +47,7 @@ def changes(
     if since.isdecimal():
         wanted = int(since)
     elif since:
-        wanted = moment.parse_time(since, datetime.now(UTC), "--since")
+        wanted = moment.parse_since(run, since)
     with find.open_backups(run) as backups:
         manifests = backups.manifests
         snapshot = backups.find_for_restore(named) if named else _newest(backups)

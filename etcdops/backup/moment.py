@@ -21,6 +21,7 @@ from etcdops.backup.manifest import Manifest
 from etcdops.errors import Refused, UsageError
 from etcdops.hosts.revision_times import PERIOD
 from etcdops.output import format_duration
+from etcdops.runs.run import Run
 
 # a record counts for this long; then nobody knows what was written after it
 MAX_GAP = 5 * PERIOD
@@ -99,6 +100,13 @@ def parse_time(text: str, now: datetime | None, flag: str = "--at") -> datetime:
     if now and parsed > now:
         raise UsageError(f"{flag}={text} is in the future: it is {show(now)} now")
     return parsed
+
+
+def parse_since(run: Run, text: str) -> datetime:
+    """The time of ``--since`` by the clocks of the hosts."""
+    parse_time(text, None, "--since")  # a mistake is said before any host is asked
+    run.fleet.try_all(lambda host: host.run(":"))  # every answer has the host's time
+    return parse_time(text, run.now(), "--since")
 
 
 def _read_clock(text: str, now: datetime) -> datetime:

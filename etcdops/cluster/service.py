@@ -96,30 +96,34 @@ def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) 
     ``chosen`` ones, as a reboot of their hosts would.
 
     Only members that have been in the cluster before: a first start needs all hosts.
-    Returns whether any was down.
+    One that hangs is restarted. Returns whether there was any of these.
     """
     facts = run.fleet.all(gather, [name for name in run.names if name not in away])
     refusals.refuse_other_members(run.config, facts)
     refusals.refuse_hosts(facts, refusals.host.interrupted_restore)
     members = {name: fact for name, fact in facts.items() if fact.may_serve}
-    stopped = [
-        name
-        for name, fact in members.items()
-        if not fact.is_running and name in (chosen or members)
-    ]
-    plan = (f"{name}  systemctl start etcd" for name in stopped)
-    if run.plan_only(plan) or not stopped:
-        return bool(stopped)
-    run.ui.step(f"Start {', '.join(stopped)}")
-    if len(members) >= quorum(len(run.names)):
-        start_members(run, dict.fromkeys(stopped, "start"), stopped)
+    wanted = [name for name in members if name in (chosen or members)]
+    stopped = [name for name in wanted if not facts[name].is_running]
+    hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
+    plan = [f"{name}  systemctl start etcd" for name in stopped]
+    plan += [f"{name}  systemctl restart etcd" for name in hanging]
+    if run.plan_only(plan) or not plan:
+        return bool(plan)
+    if stopped:
+        _start_stopped(run, stopped, has_quorum=len(members) >= quorum(len(run.names)))
+    restart_hanging(run, hanging)
+    run.ui.result(f"etcd runs on {', '.join([*stopped, *hanging])}")
+    return True
+
+
+def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
+    run.ui.step(f"Start {', '.join(names)}")
+    if has_quorum:
+        start_members(run, dict.fromkeys(names, "start"), names)
     else:  # none would become ready
         run.fleet.all(
-            lambda host: apply.control_etcd(host, "begin", seconds=FIRST_ANSWER),
-            stopped,
+            lambda host: apply.control_etcd(host, "begin", seconds=FIRST_ANSWER), names
         )
-    run.ui.result(f"etcd runs on {', '.join(stopped)}")
-    return True
 
 
 def stop(run: Run, members: Sequence[str] = ()) -> None:

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from etcdops.answers import Answers
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
-from etcdops.etcd.cause import DEPLOY, START, find_cause
+from etcdops.etcd.cause import DEPLOY, START, find_cause, on_host
 from etcdops.etcd.etcdctl import Alarm, ClusterMember, EndpointStatus, View
 from etcdops.etcd.releases import NEWEST, minor
 
@@ -126,7 +126,9 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
     elif service.is_new and (way := way_without_majority(views)):
         hint = way
     elif view.hangs and not has_quorum(views):
-        hint = "inv stop, then inv start"
+        # `inv stop` needs all hosts
+        one_host = on_host("systemctl stop etcd", START)
+        hint = one_host if views.errors else "inv stop, then inv start"
     elif service.is_new and members:
         hint = f"inv {'replace' if name in members else 'add'}-member {name}"
     # one that has never started has no name

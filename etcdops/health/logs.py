@@ -57,7 +57,7 @@ def logs(
         raise UsageError("--lines must be at least 1")
     begin = "@0"
     if since:
-        begin = f"@{moment.parse_time(since, run.now(), '--since').timestamp():.0f}"
+        begin = f"@{moment.parse_since(run, since).timestamp():.0f}"
     names = members or run.names
     if follow:
         which = f"--since={begin}" if since else f"--lines={lines}"

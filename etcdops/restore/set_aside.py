@@ -4,7 +4,7 @@ set aside on the hosts."""
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from datetime import datetime
 
 from etcdops.answers import Answers
 from etcdops.errors import UsageError
@@ -15,7 +15,7 @@ from etcdops.runs.run import Run
 
 def list_(run: Run) -> None:
     answers = _read(run)
-    now = datetime.now(UTC)
+    now = run.now()
     rows = [
         (name, host, now - time, size)
         for host, folders in answers.items()

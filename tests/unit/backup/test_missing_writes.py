@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from etcdops.answers import Answers
+from etcdops.backup import missing_writes
 from etcdops.backup.missing_writes import (
     MissingWrites,
     compare,
@@ -15,14 +17,12 @@ from etcdops.backup.missing_writes import (
     of_members_ahead,
     of_records,
 )
-from etcdops.answers import Answers
-from etcdops.backup import missing_writes
 from etcdops.cluster import health_gate
 from etcdops.errors import Refused
 from etcdops.etcd.etcdctl import View
 from etcdops.runs.run import Run
-from tests.unit.fleet import Answering, FakeFleet
 from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
+from tests.unit.fleet import Answering, FakeFleet
 from tests.unit.snapshots import NOW, config, manifest
 
 BEHIND_SINCE = f"{NOW:%Y-%m-%dT%H:%M:%SZ}"

@@ -206,3 +206,10 @@ def test_no_member_is_stopped_if_clients_could_not_write_then() -> None:
         stop(["etcd02", "etcd03"])
     with pytest.raises(Refused, match="nothing was stopped: etcd03: "):
         stop(["etcd02"], serving("etcd03", view=hanging()))
+
+
+def test_a_member_that_hangs_is_restarted_while_a_host_is_away(
+    start: Start, capsys: pytest.CaptureFixture[str]
+) -> None:
+    start(serving("etcd01"), serving("etcd02", view=hanging()), dry_run=True)
+    assert capsys.readouterr().out == "etcd02  systemctl restart etcd\n"
