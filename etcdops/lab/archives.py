@@ -173,6 +173,7 @@ def pack(version: str, arch: str, programs_in: Path, folder: Path) -> Path:
     """
     top = top_folder(version, arch)
     packed = folder / f"{top}.tar.gz"
+    packed.touch()  # tar fails if a folder changes while it packs it
     run(
         [
             "tar",
