@@ -23,7 +23,9 @@ revision=$(echo "$status" | number revision)
     report hash "$(echo "$answer" | base64 -w0)"
     # Asked last: by now the member has applied every entry that led to this revision. The log itself says too late which
     # of its entries are committed.
-    report applied "$(status | number raftAppliedIndex)"
+    applied=$(status | number raftAppliedIndex)
+    [ -n "$applied" ] || give_up 'etcd does not tell its status'
+    report applied "$applied"
 } >&2
 
 log_files "$1"

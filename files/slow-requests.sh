@@ -4,7 +4,7 @@
 # A line for each address and folder of keys, which has at most three slashes after the prefix: how many there were.
 service=${service:-$(adopted UNIT 2>/dev/null)}
 nice -n 19 journalctl --unit="${service:-etcd.service}" --since="${SLOW_SINCE:--1h}" --output=cat --no-pager 2>/dev/null |
-    grep -a '"msg":"request stats"' |
+    grep -a '"level":"warn".*"msg":"request stats"' | # at the level debug, etcd logs all requests
     sed -n -e 's/.*"remote":"\([^"]*\):[0-9]*",.*"request content":"[^"]*key:\\"\([^"\\]*\).*/\1 \2/p;t' \
         -e 's/.*"remote":"\([^"]*\):[0-9]*",.*/\1 /p' |
     prefix=${SLOW_PREFIX:-} awk '

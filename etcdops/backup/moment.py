@@ -165,11 +165,26 @@ def _in_utc(local: datetime, zone: tzinfo | None) -> datetime:
 def first_after(wanted: datetime | int, backups: Iterable[Manifest]) -> Manifest | None:
     """The first of the ``backups`` after a moment.
 
-    If that one has no history of it any more, no later one has.
+    If that one has no history of it any more, a later one may: what a log has given for
+    an earlier restore.
     """
     position = attrgetter("revision" if isinstance(wanted, int) else "taken")
     later = [backup for backup in backups if position(backup) >= wanted]
-    return min(later, key=position, default=None)
+    later.sort(key=position)
+    with_history = [
+        backup
+        for backup in later
+        if backup.cluster_id == later[0].cluster_id and _goes_back_to(wanted, backup)
+    ]
+    return next(iter(with_history or later), None)
+
+
+def _goes_back_to(wanted: datetime | int, backup: Manifest) -> bool:
+    """Whether the manifest shows that the history of a backup has this moment."""
+    known = recorded(backup)
+    # A scheduled backup does not say where its history begins, but its records do.
+    oldest = backup.compact_revision or known[0].revision
+    return not is_compacted(wanted, known, oldest)
 
 
 def recorded(

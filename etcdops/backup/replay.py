@@ -24,8 +24,9 @@ from etcdops.backup.manifest import Manifest
 from etcdops.backup.take_snapshot import fetch, manifest_of
 from etcdops.cluster import health_gate, member_data
 from etcdops.cluster.member_data import MemberData
-from etcdops.errors import HostError, OpsError, Refused, raise_local
-from etcdops.etcd.cluster_health import leader_last, statuses_of
+from etcdops.errors import HostError, OpsError, Refused, Unhealthy, raise_local
+from etcdops.etcd.cluster_health import Views, leader_last, statuses_of
+from etcdops.runs.run import Run
 from etcdops.snapshot.cut_at_revision import cut
 from etcdops.snapshot.log_entries import last_entry_in, read_entries
 from etcdops.snapshot.replay_log import write_log
@@ -63,6 +64,7 @@ def with_history(
     newest = max(status.revision for status in running.values())
     revision = moment.choose(wanted, known, 1, newest)
     backup = _last_backup_before(backups, revision, cluster_id)
+    _refuse_different_data(run, views)
     failed: list[OpsError] = []
     # the leader has more to do than the others
     for name in leader_last(running, views):
@@ -83,9 +85,26 @@ def with_history(
     )
 
 
+def _refuse_different_data(run: Run, views: Views) -> None:
+    """The result is compared with one member only, so all must hold the same."""
+    try:
+        member_data.check_same(run, views)
+    except Unhealthy as error:
+        raise Refused(
+            f"{DROPPED}, and {error.message}", hint="inv check-data"
+        ) from None
+
+
 def last_before(revision: int, backups: Iterable[Manifest]) -> Manifest | None:
-    """The last of the ``backups`` that has nothing from after ``revision``."""
-    before = [backup for backup in backups if backup.revision <= revision]
+    """The last of the ``backups`` that has nothing from after ``revision``.
+
+    No rescue: it may be the result of a replay, whose log had other numbers.
+    """
+    before = [
+        backup
+        for backup in backups
+        if backup.revision <= revision and backup.purpose == "backup"
+    ]
     return max(before, key=moment.by_revision, default=None)
 
 

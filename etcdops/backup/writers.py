@@ -146,7 +146,7 @@ def find_writer(
     for request in requests:
         kind = kind_of(request.client, config)
         # with authentication on, etcd ends a lease as root
-        if request.kind == "lease revoke" and kind in ("unknown", "operator"):
+        if request.kind == "lease revoke" and request.client in ("", ROOT):
             kind = "lease"
         member = members.get(request.member, "")
         writers.add(Writer(kind, request.client, member))

@@ -166,12 +166,12 @@ def _how_far(reader: str, reached: str, wanted: datetime) -> str:
     if not reached:
         return (
             f"all that the log of {reader} has; its host has not recorded yet when that"
-            " was; inv deploy lets it do so"
+            " was; inv deploy lets it do so, for a container inv snapshot.schedule"
         )
     begin = datetime.fromisoformat(reached)
     shown = f"since {moment.show(begin)}"
     if begin - wanted > moment.MAX_GAP:
-        return f"{shown}: the log of {reader} does not go back further"
+        return f"{shown}: the log of {reader} or its newest gigabyte begins there"
     return shown
 
 

@@ -320,6 +320,20 @@ def test_the_first_backup_after_a_moment() -> None:
     assert first_after(backups[0].taken + timedelta(seconds=1), backups) is None
 
 
+@pytest.mark.parametrize("wanted", [1400, datetime(2026, 12, 20, 14, 25, tzinfo=UTC)])
+def test_what_a_log_has_given_is_used_again(wanted: datetime | int) -> None:
+    """After a restore to 14:31, somebody tries 14:25. The old cluster's log is gone."""
+    hour = datetime(2026, 12, 20, 15, tzinfo=UTC)
+    scheduled = manifest(taken=hour, revision=2000, times=["2026-12-20T14:58:00Z 1990"])
+    repeated = manifest(
+        taken=hour + timedelta(minutes=10),
+        revision=2100,
+        times=["2026-12-20T14:01:00Z 1010", "2026-12-20T14:24:00Z 1400"],
+    )
+    assert first_after(wanted, [scheduled, repeated]) == repeated
+    assert first_after(1995, [scheduled, repeated]) == scheduled
+
+
 def test_a_backup_of_a_new_member_has_the_records_of_the_others_before_it_came() -> (
     None
 ):

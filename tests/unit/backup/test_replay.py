@@ -31,11 +31,21 @@ def test_the_last_backup_before_a_revision(revision: int, expected: int | None) 
     assert (chosen and chosen.revision) == expected
 
 
-def test_a_log_that_ends_too_early_says_how_far_it_leads(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It is not that the members have different data."""
+def test_the_result_of_a_replay_is_not_the_beginning_of_another() -> None:
+    rescue = snapshots.manifest(revision=1100, purpose="rescue")
+    assert last_before(1200, [*HOURLY, rescue]) == HOURLY[0]
 
+
+@pytest.mark.parametrize(
+    ("revision", "said"),
+    [
+        (5, "only leads to revision 5, and it is at 7"),
+        (7, "leads to other data than it has at revision 7: hash 2, not 1"),
+    ],
+)
+def test_a_result_that_is_not_the_member_s_data_is_not_used(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, revision: int, said: str
+) -> None:
     def write_log(entries: object, first: int, last: int, target: Path) -> int:
         target.touch()
         return last
@@ -44,7 +54,7 @@ def test_a_log_that_ends_too_early_says_how_far_it_leads(
         path.touch()
         return {"applied": "70"}
 
-    info = SimpleNamespace(revision=5, size=1)
+    info = SimpleNamespace(revision=revision, size=1)
     for name, value in {
         "last_entry_in": lambda path: 1,
         "fetch_file": fetch_log,
@@ -52,12 +62,12 @@ def test_a_log_that_ends_too_early_says_how_far_it_leads(
         "fetch": lambda *_: ({}, info),
     }.items():
         monkeypatch.setattr(replay, name, value)
-    held = MemberData(revision=7, hash=1)
-    monkeypatch.setattr(replay.member_data, "from_fields", lambda report: held)
+    answers = iter([MemberData(revision=7, hash=1), MemberData(hash=2)])
+    monkeypatch.setattr(replay.member_data, "from_fields", lambda _: next(answers))
     host: Any = SimpleNamespace(name="etcd02", run=print, run_with_credentials=print)
     backup: Any = SimpleNamespace(path=tmp_path / "db", info=info)
     backup.path.touch()
-    with pytest.raises(HostError, match="only leads to revision 5, and it is at 7"):
+    with pytest.raises(HostError, match=said):
         replay._repeat_log(host, "test", backup, (), tmp_path)
 
 

@@ -177,6 +177,7 @@ def test_slow_requests(tmp_path: Path) -> None:
     journal.write_text(
         SLOW.format(r"key:\"/shop/a/b/c\" value_size:5 ") * 2
         + SLOW.format("TTL:60 ")
+        + SLOW.format("TTL:60 ").replace("warn", "debug")
         + '{"level":"info","msg":"ready"}\n'
     )
     (tmp_path / "journalctl").write_text(f"#!/bin/sh\ncat {journal}\n")
