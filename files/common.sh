@@ -55,6 +55,21 @@ find_container() {
         [ ! -d "$each/root$(adopted DATA_DIR)/member" ] || { main_pid=${each#/proc/} root=$each/root && return; }
     done 2>/dev/null
 }
+# Sets $programs and $wal_folder to the folders with the programs and the write-ahead log of this host's member. An
+# adopted one has them wherever it was set up.
+find_member() {
+    programs=/opt/etcd/current wal_folder=/var/lib/etcd/default.etcd/member/wal
+    [ -e /etc/etcd/adopted.conf ] || return 0
+    if [ -n "$(adopted UNIT)" ]; then
+        root='' main_pid=$(systemctl show "$(adopted UNIT)" --property=MainPID --value)
+    else
+        find_container
+    fi
+    programs=$(readlink "/proc/$main_pid/exe") || :
+    programs=$root${programs%/*}
+    wal_folder=$(adopted WAL_DIR)
+    wal_folder=$root${wal_folder:-$(adopted DATA_DIR)/member/wal}
+}
 is_overwritten() { # FOLDER of a release: whether its etcd is not the one that was installed; sets $said to what that says it is
     # archive.sha256 was written last
     [ ! -x "$1/etcd" ] || [ -n "$(find "$1/etcd" -cnewer "$1/archive.sha256" 2>/dev/null)" ] || return 1

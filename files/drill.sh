@@ -1,14 +1,13 @@
 # Restores a snapshot into a temporary etcd and reports what it holds. temporary-etcd.sh comes before this.
-#   $1  folder of etcd's programs   $2  the snapshot   $3  a folder with room for a copy of it
+#   $1  folder of etcd's programs, empty for those of this host's member   $2  the snapshot   $3  a folder with room for a copy of it
 #   $4  seconds that etcd may take to start   $5  revision to hash at   $6  --skip-hash-check, for a raw database
 # Everything that it created is deleted at the end.
 programs=$1 snapshot=$2 seconds=$4 revision=$5
+[ -n "$programs" ] || find_member
 work=$(mktemp -d "$3/drill.XXXXXXXX") || exit 1
 shift 5
 
-restore=$programs/etcdutl
-[ -x "$restore" ] || restore=$programs/etcdctl
-nice "$restore" snapshot restore "$snapshot" "$@" --data-dir "$work/data" --name drill --initial-cluster-token "drill-$$" \
+restore_snapshot "$snapshot" "$@" --data-dir "$work/data" --name drill --initial-cluster-token "drill-$$" \
     --initial-cluster drill=https://127.0.0.1:1 --initial-advertise-peer-urls https://127.0.0.1:1 >"$work/said" 2>&1 ||
     give_up "etcd refuses to restore it: $(last_words "$work/said")"
 start_temporary_etcd --name drill --initial-cluster drill=https://127.0.0.1:1

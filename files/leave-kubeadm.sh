@@ -50,6 +50,7 @@ back_to_container() { # from wherever the move has come to
     rm -rf -- $replaced
     tar -xpPf "$moved/host.tar"
     systemctl daemon-reload
+    systemctl start etcdops-times.timer 2>/dev/null || : # if backups are scheduled
     to_disk /etc /var/lib/etcd
     [ ! -e "$moved/etcd.yaml" ] || mv -T -- "$moved/etcd.yaml" "$manifests/etcd.yaml"
     to_disk "$manifests"

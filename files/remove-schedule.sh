@@ -1,10 +1,11 @@
 # Removes scheduled backups from this host. A backup that is being made is stopped; existing backups stay.
-#   $1 the program that makes them; the rest: the units, and the link that starts them at boot
+#   $@ the programs, their units, and the links that start them at boot
 set -eu
+case $* in *etcdops-times.timer*) systemctl stop etcdops-times.timer 2>/dev/null || : ;; esac # beside a container
 systemctl disable --now --quiet etcdops-backup.timer 2>/dev/null || :
 systemctl stop etcdops-backup.service 2>/dev/null || :
 systemctl clean --what=state etcdops-backup.timer 2>/dev/null || : # the time of the last run
 rm -f -- "$@"
-[ ! -d "${1%/*}" ] || rmdir --ignore-fail-on-non-empty -- "${1%/*}"
+rmdir /usr/local/lib/etcdops 2>/dev/null || : # unless other programs are in it
 systemctl daemon-reload
 systemctl reset-failed etcdops-backup.service 2>/dev/null || :

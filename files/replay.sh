@@ -4,7 +4,8 @@
 #   $4  the last entry in the log   $5  the revision to hash at   $6  to which revision to compact before that
 # After the certificates, standard input has the backup and the log (etcdops/snapshot/replay_log.py).
 # The snapshot goes to standard output; facts about it, or the error, go to standard error.
-programs=/opt/etcd/current seconds=$1 backup=$2 log=$3 last=$4 revision=$5 compacted=$6
+find_member
+seconds=$1 backup=$2 log=$3 last=$4 revision=$5 compacted=$6
 
 require_memory "$log"
 # If memory runs out nevertheless, the kernel ends this process, and not the member.
@@ -22,11 +23,9 @@ work=$(mktemp -d "$place/.etcdops-replay.XXXXXXXX") || exit 1
 # Some `head` read more than they print, so both come into one file first.
 cat >"$work/backup" && tail -c "+$((backup + 1))" -- "$work/backup" >"$work/log" &&
     truncate -s "$backup" -- "$work/backup" || exit 1
-restore=$programs/etcdutl
-[ -x "$restore" ] || restore=$programs/etcdctl
 cluster='--name replay --initial-cluster replay=https://127.0.0.1:1'
 # shellcheck disable=SC2086 # several words
-nice "$restore" snapshot restore "$work/backup" --data-dir "$work/data" $cluster --initial-cluster-token replay \
+restore_snapshot "$work/backup" --data-dir "$work/data" $cluster --initial-cluster-token replay \
     --initial-advertise-peer-urls https://127.0.0.1:1 >"$work/said" 2>&1 ||
     give_up "etcd refuses to restore the backup: $(last_words "$work/said")"
 rm -f -- "$work/backup"

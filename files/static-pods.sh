@@ -16,7 +16,9 @@ a_pod_runs() {
     for each in /proc/[0-9]*; do
         read -r name <"$each/comm" || continue
         case $name in etcd | kube-apiserver | kube-controller | kube-scheduler) ;; *) continue ;; esac # 15 letters at most
-        [ "$each/root" -ef / ] || return 0
+        # Pods of applications have such names, too, but a network of their own.
+        [ ! "$each/root" -ef / ] && [ "$each/ns/net" -ef /proc/self/ns/net ] || continue
+        tr '\0' ' ' <"$each/cmdline" | grep -q '^[^ ]*kube-controllers ' || return 0 # which is Calico's
     done 2>/dev/null
     return 1
 }

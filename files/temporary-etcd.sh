@@ -20,6 +20,14 @@ IFS= read -r pair || give_up 'no certificates came for the temporary etcd'
 # What etcd logs if the database has entries that the log lacks: up to 3.5.35, 3.6.16 and 3.7.3, and in newer releases.
 log_is_short='state\.commit [0-9]+ is out of range|exceeds the last WAL entry index'
 
+restore_snapshot() { # FILE FLAG ...
+    tool=$programs/etcdutl
+    # some images have none, and then the host needs one
+    case $programs in /proc/*) [ -x "$tool" ] || tool=$(command -v etcdutl) ;; esac
+    [ -x "$tool" ] || tool=$programs/etcdctl # etcd 3.4
+    nice "$tool" snapshot restore "$@"
+}
+
 # Starts it with the data in $work/data and further flags; sets $url. Returns 1 if the database has entries that the log
 # lacks, with which --force-new-cluster fails in every release.
 start_temporary_etcd() {

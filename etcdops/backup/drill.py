@@ -215,7 +215,7 @@ def _run_on_member(
     done = run.fleet.on(
         name,
         lambda host: host.run(
-            script, size, paths.CURRENT, *arguments, stdin=stdin, timeout=TIMEOUT
+            script, size, "", *arguments, stdin=stdin, timeout=TIMEOUT
         ),
     )
     return name, done.stdout

@@ -87,16 +87,18 @@ def unschedule(run: Run) -> None:
 
     The backups stay.
     """
-    facts = _read_hosts(run)
+    installed = {
+        name: backup_units.installed_paths(fact)
+        for name, fact in _read_hosts(run).items()
+    }
     lines = {
-        name: [f"remove {path}" for path in paths.BACKUP_FILES if path in fact.paths]
-        for name, fact in facts.items()
+        name: [f"remove {path}" for path in files] for name, files in installed.items()
     }
     changed = change_hosts(
         run,
         "Remove the schedule from",
         lines,
-        lambda host: host.run(paths.script("remove-schedule"), *paths.BACKUP_FILES),
+        lambda host: host.run(paths.script("remove-schedule"), *installed[host.name]),
     )
     if not run.dry_run:
         run.ui.result(

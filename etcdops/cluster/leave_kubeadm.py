@@ -93,6 +93,10 @@ def _tell_kubeadm(run: Run) -> None:
         "kubeadm certs renew leaves out apiserver-etcd-client from then on: before it"
         " expires, inv client.add kubernetes makes a new one, and says where to copy it"
     )
+    run.ui.warn(
+        "kubeadm reset would still delete the data of etcd: on these hosts, always add"
+        " --skip-phases=remove-etcd-member"
+    )
 
 
 def command_for_kubeadm(urls: Sequence[str]) -> str:

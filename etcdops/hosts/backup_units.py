@@ -13,6 +13,7 @@ from datetime import UTC, datetime, timedelta
 
 from etcdops import __version__, paths
 from etcdops.config.settings import Config
+from etcdops.hosts import revision_times
 from etcdops.hosts.facts import HostFacts
 from etcdops.hosts.render import render
 from etcdops.hosts.resources import (
@@ -44,7 +45,7 @@ def resources(config: Config, facts: HostFacts) -> list[Resource]:
         interval=format_duration(settings.every),
         calendar=calendar(settings.every, backup_offset(config)),
     )
-    return [
+    files: list[Resource] = [
         Directory(paths.LIBRARY, 0o755),
         Directory(settings.dir, 0o700, owner(facts)),
         program(),
@@ -54,6 +55,16 @@ def resources(config: Config, facts: HostFacts) -> list[Resource]:
         Directory(paths.ENABLED_TIMERS, 0o755),
         Symlink(paths.BACKUP_ENABLED, paths.BACKUP_TIMER),
     ]
+    if facts.manager:  # all other members have got these from `inv deploy`
+        times = revision_times.resources(in_container=True)
+        files += [resource for resource in times if resource not in files]
+    return files
+
+
+def installed_paths(facts: HostFacts) -> list[str]:
+    """Those files of ``resources`` that are on a host."""
+    ours = [*paths.BACKUP_FILES, *(paths.TIMES_FILES if facts.manager else ())]
+    return [path for path in ours if path in facts.paths]
 
 
 def owner(facts: HostFacts) -> str:

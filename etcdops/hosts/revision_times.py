@@ -17,8 +17,11 @@ PERIOD = timedelta(minutes=1)  # between two records; it must divide an hour
 KEPT_FOR = timedelta(days=3)
 
 
-def resources() -> list[Resource]:
-    """A timer, and files/record-times.sh with how much it keeps."""
+def resources(*, in_container: bool = False) -> list[Resource]:
+    """A timer, and files/record-times.sh with how much it keeps.
+
+    ``in_container``: etcd runs in one, where only root can reach its files.
+    """
     program, service, timer, enabled = paths.TIMES_FILES
     minute = timedelta(minutes=1)
     kept = f"records={KEPT_FOR // PERIOD} minutes={KEPT_FOR // minute}\n"
@@ -26,7 +29,7 @@ def resources() -> list[Resource]:
     return [
         Directory(paths.LIBRARY, 0o755),
         File(program, script.encode(), 0o755),
-        File(service, render("etcdops-times.service.j2")),
+        File(service, render("etcdops-times.service.j2", in_container=in_container)),
         File(timer, render("etcdops-times.timer.j2", minutes=PERIOD // minute)),
         Directory(paths.ENABLED_TIMERS, 0o755),
         Symlink(enabled, timer),

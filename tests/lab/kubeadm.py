@@ -43,7 +43,7 @@ done
 # Only the program's own folder and those that the manifest mounts are in the container.
 CONTAINER = f"""
 set -e
-command=$(sed -n 's/^    - //p' "/run/pods/$1")
+command=$(sed -n '/^    image:/q; s/^    - //p' "/run/pods/$1")
 root=/run/container
 mkdir -p $root
 mount -t tmpfs container $root
@@ -52,7 +52,10 @@ for folder in usr/local/bin proc host; do
 done
 mount --bind {IMAGE} $root/usr/local/bin
 mount -t proc proc $root/proc
-for volume in $(sed -n 's/^  - hostPath: //p' "/run/pods/$1"); do
+# the programs of Kubernetes need it, although they use no library
+for loader in /lib*/ld-linux*; do install -D $loader $root$loader; done
+for volume in $(sed -n 's/^  - hostPath: //p; s/^      path: //p' "/run/pods/$1"); do
+    [ ! -f $volume ] || {{ install -D $volume $root$volume; continue; }}
     mkdir -p ${{volume%:*}} $root${{volume#*:}}
     mount --bind ${{volume%:*}} $root${{volume#*:}}
 done
@@ -149,25 +152,31 @@ def certificates() -> dict[str, dict[str, bytes]]:
     return files
 
 
-def prepare(hosts: Hosts, version: str, pki: str) -> None:
-    """The programs of the image, a way to start containers, and the certificates in the
-    folder ``pki``."""
+def install_runtime(hosts: Hosts, version: str) -> None:
+    """The programs of etcd's image, a way to start containers, and a kubelet that does
+    not run yet."""
     guide.programs(hosts, version, IMAGE.strip("/"))
+    for name in NAMES:
+        hosts.put(name, "/usr/bin/container", CONTAINER)
+        hosts.put(name, "/usr/bin/kubelet", KUBELET)
+        hosts.put(name, "/etc/systemd/system/kubelet.service", UNIT, 0o644)
+
+
+def prepare(hosts: Hosts, version: str, pki: str) -> None:
+    """``install_runtime``, and the certificates in the folder ``pki``."""
+    install_runtime(hosts, version)
     for name, files in certificates().items():
         folder = guide.root(hosts, name) / pki.strip("/")
         folder.mkdir(parents=True)
         for file, content in files.items():
             (folder / file).write_bytes(content)
             (folder / file).chmod(0o600 if file.endswith(".key") else 0o644)
-        hosts.put(name, "/usr/bin/container", CONTAINER)
 
 
 def build(hosts: Hosts, version: str) -> None:
     """A control plane of three hosts."""
     prepare(hosts, version, PKI)
     for name in NAMES:
-        hosts.put(name, "/usr/bin/kubelet", KUBELET)
-        hosts.put(name, "/etc/systemd/system/kubelet.service", UNIT, 0o644)
         hosts.put(name, f"{MANIFESTS}/etcd.yaml", manifest(name), 0o600)
         hosts.put(name, f"{MANIFESTS}/kube-apiserver.yaml", api_server(), 0o600)
     hosts.each(f"ln {IMAGE}/etcdctl {IMAGE}/kube-apiserver")

@@ -14,6 +14,7 @@ from tests.lab import guide, kubeadm
 from tests.lab.api_server import ApiServer
 from tests.lab.conftest import NewProject
 from tests.lab.test_adopt import reread, skeleton, taken_over
+from tests.lab.test_moments import record
 from tests.lab.test_rolling import leader
 
 PODS = "pgrep -x 'etcd|kube-apiserver'"
@@ -21,6 +22,12 @@ PODS = "pgrep -x 'etcd|kube-apiserver'"
 KILL_SCRIPT = """
 held=$(pgrep -f /usr/local/sbin/chown | head -n 1)
 kill -KILL $(ps -o ppid= -p $held) $held
+"""
+KEPT_LOG = "find /var/lib/etcd /var/lib/docker -path '*/old-wal/*' 2>/dev/null; true"
+OTHER_POD = """
+install -D {image}/etcdctl /opt/pod/{name}
+systemd-run --quiet --unit=test-{name} unshare {network} \\
+    chroot /opt/pod /{name} watch / --endpoints=127.0.0.1:1 --dial-timeout=10m
 """
 # in the middle of the step that replaces the data
 HALF_WAY = ("mv", '[ "$4" = old/member ]')
@@ -184,6 +191,42 @@ def test_docker_s_etcd(project: NewProject, hosts: Hosts) -> None:
     ours.inv("snapshot.schedule").ok()
     hosts.each("systemctl start etcdops-backup")
     ours.inv("doctor").ok()
+    back_beyond_the_history(ours, hosts)
     ours.inv("deploy").failed(3, "Docker runs this etcd")
     ours.inv("restore", "latest", "--yes").failed(3, "in a container of Docker")
     hosts.each(kubeadm.CLEAN)
+
+
+def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
+    """With scheduled backups, a member in a container has what all others have: times,
+    names of the writers, and a log that is kept."""
+    ours.inv("put", "/a", "precious").ok()
+    moment = record(hosts)
+    assert "" not in hosts.each(KEPT_LOG).values()
+    ours.inv("del", "/a").ok()
+    (client,) = ours.inv("who", "/a", "--json").ok().json()["clients"]
+    assert client["writes"] >= 2
+    ours.inv("compact", "--keep=0").ok()
+    done = ours.inv("restore-keys", "/a", f"--at={moment}", "--yes").ok()
+    assert "in its log since" in done.stderr
+    assert ours.inv("get", "/a").ok().lines == ["precious"]
+    ours.inv("snapshot.unschedule").ok()
+    assert set(hosts.each("ls /etc/systemd/system | grep etcdops; true").values()) == {
+        ""
+    }
+
+
+@pytest.mark.chaos
+def test_pods_of_applications_with_the_same_names_do_not_hold_up_a_restore(
+    control_plane: Project, hosts: Hosts
+) -> None:
+    """Calico's controllers, and a second scheduler."""
+    for name, network in (("kube-controllers", ""), ("kube-scheduler", "--net")):
+        hosts.sh(
+            "etcd02", OTHER_POD.format(image=kubeadm.IMAGE, name=name, network=network)
+        )
+    hosts.eventually(
+        lambda: hosts.sh("etcd02", "pgrep -c 'kube-(con|sch)'; true") == "2"
+    )
+    control_plane.inv("restore", "latest", "--yes").ok()
+    hosts.sh("etcd02", "systemctl stop 'test-*'; rm -r /opt/pod")

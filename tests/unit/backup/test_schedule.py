@@ -200,7 +200,7 @@ def test_unschedule_changes_only_hosts_with_a_schedule(
     )
     run = Run(Path("config.yaml"), ui, dry_run=dry_run)
     run._fleet = FakeFleet(
-        lambda name: SimpleNamespace(run=lambda *_: changed.append(name))
+        lambda name: SimpleNamespace(name=name, run=lambda *_: changed.append(name))
     )
     monkeypatch.setattr(schedule, "_read_hosts", lambda run: facts)
     schedule.unschedule(run)
