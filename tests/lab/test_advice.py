@@ -11,7 +11,7 @@ import pytest
 
 from tests.chaos.test_expired import end
 from tests.hosts import BARE, NAMES, Hosts, Project, members
-from tests.lab.advice import ON_HOST, follow
+from tests.lab.advice import follow
 from tests.lab.conftest import NewProject
 from tests.lab.members import FIVE, address
 from tests.lab.test_doctor import old_authorities
@@ -189,9 +189,9 @@ def test_one_hangs_and_a_host_is_off(cluster: Project, hosts: Hosts) -> None:
     """There is no quorum, and the task that stops all members needs all hosts."""
     hosts.lab.off("etcd03")
     hosts.sh("etcd02", "kill -STOP $(pgrep -x etcd)")
-    said = cluster.inv("status").stderr
-    ((name, command),) = ON_HOST.findall(said)
-    hosts.sh(name, command)
+    advice = "on the host: systemctl stop etcd; then inv start"
+    assert advice in cluster.inv("status").stdout
+    hosts.sh("etcd02", "systemctl stop etcd")
     cluster.inv("start").failed(4, "etcd03")
     cluster.inv("put", "/served", "again").ok()
     hosts.lab.on("etcd03")
