@@ -17,11 +17,15 @@ VALUES = {
     "at": "TIME",
     "before": "COMMAND",
     "csr": "FILE",
+    "days": "N",
     "dir": "FOLDER",
+    "every": "DURATION",
     "for": "PROGRAM",
     "hosts": "IP",
     "keep": "N",
+    "lab.up hosts": "N",
     "limit": "N",
+    "lines": "N",
     "move-leader to": "MEMBER",
     "of-cluster": "CLUSTER",
     "old": "MEMBER",
@@ -31,6 +35,7 @@ VALUES = {
     "snapshot": "BACKUP",
     "ssh": "HOST",
     "to": "VERSION",
+    "ttl": "DURATION",
     "which": "RUN",
     "with": "NAME",
 }
@@ -41,8 +46,13 @@ def usage(context: TaskContext) -> str:
 
     Flags that many tasks have are only in the table below.
     """
-    words = [_value(context, argument) for argument in context.positional_args]
-    shown = {*FLAGS, *(argument.name for argument in context.positional_args)}
+    required = [
+        argument
+        for argument in context.positional_args
+        if argument.name != context.optional
+    ]
+    words = [_value(context, argument) for argument in required]
+    shown = {*FLAGS, *(argument.name for argument in required)}
     if context.optional:
         more = "..." if context.takes_several else ""
         words.append(f"[{_value(context, context.args[context.optional])}{more}]")

@@ -10,7 +10,13 @@ from etcdops.cli.program import Inv
 
 
 @pytest.mark.parametrize(
-    ("task", "shown"), [("restore-keys", "[--to=PREFIX]"), ("upgrade", "[VERSION]")]
+    ("task", "shown"),
+    [
+        ("restore-keys", "[--to=PREFIX]"),
+        ("upgrade", "[VERSION]"),
+        ("restore", "inv restore [BACKUP] [--at=TIME]"),
+        ("lab.up", "[--hosts=N]"),
+    ],
 )
 def test_usage_says_what_stands_for_each_value(
     task: str,
