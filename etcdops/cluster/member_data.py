@@ -23,10 +23,17 @@ from etcdops.ssh import Host
 DIFFERS_HINT = "change nothing yet; see docs/check-data.md"
 SCRIPT = r"""
 ask() { client --command-timeout=60s "$@" 2>/dev/null; }
-report revision "$(ask endpoint status --write-out=json | number revision)"
+revision=$(ask endpoint status --write-out=json | number revision)
+report revision "$revision"
 report keys "$(ask get '' --prefix --count-only --consistency=s --rev="$1" \
     --write-out=fields | sed -n 's/^"Count" : //p')"
-report hash "$(ask endpoint hashkv --rev="$1" --write-out=json | base64 -w0)"
+hash() { ask endpoint hashkv --rev="$1" --write-out=json; }
+# Until its next restart, etcd answers for the revision of a compaction with the hash
+# from before it. Asked for its newest revision, it always reads its data.
+answer=
+[ "$revision" != "$1" ] || answer=$(hash 0)
+[ "$(echo "$answer" | number revision)" = "$1" ] || answer=$(hash "$1")
+report hash "$(echo "$answer" | base64 -w0)"
 """
 
 
