@@ -265,9 +265,9 @@ class Hosts:
         self.lab.up(len(NAMES))
         self.each(BARE if releases else f"rm -rf /opt/etcd*\n{BARE}")
 
-    def listing(self) -> dict[str, str]:
+    def listing(self, names: Sequence[str] = NAMES) -> dict[str, str]:
         """What must not change on any host when a run refuses."""
-        return self.each(LISTING)
+        return self.each(LISTING, names)
 
     def eventually(self, check: Callable[[], object], seconds: float = WAIT) -> None:
         """Wait until ``check`` is true."""

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from etcdops import paths
 from etcdops.backup import schedule_status
 from etcdops.cluster import host_timers
-from etcdops.cluster.host_changes import change_hosts
+from etcdops.cluster.host_changes import on_hosts
 from etcdops.cluster.host_timers import HostTimer
 from etcdops.config import edit_config
 from etcdops.config.settings import Config
@@ -23,6 +23,7 @@ from etcdops.hosts import backup_units, refusals
 from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.output import format_duration
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out, lines_of
 
 # An empty one, as /srv often is, must not be given to the user etcd either.
 FOLDERS_OF_THE_SYSTEM = re.compile(
@@ -60,9 +61,11 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
             unwanted=[path for path in unwanted if path in fact.paths],
             writes_to=[run.config.backup.schedule.dir],
         )
-    if edit and not run.dry_run:
-        edit.write()
-    changed = host_timers.install(run, "Schedule backups on", "etcdops-backup", timers)
+    steps = [host_timers.install(run, "Schedule backups on", "etcdops-backup", timers)]
+    if edit and edit.new != edit.old:
+        line = f"here  {edit.path.name}: {', '.join(changes)}"
+        steps.insert(0, Step([line], edit.write))
+    carry_out(run, steps)
     if run.dry_run:
         return
     if run.config.notify.url:
@@ -76,7 +79,7 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     offset = backup_units.backup_offset(run.config)
     due = backup_units.next_due(settings.every, offset, run.now())
     run.ui.result(
-        f"{'done' if changed else 'nothing to do'}: a backup every"
+        f"{'done' if lines_of(steps) else 'nothing to do'}: a backup every"
         f" {format_duration(settings.every)}, the next at {due:%Y-%m-%d %H:%M} UTC;"
         f" each host keeps its newest {settings.keep} in {settings.dir}"
     )
@@ -94,16 +97,17 @@ def unschedule(run: Run) -> None:
     lines = {
         name: [f"remove {path}" for path in files] for name, files in installed.items()
     }
-    changed = change_hosts(
+    step = on_hosts(
         run,
         "Remove the schedule from",
         lines,
         lambda host: host.run(paths.script("remove-schedule"), *installed[host.name]),
     )
+    carry_out(run, [step])
     if not run.dry_run:
         run.ui.result(
             "done: the hosts make no more backups, and keep the ones that they have"
-            if changed
+            if step.lines
             else "nothing to do"
         )
 

@@ -20,7 +20,7 @@ from etcdops.hosts.refusals.member_list import token_time
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.hosts.resources import Change, File, Release
 from etcdops.runs.run import Run
-from etcdops.runs.steps import host_lines
+from etcdops.runs.steps import Step, host_lines
 from etcdops.ssh import Host
 
 # of each host, by its name
@@ -146,22 +146,22 @@ def push(
         )
 
 
-def change_hosts(
+def on_hosts(
     run: Run,
     title: str,
     lines: Mapping[str, Sequence[str]],
     work: Callable[[Host], object],
-) -> bool:
-    """Run ``work`` where there is something to change, or print that in a dry run.
-    Returns whether there is any.
+) -> Step:
+    """The step that runs ``work`` where there is something to change.
 
     ``lines``: the changes on each host, in words.
     """
-    changed = [name for name, of_host in lines.items() if of_host]
-    if not run.plan_only(host_lines(lines)):
+
+    def do() -> None:
         run.ui.changes(title, lines)
-        run.fleet.all(work, changed)
-    return bool(changed)
+        run.fleet.all(work, [name for name, of_host in lines.items() if of_host])
+
+    return Step(host_lines(lines), do)
 
 
 def test_config(run: Run, changes: Changes) -> None:

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from etcdops.cluster.host_changes import change_hosts
+from etcdops.cluster.host_changes import on_hosts
 from etcdops.hosts import apply, refusals
 from etcdops.hosts.facts import HostFacts
 from etcdops.hosts.resources import Resource, diff, written_paths
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step
 from etcdops.ssh import Host
 
 
@@ -26,9 +27,9 @@ class HostTimer:
 
 def install(
     run: Run, title: str, unit: str, timers: Mapping[str, HostTimer], then: str = ":"
-) -> bool:
-    """Install the timer of ``unit``, such as etcdops-backup, on the hosts where it is
-    missing, differs or does not run. Returns whether there was any.
+) -> Step:
+    """The step that installs the timer of ``unit``, such as etcdops-backup, on the
+    hosts where it is missing, differs or does not run.
 
     ``then``: a command for each of these hosts after that.
     """
@@ -57,4 +58,4 @@ def install(
             apply.push(host, changes[host.name])
         host.run(f"{restart} && {then}")
 
-    return change_hosts(run, title, lines, change)
+    return on_hosts(run, title, lines, change)

@@ -8,7 +8,7 @@ import time
 from etcdops import paths
 from etcdops.cluster import health_gate
 from etcdops.errors import HostError, UsageError
-from etcdops.etcd import cluster_health, messages
+from etcdops.etcd import cluster_health, etcdctl, messages
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -19,22 +19,12 @@ QUIET_SECONDS = 1.0
 # in a second
 NOISE = 256 << 10
 
-# $1 revision  $2 seconds  $3 "dry" to change nothing. etcd refuses to read a revision
-# that has been compacted.
-COMPACT = rf"""
-old=$(client --command-timeout=10s get --rev="$(($1 - 1))" etcdops 2>&1) || case $old in
-*'{messages.IS_COMPACTED}'*) echo already; exit 0 ;;
-*) echo "$old" | tail -n 1 >&2; exit 1 ;;
-esac
-[ "$3" != dry ] || exit 0
-if said=$(client --command-timeout="$2s" compact --physical "$1" 2>&1); then
-    # From now on `inv snapshot.changes` needs a record that is newer than this.
-    systemctl start --no-block etcdops-times.service 2>/dev/null
-    exit 0
-fi
-case $said in *'{messages.IS_COMPACTED}'*) echo already; exit 0 ;; esac
-echo "$said" | grep -v '^{{' | tail -n 1 >&2
-exit 1
+# etcd refuses to read a revision that has been compacted.
+READ = '\nclient --command-timeout=10s get --rev="$(($1 - 1))" etcdops'
+# From then on, `inv snapshot.changes` needs a newer record of the revision.
+COMPACT = f"""
+client --command-timeout={COMPACT_TIMEOUT}s compact --physical "$1" || exit
+systemctl start --no-block etcdops-times.service 2>/dev/null || :
 """
 
 
@@ -51,33 +41,38 @@ def compact(run: Run, keep: int) -> None:
     name = max(voters, key=lambda name: voters[name].revision)
     revision = voters[name].revision
     target = revision - keep
-    dry = "dry" if run.dry_run else ""
-
-    def work(host: Host) -> bool:
-        done = host.run_with_credentials(
-            paths.script("client") + COMPACT,
-            str(target),
-            str(COMPACT_TIMEOUT),
-            dry,
-            timeout=COMPACT_TIMEOUT + 60,
-            check=False,
-        )
-        if done.rc != 0:
-            why = done.stderr.strip().removeprefix("Error: ")
-            raise HostError(
-                f"did not compact to revision {target}: {why}", hint="inv status"
-            )
-        return "already" in done.stdout
-
-    if target <= 1 or run.fleet.on(name, work):
+    if target <= 1 or not _has_history(run, name, READ, target):
         run.ui.result(
             f"nothing to compact: no history before revision {max(target, 1)}"
         )
-    elif run.dry_run:
-        run.ui.result(f"{name}  etcdctl compact {target}, of {revision}")
-    else:
+        return
+    if run.plan_only([f"{name}  etcdctl compact {target}, of {revision}"]):
+        return
+    # etcd may have done it by itself meanwhile
+    if _has_history(run, name, COMPACT, target):
         _wait_until_dropped(run, list(voters))
-        run.ui.result(f"compacted to revision {target}, of {revision}")
+    run.ui.result(f"compacted to revision {target}, of {revision}")
+
+
+def _has_history(run: Run, name: str, script: str, target: int) -> bool:
+    """Run a script that needs the history before the revision ``target``; False if that
+    is compacted already."""
+
+    def work(host: Host) -> bool:
+        done = host.run_with_credentials(
+            paths.script("client") + script,
+            str(target),
+            timeout=COMPACT_TIMEOUT + 60,
+            check=False,
+        )
+        if done.rc != 0 and messages.IS_COMPACTED not in done.stderr:
+            why = etcdctl.reason(done.stderr, done.rc)
+            raise HostError(
+                f"did not compact to revision {target}: {why}", hint="inv status"
+            )
+        return done.rc == 0
+
+    return run.fleet.on(name, work)
 
 
 def _wait_until_dropped(run: Run, names: list[str]) -> None:

@@ -23,6 +23,7 @@ from etcdops.health.compact import compact
 from etcdops.health.defrag import read_databases, shrink
 from etcdops.output import format_size
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
 
 # etcdctl cannot end a single kind of alarm, so do nothing if another kind is raised.
@@ -51,19 +52,32 @@ def space(run: Run) -> None:
     if share <= NEARLY_FULL and not raised:
         run.ui.result(f"{100 * share:.0f} % of the quota is used; nothing to do")
         return
-    if run.dry_run:
-        run.ui.result("inv backup")
-        compact(run, 0)
-        shrink(run, databases, list(databases))
-        run.ui.result(
-            "etcdctl alarm disarm, if there is enough space then, and a test write on"
-            " every member"
-        )
-        return
-    create.backup(run)
+    names = list(databases)
+    first = names[0]
+    steps = [
+        Step(["here  inv backup"], lambda: create.backup(run)),
+        Step(
+            [f"{first}  etcdctl compact to the newest revision"], lambda: _compact(run)
+        ),
+        Step(
+            [f"{name}  etcdctl defrag" for name in names],
+            lambda: shrink(run, read_databases(run), names),
+        ),
+        Step(
+            [f"{first}  etcdctl alarm disarm, if there is enough space then"],
+            lambda: _end_alarm(run),
+        ),
+    ]
+    carry_out(run, steps)
+
+
+def _compact(run: Run) -> None:
     run.ui.step("Drop the history")
     compact(run, 0)
-    shrink(run, read_databases(run), list(databases))
+
+
+def _end_alarm(run: Run) -> None:
+    """End the alarm if there is one, and test that every member accepts writes."""
     databases, raised = _look(run)
     if full := too_full(databases):
         stays = ", so the alarm NOSPACE stays" if raised else ""

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from etcdops import paths
 from etcdops.cluster import host_timers
-from etcdops.cluster.host_changes import change_hosts
+from etcdops.cluster.host_changes import on_hosts
 from etcdops.cluster.host_timers import HostTimer
 from etcdops.config.settings import Config
 from etcdops.config.types import UNQUOTED_PATH
@@ -27,6 +27,7 @@ from etcdops.hosts.resources import (
     Symlink,
 )
 from etcdops.runs.run import Run
+from etcdops.runs.steps import carry_out
 
 ENABLED = f"{paths.ENABLED_TIMERS}/etcdops-metrics.timer"
 MANAGED = (
@@ -67,7 +68,7 @@ def install(run: Run) -> None:
         )
         for name, host in hosts.items()
     }
-    changed = host_timers.install(
+    step = host_timers.install(
         run,
         "Export metrics on",
         "etcdops-metrics",
@@ -75,10 +76,11 @@ def install(run: Run) -> None:
         # once now, so that a mistake shows here and not in a journal
         "systemctl start etcdops-metrics.service",
     )
+    carry_out(run, [step])
     if not run.dry_run:
         folders = ", ".join(sorted({host.textfiles for host in hosts.values()}))
         run.ui.result(
-            f"{'done' if changed else 'nothing to do'}: each host writes"
+            f"{'done' if step.lines else 'nothing to do'}: each host writes"
             f" {folders}/etcdops.prom every minute"
         )
 
@@ -91,12 +93,13 @@ def remove(run: Run) -> None:
         if paths.METRICS_SERVICE in host.paths
     }
     script = paths.script("remove-metrics")
-    changed = change_hosts(
+    step = on_hosts(
         run, "Remove the metrics from", lines, lambda host: host.run(script)
     )
+    carry_out(run, [step])
     if not run.dry_run:
         run.ui.result(
-            "done: the hosts export no more metrics" if changed else "nothing to do"
+            "done: the hosts export no more metrics" if step.lines else "nothing to do"
         )
 
 

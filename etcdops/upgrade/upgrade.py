@@ -164,11 +164,13 @@ def _change(
         refusals.refuse_hosts(
             facts, partial(refusals.host.http_is_unreliable, step.end)
         )
+    document, lines = _plan(run, facts, target, steps, with_hosts=not plan)
     if plan or run.dry_run:
-        cancelled = _downgrade_to_cancel(views_of(facts), target)
-        _show_plan(run, facts, steps, cancelled, plan=plan)
+        run.emit(document, "\n".join(lines) or "nothing to do")
+        if steps and not plan:
+            run.announce_restarts()
         return
-    run.record_plan(f"{', '.join(run.names)}  etcd {step}" for step in steps)
+    run.record_plan(lines)
     # an interrupted run may have restarted the last member and not checked the cluster
     if not steps:
         require_running(run, facts, target)
@@ -181,7 +183,7 @@ def _change(
         for step in steps:
             run.ui.step(f"etcd {step}")
             # its notes are about the settings before the step
-            document = _document(run.config, step)
+            hop = _document(run.config, step)
             try:
                 RollingUpgrade(run, step).carry_out()
             except Refused as error:
@@ -193,7 +195,7 @@ def _change(
                     f" {why}"
                 )
                 raise OpsError(message, hint=error.hint) from None
-            done.append(document)
+            done.append(hop)
     seconds = time.monotonic() - began
     what = f"nothing to do: {target} runs"
     if steps:
@@ -226,26 +228,27 @@ def _require_archives(config: Config, steps: Sequence[VersionStep]) -> None:
         )
 
 
-def _show_plan(
-    run: Run, facts: Facts, steps: Sequence[VersionStep], cancelled: str, *, plan: bool
-) -> None:
-    """Show each step; unless ``plan``, also what the first one changes on each host.
-
-    ``cancelled``: the release of a downgrade that ends before the first step.
-    """
+def _plan(
+    run: Run,
+    facts: Facts,
+    target: str,
+    steps: Sequence[VersionStep],
+    *,
+    with_hosts: bool,
+) -> tuple[dict[str, Any], list[str]]:
+    """Each step, as a document and in lines. ``with_hosts``: also what the first one
+    changes on each host."""
+    cancelled = _downgrade_to_cancel(views_of(facts), target)
     hops = [_document(run.config, step) for step in steps]
     document: dict[str, Any] = {"hops": hops}
     first = [f"cancel the downgrade to {cancelled}"] if cancelled else []
-    changes = [] if plan or not steps else _lines_of_step(run, facts, steps[0])
-    if first or not plan:
+    changes = _lines_of_step(run, facts, steps[0]) if with_hosts and steps else []
+    if first or with_hosts:
         document["plan"] = [*first, *changes]
     lines = list(first)
     for step, hop in zip(steps, hops, strict=True):
         lines += [str(step), *(f"    {note}" for note in hop["notes"])]
-    lines += changes
-    run.emit(document, "\n".join(lines) or "nothing to do")
-    if steps and not plan:
-        run.announce_restarts()
+    return document, [*lines, *changes]
 
 
 def _lines_of_step(run: Run, facts: Facts, step: VersionStep) -> list[str]:

@@ -55,8 +55,8 @@ def upkeep(run: Run) -> None:
     """
     if run.dry_run:
         look = take_look(run)
-        _require_cluster(look)
         _plan(run, look)
+        look.hosts.raise_errors()
         return
     try:
         _wait_for_lock(run)
@@ -68,7 +68,7 @@ def upkeep(run: Run) -> None:
         raise
     with _recorded(run) as results:
         look = take_look(run)
-        _require_cluster(look)
+        _plan(run, look)
         for job in JOBS:
             if result := _do_if_due(run, job, look):
                 results.append(result)
@@ -76,16 +76,14 @@ def upkeep(run: Run) -> None:
         _report(run, look, results)
 
 
-def _require_cluster(look: Look) -> None:
+def _plan(run: Run, look: Look) -> None:
+    """Print or record the jobs that are due now. One of them may make another due."""
     if look.is_new:
         raise Unhealthy(
             "there is no cluster on these hosts",
             hint="inv deploy makes a new one; inv restore latest brings back a lost"
             " one",
         )
-
-
-def _plan(run: Run, look: Look) -> None:
     lines = []
     for job in JOBS:
         try:
@@ -94,7 +92,6 @@ def _plan(run: Run, look: Look) -> None:
             why = f"cannot be done: {Reason(str(error), error.hint).text}"
         lines += [f"{job.name}  {why}"] if why else []
     run.record_plan(lines)
-    look.hosts.raise_errors()
 
 
 def _wait_for_lock(run: Run) -> None:

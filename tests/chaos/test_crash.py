@@ -119,29 +119,6 @@ def state(place: Project) -> Callable[[str], State]:
     return made
 
 
-# those that are lists of steps (etcdops/runs/steps.py)
-WITH_STEPS = [
-    "restore",
-    "add-member",
-    "remove-member",
-    "replace-member",
-    "replace-member after a lost disk",
-    "rotate-ca",
-    "enable-tls",
-    "disable-tls",
-]
-
-
-@pytest.mark.parametrize("name", WITH_STEPS)
-def test_a_run_does_what_a_dry_run_of_the_same_state_has_printed(
-    place: Project, state: Callable[[str], State], name: str
-) -> None:
-    task = TASKS[name]
-    state(task.state).come_back(place)
-    task.before(place)
-    place.as_planned(*task.words)
-
-
 @pytest.fixture
 def say(capfd: pytest.CaptureFixture[str]) -> Callable[[str], None]:
     """Prints at once, also from a worker of pytest-xdist, whose standard output nobody

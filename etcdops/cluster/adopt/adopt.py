@@ -53,6 +53,7 @@ def adopt(run: Run, hosts: str, name: str) -> None:
         return
     plan = _decide(config, old, running, name, ssh_user, run.now())
     if not run.dry_run and not plan.is_empty:
+        run.record_plan(plan.lines())
         _write(run, old, plan)
     changes, trouble = _preview_deploy(run, plan)
     run.emit(

@@ -1,0 +1,208 @@
+"""The life of one cluster, with every task that has --dry-run: the dry run changes
+nothing, and the run does what the dry run has printed."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from etcdops.cli.tasks import ns
+from tests.hosts import BARE, NAMES, NEW, VERSION, Hosts, Project
+from tests.lab import guide, kept, kubeadm
+from tests.lab.conftest import NewProject
+from tests.lab.members import address, reread
+from tests.lab.test_adopt import skeleton
+from tests.lab.test_move import CHANGE
+from tests.lab.test_restore import killed
+from tests.lab.test_space import fill
+from tests.lab.test_upgrade import archives
+
+MOVED = "198.18.40.112"
+TEXTFILES = "/var/lib/prometheus"
+
+
+@dataclass(frozen=True)
+class Case:
+    """``before`` gives the task something to do, and may return further words."""
+
+    command: str
+    before: Callable[[Project], object] = lambda project: None
+
+
+def change_address(old: str, new: str) -> Callable[[Project], object]:
+    script = CHANGE.format(old=old, new=new)
+    return lambda project: bool(project.hosts.sh("etcd02", script))
+
+
+def write_keys(project: Project) -> None:
+    kept.fill(project, "more")
+
+
+def back_up(project: Project) -> None:
+    write_keys(project)
+    project.inv("backup").ok()
+
+
+def old_data(project: Project) -> str:
+    return project.inv("snapshot.list", "--set-aside", "--json").json()[0]["name"]
+
+
+def lose_two_hosts(project: Project) -> None:
+    for name in NAMES[1:]:
+        project.hosts.lab.off(name)
+
+
+def hand_to_kubeadm(project: Project) -> None:
+    project.hosts.bare()
+    project.folder.joinpath("pki").rename(project.folder / "old-pki")
+    project.config["release"] = {"archive": str(project.hosts.archive(VERSION))}
+    kubeadm.build(project.hosts, VERSION)
+    project.hosts.each(f"rm {kubeadm.MANIFESTS}/kube-apiserver.yaml")
+    skeleton(project)
+    look = ("adopt", guide.ALL[0], "--dry-run")
+    project.hosts.eventually(lambda: project.inv(*look).code == 0)
+
+
+LIFE = [
+    Case("gen-ca"),
+    Case("gen-server-cert"),
+    Case("install"),
+    Case("distribute"),
+    Case("configure"),
+    Case("start"),
+    Case("config cluster.settings.quota-backend-bytes 16777216"),
+    Case("deploy"),
+    Case("space", lambda project: fill(project.hosts, "/same", size=1_000_000)),
+    Case("stop etcd02"),
+    Case("start etcd02"),
+    Case("restart"),
+    Case("reboot etcd02"),
+    Case("move-leader"),
+    Case("compact --keep=1", write_keys),
+    Case("defrag etcd02 --force"),
+    Case("upkeep"),
+    Case("snapshot.prune --keep=1", back_up),
+    Case("snapshot.schedule --keep=3"),
+    Case("snapshot.unschedule"),
+    Case(
+        f"config monitoring.textfiles {TEXTFILES}",
+        lambda project: project.hosts.each(f"mkdir -p {TEXTFILES}"),
+    ),
+    Case("export-metrics"),
+    Case("export-metrics --remove"),
+    Case(f"del {kept.PREFIX} --prefix"),
+    Case(f"restore-keys {kept.PREFIX}"),
+    Case("restore latest"),
+    Case("snapshot.drop", old_data),
+    Case("restore-undo", lambda project: killed(project, "latest", "new data coming")),
+    Case("client.add shop /shop/"),
+    Case("client.renew shop"),
+    Case("auth-enable"),
+    Case("auth-disable"),
+    Case("client.revoke shop"),
+    Case("rotate-certs"),
+    Case("rotate-ca"),
+    Case(f"add-member etcd04 {address('etcd04')}"),
+    Case("remove-member etcd04"),
+    Case("replace-member etcd02"),
+    Case(f"move-member etcd02 {MOVED}", change_address(address("etcd02"), MOVED)),
+    Case(
+        f"move-member etcd02 {address('etcd02')}",
+        change_address(MOVED, address("etcd02")),
+    ),
+    Case(f"upgrade {NEW}"),
+    Case(f"downgrade {VERSION}"),
+    Case("disable-tls --close-https"),
+    Case("enable-tls --close-http"),
+    Case("recover", lose_two_hosts),
+    Case(f"adopt {guide.ALL[0]}", hand_to_kubeadm),
+    Case("deploy --from-kubeadm"),
+]
+# They need systemd on the operator's machine: see test_upkeep_timer.py.
+ELSEWHERE = {"upkeep.schedule", "upkeep.unschedule"}
+# They change only this machine, and print each change in a run, too.
+PRINT_CHANGES = {"gen-ca", "gen-server-cert", "config", "snapshot.prune"}
+# Their dry runs also show what they have found.
+EXPLAIN = {"adopt", "space"}
+
+
+def test_no_task_is_left_out() -> None:
+    with_dry_run = {
+        name
+        for name in ns.task_names
+        if "dry_run" in {argument.name for argument in ns[name].get_arguments()}
+    }
+    assert {case.command.split()[0] for case in LIFE} == with_dry_run - ELSEWHERE
+
+
+def state(project: Project) -> dict[str, object]:
+    """What is on each host that is on, in config.yaml, and in each folder here."""
+    hosts = project.hosts
+    found: dict[str, object] = {**hosts.listing([n for n in NAMES if hosts.pid(n)])}
+    for place in ("config.yaml", "pki", "backup"):
+        files = [project.folder / place, *(project.folder / place).rglob("*")]
+        found[place] = {file: file.read_bytes() for file in files if file.is_file()}
+    return found
+
+
+def first_decision(project: Project) -> list[str]:
+    """The plan in the record of the last run. A task may call others, which add
+    theirs."""
+    records = (project.folder / ".etcdops/runs").glob("*.jsonl")
+    newest = max(records, key=lambda record: record.stat().st_mtime_ns)
+    events = map(json.loads, newest.read_text().splitlines())
+    plans = (event["lines"] for event in events if event["event"] == "decided")
+    return next(plans, [])
+
+
+def differences(project: Project, words: list[str]) -> list[str]:
+    """Run a task after its dry run: in what they differ."""
+    before = state(project)
+    planned = project.inv(*words, "--dry-run").ok().lines
+    wrong = ["the dry run has changed something"] if state(project) != before else []
+    printed = project.inv(*words, "--yes").ok().lines
+    task = words[0]
+    if task in PRINT_CHANGES:
+        done = [line.replace(" is now ", " would be ") for line in printed]
+        done = [line.replace("  deleted", "  would be deleted") for line in done]
+    else:
+        done = first_decision(project)
+    if task in EXPLAIN:
+        planned = [line for line in planned if line in done]
+    if not done or done != planned:
+        wrong.append(f"the dry run has printed {planned}, the run has done {done}")
+    changed = [place for place, now in state(project).items() if now != before[place]]
+    text = " ".join(planned)
+    unnamed = [place for place in changed if place not in text]
+    if unnamed and task not in PRINT_CHANGES:
+        wrong.append(f"the dry run does not name {unnamed}: {planned}")
+    return wrong
+
+
+@pytest.mark.chaos
+@pytest.mark.timeout(2400)
+def test_every_run_does_what_its_dry_run_has_printed(
+    project: NewProject, five: Hosts, tmp_path: Path
+) -> None:
+    five.each(BARE, ["etcd04"])
+    known_hosts = shutil.copy(five.folder / "lab/known_hosts", tmp_path)
+    ssh = {"known_hosts": known_hosts, "host_keys": "accept-new"}
+    ours = project(
+        release=archives(five, VERSION, NEW), ssh=ssh, backup={"dir": "backup"}
+    )
+    wrong = []
+    for case in LIFE:
+        more = case.before(ours)
+        words = [*case.command.split(), *([more] if isinstance(more, str) else [])]
+        found = differences(ours, words)
+        print(case.command, *found)
+        wrong += [f"{case.command}: {why}" for why in found]
+        if words[0] not in {"adopt", "deploy"}:
+            reread(ours)
+    five.each(kubeadm.CLEAN)
+    assert not wrong, "\n".join(wrong)
