@@ -167,9 +167,9 @@ def test_plan_is_one_json_document(
     )
     run = Run(Path("config.yaml"), dry_run=not plan, json=True)
     run.config = config("3.5.35")
-    upgrade._show_plan(
-        run, three(serving), [VersionStep("3.5.35", "3.6.16")], "", plan=plan
-    )
+    monkeypatch.setattr(upgrade, "edit_version", lambda *known: None)
+    steps = [VersionStep("3.5.35", "3.6.16")]
+    upgrade._change(run, three(serving), "3.6.16", steps, plan=plan)
     document = json.loads(capsys.readouterr().out)
     assert [hop["to"] for hop in document["hops"]] == ["3.6.16"]
     restart = "etcd01  systemctl restart etcd  (etcd 3.5.35 -> 3.6.16)"
@@ -182,6 +182,7 @@ def test_every_release_on_the_way_is_named(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(RollingUpgrade, "carry_out", lambda self: None)
+    monkeypatch.setattr(RollingUpgrade, "changes", lambda self, facts: {})
     monkeypatch.setattr(upgrade, "_cancel_downgrade", lambda run, target: None)
     monkeypatch.setattr(upgrade, "edit_version", lambda *known: None)
     run = Run(Path("config.yaml"))
@@ -227,8 +228,9 @@ def test_an_enabled_downgrade_is_cancelled_in_the_plan_too(
     assert upgrade._downgrade_to_cancel(Answers(on_its_way), "3.5.30") == ""
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config()
-    upgrade._show_plan(run, three(serving), [], "3.5.0", plan=False)
-    upgrade._show_plan(run, three(serving), [], "", plan=False)
+    enabled = three(serving, serving(view=on_its_way["etcd01"]))
+    upgrade._change(run, enabled, "3.6.16", [], plan=False)
+    upgrade._change(run, three(serving), "3.6.16", [], plan=False)
     assert capsys.readouterr().out.splitlines() == [
         "cancel the downgrade to 3.5.0",
         "nothing to do",
