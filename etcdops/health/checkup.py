@@ -308,6 +308,21 @@ class Checkup:
         return {name: host.metrics for name, host in self.hosts.items() if host.metrics}
 
     @property
+    def versions(self) -> dict[str, str]:
+        """The releases that run.
+
+        Nobody knows that of an etcd from elsewhere that does not answer, or of a trial
+        build.
+        """
+        running = {name: host.running_version for name, host in self.running.items()}
+        running |= {name: status.version for name, status in self.statuses.items()}
+        return {
+            name: number
+            for name, number in running.items()
+            if re.fullmatch(r"\d+\.\d+\.\d+", number)
+        }
+
+    @property
     def is_managed(self) -> bool:
         """Whether another tool, such as kubeadm, runs the members."""
         return any(fact.manager for fact in self.hosts.values())

@@ -18,7 +18,15 @@ from etcdops.errors import Unhealthy, reason_lines
 from etcdops.health import checkup
 from etcdops.health.checkup import Checkup
 from etcdops.health.defrag import databases
-from etcdops.health.rules import backups, certificates, disks, hosts, members
+from etcdops.health.rules import (
+    backups,
+    certificates,
+    disk_space,
+    hosts,
+    latency,
+    members,
+    releases,
+)
 from etcdops.health.rules.rule import LEVELS, Finding, Rule
 from etcdops.output import count
 from etcdops.pki.handshake import Served
@@ -40,11 +48,15 @@ HOSTS = _named(
     hosts.machine,
     hosts.names,
     hosts.clock,
-    disks.room,
+    disk_space.room,
     hosts.reach,
     hosts.data,
 )
-CHECK = HOSTS | _named(disks.disk, hosts.account, members.release, certificates.pki)
+CHECK = {
+    **HOSTS,
+    "disk": latency.disk_before_deploy,
+    **_named(hosts.account, releases.release, certificates.pki),
+}
 DOCTOR = HOSTS | _named(
     members.service,
     members.boot,
@@ -54,12 +66,12 @@ DOCTOR = HOSTS | _named(
     members.lag,
     members.alarms,
     members.config,
-    members.version,
-    members.release,
-    disks.database,
-    members.disk,
-    members.peers,
-    members.requests,
+    releases.version,
+    releases.release,
+    disk_space.database,
+    latency.disk,
+    latency.peers,
+    latency.requests,
     certificates.certificates,
     certificates.served,
     certificates.trust,

@@ -28,11 +28,15 @@ from collections.abc import Callable, Iterator, Mapping
 
 from etcdops import paths
 from etcdops.errors import HostError, LockLost, OpsError
-from etcdops.runs.lock_owner import BEAT, LATE, SILENCE, Held, Owner, refusal
+from etcdops.runs.lock_owner import Held, Owner, refusal
 from etcdops.runs.record import RunRecord
 from etcdops.ssh import Fleet, Host, Session
 from etcdops.ssh.clock import steady
 
+BEAT = 5.0  # seconds between two signs of life
+SILENCE = 20.0  # seconds without one after which a host releases the lock
+# seconds of silence after which the run may have ended, so that it is worth waiting
+LATE = 2.5 * BEAT
 ANSWER = 10.0  # seconds for a host to say whether its lock is free
 TRIES = 12  # rounds in which two runs that began in the same instant compete
 ENDING = SILENCE + 10.0  # seconds to wait for the lock of a run that is silent

@@ -13,10 +13,8 @@ from datetime import timedelta
 from etcdops.errors import Locked, OpsError, Reason, join_reasons
 from etcdops.output import format_duration
 
-BEAT = 5.0  # seconds between two signs of life
-SILENCE = 20.0  # seconds without one after which a host releases the lock
-# seconds of silence after which the run may have ended, so that it is worth waiting
-LATE = 2.5 * BEAT
+# seconds of silence from which on a refusal says how long the other run was silent
+NOTABLE = 10.0
 UNKNOWN = "?"  # the lock has just been taken, and its owner is not written yet
 
 
@@ -98,7 +96,7 @@ def refusal(held: Mapping[str, Held], command: str) -> Locked:
         )
     owner = known.owner
     said = ""
-    if known.silence > BEAT * 2:
+    if known.silence > NOTABLE:
         silence = format_duration(timedelta(seconds=known.silence))
         said = f", last sign of life {silence} ago"
     age = format_duration(timedelta(seconds=known.age))

@@ -15,7 +15,6 @@ from etcdops.output import format_size
 SPACE_FOR_LOG = 256 * MIB
 IN_MEMORY = ("tmpfs", "ramfs")
 REMOTE = ("nfs", "cifs", "smb2", "fuseblk", "ceph", "9p", "v9fs")
-MAX_WRITE_SECONDS = 0.010  # etcd's recommendation for 99 of 100 writes
 
 
 def room(cluster: Checkup) -> FindingsAndSummary:
@@ -52,39 +51,6 @@ def room(cluster: Checkup) -> FindingsAndSummary:
             rooms.append(space[folder] / (1 << 30))
     if rooms:
         yield f"{min(rooms):.1f} GiB or more free for {paths.DATA_DIR}"
-
-
-def disk(cluster: Checkup) -> FindingsAndSummary:
-    """How long a write takes before there is a member; once there is one,
-    ``members.disk`` says it."""
-    medians = []
-    for name, host in cluster.hosts.items():
-        times = sorted(host.write_seconds)
-        if not times:
-            yield Finding(
-                "note",
-                "the speed of its disk could not be measured",
-                name,
-                "check that it has 1 MiB free",
-            )
-            continue
-        median = times[len(times) // 2]
-        slowest = times[len(times) * 99 // 100]
-        medians.append(median)
-        text = (
-            f"a write to its disk takes {1000 * median:.1f} ms, and the slowest of 100"
-            f" took {1000 * slowest:.1f} ms"
-        )
-        if slowest > MAX_WRITE_SECONDS:
-            yield Finding(
-                "warning" if median > MAX_WRITE_SECONDS else "note",
-                text,
-                name,
-                f"etcd needs 10 ms or less: put {paths.STATE_DIR} on an SSD, or check"
-                " which other programs use the disk",
-            )
-    if medians:
-        yield f"a write to the disk takes {1000 * max(medians):.1f} ms or less"
 
 
 def database(cluster: Checkup) -> FindingsAndSummary:
