@@ -106,7 +106,7 @@ CHANGING_SCRIPTS = {
 LISTING = r"""
 find /etc /opt /usr/local /root /home /tmp /var/tmp /var/lib -xdev \
     \( -path /var/lib/systemd -o -path /var/lib/sudo -o -path /var/lib/etcdops -o -path /tmp \
-    -o -path '/tmp/systemd-private-*' -o -path '/var/lib/etcd/*/member' \) -prune \
+    -o -path '/tmp/systemd-private-*' -o -path '/var/lib/etcd/*/member' -o -path /var/lib/etcd/member \) -prune \
     -o ! -path /var/lib -printf '%p\t%y\t%M\t%U:%G\t%s\t%T@\t%l\n' | sort
 systemctl show etcd.service --property=ActiveState,MainPID,UnitFileState,NRestarts,NeedDaemonReload
 """

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from etcdops import paths
 from etcdops.clients import access, application
 from etcdops.cluster import certificates, deploy, ports, shut_out
 from etcdops.errors import Refused
@@ -43,6 +44,7 @@ def revoke(run: Run, name: str) -> None:
     lines = [
         *(f"{member}  {access.describe(words)}" for words in commands),
         f"here  write {run.config.pki.dir}/{REVOKED}",
+        *(f"{host}  {paths.REVOKED}" for host in run.names),
         *(f"{host}  systemctl restart etcd  ({why})" for host, why in restarts.items()),
     ]
     if run.plan_only(lines, restarts=bool(restarts)):

@@ -288,7 +288,6 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
         if run.dry_run:
             run.emit({"key": key, "deleted": 0}, lambda: run.ui.data(f"delete {what}"))
             return
-        run.record_plan([f"delete {what}"])
         if matches:
             run.confirm(f"This deletes {what}")
     deleted = _write(run, f"del{flag}", name).get("deleted", 0)

@@ -256,7 +256,7 @@ def _lines_of_step(run: Run, facts: Facts, step: VersionStep) -> list[str]:
     for name, changes in RollingUpgrade(run, step).changes(facts).items():
         lines += [f"{name}  {change}" for change in changes]
         lines += [f"{name}  systemctl restart etcd  (etcd {step})"] if changes else []
-    return lines
+    return [*lines, f"here  {run.path.name}: cluster.version {step.end}"]
 
 
 def _document(config: Config, step: VersionStep) -> dict[str, Any]:

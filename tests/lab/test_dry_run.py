@@ -4,6 +4,7 @@ nothing, and the run does what the dry run has printed."""
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.cli.tasks import ns
+from tests.chaos.test_crash import lose_a_disk
 from tests.hosts import BARE, NAMES, NEW, VERSION, Hosts, Project
 from tests.lab import guide, kept, kubeadm
 from tests.lab.conftest import NewProject
@@ -109,7 +111,7 @@ LIFE = [
     Case("rotate-ca"),
     Case(f"add-member etcd04 {address('etcd04')}"),
     Case("remove-member etcd04"),
-    Case("replace-member etcd02"),
+    Case("replace-member etcd02", lose_a_disk),
     Case(f"move-member etcd02 {MOVED}", change_address(address("etcd02"), MOVED)),
     Case(
         f"move-member etcd02 {address('etcd02')}",
@@ -125,8 +127,14 @@ LIFE = [
 ]
 # They need systemd on the operator's machine: see test_upkeep_timer.py.
 ELSEWHERE = {"upkeep.schedule", "upkeep.unschedule"}
-# They change only this machine, and print each change in a run, too.
-PRINT_CHANGES = {"gen-ca", "gen-server-cert", "config", "snapshot.prune"}
+# They record no plan, and print what they change: how that reads in a dry run.
+PRINT_CHANGES = {
+    "gen-ca": ("", ""),
+    "gen-server-cert": ("", ""),
+    "config": (" is now ", " would be "),
+    "snapshot.prune": ("  deleted", "  would be deleted"),
+    "del": (r"(\d+) deleted", rf"delete \1 keys with the prefix {kept.PREFIX}"),
+}
 # Their dry runs also show what they have found.
 EXPLAIN = {"adopt", "space"}
 
@@ -168,8 +176,7 @@ def differences(project: Project, words: list[str]) -> list[str]:
     printed = project.inv(*words, "--yes").ok().lines
     task = words[0]
     if task in PRINT_CHANGES:
-        done = [line.replace(" is now ", " would be ") for line in printed]
-        done = [line.replace("  deleted", "  would be deleted") for line in done]
+        done = [re.sub(*PRINT_CHANGES[task], line) for line in printed]
     else:
         done = first_decision(project)
     if task in EXPLAIN:
@@ -177,7 +184,7 @@ def differences(project: Project, words: list[str]) -> list[str]:
     if not done or done != planned:
         wrong.append(f"the dry run has printed {planned}, the run has done {done}")
     changed = [place for place, now in state(project).items() if now != before[place]]
-    text = " ".join(planned)
+    text = re.sub("snapshot|save", "backup", " ".join(planned))
     unnamed = [place for place in changed if place not in text]
     if unnamed and task not in PRINT_CHANGES:
         wrong.append(f"the dry run does not name {unnamed}: {planned}")

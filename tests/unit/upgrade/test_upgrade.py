@@ -173,8 +173,9 @@ def test_plan_is_one_json_document(
     document = json.loads(capsys.readouterr().out)
     assert [hop["to"] for hop in document["hops"]] == ["3.6.16"]
     restart = "etcd01  systemctl restart etcd  (etcd 3.5.35 -> 3.6.16)"
+    edit = "here  config.yaml: cluster.version 3.6.16"
     assert document.get("plan") == (
-        None if plan else ["etcd01  /opt/etcd/3.6.16/  (new)", restart]
+        None if plan else ["etcd01  /opt/etcd/3.6.16/  (new)", restart, edit]
     )
 
 
