@@ -142,8 +142,8 @@ def _repeat_log(
     member = member_data.from_fields(report)
     try:
         with log.open("rb") as stream:
-            entries, applied = read_entries(stream), int(report["applied"])
-            last = write_log(entries, first, applied, new_log)
+            applied = int(report["applied"])
+            last = write_log(read_entries(stream), first, applied, new_log)
     except Refused as error:
         raise HostError(error.message, host=host.name, hint=error.hint) from None
     log.unlink()

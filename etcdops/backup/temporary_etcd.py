@@ -16,7 +16,8 @@ from etcdops.pki.ca import CA, LeafRequest
 
 # Its keys are thrown away with it. So they may be valid at any time: the clock of this
 # machine may be wrong.
-BEGINNING, LIFETIME = datetime(2000, 1, 1, tzinfo=UTC), timedelta(days=36500)
+BEGINNING = datetime(2000, 1, 1, tzinfo=UTC)
+LIFETIME = timedelta(days=36500)
 START_TIMEOUT = 300  # seconds for the temporary etcd to load its database
 
 

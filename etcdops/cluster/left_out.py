@@ -51,7 +51,8 @@ def refuse_if_unsafe(run: Run, facts: Facts, restart: Collection[str]) -> None:
     by a ``restart``."""
     if not run.left_out:
         return
-    away, voters = ", ".join(run.left_out), len(run.config.names)
+    away = ", ".join(run.left_out)
+    voters = len(run.config.names)
     if not any(fact.has_data for fact in facts.values()):
         raise Refused(
             f"a new cluster needs all of its hosts, also {away}",

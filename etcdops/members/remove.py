@@ -253,7 +253,8 @@ def require_removable(
     rest = [
         other for other in survey.members if not other.learner and other.id != member.id
     ]
-    healthy, needed = sum(other.id in healthy_ids for other in rest), quorum(len(rest))
+    healthy = sum(other.id in healthy_ids for other in rest)
+    needed = quorum(len(rest))
     if member.learner or healthy >= needed:
         return
     why = (

@@ -85,7 +85,8 @@ def connect(shell: ssh.Host, member: Member, pki: Path, role: str) -> Connect:
 @pytest.fixture(scope="session")
 def unknown_client(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A client certificate like the operator's, from a CA that no member trusts."""
-    now, day = datetime.now(UTC), timedelta(days=1)
+    now = datetime.now(UTC)
+    day = timedelta(days=1)
     ca = CA.create("etcd client CA", "ecdsa-p256", day, now)
     pair = ca.issue(LeafRequest("client", "root"), "ecdsa-p256", day, now).pem
     folder = tmp_path_factory.mktemp("unknown_client")
