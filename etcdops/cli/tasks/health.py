@@ -272,9 +272,10 @@ def compact(run: Run, keep: int = 1000) -> None:
 def space(run: Run) -> None:
     """Show database sizes; if the quota is full, make room.
 
-    If the alarm NOSPACE is raised, it makes a backup, deletes all old revisions
-    (current values stay), and defragments every member. If there is enough space
-    then, it ends the alarm and tests that every member accepts writes.
+    If more than 80 % of the quota is used, or the alarm NOSPACE is raised, it makes
+    a backup, deletes all old revisions (current values stay), and defragments every
+    member, without a question. If there is enough space then, it ends the alarm and
+    tests that every member accepts writes.
     """
     from etcdops.health.space import space
 
