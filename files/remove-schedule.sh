@@ -1,7 +1,12 @@
 # Removes scheduled backups from this host. A backup that is being made is stopped; existing backups stay.
 #   $@ the programs, their units, and the links that start them at boot
 set -eu
-case $* in *etcdops-times.timer*) systemctl stop etcdops-times.timer 2>/dev/null || : ;; esac # beside a container
+case $* in *etcdops-times.timer*) # beside a container: nobody would delete the old files of its log any more
+    systemctl stop etcdops-times.timer etcdops-times.service 2>/dev/null || :
+    find_member || :
+    rm -rf -- "$wal_folder/../old-wal" /var/lib/etcdops/times*
+    ;;
+esac
 systemctl disable --now --quiet etcdops-backup.timer 2>/dev/null || :
 systemctl stop etcdops-backup.service 2>/dev/null || :
 systemctl clean --what=state etcdops-backup.timer 2>/dev/null || : # the time of the last run

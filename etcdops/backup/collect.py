@@ -16,14 +16,13 @@ from etcdops.runs.run import Run
 def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
     """Copy these backups, each from the host that has it, verify them, and store them.
 
-    The oldest comes first, so that this machine remembers the newest as its last one.
     One that is damaged or gone does not stop the others. ``HostsFailed`` names each of
     these at the end. A full disk of this machine does.
     """
     failed: list[OpsError] = []
     with open_store(run.config) as store, run.ui.transfer("store") as progress:
         last_backup.refuse_other_store(run.config, store)
-        for name, manifest in sorted(wanted, key=lambda pair: pair[1].taken):
+        for name, manifest in wanted:
             with folder.workspace_for(run.config) as work:
                 try:
                     path, _ = backups_on_hosts.copy(run, name, manifest, work)
@@ -32,7 +31,9 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
                     failed += error.reasons
                     continue
                 stored = store.add(path, manifest, progress)
-                last_backup.remember(run.config, store, stored)
+                last = last_backup.LastBackup.read(run.config)
+                if not last or last.manifest.taken < stored.taken:
+                    last_backup.remember(run.config, store, stored)
                 run.ui.line(f"{stored.name}, from {name}")
     if failed:
         raise HostsFailed(failed)

@@ -202,12 +202,12 @@ def _stop(process: subprocess.Popen[str]) -> None:
 def _run_on_member(
     run: Run, snapshot: Snapshot, arguments: list[str]
 ) -> tuple[str, str]:
-    """Run the drill on the host of a follower, or of the leader if no other can be
-    reached: its name and the output."""
+    """Run the drill on the host of a follower, or of the leader if no other
+    runs: its name and the output."""
     views = run.fleet.try_all(health_gate.ask)
     if not views:
         views.raise_errors()
-    name = min(views, key=lambda name: views[name].is_leader)
+    name = min(views, key=lambda name: (not views[name].status, views[name].is_leader))
     drill_script = paths.script("temporary-etcd", "drill")
     script = f"DRILL=$(cat <<'END_OF_DRILL'\n{drill_script}\nEND_OF_DRILL\n)\n{ON_HOST}"
     stdin = chain((certificates(),), read_chunks(snapshot.path))

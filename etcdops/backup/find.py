@@ -130,15 +130,18 @@ class Backups:
 
     def _from_host(self, which: str) -> Snapshot | None:
         """The backup with the name ``which``, if only the host of a member has it."""
-        document = f"{which}.json"
-        if not FILE_NAME.fullmatch(document) or document in self.store.files():
+        name = which.removesuffix(".db")
+        document = f"{name}.json"
+        if not FILE_NAME.fullmatch(document) or Path(which).exists():
+            return None
+        if document in self.store.files():
             return None
         for host, manifests in backups_on_hosts.manifests_by_host(self.run).items():
             for manifest in manifests:
-                if manifest.name == which:
-                    self.run.ui.step(f"Verify {which}, from {host}")
+                if manifest.name == name:
+                    self.run.ui.step(f"Verify {name}, from {host}")
                     copied = backups_on_hosts.copy(self.run, host, manifest, self.work)
-                    return Snapshot(which, *copied, manifest)
+                    return Snapshot(name, *copied, manifest)
         return None
 
     def _from_file(self, path: Path) -> Snapshot:

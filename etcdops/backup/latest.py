@@ -117,9 +117,8 @@ def warn_of_doubts(
 def newer_on_hosts(run: Run) -> str:
     """Where there may be newer backups than those in the store."""
     return (
-        "if backups are scheduled, the hosts may have newer ones in"
-        f" {run.config.backup.schedule.dir}: copy NAME.db and NAME.json from there to"
-        " this machine, and name ./NAME.db instead of latest"
+        "if backups are scheduled, the hosts may have newer ones: inv ssh all ls"
+        f" {run.config.backup.schedule.dir}; then name one instead of latest"
     )
 
 

@@ -8,10 +8,11 @@ between. A restore begins another cluster, with another id, whatever its revisio
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
+from operator import attrgetter
 from typing import ClassVar
 
 from etcdops import paths
@@ -19,6 +20,7 @@ from etcdops.backup import schedule_status
 from etcdops.backup.last_backup import LastBackup
 from etcdops.backup.manifest import Manifest
 from etcdops.cluster import health_gate
+from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.etcd.cluster_health import Views, has_quorum, statuses_of
 from etcdops.etcd.etcdctl import EndpointStatus, View
@@ -45,6 +47,12 @@ class Reached:
     behind_since: datetime | None = None
     way: str = ""  # the command that brings this revision back
     taken: datetime | None = None  # if it is a backup
+    fell_to: int = 0  # the revision at which it was first seen behind that, if known
+
+    def was_lost_with(self, taken: datetime, revision: int) -> bool:
+        """Whether a backup of this time and revision has some of the lost writes."""
+        since = self.behind_since
+        return since is not None and taken < since and revision > self.fell_to
 
 
 class FellBehind(LocalRecord):
@@ -155,10 +163,10 @@ def compare(
         return None
     furthest = max(behind, key=lambda one: one.revision)
     revision = now[furthest.cluster_id]
-    since = furthest.behind_since
+    furthest = replace(furthest, fell_to=max(one.fell_to for one in behind))
 
     def has_missing_writes(one: Reached) -> bool:
-        if since and one.taken and one.taken < since:
+        if one.taken and furthest.was_lost_with(one.taken, one.revision):
             return True
         return one.revision > revision or one.revision == furthest.revision
 
@@ -203,16 +211,31 @@ def find(
             reached += map(of_backup, store.manifests())
     missing = compare(run.fleet.try_all(health_gate.ask, list(views)), reached)
     if missing and not (seen and seen.furthest.revision == missing.furthest.revision):
-        _remember(run, missing.furthest)
+        _remember(run, missing)
     return missing
 
 
-def _remember(run: Run, furthest: Reached) -> None:
-    since = furthest.behind_since or run.now()
-    # Its way may no longer work then: the backup may be deleted.
-    record = FellBehind(furthest=replace(furthest, behind_since=since, way=""))
+def _remember(run: Run, missing: MissingWrites) -> None:
+    # Its way may no longer work later: the backup may be deleted.
+    furthest = replace(missing.furthest, way="")
+    if not furthest.behind_since:
+        furthest = replace(furthest, behind_since=run.now(), fell_to=missing.revision)
     with suppress(OpsError):  # not everybody may write beside config.yaml
-        record.write(run.config)
+        FellBehind(furthest=furthest).write(run.config)
+
+
+def backups_to_keep(config: Config, backups: Iterable[Manifest]) -> list[Manifest]:
+    """The backup that has most of the missing writes, if there is one: it must not be
+    deleted."""
+    seen = FellBehind.read(config)
+    useful = [
+        backup
+        for backup in backups
+        if seen
+        and backup.cluster_id == f"{seen.furthest.cluster_id:x}"
+        and seen.furthest.was_lost_with(backup.taken, backup.revision)
+    ]
+    return sorted(useful, key=attrgetter("revision"))[-1:]
 
 
 def refuse_to_set_aside(run: Run, name: str) -> None:

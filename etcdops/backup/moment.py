@@ -102,10 +102,12 @@ def parse_time(text: str, now: datetime | None, flag: str = "--at") -> datetime:
     return parsed
 
 
-def parse_since(run: Run, text: str) -> datetime:
-    """The time of ``--since`` by the clocks of the hosts."""
+def parse_since(run: Run, text: str, names: Sequence[str]) -> datetime:
+    """The time of ``--since`` by the clocks of these hosts."""
     parse_time(text, None, "--since")  # a mistake is said before any host is asked
-    run.fleet.try_all(lambda host: host.run(":"))  # every answer has the host's time
+    run.fleet.try_all(
+        lambda host: host.run(":"), names
+    )  # every answer has the host's time
     return parse_time(text, run.now(), "--since")
 
 

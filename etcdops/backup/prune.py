@@ -7,6 +7,7 @@ from datetime import datetime
 
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest, by_age
+from etcdops.backup.missing_writes import backups_to_keep
 from etcdops.backup.own_backups import (
     UNKNOWN,
     backups_of_others,
@@ -48,7 +49,7 @@ def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
         run.ui.result(f"{backup.name}  kept: {why}")
     for what in store.damaged:
         run.ui.warn(f"{what}; not deleted")
-    for backup, why in kept(own, rule, run.now()):
+    for backup, why in kept(own, rule, run.now(), backups_to_keep(run.config, own)):
         run.ui.result(f"{backup.name}  kept: {why}")
     if not deleted:
         run.ui.result("nothing to do")
@@ -64,17 +65,21 @@ def prune_store(
     is the id of this cluster, if known.
     """
     own = own_backups(run, store.manifests(), id_, certain=True)
-    for manifest in expired(own, rule or run.config.backup.keep, run.now()):
+    needed = backups_to_keep(run.config, own)
+    for manifest in expired(own, rule or run.config.backup.keep, run.now(), needed):
         if not run.dry_run:
             store.remove(manifest)
         yield manifest.name
 
 
 def expired(
-    manifests: Collection[Manifest], keep: KeepSection, now: datetime
+    manifests: Collection[Manifest],
+    keep: KeepSection,
+    now: datetime,
+    needed: Iterable[Manifest] = (),
 ) -> list[Manifest]:
     """The backups to delete, oldest first; none if ``keep`` is empty."""
-    kept_names = {backup.name for backup, _ in kept(manifests, keep, now)}
+    kept_names = {backup.name for backup, _ in kept(manifests, keep, now, needed)}
     return sorted(
         (manifest for manifest in manifests if manifest.name not in kept_names),
         key=by_age,
@@ -82,14 +87,18 @@ def expired(
 
 
 def kept(
-    manifests: Iterable[Manifest], keep: KeepSection, now: datetime
+    manifests: Iterable[Manifest],
+    keep: KeepSection,
+    now: datetime,
+    needed: Iterable[Manifest] = (),
 ) -> list[tuple[Manifest, str]]:
     """The backups of a cluster to keep, newest first, each with the reason.
 
     Besides what ``keep`` asks for, these are: the last one of each cluster id, because
     a cluster may have been created anew, without data; those that are dated in the
     future, because either clock may be wrong; and the highest revision of each id,
-    which is the last one if it was dated too early.
+    which is the last one if it was dated too early. And those that are ``needed``,
+    because they have writes that the cluster has lost.
     """
     newest_first = sorted(manifests, key=by_age, reverse=True)
     if not keep.deletes:
@@ -117,6 +126,8 @@ def kept(
             first.setdefault(name_group(backup), backup)
         for group, backup in list(first.items())[:count]:
             reasons.setdefault(backup.name, f"{what} of {group}")
+    for backup in needed:
+        reasons.setdefault(backup.name, "it has writes that the cluster has lost")
     return [
         (backup, reasons[backup.name])
         for backup in newest_first

@@ -57,7 +57,9 @@ def logs(
         raise UsageError("--lines must be at least 1")
     begin = "@0"
     if since:
-        begin = f"@{moment.parse_since(run, since).timestamp():.0f}"
+        begin = (
+            f"@{moment.parse_since(run, since, members or run.names).timestamp():.0f}"
+        )
     names = members or run.names
     if follow:
         which = f"--since={begin}" if since else f"--lines={lines}"
@@ -93,7 +95,8 @@ def readable(line: str, name: str) -> str:
     text = line.partition(" ")[2]
     with suppress(ValueError, KeyError, TypeError, AttributeError):
         fields = json.loads(text.partition(": ")[2])
-        level, message = fields.pop("level"), fields.pop("msg")
+        level = fields.pop("level")
+        message = fields.pop("msg")
         details = [
             f"{field}={value}"
             for field, value in fields.items()

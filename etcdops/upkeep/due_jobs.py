@@ -18,6 +18,7 @@ from etcdops.backup.collect import collect
 from etcdops.backup.drill import drill
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.missing_writes import backups_to_keep
 from etcdops.backup.own_backups import own_backups
 from etcdops.backup.prune import expired, kept, prune
 from etcdops.backup.stores.encrypted import IDENTITY
@@ -70,7 +71,7 @@ def take_look(run: Run, *, backups_on_hosts: bool = True) -> Look:
 
     Without ``backups_on_hosts``, only those in the store count.
     """
-    cluster = checkup.collect(run, "schedule-status", "how-far-back")
+    cluster = checkup.collect(run, "schedule-status", "how-far-back", "reached")
     look = Look(
         **vars(checkup.with_store(run, cluster)),
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},
@@ -231,7 +232,8 @@ def prune_due(look: Look) -> str:
     """Never under the alarm CORRUPT: an old backup may be the last good one."""
     if is_corrupt(look.answers):
         return ""
-    old = expired(look.backups, look.config.backup.keep, look.now)
+    needed = backups_to_keep(look.config, look.backups)
+    old = expired(look.backups, look.config.backup.keep, look.now, needed)
     return first([backup.name for backup in old if backup.name in look.stored])
 
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager, redirect_stdout, suppress
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
 
-from etcdops.backup import schedule_status
+from etcdops.backup import missing_writes, schedule_status
 from etcdops.backup.how_far_back import describe_begin, how_far_back
 from etcdops.backup.metrics import record
 from etcdops.errors import (
@@ -237,6 +237,8 @@ def _report(run: Run, look: Look, results: Sequence[JobResult]) -> None:
     run.emit(document, show)
     if not health:
         raise Unhealthy(f"the cluster is not healthy: {health}", hint="inv status")
+    if missing := missing_writes.find(run, views, stored):
+        raise Unhealthy(missing.reason.message, hint=missing.reason.hint)
     if left := [result for result in results if result.exit_code]:
         error = OpsError(
             f"left to you: {', '.join(result.job for result in left)}",

@@ -211,6 +211,7 @@ def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
     assert "in its log since" in done.stderr
     assert ours.inv("get", "/a").ok().lines == ["precious"]
     ours.inv("snapshot.unschedule").ok()
+    assert set(hosts.each(KEPT_LOG).values()) == {""}
     assert set(hosts.each("ls /etc/systemd/system | grep etcdops; true").values()) == {
         ""
     }

@@ -63,6 +63,9 @@ def test_whole_disks_come_back_and_clients_go_on(
     for number in range(3):
         cluster.etcdctl("etcd01", f"put /other {number}")
     cluster.inv("status").failed(5, *advice)
+    cluster.inv("upkeep").failed(5, *advice)
+    cluster.inv("backup").ok()
+    cluster.inv("snapshot.prune", "--keep=1").ok()
     cluster.inv("restore", name, "--yes").ok()
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n1"
     cluster.inv("status").ok()

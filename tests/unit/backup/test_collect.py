@@ -4,6 +4,7 @@ is room."""
 from __future__ import annotations
 
 import shutil
+from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -12,6 +13,7 @@ import pytest
 
 from etcdops.backup import backups_on_hosts, collect
 from etcdops.backup.fetch_file import MIN_FREE
+from etcdops.backup.last_backup import LastBackup
 from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
 from etcdops.ssh import Completed
 from tests.unit.fleet import FakeFleet, run_of
@@ -72,6 +74,15 @@ def test_a_full_disk_here_is_not_blamed_on_a_host(
     with pytest.raises(OpsError) as caught:
         collect_from(tmp_path, "etcd01", "etcd02")
     assert str(caught.value) == "No space left on device"
+
+
+def test_an_older_backup_does_not_become_the_last_one(tmp_path: Path) -> None:
+    newer = manifest(taken=GOOD.taken + timedelta(hours=1))
+    LastBackup(store="elsewhere", manifest=newer).write(config(tmp_path))
+    collect_from(tmp_path, "etcd01")
+    last = LastBackup.read(config(tmp_path))
+    assert last
+    assert last.manifest == newer
 
 
 def test_nothing_is_stored_below_a_disk_that_is_not_mounted(tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -17,7 +17,9 @@ from etcdops.backup.missing_writes import (
     of_members_ahead,
     of_records,
 )
+from etcdops.backup.prune import expired
 from etcdops.cluster import health_gate
+from etcdops.config.settings import KeepSection
 from etcdops.errors import Refused
 from etcdops.etcd.etcdctl import View
 from etcdops.runs.run import Run
@@ -125,6 +127,27 @@ def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
     assert missing
     assert "the cluster was no longer at 200" in missing.reason.message
     assert missing.reason.hint == f"inv restore {newer[0].name}"
+
+
+def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
+    tmp_path: Path,
+) -> None:
+    older, good, later = (
+        manifest(revision=revision, cluster_id=f"{CLUSTER_ID:x}", taken=taken)
+        for revision, taken in (
+            (100, datetime.now(UTC) - timedelta(hours=2)),
+            (200, datetime.now(UTC) - timedelta(hours=1)),
+            (400, datetime.now(UTC) + timedelta(minutes=1)),
+        )
+    )
+    behind, further = Answers(at(*SAME)), Answers(at(*[(450, 900)] * 3))
+    assert find(run_with(tmp_path, behind), behind, [older, good])
+    backups = [older, good, later]
+    needed = missing_writes.backups_to_keep(config(tmp_path), backups)
+    assert expired(backups, KeepSection(last=1), later.taken, needed) == [older]
+    missing = find(run_with(tmp_path, further), further, [older, later])
+    assert missing
+    assert missing.reason.hint.endswith("inv snapshot.list")
 
 
 def test_data_that_nobody_can_read_is_not_set_aside(

@@ -327,10 +327,7 @@ def test_restore_warns_if_a_backup_of_before_may_be_newer(
     assert "higher revision" not in capsys.readouterr().err
 
 
-HOSTS = (
-    "the hosts may have newer ones in /var/backups/etcd: copy NAME.db and NAME.json"
-    " from there to this machine"
-)
+HOSTS = "the hosts may have newer ones: inv ssh all ls /var/backups/etcd; then name one"
 
 
 def test_restore_warns_that_hosts_may_have_newer_backups(
