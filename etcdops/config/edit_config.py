@@ -1,5 +1,4 @@
-"""Write a first config.yaml, and edit it: add, remove or move a member, change the
-release or TLS.
+"""Edit config.yaml: add, remove or move a member, change a setting.
 
 ``yaml_edit`` changes the text. The new text is accepted only if it means what was asked
 for, and nothing else changes.
@@ -7,7 +6,6 @@ for, and nothing else changes.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import re
@@ -20,7 +18,7 @@ from pathlib import Path
 
 from ruamel.yaml.error import YAMLError
 
-from etcdops import atomic_file, file_encoding, paths, program_name
+from etcdops import atomic_file, file_encoding
 from etcdops.config import yaml_edit
 from etcdops.config.load import (
     ConfigError,
@@ -31,9 +29,7 @@ from etcdops.config.load import (
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Refused, UsageError
 from etcdops.etcd.flags import is_setting
-from etcdops.etcd.releases import NEWEST
 
-EXAMPLE = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
 # what brings a changed setting to the hosts, or to the timer on this machine
 TASKS_AFTER = {
     "cluster.": "deploy",
@@ -41,12 +37,6 @@ TASKS_AFTER = {
     "backup.schedule.": "snapshot.schedule",
     "upkeep.": "upkeep.schedule",
     "notify.": "upkeep.schedule and inv snapshot.schedule",
-}
-# SHA-256 of the config.yaml that the project ships for virtual machines, now and in
-# earlier releases
-PRACTICE = {
-    "ad56a2496bd3f1a9d8307399048e21f58ef1436f6776dc019bd4ec7773f232db",
-    "55705a12348df52eef0c7713ee0fd89ab5e625357dd396849247664185abb0b1",
 }
 
 
@@ -285,46 +275,3 @@ def _changed(path: Path) -> Refused:
         f"{path}: was changed while this ran, so it was not written",
         hint="run the same command again",
     )
-
-
-def is_practice(content: bytes) -> bool:
-    """Whether this is the config.yaml that the project ships, and nobody has changed
-    it: it may be replaced."""
-    return hashlib.sha256(content).hexdigest() in PRACTICE
-
-
-def write_new(path: Path, hosts: str) -> str:
-    """Write ``path`` for members at ``hosts``, addresses with commas between them;
-    return what to do next."""
-    if path.is_symlink() or (path.exists() and not is_practice(path.read_bytes())):
-        variable = "ETCDOPS_CONFIG"
-        named = f", and {variable} names it" if os.environ.get(variable) else ""
-        raise Refused(
-            f"{path} exists already{named}",
-            hint="to write another file: inv -f FILE init",
-        )
-    addresses = [address.strip() for address in hosts.split(",") if address.strip()]
-    # the tasks that edit the file load it while they wait for the hosts
-    from jinja2 import Template
-
-    template = Template(
-        (paths.TEMPLATES / "config.yaml.j2").read_text(encoding="utf-8"),
-        keep_trailing_newline=True,
-    )
-    # clusters that share a folder have keys and backups of their own
-    suffix = "" if path.name == "config.yaml" else f"-{path.stem}"
-    text = template.render(
-        suffix=suffix,
-        program=program_name.NAME,
-        version=NEWEST["3.6"],
-        addresses=addresses or EXAMPLE,
-    )
-    try:
-        parse_config(text, path)
-    except ConfigError as error:  # the only text in it that we have not written
-        raise UsageError(
-            "--hosts: " + "; ".join(problem.message for problem in error.problems)
-        ) from None
-    atomic_file.write([atomic_file.NewFile(path, text.encode(), 0o644)])
-    first = "" if addresses else "write the addresses of your hosts into it, then "
-    return f"wrote {path}; next: {first}inv check"

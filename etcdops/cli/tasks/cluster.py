@@ -24,7 +24,7 @@ def init(run: Run, hosts: str = "") -> None:
     It has comments that say what to fill in. A config.yaml that is there already
     is not changed, and no host is touched.
     """
-    from etcdops.config.edit_config import write_new
+    from etcdops.config.init import write_new
 
     run.ui.result(write_new(run.path, hosts))
 

@@ -27,7 +27,7 @@ from etcdops.cluster.adopt.running_etcd import (
     parse_host,
     parse_member,
 )
-from etcdops.config.edit_config import is_practice
+from etcdops.config.init import is_practice
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.errors import OpsError, Refused, UsageError

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.config.edit_config import EXAMPLE, write_new
+from etcdops.config.init import EXAMPLE, write_new
 from etcdops.config.load import load_config
 from etcdops.errors import Refused, UsageError
 
