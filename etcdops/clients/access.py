@@ -14,6 +14,7 @@ from etcdops.cluster import auth_state, health_gate
 from etcdops.errors import HostError, Refused
 from etcdops.etcd.key_format import range_end
 from etcdops.hosts import script_report
+from etcdops.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.runs.run import Run
 
 SCRIPT = r"""
@@ -77,9 +78,7 @@ def read(run: Run, names: Sequence[str] = ()) -> tuple[str, Access]:
     """What the cluster knows of these users, or of all, and the name of the first
     member that could tell."""
     script = auth_state.IS_ON_SCRIPT + SCRIPT
-    answers = run.fleet.try_all(
-        lambda host: parse(auth_state.run_client(host, script, *names))
-    )
+    answers = run.fleet.try_all(lambda host: parse(run_client(host, script, *names)))
     if not answers:
         health_gate.require_quorum(run, HostError)
         answers.raise_errors()
@@ -200,4 +199,4 @@ def change(
     add` reads the password."""
     for words in commands:
         stdin = f"{password}\n".encode()
-        auth_state.etcdctl(run.fleet[member], *words, stdin=stdin)
+        etcdctl(run.fleet[member], *words, stdin=stdin)

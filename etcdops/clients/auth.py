@@ -17,7 +17,6 @@ from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
 from etcdops.clients import access, application, auth_refusals
 from etcdops.cluster import auth_state
-from etcdops.cluster.auth_state import etcdctl
 from etcdops.errors import OpsError, Refused, Unhealthy
 from etcdops.etcd import credentials
 from etcdops.etcd.cluster_health import check_health
@@ -25,6 +24,7 @@ from etcdops.etcd.credentials import ROOT, Credentials
 from etcdops.etcd.etcdctl import View
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, gather, views_of
+from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run, password_prompt
 
 # temporary, with the role root: it can turn authentication off again

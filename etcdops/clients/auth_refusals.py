@@ -17,6 +17,7 @@ from etcdops.etcd.credentials import PASSWORD, ROOT
 from etcdops.hosts import backup_units, script_report
 from etcdops.hosts.facts import HostFacts
 from etcdops.hosts.resources import diff
+from etcdops.hosts.run_etcdctl import run_client
 from etcdops.restore import on_host
 from etcdops.runs.run import Run
 
@@ -105,13 +106,11 @@ def look(run: Run, facts: Mapping[str, HostFacts]) -> InUse:
     prefixes = [prefix for program in PROGRAMS.values() for prefix in program.prefixes]
     of_patroni = [*PROGRAMS[patroni.PROGRAM].prefixes, *patroni.prefixes(run)]
     host = run.fleet[run.names[0]]
-    client = paths.script("client")
-    keys = host.run_with_credentials(client + SCRIPT, *prefixes)
-    postgres = host.run_with_credentials(client + patroni.SCRIPT, *of_patroni)
+    keys = script_report.values(run_client(host, SCRIPT, *prefixes))
     return InUse(
         sorted(connected - own),
-        [key for key in script_report.values(keys.stdout).values() if key],
-        patroni.parse(postgres.stdout),
+        [key for key in keys.values() if key],
+        patroni.parse(run_client(host, patroni.SCRIPT, *of_patroni)),
         application.read_all(run.keystore) if run.config.cluster.tls else (),
     )
 

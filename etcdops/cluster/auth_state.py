@@ -1,14 +1,12 @@
-"""Whether etcd's authentication is on, and etcdctl commands that need the role root."""
+"""Whether etcd's authentication is on."""
 
 from __future__ import annotations
 
 import base64
 from dataclasses import dataclass
 
-from etcdops import paths
-from etcdops.errors import HostError
-from etcdops.etcd.etcdctl import reason
 from etcdops.hosts import script_report
+from etcdops.hosts.run_etcdctl import run_client
 from etcdops.pki import read_certificate
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
@@ -28,7 +26,6 @@ report required "$value"
 certificate=$(sed -n '/BEGIN CERT/,/END CERT/p' $pair.pem 2>/dev/null | base64 -w0)
 report certificate "$certificate"
 """
-COMMAND = '\nclient --command-timeout=10s "$@"'
 
 
 @dataclass(frozen=True)
@@ -49,35 +46,9 @@ def is_on(run: Run) -> bool:
 
 def read_states(run: Run) -> dict[str, AuthState]:
     def read(host: Host) -> AuthState:
-        answer = host.run_with_credentials(
-            paths.script("client") + IS_ON_SCRIPT + STATE_SCRIPT
-        ).stdout
-        values = script_report.values(answer)
+        values = script_report.values(run_client(host, IS_ON_SCRIPT + STATE_SCRIPT))
         pem = base64.b64decode(values["certificate"])
         common_name = read_certificate.inspect(pem).common_name if pem.strip() else ""
         return AuthState("on" in values, values["required"] == "true", common_name)
 
     return run.fleet.all(read)
-
-
-def etcdctl(host: Host, *words: str, stdin: bytes = b"") -> str:
-    """The output of one command on this host."""
-    return run_client(
-        host, COMMAND, *words, stdin=stdin, failed=f"etcdctl {' '.join(words[:2])}: "
-    )
-
-
-def run_client(
-    host: Host, script: str, *words: str, stdin: bytes = b"", failed: str = ""
-) -> str:
-    """The output of a script that uses files/client.sh.
-
-    An error says what has ``failed``, and etcd's reason.
-    """
-    done = host.run_with_credentials(
-        paths.script("client") + script, *words, stdin=stdin, check=False
-    )
-    if done.rc == 0:
-        return done.stdout
-    why = reason(done.stderr, done.rc)
-    raise host.credentials.denial(why) or HostError(f"{failed}{why}", hint="inv status")

@@ -7,15 +7,14 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 
 from etcdops.cluster import health_gate
-from etcdops.cluster.auth_state import run_client
 from etcdops.errors import Reason, Refused, Unhealthy
 from etcdops.etcd import cluster_health
 from etcdops.etcd.cluster_health import Views, check_health
 from etcdops.etcd.etcdctl import View
+from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run
 
 MAX_REQUESTS = 3
-SCRIPT = '\nclient --command-timeout=5s move-leader "$1"'
 
 
 def move_leader(run: Run, to: str) -> None:
@@ -76,7 +75,10 @@ def _request(
     failed = f"did not hand over to {target}: "
     for further in reversed(range(MAX_REQUESTS)):
         answer = run.fleet.try_all(
-            lambda host: run_client(host, SCRIPT, target_id, failed=failed), [leader]
+            lambda host: etcdctl(
+                host, "move-leader", target_id, seconds=5, failed=failed
+            ),
+            [leader],
         )
         if not answer.errors:
             return

@@ -10,13 +10,13 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.cluster import health_gate
 from etcdops.errors import Reason, Unhealthy
 from etcdops.etcd.cluster_health import Views, quorum
 from etcdops.etcd.etcdctl import parse_hashkv
 from etcdops.hosts import script_report
+from etcdops.hosts.run_etcdctl import run_client
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -60,11 +60,7 @@ def ask(host: Host, revision: int) -> MemberData:
 
     Works without a quorum.
     """
-    return parse(
-        host.run_with_credentials(
-            paths.script("client") + SCRIPT, str(revision), timeout=120
-        ).stdout
-    )
+    return parse(run_client(host, SCRIPT, str(revision), timeout=120))
 
 
 def parse(text: str) -> MemberData:

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import time
 
-from etcdops import paths
 from etcdops.cluster import health_gate
-from etcdops.errors import HostError, UsageError
-from etcdops.etcd import cluster_health, etcdctl, messages
+from etcdops.errors import UsageError
+from etcdops.etcd import cluster_health, messages
+from etcdops.hosts.run_etcdctl import EtcdctlFailed, run_client
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -20,7 +20,7 @@ QUIET_SECONDS = 1.0
 NOISE = 256 << 10
 
 # etcd refuses to read a revision that has been compacted.
-READ = '\nclient --command-timeout=10s get --rev="$(($1 - 1))" etcdops'
+READ = 'client --command-timeout=10s get --rev="$(($1 - 1))" etcdops'
 # From then on, `inv snapshot.changes` needs a newer record of the revision.
 COMPACT = f"""
 client --command-timeout={COMPACT_TIMEOUT}s compact --physical "$1" || exit
@@ -59,18 +59,16 @@ def _has_history(run: Run, name: str, script: str, target: int) -> bool:
     is compacted already."""
 
     def work(host: Host) -> bool:
-        done = host.run_with_credentials(
-            paths.script("client") + script,
-            str(target),
-            timeout=COMPACT_TIMEOUT + 60,
-            check=False,
-        )
-        if done.rc != 0 and messages.IS_COMPACTED not in done.stderr:
-            why = etcdctl.reason(done.stderr, done.rc)
-            raise HostError(
-                f"did not compact to revision {target}: {why}", hint="inv status"
+        failed = f"did not compact to revision {target}: "
+        try:
+            run_client(
+                host, script, str(target), timeout=COMPACT_TIMEOUT + 60, failed=failed
             )
-        return done.rc == 0
+        except EtcdctlFailed as error:
+            if messages.IS_COMPACTED not in error.why:
+                raise
+            return False
+        return True
 
     return run.fleet.on(name, work)
 

@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 
 from etcdops import paths
 from etcdops.cluster import health_gate, leader
-from etcdops.errors import HostError, OpsError, Refused
-from etcdops.etcd import etcdctl, messages
+from etcdops.errors import OpsError, Refused
+from etcdops.etcd import messages
 from etcdops.etcd.cluster_health import (
     check_health,
     leader_last,
@@ -23,6 +23,7 @@ from etcdops.etcd.cluster_health import (
 from etcdops.etcd.database import MIB, DatabaseSize, quota
 from etcdops.etcd.etcdctl import View
 from etcdops.hosts.facts import HostFacts, read_facts
+from etcdops.hosts.run_etcdctl import EtcdctlFailed, etcdctl
 from etcdops.output import format_size
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
@@ -149,13 +150,11 @@ def _shrink_one(run: Run, name: str) -> str:
 
 def _defragment(host: Host, used: int) -> bool:
     """False if etcdctl gave up waiting."""
-    timeout = 60 + 20 * used / (1 << 30)
-    done = host.run_with_credentials(
-        paths.script("client") + '\nclient --command-timeout="$1s" defrag',
-        f"{timeout:.0f}",
-        timeout=timeout + 60,
-        check=False,
-    )
-    if done.rc != 0 and messages.TIMED_OUT not in done.stderr:
-        raise HostError(f"did not defragment: {etcdctl.reason(done.stderr, done.rc)}")
-    return done.rc == 0
+    seconds = round(60 + 20 * used / (1 << 30))
+    try:
+        etcdctl(host, "defrag", seconds=seconds, failed="did not defragment: ")
+    except EtcdctlFailed as error:
+        if messages.TIMED_OUT not in error.why:
+            raise
+        return False
+    return True

@@ -7,7 +7,6 @@ the database, none of this makes it smaller.
 
 from __future__ import annotations
 
-from etcdops import paths
 from etcdops.backup import create
 from etcdops.cluster import health_gate
 from etcdops.errors import HostError, Refused, Unhealthy
@@ -21,6 +20,7 @@ from etcdops.etcd.etcdctl import CORRUPT, Alarm
 from etcdops.health.alarms import find_alarms
 from etcdops.health.compact import compact
 from etcdops.health.defrag import read_databases, shrink
+from etcdops.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.output import format_size
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
@@ -37,8 +37,6 @@ client --command-timeout=10s alarm disarm
 """
 
 STILL_FULL = "there is still not enough space"
-# Without space, a lease is refused like a write. It leaves no key, and ends after 10 s.
-TEST_WRITE = "\nclient --command-timeout=10s lease grant 10 >/dev/null"
 
 
 def space(run: Run) -> None:
@@ -91,9 +89,8 @@ def _end_alarm(run: Run) -> None:
     if raised:
         run.ui.step("End the alarm")
         run.fleet.on(run.names[0], _disarm_nospace)
-    run.fleet.all(
-        lambda host: host.run_with_credentials(paths.script("client") + TEST_WRITE)
-    )
+    # Without space, a lease is refused like a write. It leaves no key behind.
+    run.fleet.all(lambda host: etcdctl(host, "lease", "grant", "10"))
     health_gate.wait_healthy(run)
     databases, _ = _look(run)
     if warning := filled_by_keys(databases):
@@ -126,12 +123,7 @@ def _disarm_nospace(host: Host) -> None:
 
     If there is still no space, the next write raises it again.
     """
-    done = host.run_with_credentials(paths.script("client") + DISARM, check=False)
-    if done.rc != 0:
-        raise HostError(
-            f"the alarm was not ended: {done.stderr.strip()}", hint="inv alarms"
-        )
-    if CORRUPT in done.stdout:
+    if CORRUPT in run_client(host, DISARM, failed="the alarm was not ended: "):
         raise HostError(
             "the alarm CORRUPT was raised at the same moment, and was ended together"
             " with NOSPACE",

@@ -24,7 +24,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.errors import HostError, Reason, Refused
 from etcdops.etcd import cluster_health, messages
 from etcdops.etcd.cluster_health import Views, check_health, quorum
-from etcdops.etcd.etcdctl import ClusterMember, View, reason
+from etcdops.etcd.etcdctl import ClusterMember, View
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.facts import (
     Facts,
@@ -35,9 +35,9 @@ from etcdops.hosts.facts import (
     views_of,
 )
 from etcdops.hosts.resources import Change, File, diff
+from etcdops.hosts.run_etcdctl import EtcdctlFailed, etcdctl
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, host_lines
-from etcdops.ssh import Host
 
 # etcd refuses a change until its members have been connected for 5 s
 RETRY_SECONDS = 15.0
@@ -238,16 +238,12 @@ def change(
 
 def run_command(run: Run, via: str, words: Sequence[str]) -> str:
     """Run `etcdctl member WORDS` on one host, and return its error message, or ''."""
-    script = paths.script("client") + '\nclient --command-timeout=10s member "$@"'
-
-    def work(host: Host) -> str:
-        done = host.run_with_credentials(script, *words, check=False)
-        return reason(done.stderr, done.rc) if done.rc else ""
-
-    answers = run.fleet.try_all(work, [via])
+    answers = run.fleet.try_all(lambda host: etcdctl(host, "member", *words), [via])
     for failure in answers.errors.values():
+        if isinstance(failure, EtcdctlFailed):
+            return failure.why
         return f"{CONNECTION_LOST}: {failure.message}"
-    return answers[via]
+    return ""
 
 
 def has_url(id_: int, url: str, members: Members) -> bool:

@@ -35,6 +35,7 @@ from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts import apply, desired, refusals
 from etcdops.hosts.facts import Facts, gather
 from etcdops.hosts.resources import Change, Release, diff
+from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run
 from etcdops.upgrade import raft_log
 
@@ -80,7 +81,7 @@ def write_version(run: Run, version: str) -> None:
 
 def run_downgrade(run: Run, name: str, *words: str) -> None:
     """Run `etcdctl downgrade WORDS` on the host of one member."""
-    run.fleet.on(name, lambda host: auth_state.etcdctl(host, "downgrade", *words))
+    run.fleet.on(name, lambda host: etcdctl(host, "downgrade", *words))
 
 
 @dataclass(frozen=True)

@@ -10,15 +10,16 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from etcdops.cluster import auth_state
-from etcdops.errors import HostError, HostsFailed, Refused
+from etcdops.errors import HostsFailed, Refused
+from etcdops.etcd.credentials import Credentials
 from etcdops.etcd.etcdctl import View
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.runs.run import Run
+from etcdops.ssh import Completed
 from etcdops.upgrade import rolling_upgrade
 from tests.unit.build import NAMES, config, view
 from tests.unit.fleet import FakeFleet
@@ -31,8 +32,8 @@ LATE = "Error: context deadline exceeded"
 def run(tmp_path: Path) -> Run:
     """Hosts whose etcdctl prints the content of a file, and fails if there is any."""
 
-    def client(name: str) -> Callable[..., Any]:
-        def ask(script: str, **_: Any) -> Any:
+    def client(name: str) -> Callable[..., Completed]:
+        def ask(script: str, **_: object) -> Completed:
             program = tmp_path / name / "etcdctl"
             program.parent.mkdir(exist_ok=True)
             said = (tmp_path / "said" / name).read_text()
@@ -49,16 +50,16 @@ def run(tmp_path: Path) -> Run:
                 text=True,
                 timeout=60,
             )
-            if done.returncode:
-                raise HostError(done.stderr.strip(), host=name)
-            return done
+            return Completed(done.returncode, done.stdout, done.stderr, 0.0)
 
         return ask
 
     (tmp_path / "said").mkdir()
     says(tmp_path)
     fleet = FakeFleet(
-        lambda name: SimpleNamespace(name=name, run_with_credentials=client(name))
+        lambda name: SimpleNamespace(
+            name=name, run_with_credentials=client(name), credentials=Credentials()
+        )
     )
     made = Run(tmp_path / "config.yaml", _fleet=fleet)
     made.config = config("3.4.44")

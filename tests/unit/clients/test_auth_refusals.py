@@ -16,7 +16,7 @@ from etcdops.clients.application import Application
 from etcdops.clients.auth_refusals import InUse
 from etcdops.clients.patroni import Postgres
 from etcdops.pki.store import Keystore
-from etcdops.ssh import Clock
+from etcdops.ssh import Clock, Completed
 from tests.unit.build import config
 
 KUBERNETES = ["/registry/pods/a"]
@@ -48,15 +48,16 @@ class Fleet(dict[str, Any]):
         return {}
 
 
-def run_here(program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+def run_here(program: str, *arguments: str, **_: object) -> Completed:
     """Run the script with ``CLIENT`` instead of etcdctl."""
     program = CLIENT + program.removeprefix(paths.script("client"))
-    return subprocess.run(
+    done = subprocess.run(
         ["sh", "-c", program, "sh", *arguments],
         capture_output=True,
         text=True,
         check=True,
     )
+    return Completed(0, done.stdout, done.stderr, 0.0)
 
 
 @pytest.mark.parametrize(

@@ -36,7 +36,7 @@ class Cluster(FakeFleet):
 
     def host_of(self, name: str) -> Any:
         def run_with_credentials(script: str, *words: str, **_: Any) -> Any:
-            assert words == (f"{number(TARGET)}",)
+            assert words == ("move-leader", f"{number(TARGET)}")
             self.asked.append(name)
             if name in self.away:
                 raise self.away[name]

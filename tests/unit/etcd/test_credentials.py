@@ -272,7 +272,7 @@ class Etcd:
         )
 
     def run_with_credentials(
-        self, script: str, *words: str, stdin: bytes = b"", check: bool = True
+        self, script: str, *words: str, stdin: bytes = b"", check: bool = True, **_: Any
     ) -> Completed:
         return self.run(script, *words, stdin=b"\n\n" + stdin, check=check)
 

@@ -395,7 +395,7 @@ def test_with_corrupt_raised_no_old_backup_is_deleted(
     store = SimpleNamespace(
         where="there", add=lambda path, manifest, progress: manifest, files=dict
     )
-    monkeypatch.setattr(create, "LastBackup", lambda **_: SimpleNamespace(write=print))
+    monkeypatch.setattr(create.last_backup, "remember", lambda *_: None)
     monkeypatch.setattr(create, "open_store", lambda config: nullcontext(store))
     monkeypatch.setattr(
         create.folder, "workspace", lambda folder: nullcontext(tmp_path)

@@ -182,7 +182,7 @@ def test_an_alarm_about_different_data_never_ends_unnoticed() -> None:
     ended = Completed(
         0, "memberID:1 alarm:NOSPACE\nmemberID:2 alarm:CORRUPT\n", "", 0.0
     )
-    host = SimpleNamespace(run_with_credentials=lambda script, check: ended)
+    host = SimpleNamespace(run_with_credentials=lambda script, **_: ended)
     with pytest.raises(HostError, match="CORRUPT was raised at the same moment"):
         _disarm_nospace(host)
 
