@@ -291,6 +291,24 @@ def test_a_member_joins_and_leaves_by_certificate(
 
 
 @pytest.mark.chaos
+def test_a_backup_from_before_the_password_was_changed(secure: Project) -> None:
+    """The running cluster wants the new password, and the restored one has the old."""
+    user = ("etcdctl", "--", "user")
+    secure.inv(*user, "add", "admin", "--interactive=false", stdin=b"old\n").ok()
+    secure.inv(*user, "grant-role", "admin", "root").ok()
+    secure.inv("backup").ok()
+    secure.inv(*user, "passwd", "admin", "--interactive=false", stdin=b"new\n").ok()
+    with secure.changed("auth", user="admin"):
+        secure.env = {WORD: "new"}
+        secure.inv("restore", "latest", "--yes").ok()
+        secure.env = {WORD: "old"}
+        secure.inv("health").ok()
+    secure.env = {}
+    secure.inv(*user, "delete", "admin").ok()
+    secure.adopt()
+
+
+@pytest.mark.chaos
 def test_a_password_instead(secure: Project, hosts: Hosts) -> None:
     for words, stdin in (
         (["user", "add", "ops", "--interactive=false"], b"0ps\n"),

@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -103,9 +103,9 @@ LIFE = [
     Case("snapshot.drop", old_data),
     Case("restore-undo", lambda project: killed(project, "latest", "new data coming")),
     Case("client.add shop /shop/"),
-    Case("client.renew shop"),
     Case("auth-enable"),
     Case("auth-disable"),
+    Case("client.renew shop"),
     Case("client.revoke shop"),
     Case("rotate-certs"),
     Case("rotate-ca"),
@@ -191,17 +191,21 @@ def differences(project: Project, words: list[str]) -> list[str]:
     return wrong
 
 
-@pytest.mark.chaos
-@pytest.mark.timeout(2400)
-def test_every_run_does_what_its_dry_run_has_printed(
-    project: NewProject, five: Hosts, tmp_path: Path
-) -> None:
+@pytest.fixture
+def ours(project: NewProject, five: Hosts, tmp_path: Path) -> Iterator[Project]:
+    """Without a cluster yet. It may learn the key of a host at a new address."""
     five.each(BARE, ["etcd04"])
     known_hosts = shutil.copy(five.folder / "lab/known_hosts", tmp_path)
     ssh = {"known_hosts": known_hosts, "host_keys": "accept-new"}
-    ours = project(
+    yield project(
         release=archives(five, VERSION, NEW), ssh=ssh, backup={"dir": "backup"}
     )
+    five.each(kubeadm.CLEAN)
+
+
+@pytest.mark.chaos
+@pytest.mark.timeout(2400)
+def test_every_run_does_what_its_dry_run_has_printed(ours: Project) -> None:
     wrong = []
     for case in LIFE:
         more = case.before(ours)
@@ -211,5 +215,4 @@ def test_every_run_does_what_its_dry_run_has_printed(
         wrong += [f"{case.command}: {why}" for why in found]
         if words[0] not in {"adopt", "deploy"}:
             reread(ours)
-    five.each(kubeadm.CLEAN)
     assert not wrong, "\n".join(wrong)

@@ -179,10 +179,16 @@ def test_a_restore_that_fails_on_one_host_changes_none(
     hosts.eventually(lambda: all(map(both_run, hosts.each(PODS).values())))
 
 
-@pytest.mark.chaos
-def test_docker_s_etcd(project: NewProject, hosts: Hosts) -> None:
+@pytest.fixture
+def in_docker(project: NewProject, hosts: Hosts) -> Iterator[Project]:
     kubeadm.build_in_docker(hosts, VERSION)
-    ours = project(version=VERSION)
+    yield project(version=VERSION)
+    hosts.each(kubeadm.CLEAN)
+
+
+@pytest.mark.chaos
+def test_docker_s_etcd(in_docker: Project, hosts: Hosts) -> None:
+    ours = in_docker
     skeleton(ours)
     adopt = ("adopt", f"--hosts={guide.ALL[0]}")
     hosts.eventually(lambda: ours.inv(*adopt).code == 0)
@@ -194,12 +200,12 @@ def test_docker_s_etcd(project: NewProject, hosts: Hosts) -> None:
     back_beyond_the_history(ours, hosts)
     ours.inv("deploy").failed(3, "Docker runs this etcd")
     ours.inv("restore", "latest", "--yes").failed(3, "in a container of Docker")
-    hosts.each(kubeadm.CLEAN)
 
 
 def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
     """With scheduled backups, a member in a container has what all others have: times,
     names of the writers, and a log that is kept."""
+    record(hosts)  # `who` begins with the first record
     ours.inv("put", "/a", "precious").ok()
     moment = record(hosts)
     assert "" not in hosts.each(KEPT_LOG).values()

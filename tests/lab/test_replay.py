@@ -13,6 +13,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.kubernetes_client import KubernetesClient, differing
 from tests.lab.test_moments import back_to, record
 from tests.lab.test_schedule import one
+from tests.lab.test_space import FLIP, UNLIKE
 from tests.lab.test_upgrade import archives
 
 MANY = 12  # moments that are compared
@@ -133,3 +134,30 @@ def test_a_damaged_log_is_never_used(project: NewProject, hosts: Hosts) -> None:
     new.inv("compact", "--keep=0").ok()
     hosts.each(DAMAGE, [leader])
     new.inv(*words).failed(3, "no log leads there", "crc mismatch")
+
+
+@pytest.mark.chaos
+def test_what_no_log_can_give_is_refused(project: NewProject, hosts: Hosts) -> None:
+    """Without a backup from before, while the members differ, and after a restore."""
+    new = project(cluster={"settings": UNLIKE})
+    new.inv("deploy").ok()
+    new.inv("put", "/value", "too early").ok()
+    too_early = f"--revision={kept.revision(new)}"
+    new.inv("put", "/value", "first").ok()
+    new.inv("compact", "--keep=0").ok()
+    new.inv("backup").ok()
+    new.inv("restore", too_early, "--yes").failed(3, "no backup is from before it")
+
+    new.inv("put", "/value", "wanted").ok()
+    wanted = f"--revision={kept.revision(new)}"
+    new.inv("put", "/value", "the-truth-and-nothing-else").ok()
+    new.inv("compact", "--keep=0").ok()
+    new.inv("backup").ok()
+    new.inv("restore", wanted, "--dry-run").ok()
+    hosts.sh("etcd02", FLIP)
+    hosts.eventually(lambda: new.inv("health").code == 0)
+    new.inv("restore", wanted, "--yes").failed(3, "etcd02 holds other data")
+
+    new.inv("restore", "latest", "--yes").ok()
+    new.inv("restore", wanted, "--yes").failed(3, "etcd has dropped the history")
+    assert kept.keys(new) == {"/value": "the-truth-and-nothing-else"}

@@ -139,7 +139,9 @@ def test_new_cas_while_clients_write(
     assert next(line for line in lines if line.startswith("stage ")).startswith(
         "stage 1 of 3"
     )
-    cluster.refuses(3, "there is no terminal", task=("rotate-ca",))
+    cluster.refuses(
+        3, "there is no terminal", "--yes waits for no client", task=("rotate-ca",)
+    )
     led = leader(cluster)
     with Writer(cluster, fresh=True) as writer:
         done = cluster.start("rotate-ca", "--yes", "--json").end(LONG).ok()
