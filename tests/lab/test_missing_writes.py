@@ -68,6 +68,7 @@ def test_whole_disks_come_back_and_clients_go_on(
     cluster.inv("snapshot.prune", "--keep=1").ok()
     cluster.inv("restore", name, "--yes").ok()
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n1"
+    cluster.inv("upkeep").ok()  # status shows that the last one has failed
     cluster.inv("status").ok()
 
 
@@ -87,7 +88,7 @@ def test_only_a_scheduled_backup_has_the_writes(
     cluster.inv("start").ok()
 
     said = cluster.inv("status").failed(5, "writes are missing").stderr
-    advice = re.search(r"inv (restore test-\S+)", said)
+    advice = re.search(r"inv (restore test-[\w-]+)", said)
     assert advice
     cluster.inv(*advice[1].split(), "--yes").ok()
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n2"
