@@ -47,7 +47,7 @@ def changes(
     if since.isdecimal():
         wanted = int(since)
     elif since:
-        wanted = moment.parse_since(run, since, run.names)
+        wanted = moment.parse_since(run, since)
     with find.open_backups(run) as backups:
         manifests = backups.manifests
         snapshot = backups.find_for_restore(named) if named else _newest(backups)

@@ -65,11 +65,9 @@ class Backups:
         return own_backups(self.run, self.manifests, self.id_, rescues=True)
 
     def find_for_restore(self, which: str) -> Snapshot:
-        """``find``, which also takes the name of a backup that is only on a host.
-
-        Warns if 'latest' may not be the newest backup, or may be another cluster's.
-        """
-        snapshot = self._from_host(which) or self.find(which)
+        """``find``, with a warning if 'latest' may not be the newest backup, or may be
+        another cluster's."""
+        snapshot = self.find(which)
         if which == "latest" and snapshot.manifest:
             warn_of_doubts(self.run, self.manifests, snapshot.manifest, self.id_)
         return snapshot
@@ -113,6 +111,8 @@ class Backups:
         for what in damaged:
             if which in what:
                 raise OpsError(f"{self.store.where}: {what}", hint="inv snapshot.list")
+        if on_host := self._from_host(which.removesuffix(".db")):
+            return on_host
         raise UsageError(
             f"there is no file {which} here and no such backup in {self.store.where}",
             hint="inv snapshot.list",
@@ -128,18 +128,13 @@ class Backups:
         self.run.ui.line(f"{manifest.file} in {self.store.where}")
         return manifest
 
-    def _from_host(self, which: str) -> Snapshot | None:
-        """The backup with the name ``which``, if only the host of a member has it."""
-        name = which.removesuffix(".db")
-        document = f"{name}.json"
-        if not FILE_NAME.fullmatch(document) or Path(which).exists():
-            return None
-        if document in self.store.files():
+    def _from_host(self, name: str) -> Snapshot | None:
+        """The scheduled backup of this name, if the host of a member has it."""
+        if not FILE_NAME.fullmatch(f"{name}.json"):
             return None
         for host, manifests in backups_on_hosts.manifests_by_host(self.run).items():
             for manifest in manifests:
                 if manifest.name == name:
-                    self.run.ui.step(f"Verify {name}, from {host}")
                     copied = backups_on_hosts.copy(self.run, host, manifest, self.work)
                     return Snapshot(name, *copied, manifest)
         return None

@@ -102,8 +102,8 @@ def parse_time(text: str, now: datetime | None, flag: str = "--at") -> datetime:
     return parsed
 
 
-def parse_since(run: Run, text: str, names: Sequence[str]) -> datetime:
-    """The time of ``--since`` by the clocks of these hosts."""
+def parse_since(run: Run, text: str, names: Sequence[str] | None = None) -> datetime:
+    """The time of ``--since`` by the clocks of these hosts, or of all."""
     parse_time(text, None, "--since")  # a mistake is said before any host is asked
     run.fleet.try_all(
         lambda host: host.run(":"), names

@@ -118,7 +118,7 @@ def _last_backup_before(backups: Backups, revision: int, cluster_id: str) -> Sna
     )
     if not last:
         raise Refused(f"{DROPPED}, and no backup is from before it", hint=OTHERS)
-    return backups.find_for_restore(last.name)
+    return backups.find(last.name)
 
 
 def _repeat_log(

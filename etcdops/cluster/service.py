@@ -67,6 +67,9 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     refusals.refuse_hosts(
         facts, lambda fact: refusals.host.nothing_to_start(run.config, fact)
     )
+    if not plan.start and any(fact.view.hangs for fact in facts.values()):
+        # without a quorum none is restarted, so it would be of no use to wait
+        raise Unhealthy(str(check_health(run.config.names, views_of(facts))))
     if plan_only(run, plan):
         return
     change_hosts(run, plan)

@@ -74,6 +74,7 @@ def status(run: Run) -> None:
     )
     if different_clusters(views):
         views = _with_older_clusters(run, views)
+    _mark_given_up(views)
     newest_index = max(
         (status.index for status in statuses_of(views).values()), default=0
     )
@@ -146,6 +147,20 @@ def status(run: Run) -> None:
     if backup:
         reasons += backup.reasons
     raise_errors(views, [*reasons, *upkeep_reasons])
+
+
+def _mark_given_up(views: Views) -> None:
+    """Do not advise to bring back a host that the cluster has gone on without, as after
+    `inv recover`: its old etcd must not start."""
+    lists = [
+        view.members for view in views.values() if view.has_quorum and view.members
+    ]
+    members = {member.name for listed in lists for member in listed}
+    for name, error in views.errors.items():
+        # one that has never started has no name
+        if members and members.isdisjoint({name, ""}):
+            error.message += ", and it is no member any more"
+            error.hint = f"keep its etcd off; inv remove-member {name}"
 
 
 def headline(

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.backup import create, find, moment
+from etcdops.backup import backups_on_hosts, create, find, moment
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.latest import describe_age
 from etcdops.cluster import auth_state, certificates
@@ -83,6 +83,8 @@ def restore(
             snapshot = snapshot_at(backups, old, which, wanted)
         else:
             snapshot = backups.find_for_restore(which)
+        if which == "latest" and snapshot.manifest and not wanted:
+            backups_on_hosts.warn_of_newer(run, snapshot.manifest)
         if finished:
             # Clients may have written to the restored cluster for hours: its data is
             # not replaced before the user knows of it.

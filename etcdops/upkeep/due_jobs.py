@@ -246,7 +246,7 @@ def drill_due(look: Look, job: str) -> str:
         return ""
     last = look.done.get(job)
     if last is None:
-        return "upkeep has not tested a backup from here yet"
+        return "it is the first one by upkeep on this machine"
     since = look.now - last
     if since <= look.config.upkeep.drill:
         return ""

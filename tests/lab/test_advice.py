@@ -185,6 +185,16 @@ def test_two_of_five_hang(project: NewProject, five: Hosts) -> None:
 
 
 @pytest.mark.chaos
+def test_most_members_hang(cluster: Project, hosts: Hosts) -> None:
+    hosts.each("kill -STOP $(pgrep -x etcd)", ["etcd02", "etcd03"])
+    done = cluster.inv("start").failed(5, "inv stop, then inv start")
+    assert "waiting" not in done.stderr
+    cluster.inv("stop", "--yes").ok()
+    cluster.inv("start").ok()
+    cluster.adopt()
+
+
+@pytest.mark.chaos
 def test_one_hangs_and_a_host_is_off(cluster: Project, hosts: Hosts) -> None:
     """There is no quorum, and the task that stops all members needs all hosts."""
     hosts.lab.off("etcd03")

@@ -78,6 +78,7 @@ def test_only_a_scheduled_backup_has_the_writes(
 ) -> None:
     cluster = with_store
     cluster.inv("snapshot.schedule").ok()
+    cluster.inv("backup").ok()
     cluster.inv("stop", "--yes").ok()
     hosts.each(f"rm -rf {OLD}; cp -a {DATA} {OLD}")
     cluster.inv("start").ok()
@@ -90,6 +91,8 @@ def test_only_a_scheduled_backup_has_the_writes(
     said = cluster.inv("status").failed(5, "writes are missing").stderr
     advice = re.search(r"inv (restore test-[\w-]+)", said)
     assert advice
+    assert advice[0] in cluster.inv("restore", "latest", "--dry-run").ok().stderr
+    cluster.inv("snapshot.verify", f"{advice[1].split()[1]}.db").ok()
     cluster.inv(*advice[1].split(), "--yes").ok()
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n2"
     cluster.inv("snapshot.unschedule").ok()

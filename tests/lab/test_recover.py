@@ -165,6 +165,7 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
     inode = hosts.sh(SURVIVOR, "stat -c %i /var/lib/etcd/default.etcd")
 
     done = ours.as_planned("recover", "--yes")
+    ours.inv("status").failed(4, "no member any more; keep its etcd off")
     for name in LOST:
         assert f"lost: {name}: 198.18.40." in done.stderr
         assert re.search(rf"warning: not in the new cluster: .*{name}", done.stderr)

@@ -1,9 +1,9 @@
-"""For the unit tests, the tables of etcdops end with these releases.
-
-So a new one changes no test.
-"""
+"""What holds for all unit tests."""
 
 from __future__ import annotations
+
+import socket
+from typing import Any
 
 import pytest
 
@@ -12,6 +12,7 @@ from etcdops.etcd import releases
 
 @pytest.fixture(autouse=True)
 def _newest(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The tables of etcdops end with these releases, so a new one changes no test."""
     for minor, version in {
         "3.4": "3.4.23",
         "3.5": "3.5.35",
@@ -19,3 +20,16 @@ def _newest(monkeypatch: pytest.MonkeyPatch) -> None:
         "3.7": "3.7.3",
     }.items():
         monkeypatch.setitem(releases.NEWEST, minor, version)
+
+
+@pytest.fixture(autouse=True)
+def _no_other_host(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The addresses in these tests may be somebody's."""
+    connect = socket.socket.connect
+
+    def only_here(self: socket.socket, address: Any) -> None:
+        is_here = isinstance(address, str) or address[0].startswith(("127.", "::1"))
+        assert is_here, f"a unit test connects to {address}"
+        connect(self, address)
+
+    monkeypatch.setattr(socket.socket, "connect", only_here)

@@ -490,6 +490,7 @@ def test_verify_finds_a_file_of_another_cluster(run: Run) -> None:
 
 @pytest.mark.parametrize("which", ["nothing", "lastest", "prod-20260101T000000Z-r1"])
 def test_no_such_snapshot(run: Run, which: str) -> None:
+    run._fleet = Answering({"etcd01": []})  # its host has none either
     with pytest.raises(
         UsageError, match=f"there is no file {which} here and no such backup in "
     ) as caught:

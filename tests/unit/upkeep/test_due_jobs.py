@@ -160,7 +160,7 @@ EXAMPLES: dict[str, tuple[Look, dict[str, str]]] = {
     ),
     "no drill without the secret key": (
         look({"backup": {"age": {"recipients": [RECIPIENT]}}}, done={}),
-        {"drill-key": "upkeep has not tested a backup from here yet"},
+        {"drill-key": "it is the first one by upkeep on this machine"},
     ),
     "old data that nobody wants to lose": (
         look(old_data={"x": NOW - 999 * 24 * HOUR}),
