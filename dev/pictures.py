@@ -89,6 +89,8 @@ def draw_all(run: Run) -> None:
     demo.up(run, 3, "", plain=True)
     try:
         with tempfile.TemporaryDirectory() as folder:
+            # messages name the program as it was typed
+            Path(folder, "inv").symlink_to(ROOT / "inv")
             _draw_in(run, Path(folder) / "config.yaml")
     finally:
         box.down()
@@ -135,8 +137,8 @@ def _draw_undo(run: Run, config: Path) -> None:
     _output(config, ["compact", "--keep=0"])
     # the hosts record each minute what snapshot.changes needs to name a client
     time.sleep(RECORD_SECONDS)
-    scenes = [("del /school/ --prefix --yes",), ("backup",), ("snapshot.changes",)]
-    shown = [(words, _output(config, words.split())) for (words,) in scenes]
+    scenes = ["del /school/ --prefix --yes", "snapshot.changes"]
+    shown = [(words, _output(config, words.split())) for words in scenes]
     changes = shown[-1][1]
     match = re.search(r"(restore-keys .*)", changes)
     assert match, changes
@@ -163,7 +165,7 @@ def _draw(run: Run, config: Path, name: str, words: Sequence[str]) -> None:
 
 def _output(config: Path, words: Sequence[str]) -> str:
     """What the task prints, with the styles of a terminal."""
-    argv = [str(ROOT / "inv"), *words]
+    argv = ["./inv", *words]
     # rich writes styles into a pipe, too
     style = {"FORCE_COLOR": "1", "TERM": "xterm-256color"}
     done = subprocess.run(
