@@ -10,6 +10,7 @@ from functools import partial
 from etcdops.cluster import shut_out
 from etcdops.errors import UsageError
 from etcdops.hosts.facts import HostFacts
+from etcdops.output import MANY_CHANGES, count
 from etcdops.pki import signing_requests
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.store import MISSING, FileAction
@@ -175,6 +176,11 @@ def issue(
     return bool(made)
 
 
-def show_progress(run: Run, items: Iterable[FileAction]) -> None:
+def show_progress(run: Run, items: Sequence[FileAction]) -> None:
+    """A line for each file; only their number if they are many, and all are new."""
+    are_new = all(item.action == "make" for item in items)
+    if are_new and len(items) > MANY_CHANGES and not run.ui.details:
+        run.ui.line(count(len(items), "certificate"))
+        return
     for item in items:
         run.ui.line(f"{item.action:<6} {item.path}  ({item.why})")

@@ -17,7 +17,7 @@ from tests.lab.test_adopt import skeleton
 
 HOST = "etcd04"  # which is deleted afterwards, with its packages
 URL = f"http://{address(HOST)}"
-# The lab's hosts are containers themselves: they can limit neither devices nor processes.
+# The lab's hosts are containers: they can limit neither devices nor processes.
 START = f"""
 mkdir /opt/data
 podman --root=/opt/podman --runroot=/run/podman-test --tmpdir=/run/podman-tmp \\

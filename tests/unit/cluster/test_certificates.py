@@ -11,7 +11,8 @@ import pytest
 
 from etcdops.cluster import certificates
 from etcdops.errors import UsageError
-from etcdops.pki.store import Keystore
+from etcdops.pki.store import MISSING, FileAction, Keystore
+from etcdops.runs.run import Run
 from etcdops.ssh import Clock
 from tests.unit.build import config
 
@@ -45,3 +46,15 @@ def test_requests_are_refused_before_anything_is_made(
         assert (tmp_path / "members/etcd01/server.csr").exists()
         assert not (tmp_path / "members/etcd01/peer.csr").exists()
     assert (tmp_path / "peer-ca.pem").exists() != has_key
+
+
+def test_the_certificates_of_a_new_cluster_are_counted(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = Run(tmp_path / "config.yaml")
+    items = [FileAction(f"{number}.pem", "make", MISSING) for number in range(12)]
+    certificates.show_progress(run, items)
+    assert capsys.readouterr().err == "    12 certificates\n"
+    run.ui.details = True
+    certificates.show_progress(run, items)
+    assert len(capsys.readouterr().err.splitlines()) == 12
