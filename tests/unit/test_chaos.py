@@ -4,7 +4,11 @@ where a run is killed."""
 from __future__ import annotations
 
 import random
+import subprocess
+import sys
+from pathlib import Path
 
+from etcdops.paths import ROOT
 from tests.chaos.clients import Origin, Write, kept, longest
 from tests.chaos.crash import boundaries, death, instead, sample
 
@@ -121,3 +125,18 @@ def test_a_missed_boundary_is_the_turn_of_others_of_its_kind_and_then_its_own_ag
         within.delay / 10,
         within.delay / 100,
     ]
+
+
+def test_the_hook_that_kills_runs_fits_the_code(tmp_path: Path) -> None:
+    """Only the tier chaos uses it, so nothing else would show that it does not."""
+    hook = ROOT / "tests/chaos/hook"
+    code = "from etcdops.ssh import Host; print(Host.run.__code__.co_filename)"
+    done = subprocess.run(
+        [sys.executable, "-c", code],
+        env={"PYTHONPATH": f"{hook}:{ROOT}", "ETCDOPS_CRASH_LOG": f"{tmp_path}/log"},
+        capture_output=True,
+        text=True,
+        start_new_session=True,
+        timeout=60,
+    )
+    assert (done.stdout, done.stderr) == (f"{hook}/sitecustomize.py\n", "")

@@ -24,6 +24,8 @@ from typing import Any
 ROOT = os.path.dirname(os.environ.get("ETCDOPS_CONFIG", "/nowhere"))
 # events of the interpreter, and which argument is the name
 NAMES = {"os.rename": 1, "os.link": 1, "os.remove": 0}
+# modules that only pass the commands of others on
+PASS_ON = ("etcdops.ssh", "etcdops.hosts.run_etcdctl")
 lock = threading.Lock()
 count = 0
 names: dict[str, int] = {}
@@ -53,17 +55,17 @@ def caller() -> str:
     frame: Any = sys._getframe(1)
     while frame:
         module = frame.f_globals.get("__name__", "")
-        if module.startswith("etcdops.") and not module.startswith("etcdops.ssh"):
+        if module.startswith("etcdops.") and not module.startswith(PASS_ON):
             return f"{module.rpartition('.')[2]}.{frame.f_code.co_qualname.partition('.<locals>')[0]}"
         frame = frame.f_back
     return "?"
 
 
 def watched(run: Callable[..., Any]) -> Callable[..., Any]:
-    """``Host._execute`` with a boundary before and after it."""
+    """``Host.run`` with a boundary before and after it."""
 
     @functools.wraps(run)
-    def work(host: Any, script: str, args: tuple[str, ...], *rest: Any) -> Any:
+    def work(host: Any, script: str, *args: str, **options: Any) -> Any:
         word = args[0] if args and args[0].isalpha() else ""
         number, here = boundary(host.name, f"{caller()} {word}".rstrip())
         if here and phase == "before":
@@ -72,7 +74,7 @@ def watched(run: Callable[..., Any]) -> Callable[..., Any]:
             threading.Timer(delay, die).start()
         began = time.monotonic()
         try:
-            return run(host, script, args, *rest)
+            return run(host, script, *args, **options)
         finally:
             note(f"{number}\ttook\t{time.monotonic() - began:.3f}")
             if here and phase == "after":
@@ -111,7 +113,7 @@ class Watcher(importlib.abc.MetaPathFinder):
 
         def exec_module(module: Any) -> None:
             load(module)
-            module.Host._execute = watched(module.Host._execute)
+            module.Host.run = watched(module.Host.run)
 
         spec.loader.exec_module = exec_module  # type: ignore[method-assign]
         return spec
