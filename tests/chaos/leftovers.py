@@ -20,7 +20,7 @@ OURS = {".etcdops", ".gitignore"}  # names that stay in the project's folder
 SEARCH = r"""
 find /etc /opt /usr/local /var/lib /var/tmp /tmp /root /run /dev/shm -xdev \
     \( -path '/var/lib/etcd/*/member' -o -path /var/lib/systemd -o -path '/tmp/systemd-private-*' \
-    -o -path '/run/systemd' -o -path '/run/credentials' \) -prune \
+    -o -path '/run/systemd' -o -path '/run/credentials' -o -path /root/saved \) -prune \
     -o \( -name '*.etcdops-*' -o -name '.etcdops*' -o -name 'etcdops*' -o -name '*.part' -o -name 'restore-*' \
     -o -name restoring -o -name 'etcd-v*' \) -print 2>/dev/null |
     grep -vxE '/(usr/local/lib|run|var/lib)/etcdops|/etc/systemd/system/.*etcdops-times\.[a-z]*'

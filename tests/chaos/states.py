@@ -21,7 +21,7 @@ SAVED = "/root/saved"
 # one that is in place.
 PLACES = (
     "etc/etcd etc/systemd/system usr/local var/lib/etcd var/backups/etcd"
-    " var/lib/systemd/timers"
+    " var/lib/etcdops var/lib/systemd/timers"
 )
 # Everywhere before anything is saved or comes back anywhere, and all of it before any
 # member starts: one that still ran beside others that had begun again would commit with
