@@ -24,12 +24,9 @@ def test_two_of_three_are_wiped(project: NewProject, hosts: Hosts) -> None:
     hosts.each(
         f"systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf {DATA}", OTHERS
     )
+    lost = f"{', '.join(OTHERS)}: has been a member, but {DATA} is empty or not mounted"
     for task in ("start", "deploy"):
-        lost = [
-            f"{name}: has been a member, but {DATA} is empty or not mounted"
-            for name in OTHERS
-        ]
-        new.inv(task).failed(3, *lost)
+        new.inv(task).failed(3, lost)
     state = hosts.each(
         "systemctl start etcd 2>/dev/null; systemctl is-active etcd; true", OTHERS
     )

@@ -138,7 +138,10 @@ def away_from_the_others(cluster: Project, name: str, other: str) -> None:
     assert [row["member"] for row in rows if not row["healthy"]] == [name]
     cluster.inv("put", "/away", name).ok()
     assert cluster.inv("get", "/away").ok().stdout == name
-    cluster.refuses(3, f"refused: nothing was restarted: {name}: ", task=("restart",))
+    # `restart` alone would restart a member that hangs
+    cluster.refuses(
+        3, f"refused: nothing was restarted: {name}: ", task=("restart", other)
+    )
     words = (
         f"{other}: must not be removed: only 1 of the 2 voters that would be left can"
         " commit, and 2 must"

@@ -142,7 +142,7 @@ def test_a_removed_member_is_shut_out_after_a_restart(old_cluster: Project) -> N
     done = old_cluster.inv("remove-member", "etcd03", "--yes").ok()
     assert hosts.each(process, others) == before
     assert (
-        "accept the certificates of etcd03" in done.stderr
+        "the certificates of etcd03 still give access to etcd01, etcd02" in done.stderr
         and "inv deploy restarts them now" in done.stderr
     )
     # with two members, none could restart

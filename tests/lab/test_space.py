@@ -306,9 +306,8 @@ def test_fewer_than_three_members_wait_meanwhile(
     new.inv("deploy").ok()
     done = new.inv("defrag", "--force").ok()
     assert len(done.lines) == count
-    assert done.stderr.startswith(
-        "warning: nobody can write while a member is defragmented"
-    )
+    _, first, *_ = done.stderr.splitlines()  # after the name of the cluster
+    assert first.startswith("warning: nobody can write while a member is defragmented")
     new.healthy()
 
 

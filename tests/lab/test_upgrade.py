@@ -317,7 +317,7 @@ def test_members_noted_as_removed_keep_3_6_away(
     new.inv("deploy").ok()
     new.config["cluster"]["version"] = OLD
     new.write()
-    new.inv("install").failed(3, "change the minor")
+    new.inv("install").failed(3, f"runs etcd 3.4.23, but config.yaml asks for {OLD}")
     for name in NAMES:
         hosts.sh(name, f"mkdir /opt/etcd/{OLD}")
         enter = ["nsenter", "--target", str(hosts.pid(name)), "--mount"]
