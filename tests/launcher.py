@@ -110,7 +110,8 @@ def become(request: dict[str, Any], files: list[int]) -> None:
         os.close(file)
     os.environ.clear()
     os.environ.update(request["env"])
-    set_clock(float(os.environ.pop(CLOCK, 0)))
+    if ahead := float(os.environ.pop(CLOCK, 0)):
+        set_clock(ahead)
     os.chdir(request["folder"])
     sys.argv = ["inv", *request["words"]]
     sys.stdin = open(0, errors="surrogateescape", closefd=False)  # noqa: SIM115 - as long as the process runs

@@ -194,7 +194,7 @@ def _check_same_data(run: Run, changed: str) -> None:
         )
     run.ui.warn(
         "the alarm CORRUPT stays; when inv check-data finds no difference: inv etcdctl"
-        " -- alarm disarm"
+        " alarm disarm"
     )
 
 

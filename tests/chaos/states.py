@@ -72,6 +72,7 @@ for each in etc/etcd opt usr/local/bin usr/local/lib usr/local/sbin etc/systemd/
     done' sh {} +
 done
 find var/lib/etcd -xdev -maxdepth 3 ! -name 'aside-*' ! -path '*/aside-*/*' ! -path '*/snap/*' ! -path '*/wal/*' \
+    ! -name old-wal \
     -printf '%p\t%M %u:%g\t\n' 2>/dev/null
 for each in etcd.service etcdops-backup.timer; do
     systemctl show $each -p ActiveState -p UnitFileState -p NeedDaemonReload -p FragmentPath | sed "s/^/$each\t/"

@@ -26,6 +26,9 @@ def test_names_and_values(project: NewProject, hosts: Hosts) -> None:
     for name, path in {"key": "lab/id_ed25519", "known": "lab/known_hosts"}.items():
         (folder / f"{WORST} {name}").symlink_to(hosts.folder / path)
     (folder / f"{WORST}.tar.gz").symlink_to(hosts.archive(VERSION))
+    # a path that looks mistyped is accepted only if it exists
+    (folder / WORST).mkdir(mode=0o700)
+    (folder / f"{WORST}.pki").mkdir(mode=0o700)
     new.folder = folder
     new.config["ssh"] |= {"key": f"{WORST} key", "known_hosts": f"{WORST} known"}
     new.config["cluster"] |= {

@@ -49,7 +49,9 @@ def test_metrics_that_etcd_does_not_have(
     hosts.each("systemctl start etcdops-metrics.service")
     for text in hosts.each("cat /var/lib/prometheus/*/etcdops.prom").values():
         assert re.search(
-            r"^etcdops_restore_tested_timestamp_seconds\S* [1-9]", text, re.MULTILINE
+            r"^etcdops_restore_tested_timestamp_seconds\S* [1-9]\d{9}$",
+            text,
+            re.MULTILINE,
         ), text
     cluster.inv("monitoring", f"--dir={tmp_path}/monitoring").ok()
     assert (
