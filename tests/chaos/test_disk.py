@@ -39,7 +39,7 @@ def test_two_of_three_are_wiped(project: NewProject, hosts: Hosts) -> None:
     new.inv("backup").failed(
         5,
         "no backup: no member can commit",
-        "if most members are lost for good: inv recover",
+        "if the data is lost: inv recover",
     )
     new.inv("recover").failed(3, "Make a new cluster test from the data of etcd02")
     new.inv("recover", "--yes").ok()

@@ -40,7 +40,10 @@ def install_podman(hosts: Hosts, work: Path) -> None:
     with mirrors():
         run(["apt-get", *options, "install", "podman", "crun"], seconds=300)
     shutil.copytree(work, root / "root/packages")
-    hosts.sh(HOST, "dpkg --install /root/packages/*.deb")
+    # on a busy machine it takes longer than a command of the tests may
+    install = "dpkg --install /root/packages/*.deb && touch /root/installed"
+    hosts.sh(HOST, f"systemd-run --quiet --unit=test-dpkg sh -c '{install}'")
+    hosts.eventually((root / "root/installed").exists, 300)
 
 
 @pytest.fixture
