@@ -53,7 +53,7 @@ def plan(
     keystore: Keystore, wanted: Application, now: datetime, csr: bytes = b""
 ) -> Sequence[FileAction]:
     """What ``issue`` would change."""
-    items = keystore.plan(_request(keystore, wanted, csr), now)
+    items = keystore.update(now, _request(keystore, wanted, csr), dry_run=True)
     path = f"{CLIENTS}/{wanted.name}/{CLIENT_CA}.pem"
     present = keystore.read(path)
     if present is None:
@@ -75,7 +75,7 @@ def issue(keystore: Keystore, wanted: Application, now: datetime) -> None:
 
     A certificate that is good for long is kept.
     """
-    keystore.make(_request(keystore, wanted), now)
+    keystore.update(now, _request(keystore, wanted))
     folder = folder_of(keystore, wanted.name)
     with atomic_file.locked(keystore.folder):
         # Now, because the next certificate may come from a CA elsewhere, and be put

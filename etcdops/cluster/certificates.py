@@ -25,8 +25,8 @@ def gen_ca(run: Run) -> None:
 
 
 def _make_ca(run: Run) -> list[FileAction]:
-    work = run.keystore.plan_ca if run.dry_run else run.keystore.make_ca
-    return work(run.now(), is_new=True)
+    cas = run.keystore.ca_stems(is_new=True)
+    return run.keystore.update(run.now(), cas=cas, dry_run=run.dry_run)
 
 
 def gen_server_cert(run: Run, *, only_requests: bool = False) -> None:
@@ -43,8 +43,8 @@ def gen_server_cert(run: Run, *, only_requests: bool = False) -> None:
     if only_requests:
         _write_requests(run, signs_for_members=bool(made))
         return
-    work = keystore.plan_leaves if run.dry_run else keystore.make_leaves
-    _show_results(run, work(run.config.members, run.now()))
+    leaves = keystore.requests(run.config.members)
+    _show_results(run, keystore.update(run.now(), leaves, dry_run=run.dry_run))
 
 
 def _refuse_needless_requests(run: Run) -> None:
@@ -72,8 +72,9 @@ def _write_requests(run: Run, *, signs_for_members: bool) -> None:
         is_signed_here = signs_for_members and request.role == "peer"
         if not is_signed_here and not (ca and ca.key_pem):
             wanted[stem] = request
-    work = signing_requests.plan if run.dry_run else signing_requests.write
-    items = work(run.keystore, wanted, run.now())
+    items = signing_requests.update(
+        run.keystore, wanted, run.now(), dry_run=run.dry_run
+    )
     _show_results(run, items)
     if items:
         run.ui.result(
@@ -132,11 +133,7 @@ def plan(run: Run, *, is_new: bool = False, without: Sequence[str] = ()) -> list
 
     ``without``: members whose present certificates are moved away before.
     """
-    now = run.now()
-    items = [
-        *run.keystore.plan_ca(now, is_new=is_new),
-        *run.keystore.plan_leaves(run.config.members, now),
-    ]
+    items = update_all(run, is_new=is_new, dry_run=True)
     moved = tuple(f"{MEMBERS}/{name}/" for name in without)
     items = [
         replace(item, action="make", why=MISSING)
@@ -163,17 +160,23 @@ def issue(
     """
     if not run.config.cluster.tls:
         return False
-    now = run.now()
-    items = [
-        *run.keystore.make_ca(now, is_new=is_new),
-        *run.keystore.make_leaves(run.config.members, now),
-    ]
+    items = update_all(run, is_new=is_new)
     shut_out.note_other_copies(run, facts.values())
     made = [item for item in items if item.action != "keep"]
     if made:
         run.ui.step(f"Issue certificates in {run.config.pki.dir}")
         show_progress(run, made)
     return bool(made)
+
+
+def update_all(
+    run: Run, *, is_new: bool = False, dry_run: bool = False
+) -> list[FileAction]:
+    """``Keystore.update`` for the CAs and all certificates of the cluster."""
+    keystore = run.keystore
+    leaves = keystore.requests(run.config.members)
+    cas = keystore.ca_stems(is_new=is_new)
+    return keystore.update(run.now(), leaves, cas=cas, dry_run=dry_run)
 
 
 def show_progress(run: Run, items: Sequence[FileAction]) -> None:

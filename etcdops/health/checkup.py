@@ -25,7 +25,7 @@ from etcdops.backup.missing_writes import MissingWrites
 from etcdops.backup.own_backups import of_our_name
 from etcdops.backup.stores.choose import open_store
 from etcdops.clients import certificate
-from etcdops.cluster import host_changes
+from etcdops.cluster import certificates, host_changes
 from etcdops.cluster.rotate_ca import CaRotation, find_missing
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
@@ -359,10 +359,7 @@ def _with_pki(run: Run, state: Checkup) -> Checkup:
     if not run.config.cluster.tls:
         return replace(state, desired=host_changes.desired_states(run, present))
     keystore = run.keystore
-    items = [
-        *keystore.plan_ca(state.now),
-        *keystore.plan_leaves(run.config.members, state.now),
-    ]
+    items = certificates.update_all(run, dry_run=True)
     desired = host_changes.desired_states(run, present)
     known = {*run.names}
     for fact in state.hosts.values():

@@ -106,7 +106,9 @@ class Join:
         """
         if not self.run.config.cluster.tls or self.entry.listed:
             return False
-        items = self.run.keystore.plan_leaves([self.member], self.run.now())
+        keystore = self.run.keystore
+        leaves = keystore.requests([self.member])
+        items = keystore.update(self.run.now(), leaves, dry_run=True)
         was_member = any(
             self.name in dict(fact.initial_members)
             for fact in self.other_hosts.values()

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from typing import Literal
@@ -76,7 +77,7 @@ class CaRollover:
         mark = f" {now:%Y-%m-%d}"  # tells users which CA is which
         # one made by hand gets its .gitignore, so that next/ needs none
         atomic_file.secret_folder(self.folder)
-        made = self._next.make_ca(now, mark)
+        made = replace(self._next, mark=mark).update(now, cas=self._next.ca_stems())
         with atomic_file.locked(self.folder):
             for stem in CA_STEMS:
                 self._copy_old_ca(stem)

@@ -141,7 +141,7 @@ class PkiFolder:
             stems = [CLIENT_CA]
             if not self._members_have_certificates:
                 self.refuse_other_names(PEER_CA)
-        return [CaFiles(stem, self._load_ca(stem)) for stem in stems]
+        return [CaFiles(stem, self.load_ca(stem)) for stem in stems]
 
     def every_ca(self) -> bytes:
         """All files of CAs here and one folder below, such as next/ and old/: also
@@ -169,7 +169,7 @@ class PkiFolder:
         members = cas[-1].ca
         return bool(clients and members and {*clients.bundle} & {*members.bundle})
 
-    def _load_ca(self, stem: str) -> CA | None:
+    def load_ca(self, stem: str) -> CA | None:
         certificate = self.read(self.certificate(stem))
         key = self.read(self.key(stem))
         if certificate is not None:

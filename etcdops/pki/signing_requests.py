@@ -8,6 +8,7 @@ its key stay in use.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import nullcontext
 from datetime import datetime
 from pathlib import Path
 
@@ -30,7 +31,7 @@ from etcdops.pki.read_certificate import (
     load_key,
 )
 from etcdops.pki.renewal import renew_from
-from etcdops.pki.store import Action, FileAction, Keystore
+from etcdops.pki.store import FileAction, Keystore
 
 SMALLEST_RSA = 2048  # bits; Go refuses less than 1024
 
@@ -84,46 +85,50 @@ def _is_good(key: PublicKey) -> bool:
     return isinstance(key, ed25519.Ed25519PublicKey) or isinstance(key.curve, CURVES)
 
 
-def plan(
-    keystore: Keystore, requests: Mapping[str, LeafRequest], now: datetime
+def update(
+    keystore: Keystore,
+    requests: Mapping[str, LeafRequest],
+    now: datetime,
+    *,
+    dry_run: bool = False,
 ) -> list[FileAction]:
-    """The requests that are due: one for each certificate that is missing, cannot be
-    used or ends soon."""
-    items = []
-    for stem, request in requests.items():
-        pair, why = keystore.check(stem, request, now)
-        if pair and not why:
-            info = inspect(pair.certificate_pem)
-            if now < renew_from(info):
-                continue
-            why = f"the certificate expires on {info.not_after:%Y-%m-%d}"
-        written = keystore.read(keystore.request(stem)) or b""
-        waits = keystore.requested_key(stem).exists() and asks_for(written, request)
-        action: Action = "keep" if waits else "make"
-        items.append(FileAction(f"{stem}.csr", action, why))
-    return items
+    """Write a request for each certificate that is missing, cannot be used or ends
+    soon. One that waits for its answer is kept."""
+    with nullcontext() if dry_run else atomic_file.locked(keystore.folder):
+        due = {
+            stem: item
+            for stem, request in requests.items()
+            if (item := _action(keystore, stem, request, now))
+        }
+        for stem, item in due.items():
+            if item.action == "make" and not dry_run:
+                _write(keystore, stem, requests[stem])
+    return [*due.values()]
 
 
-def write(
-    keystore: Keystore, requests: Mapping[str, LeafRequest], now: datetime
-) -> list[FileAction]:
-    """Write the requests that are due, each with a new key.
+def _action(
+    keystore: Keystore, stem: str, request: LeafRequest, now: datetime
+) -> FileAction | None:
+    """What to do with the request for one certificate; None if none is due."""
+    pair, why = keystore.check(stem, request, now)
+    if pair and not why:
+        info = inspect(pair.certificate_pem)
+        if now < renew_from(info):
+            return None
+        why = f"the certificate expires on {info.not_after:%Y-%m-%d}"
+    written = keystore.read(keystore.request(stem)) or b""
+    waits = keystore.requested_key(stem).exists() and asks_for(written, request)
+    return FileAction(f"{stem}.csr", "keep" if waits else "make", why)
 
-    One that waits for its answer is kept.
-    """
-    with atomic_file.locked(keystore.folder):
-        items = plan(keystore, requests, now)
-        for item in items:
-            if item.action == "make":
-                stem = item.path.removesuffix(".csr")
-                # The answer takes the place of the old certificate.
-                revocation.note_serials(keystore.certificate(stem).parent)
-                key = new_key_pem(keystore.settings.key)
-                request = create(requests[stem], key)
-                atomic_file.write(
-                    [
-                        NewFile(keystore.requested_key(stem), key, 0o600),
-                        NewFile(keystore.request(stem), request, 0o644),
-                    ]
-                )
-    return items
+
+def _write(keystore: Keystore, stem: str, request: LeafRequest) -> None:
+    """Write one request, with a new key."""
+    # The answer takes the place of the old certificate.
+    revocation.note_serials(keystore.certificate(stem).parent)
+    key = new_key_pem(keystore.settings.key)
+    atomic_file.write(
+        [
+            NewFile(keystore.requested_key(stem), key, 0o600),
+            NewFile(keystore.request(stem), create(request, key), 0o644),
+        ]
+    )

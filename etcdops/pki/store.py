@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Literal, NamedTuple
@@ -88,6 +88,7 @@ class Keystore(PkiFolder):
 
     settings: PkiSection
     since: datetime | None = None
+    mark: str = ""  # at the end of the names of new CAs
 
     def rotating_since(self, now: datetime) -> datetime | None:
         """When `inv rotate-certs` began to replace all certificates; None if it has
@@ -125,112 +126,111 @@ class Keystore(PkiFolder):
         with atomic_file.locked(self.folder):
             atomic_file.write([NewFile(self.folder / ROTATING, text, 0o644)])
 
+    def _correct_rotation(self, now: datetime) -> None:
+        """Move the begin of a rotation back to ``now`` if a wrong clock has put it into
+        the future: what is issued now would be replaced again until then."""
+        since = self._noted_rotation()
+        if since and since > now:
+            self.begin_rotation(now)
+
     def end_rotation(self) -> None:
         """Record that all certificates are replaced, on the hosts, too."""
         with atomic_file.locked(self.folder):
             atomic_file.remove(self.folder / ROTATING)
 
-    def plan_ca(self, now: datetime, *, is_new: bool = False) -> list[FileAction]:
-        """What ``make_ca`` would do."""
-        cas = self.cas()
-        if is_new and self.needs_ca_for_members:
-            cas.append(CaFiles(PEER_CA, None))
-        both = ", signs for clients and peers" if len(cas) == 1 else ""
-        items = []
-        for stem, ca in cas:
-            if ca is None:
-                items.append(FileAction(f"{stem}.pem", "make", MISSING))
-                continue
-            with self.naming_file(stem):
-                issuer = ca.issuer_for(LeafRequest("server", "localhost"), now)
-            why = _validity(issuer.not_valid_after_utc, now) + both
-            items += [FileAction(f"{stem}.pem", "keep", why), *self._open_key(stem)]
+    def update(
+        self,
+        now: datetime,
+        leaves: Mapping[str, LeafRequest] = {},
+        *,
+        cas: Sequence[str] = (),
+        dry_run: bool = False,
+    ) -> list[FileAction]:
+        """Make the ``cas`` that are missing, then the ``leaves`` that are missing or
+        due. Both are named by their stems. An existing CA is never replaced.
+
+        Returns what is done with each file; with ``dry_run``, what would be done.
+        """
+        if dry_run:
+            return [*self._ca_actions(cas, now), *_actions(self._leaves(leaves, now))]
+        if cas:
+            atomic_file.secret_folder(self.folder)
+        elif not all(ca for _, ca in self.cas()):
+            raise UsageError(
+                f"{self.folder}: there is no CA yet", hint="run 'inv gen-ca'"
+            )
+        if leaves:
+            self._correct_rotation(now)
+        with atomic_file.locked(self.folder):
+            items = [*self._make_cas(cas, now), *self._make_leaves(leaves, now)]
+            for item in items:
+                if item.action == "tighten":
+                    atomic_file.make_private(self.folder / item.path)
         return items
 
-    def make_ca(
-        self, now: datetime, mark: str = "", *, is_new: bool = False
-    ) -> list[FileAction]:
-        """Make missing CAs, with ``mark`` at the end of their names. Existing ones are
-        never replaced.
+    def ca_stems(self, *, is_new: bool = False) -> list[str]:
+        """The CAs that there should be.
 
         ``is_new``: there is no cluster yet. Then the members get a CA of their own,
         also beside one that the user has brought, so that none of its other
         certificates can act as a member.
         """
-        self.plan_ca(now, is_new=is_new)  # raises errors before the folder is created
-        atomic_file.secret_folder(self.folder)
-        with atomic_file.locked(self.folder):
-            items = self.plan_ca(now, is_new=is_new)
-            files: list[NewFile] = []
-            # The CA for peers comes first: a lone CA for clients would be taken for the
-            # user's own.
-            for item in reversed(items):
-                stem = item.path.removesuffix(".pem")
-                certificate = self.certificate(stem)
-                if self.interrupted(stem):
-                    atomic_file.temporary_path(certificate).replace(certificate)
-                elif item.action == "make":
-                    ca = CA.create(
-                        COMMON_NAMES[stem] + mark,
-                        self.settings.key,
-                        self.settings.ca_lifetime,
-                        now,
-                    )
-                    files += self.pair(stem, ca.certificate_pem, ca.key_pem)
-            self._apply(items, files)
+        if is_new and self.needs_ca_for_members:
+            return [CLIENT_CA, PEER_CA]
+        return [stem for stem, _ in self.cas()]
+
+    def _ca_actions(self, stems: Sequence[str], now: datetime) -> Iterator[FileAction]:
+        for stem in stems:
+            ca = self.load_ca(stem)
+            if ca is None:
+                yield FileAction(f"{stem}.pem", "make", MISSING)
+                continue
+            with self.naming_file(stem):
+                issuer = ca.issuer_for(LeafRequest("server", "localhost"), now)
+            why = _validity(issuer.not_valid_after_utc, now)
+            if len(stems) == 1:
+                why += ", signs for clients and peers"
+            yield FileAction(f"{stem}.pem", "keep", why)
+            yield from self._open_key(stem)
+
+    def _make_cas(self, stems: Sequence[str], now: datetime) -> list[FileAction]:
+        items = [*self._ca_actions(stems, now)]
+        files: list[NewFile] = []
+        # The CA for peers comes first: a lone CA for clients would be taken for the
+        # user's own.
+        for item in reversed(items):
+            stem = item.path.removesuffix(".pem")
+            certificate = self.certificate(stem)
+            if self.interrupted(stem):
+                atomic_file.temporary_path(certificate).replace(certificate)
+            elif item.action == "make":
+                name = COMMON_NAMES[stem] + self.mark
+                ca = CA.create(name, self.settings.key, self.settings.ca_lifetime, now)
+                files += self.pair(stem, ca.certificate_pem, ca.key_pem)
+        atomic_file.write(files)
         return items
 
-    def plan_leaves(self, members: Sequence[Member], now: datetime) -> list[FileAction]:
-        """What ``make_leaves`` would do."""
-        return self.plan(self.requests(members), now)
-
-    def make_leaves(self, members: Sequence[Member], now: datetime) -> list[FileAction]:
-        """Issue all certificates that are missing or due, then write them."""
-        return self.make(self.requests(members), now)
-
-    def plan(
+    def _make_leaves(
         self, requests: Mapping[str, LeafRequest], now: datetime
     ) -> list[FileAction]:
-        """What ``make`` would do."""
-        return [item for leaf in self._leaves(requests, now) for item in leaf.items]
-
-    def make(
-        self, requests: Mapping[str, LeafRequest], now: datetime
-    ) -> list[FileAction]:
-        """Issue the certificates that are missing or due, then write them.
-
-        The keys of ``requests`` are stems.
-        """
-        if any(issuer.ca is None for issuer in self.cas()):
-            raise UsageError(
-                f"{self.folder}: there is no CA yet", hint="run 'inv gen-ca'"
-            )
-        since = self._noted_rotation()
-        if since and since > now:
-            # or what is issued now would be replaced again until then
-            self.begin_rotation(now)
-        with atomic_file.locked(self.folder):
-            for stem in requests:
-                self.take_answer(stem)
-            leaves = self._leaves(requests, now)
-            files: list[NewFile] = []
-            for leaf in leaves:
-                folder = self.certificate(leaf.stem).parent
-                if leaf.items[0].action == "renew" and folder != self.folder:
-                    revocation.note_serials(folder)
-                if leaf.kept:
-                    files += self.unreadable(leaf.stem, leaf.kept.certificate_pem)
-                elif leaf.ca:  # always: see above
-                    pair = leaf.ca.issue(
-                        leaf.request,
-                        self.settings.key,
-                        self.settings.leaf_lifetime,
-                        now,
-                    )
-                    files += self.pair(leaf.stem, pair.certificate_pem, pair.key_pem)
-            items = [item for leaf in leaves for item in leaf.items]
-            self._apply(items, files)
-        return items
+        """Issue all certificates first, then write them."""
+        for stem in requests:
+            self.take_answer(stem)
+        leaves = self._leaves(requests, now)
+        files: list[NewFile] = []
+        for leaf in leaves:
+            folder = self.certificate(leaf.stem).parent
+            if leaf.items[0].action == "renew" and folder != self.folder:
+                revocation.note_serials(folder)
+            if leaf.kept:
+                files += self.unreadable(leaf.stem, leaf.kept.certificate_pem)
+            elif leaf.ca:  # always: see ``update``
+                pair = leaf.ca.issue(
+                    leaf.request, self.settings.key, self.settings.leaf_lifetime, now
+                )
+                files += self.pair(leaf.stem, pair.certificate_pem, pair.key_pem)
+        atomic_file.write(files)
+        return _actions(leaves)
 
     def member_files(self, member: Member, now: datetime) -> MemberPki:
         """The files for the member's host, without those that must be made or renewed
@@ -369,11 +369,9 @@ class Keystore(PkiFolder):
             ),
         )
 
-    def _apply(self, items: Sequence[FileAction], files: Sequence[NewFile]) -> None:
-        atomic_file.write(files)
-        for item in items:
-            if item.action == "tighten":
-                atomic_file.make_private(self.folder / item.path)
+
+def _actions(leaves: Sequence[_Leaf]) -> list[FileAction]:
+    return [item for leaf in leaves for item in leaf.items]
 
 
 def _renewal(

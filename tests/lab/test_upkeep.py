@@ -21,6 +21,7 @@ from tests.lab.test_rolling import PROCESS
 from tests.lab.test_schedule import DIR, START
 from tests.lab.test_space import fill
 from tests.lab.writer import Writer
+from tests.unit.keystore import make_leaves
 
 QUOTA = 40 << 20  # bytes
 TWO_HOURS = {"leaf_lifetime": "2h"}
@@ -86,7 +87,7 @@ def test_certificates_that_live_two_hours(project: NewProject, hosts: Hosts) -> 
         Keystore(pki, PkiSection.model_validate(TWO_HOURS)),
         middle - timedelta(minutes=57, seconds=30),
     )
-    keystore.make_leaves(members, issued)
+    make_leaves(keystore, members, issued)
     certificate.issue(keystore, "shop", issued)
     new.inv("deploy").ok()
     new.inv("client.add", "shop", "--prefix=/shop/").ok()

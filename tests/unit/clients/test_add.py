@@ -18,6 +18,7 @@ from etcdops.errors import HostError, Refused, UsageError
 from etcdops.pki.store import Keystore
 from etcdops.ssh import Clock
 from tests.unit.build import config, serving
+from tests.unit.keystore import make_ca
 
 OLD = Application(name="app", prefix="/old/")
 
@@ -71,7 +72,7 @@ def test_a_change_that_fails_is_completed(
     command: Command,
 ) -> None:
     cluster = Cluster(tmp_path, monkeypatch)
-    cluster.run.keystore.make_ca(datetime.now(UTC))
+    make_ca(cluster.run.keystore, datetime.now(UTC))
     (tmp_path / "clients/app").mkdir(parents=True)
     (tmp_path / "clients/app/application.json").write_text(OLD.model_dump_json())
     with pytest.raises(HostError):
@@ -88,7 +89,7 @@ def test_folder_of_another_cluster_is_refused(
 ) -> None:
     """Or an older copy, as tests/unit/hosts/test_trusted_cas.py has them."""
     cluster = Cluster(tmp_path, monkeypatch)
-    cluster.run.keystore.make_ca(datetime.now(UTC))
+    make_ca(cluster.run.keystore, datetime.now(UTC))
     cluster.cas[paths.CLIENT_CA] = (
         "-----BEGIN CERTIFICATE-----\nother\n-----END CERTIFICATE-----\n"
     )
@@ -127,7 +128,7 @@ def test_a_prefix_that_covers_other_keys_is_named(
     warnings: list[str],
 ) -> None:
     cluster, said = Cluster(tmp_path, monkeypatch), []
-    cluster.run.keystore.make_ca(datetime.now(UTC))
+    make_ca(cluster.run.keystore, datetime.now(UTC))
     cluster.run.ui.warn, cluster.run.plan_only = said.append, lambda lines: True
     add(cluster.run, "shop", *wanted)
     assert said == warnings

@@ -24,6 +24,7 @@ from etcdops.pki import revocation
 from etcdops.pki.store import Keystore
 from etcdops.ssh import Clock
 from tests.unit.build import NAMES, config, fresh
+from tests.unit.keystore import make_ca
 
 NOW = datetime.now(UTC)
 SHOP = Application(name="shop", prefix="/shop/")
@@ -50,7 +51,7 @@ def planned(
     """
     settings, lines, announced = config(), [], []
     store = Keystore(folder, settings.pki)
-    store.make_ca(NOW)
+    make_ca(store, NOW)
     if certified:
         certificate.issue(replace(store, since=NOW), SHOP, NOW)
     (folder / "clients/shop").mkdir(parents=True, exist_ok=True)

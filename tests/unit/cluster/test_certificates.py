@@ -15,6 +15,7 @@ from etcdops.pki.store import MISSING, FileAction, Keystore
 from etcdops.runs.run import Run
 from etcdops.ssh import Clock
 from tests.unit.build import config
+from tests.unit.keystore import make_ca
 
 
 @pytest.mark.parametrize("has_key", [True, False])
@@ -23,7 +24,7 @@ def test_requests_are_refused_before_anything_is_made(
 ) -> None:
     settings = config()
     store = Keystore(tmp_path, settings.pki)
-    store.make_ca(datetime.now(UTC))
+    make_ca(store, datetime.now(UTC))
     for name in (
         "peer-ca.pem",
         "peer-ca-key.pem",

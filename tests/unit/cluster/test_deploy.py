@@ -39,6 +39,7 @@ from tests.unit.build import (
     view,
 )
 from tests.unit.fleet import Answering
+from tests.unit.keystore import make_ca
 
 Log = list[tuple[str, Any]]
 WAITING = UnitFact("activating", pid=700)
@@ -276,7 +277,7 @@ def test_only_what_sends_certificates_needs_the_newest_ones(tmp_path: Path) -> N
     run = Run(Path("config.yaml"))
     run.config = config().model_copy(update={"pki": PkiSection(dir=str(tmp_path))})
     cas = Keystore(tmp_path / "theirs", run.config.pki)
-    cas.make_ca(run.now())
+    make_ca(cas, run.now())
     ca = (cas.folder / "ca.pem").read_text()
     facts = three(lambda name: serving(name, ca_files={paths.CLIENT_CA: ca}))
     for step in (desired.start, desired.configure, desired.install):

@@ -23,6 +23,7 @@ from etcdops.pki.store import Keystore, MemberPki
 from etcdops.runs.run import Run
 from etcdops.runs.steps import do_all
 from tests.unit.build import NAMES, TOKEN, config, path, serving, view
+from tests.unit.keystore import make_ca, make_leaves
 
 
 def pem(*names: str) -> bytes:
@@ -320,8 +321,8 @@ def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Hosts:
     run = Run(tmp_path / "config.yaml", yes=True, command="inv rotate-ca")
     run.config = config()
     run.keystore = Keystore(tmp_path, run.config.pki)
-    run.keystore.make_ca(datetime.now(UTC))
-    run.keystore.make_leaves(run.config.members, datetime.now(UTC))
+    make_ca(run.keystore, datetime.now(UTC))
+    make_leaves(run.keystore, run.config.members, datetime.now(UTC))
     return Hosts(run, monkeypatch)
 
 

@@ -13,6 +13,7 @@ from etcdops.errors import Refused
 from etcdops.runs.run import Run
 from tests.unit.build import config, serving, three
 from tests.unit.fleet import Answering
+from tests.unit.keystore import make_ca, make_leaves
 
 
 def test_an_adopted_member_keeps_its_own_certificates(
@@ -37,8 +38,8 @@ def test_a_dry_run_names_every_certificate(
     run = Run(Path("config.yaml"), dry_run=True)
     run.config = config().model_copy(update={"pki": PkiSection(dir=str(tmp_path))})
     run._fleet = Answering(facts)
-    run.keystore.make_ca(yesterday)
-    run.keystore.make_leaves(run.config.members, yesterday)
+    make_ca(run.keystore, yesterday)
+    make_leaves(run.keystore, run.config.members, yesterday)
     monkeypatch.setattr(deploy, "look_and_check", lambda run: facts)
     monkeypatch.setattr(
         deploy, "refuse_unfit_pki_folder", lambda wanted, restarts, is_sent: None

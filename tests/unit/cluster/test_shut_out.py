@@ -20,6 +20,7 @@ from etcdops.pki.store import Keystore
 from etcdops.runs.steps import lines_of
 from etcdops.ssh import Clock
 from tests.unit.build import NAMES, config, fresh, serving
+from tests.unit.keystore import make_ca, make_leaves
 
 NOW = datetime.now(UTC)
 LISTS = dict.fromkeys(
@@ -32,8 +33,8 @@ def run(tmp_path: Path) -> Any:
     """A run of a cluster that has all its certificates; ``said`` gets its warnings."""
     settings, said = config(), list[str]()
     store = Keystore(tmp_path / "pki", settings.pki)
-    store.make_ca(NOW)
-    store.make_leaves(settings.members, NOW)
+    make_ca(store, NOW)
+    make_leaves(store, settings.members, NOW)
     return SimpleNamespace(
         now=Clock().now,
         config=settings,
@@ -46,8 +47,10 @@ def run(tmp_path: Path) -> Any:
 def test_all_certificates_that_a_member_ever_had_are_revoked(run: Any) -> None:
     folder = run.keystore.folder / "members/etcd03"
     older = revocation.serials_in(folder)
-    run.keystore.for_rotation(NOW + timedelta(days=1)).make_leaves(
-        run.config.members, NOW + timedelta(days=1)
+    make_leaves(
+        run.keystore.for_rotation(NOW + timedelta(days=1)),
+        run.config.members,
+        NOW + timedelta(days=1),
     )
     own = revocation.serials_in(folder)
     assert (len(older), len(own)) == (3, 6)
@@ -177,7 +180,7 @@ def renewed(run: Any, tmp_path: Path) -> Keystore:
     shutil.copytree(run.keystore.folder, tmp_path / "copy")
     store = Keystore(tmp_path / "copy", run.config.pki)
     later = NOW + timedelta(hours=1)
-    store.for_rotation(later).make_leaves(run.config.members, later)
+    make_leaves(store.for_rotation(later), run.config.members, later)
     return store
 
 

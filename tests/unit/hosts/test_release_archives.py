@@ -32,6 +32,7 @@ from etcdops.etcd.releases import NEWEST, Archive, architecture
 from etcdops.hosts import release_archives
 from etcdops.hosts.release_archives import ReleaseArchives, official_sums
 from etcdops.pki.store import Keystore
+from tests.unit.keystore import make_ca, make_leaves
 
 # a release whose SHA-256 we do not have, as it does not exist
 VERSION, ARCH = "3.6.98", "amd64"
@@ -491,8 +492,8 @@ def test_server_whose_certificate_is_not_accepted(
         Keystore(cache.parent / "pki", PkiSection()),
         Member(name="a", address="192.0.2.1"),
     )
-    pki.make_ca(now - timedelta(days=365 * years_old))
-    pki.make_leaves([member], now - timedelta(days=365 * years_old))
+    make_ca(pki, now - timedelta(days=365 * years_old))
+    make_leaves(pki, [member], now - timedelta(days=365 * years_old))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(
         pki.folder / "members/a/server.pem", pki.folder / "members/a/server-key.pem"

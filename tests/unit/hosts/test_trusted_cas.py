@@ -17,6 +17,7 @@ from etcdops.pki.ca import CA
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.store import Keystore, MemberPki
 from tests.unit.build import config, serving
+from tests.unit.keystore import make_ca
 
 CONFIG = config()
 NOW = datetime.now(UTC)
@@ -54,7 +55,7 @@ def rotated(folder: Path, copies: Path) -> dict[str, MemberPki]:
 @pytest.fixture(scope="module")
 def pki(tmp_path_factory: pytest.TempPathFactory) -> dict[str, MemberPki]:
     folder = tmp_path_factory.mktemp("pki")
-    Keystore(folder, CONFIG.pki).make_ca(NOW - timedelta(days=1))
+    make_ca(Keystore(folder, CONFIG.pki), NOW - timedelta(days=1))
     return rotated(folder, tmp_path_factory.mktemp("copies"))
 
 
@@ -150,7 +151,7 @@ def test_rotation_can_be_undone(tmp_path: Path, of_copy: str, of_members: str) -
     In stage 1, or if an older copy has taken all members back.
     """
     folder = tmp_path / "pki"
-    Keystore(folder, CONFIG.pki).make_ca(NOW - timedelta(days=1))
+    make_ca(Keystore(folder, CONFIG.pki), NOW - timedelta(days=1))
     stages = rotated(folder, tmp_path)
     undone = tmp_path / of_copy
     for path in (undone / "old").iterdir():
@@ -183,7 +184,7 @@ def test_second_rotation_after_the_first_old_cas_were_moved_away(
     """A host comes back from an image that was made during the second one."""
     folder = tmp_path / "pki"
     store = Keystore(folder, CONFIG.pki)
-    store.make_ca(NOW - timedelta(days=9), " 2026-12-01")
+    make_ca(store, NOW - timedelta(days=9), " 2026-12-01")
     stages = rotated(folder, tmp_path)
     for path in folder.glob("retired-*"):
         shutil.rmtree(path)

@@ -42,6 +42,7 @@ from tests.unit.build import (
     view,
 )
 from tests.unit.fleet import Answering
+from tests.unit.keystore import make_ca, make_leaves
 
 NEW = Member(name="etcd04", address=address("etcd04"))
 EDIT = Edit(Path("config.yaml"), b"", b"", config())
@@ -139,8 +140,8 @@ def test_a_new_member_gets_no_keys_of_a_former_one(
     run.config = config(members=(*NAMES, "etcd04")).model_copy(
         update={"pki": PkiSection(dir=str(tmp_path))}
     )
-    run.keystore.make_ca(run.now())
-    run.keystore.make_leaves([NEW], run.now())
+    make_ca(run.keystore, run.now())
+    make_leaves(run.keystore, [NEW], run.now())
     known = (*NAMES, *others_know)
     listed = ",".join(f"{name}=https://10.0.0.4:2380" for name in known)
     others = [serving(name, conf={"ETCD_INITIAL_CLUSTER": listed}) for name in NAMES]

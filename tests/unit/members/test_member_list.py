@@ -34,6 +34,7 @@ from tests.unit.build import (
     view,
 )
 from tests.unit.cluster.test_health_gate import Clock
+from tests.unit.keystore import make_ca, make_leaves
 
 BEFORE = tuple(member(name) for name in NAMES)
 AFTER = BEFORE[:2]
@@ -171,8 +172,8 @@ def test_host_gets_the_revocation_list_with_the_settings_that_name_it(
     run: Any = SimpleNamespace(
         now=lambda: now, config=settings, keystore=Keystore(tmp_path, settings.pki)
     )
-    run.keystore.make_ca(now)
-    run.keystore.make_leaves(settings.members, now)
+    make_ca(run.keystore, now)
+    make_leaves(run.keystore, settings.members, now)
 
     def conf(facts: HostFacts) -> dict[str, str]:
         (want,) = host_changes.desired_states(run, {facts.name: facts}, TOKEN).values()

@@ -15,6 +15,7 @@ from etcdops.pki.ca import CA
 from etcdops.pki.ca_rollover import CA_STEMS, CaRollover
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.store import Keystore, MemberPki
+from tests.unit.keystore import make_ca, make_leaves, plan_ca, plan_leaves
 from tests.unit.pki.test_store import NOW, ONE, YEAR, actions, files, killed
 
 LATER = NOW + timedelta(days=3)
@@ -25,8 +26,8 @@ NAMES = {"ca": "etcd client CA", "peer-ca": "etcd peer CA"}
 def own(folder: Path) -> Keystore:
     """Two CAs, as gen-ca makes them, and a member's leaves."""
     store = Keystore(folder, PkiSection())
-    store.make_ca(NOW)
-    store.make_leaves(ONE, NOW)
+    make_ca(store, NOW)
+    make_leaves(store, ONE, NOW)
     return store
 
 
@@ -38,7 +39,7 @@ def brought(folder: Path) -> Keystore:
     (folder / "ca-key.pem").write_bytes(ca.key_pem or b"")
     (folder / "ca-key.pem").chmod(0o600)
     store = Keystore(folder, PkiSection())
-    store.make_leaves(ONE, NOW)
+    make_leaves(store, ONE, NOW)
     return store
 
 
@@ -70,7 +71,7 @@ def walk(store: Keystore, now: datetime = LATER) -> None:
         rollover.add_new_cas(now)
         rollover.issue_with_new_cas()
     if rollover.stage == "leaves":
-        store.make_leaves(ONE, now)
+        make_leaves(store, ONE, now)
         rollover.trust_only_new_cas()
     rollover.retire_old_cas(now)
 
@@ -119,7 +120,7 @@ def test_stages(tmp_path: Path, make: Callable[[Path], Keystore]) -> None:
         first.client,
     )
     assert {
-        item.action for item in store.plan_ca(LATER) + store.plan_leaves(ONE, LATER)
+        item.action for item in plan_ca(store, LATER) + plan_leaves(store, ONE, LATER)
     } == {"keep"}
     after = files(store)
     assert rollover.add_new_cas(LATER) == []
@@ -134,8 +135,8 @@ def test_stages(tmp_path: Path, make: Callable[[Path], Keystore]) -> None:
         prints(new["ca"]),
         prints(new["peer-ca"]),
     )
-    assert set(actions(store.plan_leaves(ONE, LATER)).values()) == {"renew"}
-    store.make_leaves(ONE, LATER)
+    assert set(actions(plan_leaves(store, ONE, LATER)).values()) == {"renew"}
+    make_leaves(store, ONE, LATER)
     now = ours(store)
     for stem, pair in (("ca", now.server), ("ca", now.client), ("peer-ca", now.peer)):
         assert pair and CA.load(new[stem], None).has_signed(pair.certificate_pem)
@@ -144,7 +145,7 @@ def test_stages(tmp_path: Path, make: Callable[[Path], Keystore]) -> None:
     assert rollover.stage == "retire"
     now = ours(store)
     assert (now.client_ca, now.peer_ca) == (new["ca"], new["peer-ca"])
-    assert {item.action for item in store.plan_leaves(ONE, LATER)} == {"keep"}
+    assert {item.action for item in plan_leaves(store, ONE, LATER)} == {"keep"}
     assert {*rollover.old_cas} == ({*CA_STEMS} if "ca-key.pem" in before else set())
 
     assert rollover.retire_old_cas(LATER) == store.folder / RETIRED
@@ -154,10 +155,10 @@ def test_stages(tmp_path: Path, make: Callable[[Path], Keystore]) -> None:
     assert left.get(f"{RETIRED}/ca-key.pem") == before.get("ca-key.pem")
     assert not any(name.startswith(("next", "old")) for name in left)
     # two CAs, whatever there was
-    assert [item.action for item in store.plan_ca(LATER)] == ["keep", "keep"]
+    assert [item.action for item in plan_ca(store, LATER)] == ["keep", "keep"]
 
     walk(store, LATER + timedelta(days=1))  # and again
-    assert [item.action for item in store.plan_ca(LATER + timedelta(days=1))] == [
+    assert [item.action for item in plan_ca(store, LATER + timedelta(days=1))] == [
         "keep",
         "keep",
     ]
@@ -184,8 +185,8 @@ def test_killed_rotation_can_be_repeated(
         held = b"".join(files(store).values())
         assert all(data in held for data in old), "nothing of an old CA is ever lost"
         # Any other task finds its way, whatever stage this is.
-        store.make_ca(LATER)
-        store.make_leaves(ONE, LATER)
+        make_ca(store, LATER)
+        make_leaves(store, ONE, LATER)
         pki = ours(store)
         assert pki.server and pki.peer and pki.client
         walk(store)
@@ -202,7 +203,8 @@ def test_killed_rotation_can_be_repeated(
         } <= names
         assert not any(name.startswith(("next", "old")) for name in names)
         assert {
-            item.action for item in store.plan_ca(LATER) + store.plan_leaves(ONE, LATER)
+            item.action
+            for item in plan_ca(store, LATER) + plan_leaves(store, ONE, LATER)
         } == {"keep"}
         assert not prints(ours(store).client_ca, ours(store).peer_ca) & prints(
             before["ca.pem"]
@@ -234,7 +236,7 @@ def test_rotation_undone_in_its_first_stage(
     assert rollover.stage == ""
     now = ours(store)
     assert prints(now.client_ca, now.peer_ca) == prints(first.client_ca, first.peer_ca)
-    assert {item.action for item in store.plan_leaves(ONE, LATER)} == {"keep"}
+    assert {item.action for item in plan_leaves(store, ONE, LATER)} == {"keep"}
     walk(store)
     assert not prints(ours(store).client_ca, ours(store).peer_ca) & prints(
         before["ca.pem"]

@@ -26,6 +26,7 @@ from etcdops.pki.ca import CA
 from etcdops.pki.pem_file import readable
 from etcdops.pki.read_certificate import load_key, read_certificate
 from etcdops.pki.store import Keystore
+from tests.unit.keystore import make_ca, make_leaves, plan_ca
 from tests.unit.pki.test_store import NOW, ONE
 
 OWN = CA.create("Our CA", "ecdsa-p256", timedelta(days=9999), NOW)
@@ -112,14 +113,14 @@ def test_other_files_are_named(
     store.folder.mkdir()
     (store.folder / "ca.pem").write_bytes(content)
     with pytest.raises(UsageError) as caught:
-        store.plan_ca(NOW)
+        plan_ca(store, NOW)
     assert (
         caught.value.message
         == f"{store.folder}/ca.pem: is not a PEM certificate: {said}"
     )
     if helps:
         _follow(caught.value)
-        assert store.plan_ca(NOW)[0].action == "keep"
+        assert plan_ca(store, NOW)[0].action == "keep"
 
 
 def _follow(error: UsageError) -> None:
@@ -135,9 +136,9 @@ def test_the_hint_for_a_key_does_not_destroy_it(content: bytes, tmp_path: Path) 
     (tmp_path / "ca.pem").write_bytes(CERT)
     (tmp_path / "ca-key.pem").write_bytes(content)
     with pytest.raises(UsageError, match="is not a PEM private key") as caught:
-        store.plan_ca(NOW)
+        plan_ca(store, NOW)
     _follow(caught.value)
-    assert store.plan_ca(NOW)[0].action == "keep"
+    assert plan_ca(store, NOW)[0].action == "keep"
 
 
 @pytest.mark.parametrize(
@@ -158,16 +159,16 @@ def test_a_ca_with_another_name_is_not_ignored(
     (tmp_path / "notes.txt").write_text(
         "the file with -----BEGIN CERTIFICATE----- is on its way"
     )
-    assert store.plan_ca(NOW)[0].action == "make"
+    assert plan_ca(store, NOW)[0].action == "make"
     (tmp_path / certificate).write_bytes(CERT)
     (tmp_path / key).write_bytes(KEY)
     with pytest.raises(UsageError) as caught:
-        store.plan_ca(NOW)
+        plan_ca(store, NOW)
     assert f"/{certificate}: the CA must be called ca.pem" in caught.value.message
     assert caught.value.hint.startswith("rename them")
     (tmp_path / certificate).rename(tmp_path / "ca.pem")
     (tmp_path / key).rename(tmp_path / "ca-key.pem")
-    assert store.plan_ca(NOW)[0].action == "keep"
+    assert plan_ca(store, NOW)[0].action == "keep"
 
 
 def test_a_link_to_a_disk_that_is_not_mounted(tmp_path: Path) -> None:
@@ -175,22 +176,22 @@ def test_a_link_to_a_disk_that_is_not_mounted(tmp_path: Path) -> None:
     with pytest.raises(
         UsageError, match="pki: is a link to /mnt/no-such-disk, which does not exist"
     ):
-        Keystore(tmp_path / "pki", PkiSection()).plan_ca(NOW)
+        plan_ca(Keystore(tmp_path / "pki", PkiSection()), NOW)
 
 
 def test_a_file_instead_of_the_folder(tmp_path: Path) -> None:
     (tmp_path / "pki").write_text("/mnt/usb/pki")
     with pytest.raises(UsageError, match="pki: Not a directory"):
-        Keystore(tmp_path / "pki", PkiSection()).plan_ca(NOW)
+        plan_ca(Keystore(tmp_path / "pki", PkiSection()), NOW)
 
 
 def test_a_link_stays_when_its_certificate_is_renewed(tmp_path: Path) -> None:
     store = Keystore(tmp_path / "pki", PkiSection())
-    store.make_ca(NOW)
+    make_ca(store, NOW)
     (tmp_path / "mine.pem").write_text("old")
     link = store.folder / "client.pem"
     link.symlink_to("../mine.pem")
-    store.make_leaves(ONE, NOW)
+    make_leaves(store, ONE, NOW)
     assert link.is_symlink() and read_certificate((tmp_path / "mine.pem").read_bytes())
 
 
@@ -198,12 +199,12 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
     store = Keystore(tmp_path, PkiSection())
     (tmp_path / "ca.pem").write_bytes(CERT)
     wanted = store.requests(ONE)
-    signing_requests.write(store, wanted, NOW)
+    signing_requests.update(store, wanted, NOW)
     server, folder = "members/etcd01/server", tmp_path / "members/etcd01"
 
     def refusal() -> str:
         with pytest.raises(UsageError) as caught:
-            store.make_leaves(ONE, NOW)
+            make_leaves(store, ONE, NOW)
         return str(caught.value).removeprefix(f"{tmp_path}/") + "; " + caught.value.hint
 
     assert (
@@ -233,7 +234,9 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
     )
     (folder / "server.pem").write_bytes(CERT.strip() + answers[server])
     assert "written again" in next(
-        item.why for item in store.make_leaves(ONE, NOW) if item.path == f"{server}.pem"
+        item.why
+        for item in make_leaves(store, ONE, NOW)
+        if item.path == f"{server}.pem"
     )
     assert (folder / "server.pem").read_bytes() == answers[server] + CERT
     assert (folder / "server-key.pem").exists()

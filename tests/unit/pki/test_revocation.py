@@ -21,6 +21,7 @@ from etcdops.hosts.resources import File
 from etcdops.pki import revocation
 from etcdops.pki.store import Keystore
 from tests.unit.build import TOKEN, config, fresh, serving
+from tests.unit.keystore import make_ca, make_leaves
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 MEMBER = Member(name="etcd01", address="192.0.2.11")
@@ -43,7 +44,7 @@ def test_a_list_is_der_and_is_read_again() -> None:
 def test_renewed_certificates_are_revoked_too(tmp_path: Path) -> None:
     """They work until they expire."""
     store = Keystore(tmp_path, PkiSection())
-    store.make_ca(NOW)
+    make_ca(store, NOW)
     seen = set()
     for days in (0, 1, 2):
         now = NOW + timedelta(days=days)
@@ -65,8 +66,8 @@ def test_renewed_certificates_are_revoked_too(tmp_path: Path) -> None:
 def store(tmp_path: Path) -> Keystore:
     """With all that a deploy makes."""
     store = Keystore(tmp_path, PkiSection())
-    store.make_ca(NOW)
-    store.make_leaves([MEMBER], NOW)
+    make_ca(store, NOW)
+    make_leaves(store, [MEMBER], NOW)
     return store
 
 

@@ -17,6 +17,7 @@ from etcdops.pki import signing_requests
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.signing_requests import read_key
 from etcdops.pki.store import Keystore
+from tests.unit.keystore import make_ca, make_leaves, plan_leaves
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 LATER = NOW + timedelta(days=360)
@@ -51,7 +52,7 @@ def test_the_key_of_an_application_stays_where_it_is(
 ) -> None:
     """The subject is ours, whatever the request says: it names the user in etcd."""
     store = Keystore(tmp_path / "pki", PkiSection())
-    store.make_ca(NOW)
+    make_ca(store, NOW)
     csr = openssl(tmp_path, "-text", "-newkey", *kind)
     shop = Application(name="shop", prefix="/shop/")
     folder = folder_of(store, "shop")
@@ -113,27 +114,27 @@ def test_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
     store, folder = Keystore(tmp_path, PkiSection()), tmp_path
     (folder / "ca.pem").write_bytes(COMPANY.certificate_pem)
     with pytest.raises(UsageError, match="the CA's key is missing") as caught:
-        store.make_leaves(MEMBERS, NOW)
+        make_leaves(store, MEMBERS, NOW)
     assert "gen-server-cert --requests" in caught.value.hint
     wanted = store.requests(MEMBERS)
-    assert [item.path for item in signing_requests.write(store, wanted, NOW)] == [
+    assert [item.path for item in signing_requests.update(store, wanted, NOW)] == [
         f"{stem}.csr" for stem in STEMS
     ]
     written = {stem: (folder / f"{stem}.csr").read_bytes() for stem in STEMS}
-    assert {item.action for item in signing_requests.write(store, wanted, NOW)} == {
+    assert {item.action for item in signing_requests.update(store, wanted, NOW)} == {
         "keep"
     }
     assert {stem: (folder / f"{stem}.csr").read_bytes() for stem in STEMS} == written
     for stem in STEMS:
         answer(folder, stem, NOW)
-    assert {item.action for item in store.plan_leaves(MEMBERS, NOW)} == {"keep"}
-    assert {item.action for item in store.make_leaves(MEMBERS, NOW)} == {"keep"}
+    assert {item.action for item in plan_leaves(store, MEMBERS, NOW)} == {"keep"}
+    assert {item.action for item in make_leaves(store, MEMBERS, NOW)} == {"keep"}
     assert not [*folder.rglob("*.csr"), *folder.rglob("*requested*")]
     old = (folder / "client-key.pem").read_bytes()
-    assert signing_requests.write(store, wanted, NOW) == []
-    assert len(signing_requests.write(store, wanted, LATER)) == len(STEMS)
+    assert signing_requests.update(store, wanted, NOW) == []
+    assert len(signing_requests.update(store, wanted, LATER)) == len(STEMS)
     assert (folder / "client-key.pem").read_bytes() == old
-    assert store.plan_leaves(MEMBERS, LATER)[0].action == "keep"
+    assert plan_leaves(store, MEMBERS, LATER)[0].action == "keep"
     answer(folder, "client", LATER)
-    store.make_leaves(MEMBERS, LATER)
+    make_leaves(store, MEMBERS, LATER)
     assert (folder / "client-key.pem").read_bytes() != old

@@ -32,6 +32,7 @@ from etcdops.pki import revocation
 from etcdops.pki.ca import CA, LeafRequest, Pair
 from etcdops.pki.read_certificate import inspect, read_certificate
 from etcdops.pki.store import FileAction, Keystore
+from tests.unit.keystore import make_ca, make_leaves, plan_ca, plan_leaves
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 DAY = timedelta(days=1)
@@ -55,8 +56,8 @@ def store(tmp_path: Path) -> Keystore:
 @pytest.fixture
 def full(store: Keystore) -> Keystore:
     """A folder with everything that one member needs."""
-    store.make_ca(NOW)
-    store.make_leaves(ONE, NOW)
+    make_ca(store, NOW)
+    make_leaves(store, ONE, NOW)
     return store
 
 
@@ -109,12 +110,12 @@ def bring_ca(store: Keystore, ca: CA) -> None:
 
 
 def test_files_of_gen_ca_and_gen_server_cert(store: Keystore) -> None:
-    assert actions(store.plan_ca(NOW)) == {"ca.pem": "make", "peer-ca.pem": "make"}
-    planned = store.plan_leaves(THREE, NOW)
+    assert actions(plan_ca(store, NOW)) == {"ca.pem": "make", "peer-ca.pem": "make"}
+    planned = plan_leaves(store, THREE, NOW)
     assert not store.folder.exists()  # a plan reads
-    store.make_ca(NOW)
+    make_ca(store, NOW)
     assert files(store).keys() == CAS
-    assert store.make_leaves(THREE, NOW) == planned
+    assert make_leaves(store, THREE, NOW) == planned
     members = {
         f"members/{m.name}/{role}{key}.pem"
         for m in THREE
@@ -135,10 +136,10 @@ def test_files_of_gen_ca_and_gen_server_cert(store: Keystore) -> None:
 def test_second_run_writes_nothing(full: Keystore) -> None:
     before, stamped = files(full), stamps(full)
     for items in (
-        full.make_ca(NOW),
-        full.make_leaves(ONE, NOW),
-        full.plan_ca(NOW),
-        full.plan_leaves(ONE, NOW),
+        make_ca(full, NOW),
+        make_leaves(full, ONE, NOW),
+        plan_ca(full, NOW),
+        plan_leaves(full, ONE, NOW),
     ):
         assert {item.action for item in items} == {"keep"}
         assert all(item.why.startswith("valid until ") for item in items)
@@ -154,7 +155,9 @@ def with_names(
     """What happens to the member's certificates with these names in config.yaml, and
     which of them they then have."""
     changed = Keystore(store.folder, PkiSection(names=shared))
-    done = actions(changed.make_leaves([member.model_copy(update={"names": own})], NOW))
+    done = actions(
+        make_leaves(changed, [member.model_copy(update={"names": own})], NOW)
+    )
     outcomes = set()
     for path in ("members/etcd01/server.pem", "members/etcd01/peer.pem"):
         names = set(inspect(files(store)[path]).sans) - {
@@ -228,9 +231,9 @@ def test_new_settings_keep_valid_certificates(full: Keystore) -> None:
     )
     changed = Keystore(full.folder, other)
     assert {
-        item.action for item in changed.make_ca(NOW) + changed.make_leaves(ONE, NOW)
+        item.action for item in make_ca(changed, NOW) + make_leaves(changed, ONE, NOW)
     } == {"keep"}
-    added = changed.make_leaves(THREE[:2], NOW)
+    added = make_leaves(changed, THREE[:2], NOW)
     assert [item.path for item in added if item.action == "make"] == [
         "members/etcd02/server.pem",
         "members/etcd02/peer.pem",
@@ -288,8 +291,8 @@ def test_modes_under_any_umask(
         fchmod(handle, mode)
 
     monkeypatch.setattr(os, "fchmod", look)
-    store.make_ca(NOW)
-    store.make_leaves(ONE, NOW)
+    make_ca(store, NOW)
+    make_leaves(store, ONE, NOW)
     assert len(born) == 13 and not any(mode & 0o077 for mode in born)
     for path in [store.folder, *store.folder.rglob("*")]:
         wanted = (
@@ -348,9 +351,9 @@ def test_only_the_damaged_certificate_is_replaced(
     before = files(full)
     got = full.member_files(ONE[0], NOW)
     assert got.server is None and got.peer and got.client_ca
-    assert full.plan_leaves(ONE, NOW)[0] == item
+    assert plan_leaves(full, ONE, NOW)[0] == item
     assert files(full) == before
-    assert full.make_leaves(ONE, NOW)[0] == item
+    assert make_leaves(full, ONE, NOW)[0] == item
     after = files(full)
     noted = {"members/etcd01/serials"} if item.action == "renew" else set()
     assert {name for name in after if after[name] != before.get(name)} == {
@@ -358,13 +361,13 @@ def test_only_the_damaged_certificate_is_replaced(
         SERVER_KEY,
         *noted,
     }
-    assert {entry.action for entry in full.plan_leaves(ONE, NOW)} == {"keep"}
+    assert {entry.action for entry in plan_leaves(full, ONE, NOW)} == {"keep"}
     full.member_files(ONE[0], NOW)
 
 
 def test_new_address_needs_new_certificates(full: Keystore) -> None:
     moved = [Member(name="etcd01", address="198.18.40.99")]
-    server, peer, client, operators = full.make_leaves(moved, NOW)
+    server, peer, client, operators = make_leaves(full, moved, NOW)
     assert (server.action, server.why) == ("renew", "it is not valid for 198.18.40.99")
     assert (peer.action, client.action, operators.action) == ("renew", "keep", "keep")
     got = full.member_files(ONE[0], NOW)
@@ -375,7 +378,7 @@ def test_new_ca_replaces_all_certificates(full: Keystore) -> None:
     for name in ("ca", "ca-key"):
         lose(f"{name}.pem")(full)
     # Before it is made: everything is to be renewed, and nothing can be handed out.
-    assert actions(full.plan_leaves(ONE, NOW)) == {
+    assert actions(plan_leaves(full, ONE, NOW)) == {
         SERVER: "renew",
         "members/etcd01/peer.pem": "keep",
         "members/etcd01/client.pem": "renew",
@@ -384,12 +387,12 @@ def test_new_ca_replaces_all_certificates(full: Keystore) -> None:
     got = full.member_files(ONE[0], NOW)
     assert (got.client_ca, got.server) == (None, None) and got.peer_ca and got.peer
     with pytest.raises(UsageError, match="there is no CA yet") as caught:
-        full.make_leaves(ONE, NOW)
+        make_leaves(full, ONE, NOW)
     assert "gen-ca" in caught.value.hint
-    assert actions(full.make_ca(NOW)) == {"ca.pem": "make", "peer-ca.pem": "keep"}
+    assert actions(make_ca(full, NOW)) == {"ca.pem": "make", "peer-ca.pem": "keep"}
     reasons = {
         item.path: item.why
-        for item in full.make_leaves(ONE, NOW)
+        for item in make_leaves(full, ONE, NOW)
         if item.action != "keep"
     }
     assert reasons == dict.fromkeys(
@@ -409,12 +412,12 @@ def test_renewal_before_and_after_expiry(
     full: Keystore, later: timedelta, action: str, why: str
 ) -> None:
     now = NOW + later
-    for item in full.make_leaves(ONE, now):
+    for item in make_leaves(full, ONE, now):
         assert item.action == action and item.why.startswith(why)
     assert inspect(files(full)[SERVER]).not_after == NOW + YEAR + (
         later if action == "renew" else 0 * DAY
     )
-    assert {item.action for item in full.make_leaves(ONE, now)} == {"keep"}
+    assert {item.action for item in make_leaves(full, ONE, now)} == {"keep"}
 
 
 def test_a_revoked_certificate_is_replaced(full: Keystore) -> None:
@@ -422,7 +425,7 @@ def test_a_revoked_certificate_is_replaced(full: Keystore) -> None:
     (serial,) = revocation.serials_of(files(full)[SERVER])
     revocation.add(full.folder, {serial}, NOW, for_members=True)
     assert full.member_files(ONE[0], NOW).server is None
-    items = {item.path: item for item in full.make_leaves(ONE, NOW)}
+    items = {item.path: item for item in make_leaves(full, ONE, NOW)}
     assert (items[SERVER].action, items[SERVER].why) == ("renew", "it was revoked")
     assert [item.action for item in items.values()].count("renew") == 1
     assert full.member_files(ONE[0], NOW).server
@@ -430,9 +433,9 @@ def test_a_revoked_certificate_is_replaced(full: Keystore) -> None:
 
 def test_no_renewal_without_a_longer_validity(store: Keystore) -> None:
     bring_ca(store, own_ca(lifetime=100 * DAY))
-    store.make_leaves(ONE, NOW)
+    make_leaves(store, ONE, NOW)
     almost = NOW + 99 * DAY
-    assert {item.action for item in store.plan_leaves(ONE, almost)} == {"keep"}
+    assert {item.action for item in plan_leaves(store, ONE, almost)} == {"keep"}
 
 
 # Every leaf anew
@@ -441,16 +444,16 @@ def test_no_renewal_without_a_longer_validity(store: Keystore) -> None:
 def rotate(store: Keystore, now: datetime) -> list[str]:
     """Begin to replace every leaf, or go on with it; what was issued for that."""
     rotating = store.for_rotation(now)
-    rotating.plan_leaves(ONE, now)  # raises errors first, as rotate-certs does
+    plan_leaves(rotating, ONE, now)  # raises errors first, as rotate-certs does
     rotating.begin_rotation(now)
-    return [item.path for item in store.make_leaves(ONE, now) if item.action != "keep"]
+    return [item.path for item in make_leaves(store, ONE, now) if item.action != "keep"]
 
 
 def test_rotation_replaces_each_certificate_once(full: Keystore) -> None:
     later = NOW + timedelta(hours=1)
     before = files(full)
     assert {
-        item.action for item in full.for_rotation(later).plan_leaves(ONE, later)
+        item.action for item in plan_leaves(full.for_rotation(later), ONE, later)
     } == {"renew"}
     assert files(full) == before
     assert len(rotate(full, later)) == 4
@@ -472,7 +475,7 @@ def test_a_rotation_that_began_in_the_future_is_continued_now(full: Keystore) ->
     """The clock was two hours ahead. What is issued since then must stay."""
     rotate(full, NOW + timedelta(hours=2))
     for now in (NOW, NOW + timedelta(seconds=3)):
-        full.make_leaves(ONE, now)
+        make_leaves(full, ONE, now)
         assert full.member_files(ONE[0], now + timedelta(seconds=1)).server
     assert full.rotating_since(NOW + timedelta(hours=3)) == NOW
     assert rotate(full, NOW + timedelta(minutes=1)) == []
@@ -482,7 +485,7 @@ def test_any_run_continues_a_rotation(full: Keystore) -> None:
     later = NOW + timedelta(hours=1)
     full.for_rotation(later).begin_rotation(later)
     assert full.member_files(ONE[0], later).server is None
-    server, *_ = full.make_leaves(ONE, later)
+    server, *_ = make_leaves(full, ONE, later)
     assert (server.action, server.why) == (
         "renew",
         f"from before the rotation of {later:%Y-%m-%d %H:%M} UTC",
@@ -511,7 +514,7 @@ def test_rotation_needs_the_key_of_the_ca(full: Keystore) -> None:
 def test_invalid_start_of_a_rotation(full: Keystore) -> None:
     (full.folder / "rotating").write_text("soon")
     with pytest.raises(UsageError, match="rotating: does not contain a date and time"):
-        full.plan_leaves(ONE, NOW)
+        plan_leaves(full, ONE, NOW)
 
 
 # A CA that the user brought
@@ -549,12 +552,12 @@ def test_ca_of_the_guide_signs_for_both_roles(store: Keystore) -> None:
     store.folder.mkdir()
     openssl_ca(store.folder)
     before, now = files(store), datetime.now(UTC) + timedelta(minutes=1)
-    (item,) = store.make_ca(now)
+    (item,) = make_ca(store, now)
     assert (item.path, item.action) == ("ca.pem", "keep")
     assert item.why.startswith("valid until ") and item.why.endswith(
         ", signs for clients and peers"
     )
-    store.make_leaves(ONE, now)
+    make_leaves(store, ONE, now)
     after = files(store)
     assert after.items() >= before.items() and not after.keys() & {
         "peer-ca.pem",
@@ -571,9 +574,9 @@ def test_members_of_a_new_cluster_get_a_ca_of_their_own(store: Keystore) -> None
     """One that the user has brought may have signed for anybody."""
     bring_ca(store, own_ca())
     made = {"ca.pem": "keep", "peer-ca.pem": "make"}
-    assert actions(store.plan_ca(NOW, is_new=True)) == made
-    assert actions(store.make_ca(NOW, is_new=True)) == made
-    store.make_leaves(ONE, NOW)
+    assert actions(plan_ca(store, NOW, is_new=True)) == made
+    assert actions(make_ca(store, NOW, is_new=True)) == made
+    make_leaves(store, ONE, NOW)
     got = store.member_files(ONE[0], NOW)
     assert got.server and issuer_of(got.server) == "CN=brought"
     assert got.peer and issuer_of(got.peer) == "CN=etcd peer CA"
@@ -581,16 +584,16 @@ def test_members_of_a_new_cluster_get_a_ca_of_their_own(store: Keystore) -> None
 
 def test_one_ca_that_has_signed_for_members_stays(store: Keystore) -> None:
     bring_ca(store, own_ca())
-    store.make_leaves(ONE, NOW)
-    assert actions(store.make_ca(NOW, is_new=True)) == {"ca.pem": "keep"}
+    make_leaves(store, ONE, NOW)
+    assert actions(make_ca(store, NOW, is_new=True)) == {"ca.pem": "keep"}
 
 
 def test_two_cas_of_the_user(store: Keystore) -> None:
     bring_ca(store, own_ca())
     peers = own_ca()
     put(store, peer_ca=peers.certificate_pem, peer_ca_key=peers.key_pem or b"")
-    assert set(actions(store.make_ca(NOW)).values()) == {"keep"}
-    store.make_leaves(ONE, NOW)
+    assert set(actions(make_ca(store, NOW)).values()) == {"keep"}
+    make_leaves(store, ONE, NOW)
     assert store.member_files(ONE[0], NOW).peer_ca == peers.certificate_pem
 
 
@@ -603,10 +606,10 @@ def test_members_get_the_whole_bundle(store: Keystore) -> None:
         + new.certificate_pem
     )
     put(store, ca=bundle, ca_key=old.key_pem or b"")
-    store.make_leaves(ONE, NOW)
+    make_leaves(store, ONE, NOW)
     assert store.member_files(ONE[0], NOW).client_ca == bundle
     put(store, ca_key=new.key_pem or b"")  # the second half of a rotation
-    assert {item.why for item in store.make_leaves(ONE, NOW)} == {
+    assert {item.why for item in make_leaves(store, ONE, NOW)} == {
         "this CA did not sign it"
     }
 
@@ -621,15 +624,15 @@ def test_permissions_of_keys_are_corrected(full: Keystore) -> None:
         SERVER_KEY, "tighten", "others can read it: mode 0644 becomes 0600"
     )
     before = files(full)
-    assert ca in full.plan_ca(NOW) and leaf in full.plan_leaves(ONE, NOW)
+    assert ca in plan_ca(full, NOW) and leaf in plan_leaves(full, ONE, NOW)
     assert (full.folder / "ca-key.pem").stat().st_mode & 0o777 == 0o644
-    assert ca in full.make_ca(NOW) and leaf in full.make_leaves(ONE, NOW)
+    assert ca in make_ca(full, NOW) and leaf in make_leaves(full, ONE, NOW)
     for name in ("ca-key.pem", SERVER_KEY):
         assert (full.folder / name).stat().st_mode & 0o777 == 0o600
     assert files(full) == before
-    assert {item.action for item in full.make_ca(NOW) + full.make_leaves(ONE, NOW)} == {
-        "keep"
-    }
+    assert {
+        item.action for item in make_ca(full, NOW) + make_leaves(full, ONE, NOW)
+    } == {"keep"}
 
 
 # With the CA's key offline
@@ -640,7 +643,7 @@ def test_missing_ca_key_with_valid_certificates(full: Keystore) -> None:
     lose("peer-ca-key.pem")(full)
     later = NOW + 329 * DAY  # time to renew, but not too late
     items = (
-        full.make_ca(NOW) + full.make_leaves(ONE, NOW) + full.make_leaves(ONE, later)
+        make_ca(full, NOW) + make_leaves(full, ONE, NOW) + make_leaves(full, ONE, later)
     )
     assert {item.action for item in items} == {"keep"}
     full.member_files(ONE[0], NOW)
@@ -658,9 +661,9 @@ def test_missing_ca_key_that_is_needed(full: Keystore, stem: str, name: str) -> 
     for path in (f"{name}.pem", f"{stem}-key.pem"):
         lose(path)(full)
     before = files(full)
-    for act in (full.plan_leaves, full.make_leaves):
+    for act in (plan_leaves, make_leaves):
         with pytest.raises(UsageError) as caught:
-            act(ONE, NOW)
+            act(full, ONE, NOW)
         assert (
             str(caught.value)
             == f"{full.folder / stem}-key.pem: the CA's key is missing, but {name}.pem"
@@ -707,10 +710,10 @@ def test_error_names_the_wrong_file(
     damage(full)
     before = files(full)
     attempts: list[Callable[[], object]] = [
-        lambda: full.plan_ca(NOW),
-        lambda: full.make_ca(NOW),
-        lambda: full.plan_leaves(ONE, NOW),
-        lambda: full.make_leaves(ONE, NOW),
+        lambda: plan_ca(full, NOW),
+        lambda: make_ca(full, NOW),
+        lambda: plan_leaves(full, ONE, NOW),
+        lambda: make_leaves(full, ONE, NOW),
         lambda: full.member_files(ONE[0], NOW),
     ]
     for act in attempts:
@@ -729,7 +732,7 @@ def test_server_certificate_as_ca(store: Keystore) -> None:
     leaf = own_ca().issue(LeafRequest("client", "root"), "ecdsa-p256", YEAR, NOW)
     put(store, ca=leaf.certificate_pem, ca_key=leaf.key_pem)
     with pytest.raises(UsageError, match=r"ca\.pem: is not the certificate of a CA"):
-        store.make_ca(NOW)
+        make_ca(store, NOW)
 
 
 @pytest.mark.parametrize("stem", ["ca", "peer-ca"])
@@ -739,13 +742,13 @@ def test_ca_with_the_names_of_kubeadm(store: Keystore, stem: str) -> None:
     (store.folder / f"{stem}.crt").write_bytes(ca.certificate_pem)
     (store.folder / f"{stem}.key").write_bytes(ca.key_pem or b"")
     before = files(store)
-    for act in (store.plan_ca, store.make_ca, lambda now: store.make_leaves(ONE, now)):
+    for act in (plan_ca, make_ca, lambda store, now: make_leaves(store, ONE, now)):
         names = (
             rf"/{stem}\.crt: the CA must be called {stem}\.pem, and its key"
             rf" {stem}-key\.pem"
         )
         with pytest.raises(UsageError, match=names):
-            act(NOW)
+            act(store, NOW)
         assert files(store) == before
     (store.folder / f"{stem}.crt").rename(store.folder / f"{stem}.pem")
     (store.folder / f"{stem}.key").rename(store.folder / f"{stem}-key.pem")
@@ -753,7 +756,7 @@ def test_ca_with_the_names_of_kubeadm(store: Keystore, stem: str) -> None:
         f"{stem}.pem": ca.certificate_pem,
         f"{stem}-key.pem": ca.key_pem,
     }
-    assert actions(store.make_ca(NOW))[f"{stem}.pem"] == "keep"
+    assert actions(make_ca(store, NOW))[f"{stem}.pem"] == "keep"
 
 
 def test_ca_that_forbids_the_names_of_members(store: Keystore) -> None:
@@ -780,25 +783,25 @@ def test_ca_that_forbids_the_names_of_members(store: Keystore) -> None:
     with pytest.raises(
         UsageError, match=r"/ca\.pem: the CA's name constraints forbid localhost, which"
     ) as caught:
-        store.make_ca(NOW)
+        make_ca(store, NOW)
     assert "gen-ca" in caught.value.hint
     bring("localhost", "etcd01")
-    store.make_ca(NOW)
-    store.make_leaves(ONE, NOW)
+    make_ca(store, NOW)
+    make_leaves(store, ONE, NOW)
     before = files(store)
     with pytest.raises(
         UsageError, match=r"/ca\.pem: the CA's name constraints forbid etcd02, which"
     ):
-        store.make_leaves(THREE, NOW)
+        make_leaves(store, THREE, NOW)
     assert files(store) == before
 
 
 def test_expired_ca_is_not_replaced(full: Keystore) -> None:
     later, before = NOW + 11 * YEAR, files(full)
     attempts: list[Callable[[], object]] = [
-        lambda: full.make_ca(later),
-        lambda: full.plan_leaves(ONE, later),
-        lambda: full.make_leaves(ONE, later),
+        lambda: make_ca(full, later),
+        lambda: plan_leaves(full, ONE, later),
+        lambda: make_leaves(full, ONE, later),
         lambda: full.member_files(ONE[0], later),
     ]
     for act in attempts:
@@ -813,16 +816,16 @@ def test_unreadable_file(full: Keystore, name: str) -> None:
     path.unlink()
     path.mkdir()
     with pytest.raises(UsageError) as caught:
-        full.plan_leaves(ONE, NOW)
+        plan_leaves(full, ONE, NOW)
     assert str(caught.value) == f"{path}: Is a directory" and caught.value.hint
 
 
 def test_file_instead_of_the_folder(tmp_path: Path) -> None:
     (tmp_path / "pki").write_text("")
     store = Keystore(tmp_path / "pki", PkiSection())
-    for act in (store.plan_ca, store.make_ca):
+    for act in (plan_ca, make_ca):
         with pytest.raises(UsageError, match="Not a directory"):
-            act(NOW)
+            act(store, NOW)
 
 
 # Kills, failing disks, two runs at once
@@ -860,23 +863,23 @@ def killed(at: int, act: Callable[[], object], *names: str) -> bool:
 
 def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
     def make(store: Keystore) -> None:
-        store.make_ca(NOW)
-        store.make_leaves(ONE, NOW)
+        make_ca(store, NOW)
+        make_leaves(store, ONE, NOW)
 
     for at in range(1, 150):
         store = Keystore(tmp_path / str(at), PkiSection())
         if not killed(at, lambda store=store: make(store)):  # type: ignore[misc]
             break
         cas = {name: data for name, data in files(store).items() if name in CAS}
-        done = actions(store.plan_ca(NOW)) if store.folder.exists() else {}
-        made = store.make_ca(NOW)
+        done = actions(plan_ca(store, NOW)) if store.folder.exists() else {}
+        made = make_ca(store, NOW)
         if done:
             assert actions(made) == done  # the plan said what would be done
         for name, data in cas.items():
             assert files(store)[name] == data, (
                 "a key or CA that was in place is never lost"
             )
-        store.make_leaves(ONE, NOW)
+        make_leaves(store, ONE, NOW)
         members = {
             f"members/etcd01/{role}{key}.pem" for role in ROLES for key in ("", "-key")
         }
@@ -884,7 +887,7 @@ def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
         got = store.member_files(ONE[0], NOW)
         assert got.client_ca != got.peer_ca
         assert {
-            item.action for item in store.make_ca(NOW) + store.make_leaves(ONE, NOW)
+            item.action for item in make_ca(store, NOW) + make_leaves(store, ONE, NOW)
         } == {"keep"}
     assert 30 < at < 149  # every step has had its turn
 
@@ -893,7 +896,7 @@ def test_full_disk_changes_nothing(
     full: Keystore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fsync = os.fsync
-    full.make_leaves(THREE[:2], NOW)
+    make_leaves(full, THREE[:2], NOW)
     before = files(full)
     new = {f"members/etcd03/{role}{key}.pem" for role in ROLES for key in ("", "-key")}
     for good in range(8):
@@ -911,12 +914,12 @@ def test_full_disk_changes_nothing(
             with pytest.raises(
                 OpsError, match=r"cannot be written: No space left on device"
             ) as caught:
-                full.make_leaves(THREE, NOW)
+                make_leaves(full, THREE, NOW)
         assert caught.value.exit_code == 1 and caught.value.hint
         # Six files and their folder; what fails after that finds everything in place.
         assert files(full).items() >= before.items()
         assert files(full).keys() - before.keys() == (new if good == 7 else set())
-    assert {item.action for item in full.make_leaves(THREE, NOW)} == {"keep"}
+    assert {item.action for item in make_leaves(full, THREE, NOW)} == {"keep"}
 
 
 def test_long_run_waits_for_one_that_writes_at_the_same_moment(
@@ -928,7 +931,7 @@ def test_long_run_waits_for_one_that_writes_at_the_same_moment(
         monkeypatch.setattr(
             "etcdops.atomic_file.time.sleep", lambda seconds: other.close()
         )
-        assert full.make_leaves(ONE, NOW)
+        assert make_leaves(full, ONE, NOW)
 
 
 def test_second_run_at_the_same_time_is_refused(
@@ -937,11 +940,11 @@ def test_second_run_at_the_same_time_is_refused(
     monkeypatch.setattr(atomic_file, "LOCK_TIMEOUT", 0)
     with atomic_file.locked(full.folder):
         attempts: list[Callable[[], object]] = [
-            lambda: full.make_ca(NOW),
-            lambda: full.make_leaves(ONE, NOW),
+            lambda: make_ca(full, NOW),
+            lambda: make_leaves(full, ONE, NOW),
         ]
         for act in attempts:
             with pytest.raises(Refused, match="another run is writing here"):
                 act()
-        assert {item.action for item in full.plan_ca(NOW)} == {"keep"}
-    full.make_ca(NOW)
+        assert {item.action for item in plan_ca(full, NOW)} == {"keep"}
+    make_ca(full, NOW)

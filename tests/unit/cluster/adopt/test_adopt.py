@@ -55,6 +55,7 @@ from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.store import Keystore
 from etcdops.runs.run import Run
 from tests.unit.build import NAMES, address, member, number, status, view
+from tests.unit.keystore import plan_leaves
 
 NOW = datetime.now(UTC)
 VERSION = "3.5.30"
@@ -1053,7 +1054,7 @@ def test_without_the_key_certificates_are_copied_and_deploy_keeps_them(
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_bytes(data)
         (tmp_path / name).chmod(0o600)
-    items = Keystore(tmp_path, parse_config(NEW, FILE).pki).plan_leaves(members(), NOW)
+    items = plan_leaves(Keystore(tmp_path, parse_config(NEW, FILE).pki), members(), NOW)
     assert {item.action for item in items} == {"keep"}
     pki = Keystore(tmp_path, parse_config(NEW, FILE).pki).member_files(
         members()[0], NOW
