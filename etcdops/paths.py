@@ -118,7 +118,17 @@ def _scripts() -> dict[str, str]:
 def script(*names: str) -> str:
     """One program of the shell scripts ``names`` in files/, in this order, after the
     functions that all of them use."""
-    return "\n".join(_scripts()[name] for name in ("common", *names))
+    return parts("common", *names)
+
+
+def parts(*names: str) -> str:
+    """The shell scripts ``names`` alone, as a part of a program."""
+    return "\n".join(_scripts()[name] for name in names)
+
+
+def with_client(text: str, before: str = "") -> str:
+    """One program in which ``text`` can use what files/client.sh defines."""
+    return "\n".join((script(), before, parts("client"), text))
 
 
 def script_name(program: str) -> str:

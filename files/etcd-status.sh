@@ -9,7 +9,7 @@ report_service() {
     manager=$(adopted MANAGER 2>/dev/null)
     if [ -n "$manager" ]; then # it has no service
         fact manager "$manager"
-        [ ! -e /etc/kubernetes/stopped-by-etcdops/etcd.yaml ] || fact restoring restore # see static-pods.sh
+        [ ! -e /etc/kubernetes/stopped-by-etcdops/etcd.yaml ] || fact pods_stopped yes # see static-pods.sh
         return
     fi
     service=${service:-$(adopted UNIT 2>/dev/null)} # client.sh may not have looked for it
@@ -30,9 +30,6 @@ report_service() {
         # etcd keeps 150 for itself, and takes no more connections when only they are left
         [ $(($# + 150)) -le "${most:-$(($# + 150))}" ] || fact files "$# of $most"
     fi
-    restoring=$(cat /var/lib/etcd/restoring 2>/dev/null)
-    for path in /var/lib/etcd/restore-*/swapping; do [ ! -e "$path" ] || restoring=${restoring:-restore}; done
-    [ -z "$restoring" ] || fact restoring "$restoring"
     existing /var/lib/etcd
     fact room "$(stat -f -c '%a %S' "$dir" 2>/dev/null || echo 1 0)" # free blocks, and their size
     [ -w "$dir" ] || fact read_only yes
@@ -81,13 +78,25 @@ report_owner_of() { # PORT: the unit, or the program, that listens there
     done
     [ -n "$owner" ] && read -r program <"/proc/$owner/comm" && fact port "$1 $program (pid $owner)"
 }
+# What restore.sh has left here, as "restore", STATE, ID.
+report_restores() {
+    for path in /var/lib/etcd/restore-*; do
+        [ ! -e "$path/swapping" ] || report "restore${tab}swapped" "${path##*/restore-}"
+        [ ! -e "$path/sealed" ] || report "restore${tab}sealed" "${path##*/restore-}"
+    done
+    for path in /var/lib/etcd/aside-*; do
+        [ ! -e "$path" ] || report "restore${tab}set_aside" "${path##*/aside-}"
+    done
+    [ ! -e /var/lib/etcd/restoring ] || {
+        id=$(cat /var/lib/etcd/restoring 2>/dev/null)
+        report "restore${tab}blocks" "${id:-unknown}"
+    }
+}
 fact() { report "service$tab$1" "$2"; }
 CLIENT=${CLIENT:-etcdctl}
 [ -x "$(command -v "${CLIENT%% *}")" ] || QUERIES=
 [ "${pid:-0}" != 0 ] || QUERIES=
-for path in /var/lib/etcd/restore-*/swapping; do
-    [ ! -e "$path" ] || { path=${path%/swapping} && report unsettled "${path##*/restore-}"; }
-done
+report_restores
 [ ! -e /usr/local/lib/etcdops/metrics ] || report metrics exported
 if [ -n "$QUERIES" ]; then
     umask 077

@@ -135,10 +135,6 @@ fi
 [ ! -d "$data" ] || stat -c %d -- "$data" "$data/.." | {
     read -r own && read -r outside && [ "$own" != "$outside" ] && report mounted "$data"
 }
-[ ! -e /var/lib/etcd/restoring ] || { read -r id </var/lib/etcd/restoring && report restoring "$id"; }
-for each in /var/lib/etcd/restore-*/swapping; do # a restore that has replaced the data, and can still be undone
-    [ ! -e "$each" ] || { id=${each%/swapping} && report restoring "${id##*/restore-}"; }
-done
 set --
 for dir in "$disk" /opt/etcd $LOG; do
     existing "$dir"

@@ -5,6 +5,7 @@
 #             "enabled" or "disabled": whether etcd started at boot
 #   sealed    exists when the restore has succeeded on every host: after that it is completed, not undone
 # While /var/lib/etcd/restoring exists, etcd does not start on this host, not even at boot (see its unit).
+# etcd-status.sh reports these files.
 # kubeadm has the data in /var/lib/etcd/member, and its manifests decide who starts.
 # wal-folder.sh and static-pods.sh come before this.
 set -u
@@ -15,24 +16,6 @@ is_pod=$(adopted MANAGER 2>/dev/null)
 [ -z "$is_pod" ] || { part=member && owner=$(stat -c %u:%g -- $home/member 2>/dev/null); }
 data=$home/$part
 own='etc/etcd etc/systemd/system/etcd.service opt/etcd/current' # what a restore may change in addition to the data
-
-# Reports restores that are unfinished, data that was set aside, and connected clients.
-look() { # CLIENT_PORT
-    port=$(printf %04X "$1")
-    for each in "$home"/restore-*; do
-        [ -d "$each" ] || continue
-        [ ! -e "$each/swapping" ] || report swapped "${each##*/restore-}"
-        [ ! -e "$each/sealed" ] || report sealed "${each##*/restore-}"
-    done
-    if [ -e "$home/restoring" ]; then read -r id <"$home/restoring"; report restoring "${id:-unknown}"; fi
-    for each in "$home"/aside-*; do
-        state="$(du -s -k "$each" 2>/dev/null | cut -f1) $(stat -c %Y "$each" 2>/dev/null)"
-        # It may be deleted at this moment
-        case $state in [0-9]*' '[0-9]*) report "aside$tab${each##*/aside-}" "$state" ;; esac
-    done
-    # Established connections to that port: local and remote address.
-    sed -n "s/^ *[0-9]*: \([0-9A-F]*\):$port \([0-9A-F]*\):[0-9A-F]* 01 .*/client$tab\1$tab\2/p" /proc/net/tcp /proc/net/tcp6 2>/dev/null
-}
 
 # Goes to the folder of a restore. The user etcd can write beside it, and must not make root follow a link or unpack a
 # file of his: so the folder must be root's own, and its files are named from within.
@@ -201,7 +184,7 @@ drop() { # ID
 }
 
 # One step at a time: after Ctrl-C a step may still run here when the command to undo it arrives.
-if [ "$1" != look ] && [ -d "$home" ]; then
+if [ -d "$home" ]; then
     exec 9<"$home"
     flock -w 100 9 || give_up 'a step of a restore still runs here; try again'
 fi

@@ -274,7 +274,7 @@ def _silent_members(run: Run, views: Views) -> list[Reached]:
 def data_of(host: Host) -> Reached | None:
     """How far the data of the member on ``host`` goes, whether it serves or not; None
     if that cannot be read."""
-    script = paths.script("client", "data-revision")
+    script = paths.parts("data-revision")
     values = script_report.values(
         host.run_with_credentials(script, DATA_SECONDS).stdout
     )

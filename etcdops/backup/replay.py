@@ -135,7 +135,7 @@ def _repeat_log(
         work / f"{host.name}.{end}" for end in ("log", "new", "all")
     )
     first = last_entry_in(backup.path) + 1
-    send_log = paths.script("client", "log-files", "replay-memory", "send-log")
+    send_log = paths.parts("log-files", "replay-memory", "send-log")
     report = fetch_file(
         host, partial(host.run_with_credentials, send_log, str(first)), log
     )

@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from etcdops import atomic_file, paths
+from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.clients import access, application, auth_refusals
 from etcdops.cluster import auth_state
@@ -218,13 +218,12 @@ def _turn_off_again(run: Run, rescue: Credentials) -> str:
     """Turn authentication off as any user that has access, on any member; return what
     the state is then."""
     own = run.credentials.user
-    script = paths.script("client") + TURN_OFF
     with run.interrupts.defer("authentication was being turned off again"):
         run.reconnect()  # Ctrl-C has closed every connection
         for name in run.names:
             for user in (run.credentials, rescue):
                 with contextlib.suppress(OpsError):
-                    run.fleet[name].run(script, stdin=user.prepend_to(b""))
+                    run.fleet[name].run_with_credentials(TURN_OFF, user=user)
                     _rescue_file(run).unlink(missing_ok=True)
                     password = f"; {own} has the password that you gave" if own else ""
                     return f"authentication is off, as before{password}"

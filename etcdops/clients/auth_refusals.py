@@ -14,11 +14,10 @@ from etcdops.clients.patroni import Postgres
 from etcdops.cluster.auth_state import AuthState
 from etcdops.errors import Refused
 from etcdops.etcd.credentials import PASSWORD, ROOT
-from etcdops.hosts import backup_units, script_report
+from etcdops.hosts import backup_units, connected_clients, script_report
 from etcdops.hosts.facts import HostFacts
 from etcdops.hosts.resources import diff
 from etcdops.hosts.run_etcdctl import run_client
-from etcdops.restore import on_host
 from etcdops.runs.run import Run
 
 SCRIPT = r"""
@@ -101,8 +100,7 @@ def look(run: Run, facts: Mapping[str, HostFacts]) -> InUse:
     own = {"127.0.0.1", "::1"} | {
         address for fact in facts.values() for address in fact.addresses
     }
-    states = run.fleet.all(on_host.read_state)
-    connected = {address for state in states.values() for address in state.clients}
+    connected = connected_clients.read(run.fleet)
     prefixes = [prefix for program in PROGRAMS.values() for prefix in program.prefixes]
     of_patroni = [*PROGRAMS[patroni.PROGRAM].prefixes, *patroni.prefixes(run)]
     host = run.fleet[run.names[0]]

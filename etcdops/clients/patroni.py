@@ -13,7 +13,6 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from etcdops import paths
 from etcdops.clients import application
 from etcdops.cluster import auth_state
 from etcdops.hosts import script_report
@@ -99,7 +98,7 @@ def warn_of_restarts(run: Run) -> None:
     of_patroni = prefixes(run)
     if not of_patroni:
         return
-    script = paths.script("client") + auth_state.IS_ON_SCRIPT + SCRIPT
+    script = auth_state.IS_ON_SCRIPT + SCRIPT
     answers = run.fleet.try_all(
         lambda host: host.run_with_credentials(script, *of_patroni).stdout
     )

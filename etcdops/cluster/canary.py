@@ -120,7 +120,7 @@ class Canary:
         )
 
     def _write(self) -> None:
-        script = paths.script("client", "canary")
+        script = paths.parts("canary")
         usual = "https" if self._run.config.cluster.tls else "http"
         now, later = (
             self._endpoints(scheme) for scheme in self._schemes or (usual, usual)

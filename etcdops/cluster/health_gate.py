@@ -22,10 +22,9 @@ from etcdops.etcd.cluster_health import (
 from etcdops.etcd.etcdctl import View
 from etcdops.hosts import script_report
 from etcdops.hosts.facts import (
-    ANSWER_SECONDS,
-    END_TIME,
     parse_answers,
     parse_time,
+    status_script,
 )
 from etcdops.runs.run import Run
 from etcdops.ssh import Host, retry_if_lost
@@ -60,9 +59,11 @@ def ask(host: Host, queries: str = "health status members", *also: str) -> View:
 
     ``Denied`` if etcd does not accept our user.
     """
-    head = f"QUERIES='{queries}' WAIT={ANSWER_SECONDS}"
-    script = "\n".join((head, paths.script(*also, "client", "etcd-status"), END_TIME))
-    answer = retry_if_lost(lambda: host.run_with_credentials(script)).stdout
+    answer = retry_if_lost(
+        lambda: host.run_with_credentials(
+            status_script(queries), before=paths.parts(*also)
+        )
+    ).stdout
     if ended := script_report.values(answer).get("ended"):
         host.record_time(parse_time(ended) - time.time())
     view = parse_answers(answer)

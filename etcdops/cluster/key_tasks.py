@@ -55,11 +55,11 @@ KEEP_ALIVE = ["lease", "keep-alive"]
 DAY = 86400.0  # seconds
 CHUNK = 1 << 16  # bytes
 PAGE = 50_000  # names of keys in one answer of etcd
-# client.sh comes first: it knows where an adopted host has its etcdctl. Since 3.6
+# client.sh knows where an adopted host has its etcdctl. Since 3.6
 # etcdctl can be told to send more than 2 MiB, if etcd accepts more: 512 KiB are for the
 # rest of the message. Older ones warn that they do not know the variable, so only a
 # transaction gets it: KeyClient does not show the warning.
-SCRIPT = f"""{paths.script("client", "while-connected")}
+SCRIPT = f"""{paths.parts("while-connected")}
 if ! command -v etcdctl >/dev/null; then
     echo 'Error: nothing is deployed here; inv deploy' >&2
     exit 127
@@ -73,7 +73,7 @@ ONCE = f'{SCRIPT}exec etcdctl $SECURE "$@"'
 LASTING = f'{SCRIPT}while_connected etcdctl $SECURE "$@"'
 # Succeeds if the host's member can commit. One that is cut off from the others would
 # never finish a write, and etcdctl would wait for one that does not run.
-CAN_COMMIT = f"""{paths.script("client")}
+CAN_COMMIT = """
 [ "$pid" != 0 ] && client --command-timeout=2s endpoint health >/dev/null 2>&1
 """
 PATIENCE = 0.5  # seconds
@@ -545,8 +545,8 @@ def run_etcdctl(
     user = Credentials() if "--user" in flags else run.credentials
 
     def work(host: Host) -> Completed:
-        return host.run(
-            script, *own, *words, stdin=user.prepend_to(stdin), check=False, **how
+        return host.run_with_credentials(
+            script, *own, *words, user=user, stdin=stdin, check=False, **how
         )
 
     return run.fleet.on(name, work)

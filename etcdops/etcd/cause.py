@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from etcdops import paths
 from etcdops.errors import Reason
 from etcdops.etcd import messages
+from etcdops.etcd.restore_state import NO_RESTORE, WAY_TO_END, RestoreState
 
 START = "inv start"
 DEPLOY = "inv deploy"
@@ -26,10 +27,6 @@ CONTAINERS = {
     "Docker": "docker ps --all",
     "Podman": "podman ps --all",
 }
-INTERRUPTED_RESTORE = (
-    "run the same inv restore again, or inv restore-undo; if it was inv recover, or a"
-    " host is lost for good: inv recover again"
-)
 
 
 @dataclass(frozen=True)
@@ -43,7 +40,6 @@ class ServiceFacts:
     failure: str = ""  # the last error that etcd has logged in its last start
     is_new: bool = False  # nothing was ever deployed
     lost_data: bool = False  # it has been a member, and its data is not there
-    interrupted_restore: str = ""
     missing: tuple[str, ...] = ()  # paths that etcd needs
     drop_ins: tuple[str, ...] = ()  # files that change the unit
     foreign_file: str = ""  # one in its data that belongs to another account
@@ -54,6 +50,7 @@ class ServiceFacts:
     runs: bool = False  # there is a process
     files: str = ""  # that it has open, if it takes no more connections: 905 of 1024
     manager: str = ""  # the tool that runs its container
+    pods_stopped: bool = False  # a restore has taken their manifests from the kubelet
 
 
 def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
@@ -72,7 +69,6 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         failure=messages.explain_journal(journal),
         is_new="new" in known,
         lost_data="lost_data" in known,
-        interrupted_restore=known.get("restoring", ""),
         missing=tuple(value for name, value in facts if name == "missing"),
         drop_ins=tuple(value for name, value in facts if name == "drop_in"),
         foreign_file=known.get("foreign", ""),
@@ -83,25 +79,31 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         runs="runs" in known,
         files=known.get("files", ""),
         manager=known.get("manager", ""),
+        pods_stopped="pods_stopped" in known,
     )
 
 
-def find_cause(service: ServiceFacts, name: str) -> Reason:
+def find_cause(
+    service: ServiceFacts, name: str, restore: RestoreState = NO_RESTORE
+) -> Reason:
     """Why etcd does not serve on the host of the member ``name``.
 
     What is wrong on the host now comes before what etcd has said: it may have been
     corrected since.
     """
-    message, hint = next(_causes(service, name), ("etcd does not run", START))
+    message, hint = next(_causes(service, name, restore), ("etcd does not run", START))
     return Reason(message, hint, name)
 
 
-def _causes(service: ServiceFacts, name: str) -> Iterator[tuple[str, str]]:
+def _causes(
+    service: ServiceFacts, name: str, restore: RestoreState
+) -> Iterator[tuple[str, str]]:
     """What is wrong, and what helps."""
-    if service.interrupted_restore == paths.RECOVERY:
+    if restore.blocked_by == paths.RECOVERY:
         yield "inv recover was cut short, so etcd does not start", "inv recover again"
-    if service.interrupted_restore:
-        yield "a restore was cut short, so etcd does not start", INTERRUPTED_RESTORE
+    # the kubelet starts a pod whose manifest is back, however far the restore is
+    if service.pods_stopped or (restore.unfinished and not service.manager):
+        yield "a restore was cut short, so etcd does not start", WAY_TO_END
     if service.manager:
         way = CONTAINERS.get(service.manager, "look at its container")
         yield (

@@ -118,7 +118,7 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
     # what a running etcd says itself is more exact, unless it is only a timeout
     if not service or (service.runs and view.error and not view.hangs):
         return Reason(view.error or "etcd does not answer", host=name)
-    reason = find_cause(service, name)
+    reason = find_cause(service, name, view.restore)
     hint = reason.hint
     members = {member.name for members in _lists(views)[:1] for member in members}
     if service.lost_data:

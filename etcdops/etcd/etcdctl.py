@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 from etcdops.etcd import messages
 from etcdops.etcd.cause import ServiceFacts
 from etcdops.etcd.flags import milliseconds
+from etcdops.etcd.restore_state import NO_RESTORE, RestoreState
 
 NOSPACE = "NOSPACE"
 CORRUPT = "CORRUPT"
@@ -126,7 +127,7 @@ class View:
     members: tuple[ClusterMember, ...] | None = None
     error: str = ""
     certificate: str = ""
-    unfinished_restore: str = ""  # the ID of a restore that was interrupted on the host
+    restore: RestoreState = NO_RESTORE  # what restores have left on its host
     exports_metrics: bool = False  # its host writes files for node-exporter
     # of backups on its host, and the newest of them: see ``schedule_status.parse``
     schedule: str = ""

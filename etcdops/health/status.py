@@ -20,8 +20,7 @@ from etcdops.backup.schedule_status import ScheduleStatus
 from etcdops.cluster import health_gate
 from etcdops.config.settings import Member
 from etcdops.errors import Reason, UsageError
-from etcdops.etcd import database
-from etcdops.etcd.cause import INTERRUPTED_RESTORE
+from etcdops.etcd import database, restore_state
 from etcdops.etcd.cluster_health import (
     OLDER,
     Views,
@@ -85,16 +84,7 @@ def status(run: Run) -> None:
         reasons.append(missing.reason)
     reasons += _expired_certificates(run, rows)
     reasons += check_health(config.names, views).reasons
-    for name, view in views.items():
-        # where etcd is down, that is the reason
-        if view.unfinished_restore and view.service is None:
-            reasons.append(
-                Reason(
-                    f"restore {view.unfinished_restore} was cut short",
-                    INTERRUPTED_RESTORE,
-                    name,
-                )
-            )
+    reasons += _unfinished_restores(views)
     backup = schedule_status.summarize(views)
     own = LastBackup.read(config)
     back_to = how_far_back(views, [own.manifest] if own else [])
@@ -216,6 +206,14 @@ def backup_line(backup: ScheduleStatus) -> str:
     if newest.since:
         line += f", with the history of {format_duration(newest.taken - newest.since)}"
     return line
+
+
+def _unfinished_restores(views: Views) -> Iterator[Reason]:
+    """On the hosts where etcd serves; elsewhere that is the reason why it does not."""
+    for name, view in views.items():
+        if view.restore.unfinished and view.service is None:
+            message = f"restore {view.restore.unfinished} was cut short"
+            yield Reason(message, restore_state.WAY_TO_END, name)
 
 
 def _expired_certificates(run: Run, rows: Sequence[dict[str, Any]]) -> Iterator[Reason]:

@@ -21,7 +21,7 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.config.types import is_ip_address
 from etcdops.errors import ManagedElsewhere, Refused
-from etcdops.etcd import cause
+from etcdops.etcd import cause, restore_state
 from etcdops.etcd.etcdctl import View, parse_object, parse_view
 from etcdops.hosts import script_report
 from etcdops.paths import METRICS_PORT, STATE_DIR
@@ -42,7 +42,6 @@ WAYS_ELSEWHERE = {
     )
 }
 
-END_TIME = 'report ended "$(date +%s.%N)"'  # files/host-facts.sh reports when it began
 ANSWER_SECONDS = 4  # a member without quorum does not answer at all
 
 MANAGED_PATHS = (
@@ -139,8 +138,6 @@ class HostFacts:
     # in the data directory: 'wal' (a member's), 'unfinished' (a first start), 'files'
     # (others), or ''
     data: str
-    # its id; until it is completed or undone, etcd does not start
-    interrupted_restore: str
     # the data directory is a mount point, so it cannot be renamed
     mounted: bool
     # the folder that /var/lib/etcd is; another one if that is mounted there
@@ -353,7 +350,7 @@ def changes_since(before: Answers[HostFacts], now: Answers[HostFacts]) -> Iterat
 
 
 def _data(facts: HostFacts) -> tuple[object, ...]:
-    return facts.data, facts.identity, facts.token, facts.interrupted_restore
+    return facts.data, facts.identity, facts.token, facts.view.restore.unfinished
 
 
 def views_of(facts: Facts) -> Answers[View]:
@@ -400,29 +397,37 @@ def query(
         member.peer_listener("http"),
         f"http://127.0.0.1:{METRICS_PORT}",
     )
-    queries = (
+    variables = (
         f"LISTEN='{' '.join(url.removeprefix('http://') for url in listeners)}' "
         f"NAMES='{' '.join(host.dns_names)}' FOLDER='{member.data_folder}' "
-        f"LOG='{member.log_folder}' "
-        f"QUERIES='health status members' WAIT={ANSWER_SECONDS}"
+        f"LOG='{member.log_folder}' {head}"
     )
-    script = "\n".join(
-        (
-            queries,
-            head,
-            paths.script("data-folder", "host-facts", *also, "client", "etcd-status"),
-            END_TIME,
-        )
+    script = partial(
+        host.run_with_credentials,
+        status_script("health status members"),
+        paths.DATA_DIR,
+        *MANAGED_PATHS,
+        *more,
+        before=f"{variables}\n{paths.parts('data-folder', 'host-facts', *also)}",
     )
     # connect first, so that this time does not count as a difference of the clocks
     host.open()
     before = time.time()
-    done = retry_if_lost(
-        lambda: host.run_with_credentials(script, paths.DATA_DIR, *MANAGED_PATHS, *more)
-    )
+    done = retry_if_lost(script)
     facts = parse(host.name, done.stdout, asked=before, answered=time.time())
     host.record_time(sum(facts.clock) / 2)
     return done.stdout, facts
+
+
+def status_script(queries: str) -> str:
+    """files/etcd-status.sh with these queries, and the time at which it has ended."""
+    return "\n".join(
+        (
+            f"QUERIES='{queries}' WAIT={ANSWER_SECONDS}",
+            paths.parts("etcd-status"),
+            'report ended "$(date +%s.%N)"',
+        )
+    )
 
 
 def parse(name: str, text: str, *, asked: float, answered: float) -> HostFacts:
@@ -474,7 +479,6 @@ def parse(name: str, text: str, *, asked: float, answered: float) -> HostFacts:
         executable=single.get("exe", ""),
         overwritten=dict(of_kind("overwritten")),
         data=single.get("data", ""),
-        interrupted_restore=single.get("restoring", ""),
         mounted="mounted" in single,
         data_folder=single.get("data_folder", STATE_DIR),
         log_folder=single.get("log_folder", ""),
@@ -520,7 +524,7 @@ def parse_answers(text: str) -> View:
     )
     return replace(
         view,
-        unfinished_restore=single.get("unsettled", ""),
+        restore=restore_state.parse(rows),
         exports_metrics="metrics" in single,
         reached=single.get("reached", ""),
         back_to=single.get("back_to", ""),

@@ -5,7 +5,6 @@ files/client.sh finds the endpoint and the certificates, and defines ``client``.
 
 from __future__ import annotations
 
-from etcdops import paths
 from etcdops.errors import HostError
 from etcdops.etcd.etcdctl import reason
 from etcdops.ssh import Host
@@ -48,9 +47,8 @@ def run_client(
     ``Denied`` if etcd refuses the login. ``EtcdctlFailed`` for any other error; its
     message begins with ``failed``.
     """
-    whole = f"{paths.script('client')}\n{script}"
     done = host.run_with_credentials(
-        whole, *words, stdin=stdin, timeout=timeout, check=False
+        script, *words, stdin=stdin, timeout=timeout, check=False
     )
     if done.rc == 0:
         return done.stdout

@@ -3,7 +3,7 @@ restores have left there."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from etcdops import paths
@@ -12,10 +12,9 @@ from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed, Refused, Unreachable
 from etcdops.etcd.cluster_health import leader_last, quorum, statuses_of
 from etcdops.etcd.etcdctl import EndpointStatus
+from etcdops.etcd.restore_state import RestoreState
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, gather, read_facts, views_of
-from etcdops.restore import on_host
-from etcdops.restore.on_host import RestoreState
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -25,7 +24,10 @@ class OldCluster:
     """The facts of every host that answers, and what restores have left there."""
 
     facts: Answers[HostFacts]
-    restores: Mapping[str, RestoreState]
+
+    @property
+    def restores(self) -> dict[str, RestoreState]:
+        return {name: fact.view.restore for name, fact in self.facts.items()}
 
     @property
     def is_kubeadm(self) -> bool:
@@ -222,7 +224,4 @@ def read_reachable(run: Run) -> OldCluster:
 
 def _read(run: Run, ask: Callable[[Host], HostFacts]) -> OldCluster:
     run.announce_look()
-    answers = run.fleet.try_all(lambda host: (ask(host), on_host.read_state(host)))
-    return OldCluster(
-        answers.map(lambda answer: answer[0]), answers.map(lambda answer: answer[1])
-    )
+    return OldCluster(run.fleet.try_all(ask))

@@ -1,17 +1,9 @@
 """What a restore does on each host, by files/restore.sh: restore beside the old data,
-swap both, or undo the swap.
-
-The hosts themselves record how far a restore has come, so that the next run can finish
-or undo it.
-"""
+swap both, or undo the swap."""
 
 from __future__ import annotations
 
-import ipaddress
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
-from functools import partial
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal
 
 from etcdops import paths
@@ -44,56 +36,6 @@ def first_revision(version: str, seen: int, now: float) -> int:
     can_raise = number >= (3, 5, 10) or (3, 4, 27) <= number < (3, 5)
     time = int(now * 1_000_000)
     return 0 if not can_raise else time if time > seen else seen + BUMP
-
-
-@dataclass(frozen=True)
-class RestoreState:
-    """What restores have left on one host, by their ids."""
-
-    # begun to swap the data, and neither finished nor undone
-    swapped: tuple[str, ...] = ()
-    sealed: tuple[str, ...] = ()  # succeeded on every host: can be finished, not undone
-    blocked_by: str = ""  # until this one is finished or undone, no etcd starts
-    # set aside: size in bytes, and time
-    old_data: Mapping[str, tuple[int, datetime]] = field(default_factory=dict)
-    # addresses of other hosts that are connected to the client port
-    clients: frozenset[str] = frozenset()
-
-    @property
-    def unfinished(self) -> str:
-        """The id of a restore that was cut short after its first change, else ''."""
-        return next(iter(self.swapped + self.sealed), self.blocked_by)
-
-
-def read_state(host: Host) -> RestoreState:
-    return parse(step(host, "look", str(host.member.for_clients.port)))
-
-
-def parse(text: str) -> RestoreState:
-    """Parse the output of ``files/restore.sh look``."""
-    of_kind = partial(script_report.of_kind, script_report.rows(text))
-    single = script_report.values(text)
-    old_data = {}
-    for name, state in of_kind("aside"):
-        size, seconds = map(int, state.split())
-        old_data[name] = size << 10, datetime.fromtimestamp(seconds, UTC)
-    return RestoreState(
-        swapped=tuple(id_ for (id_,) in of_kind("swapped")),
-        sealed=tuple(id_ for (id_,) in of_kind("sealed")),
-        blocked_by=single.get("restoring", ""),
-        old_data=old_data,
-        clients=frozenset(
-            _address(there) for here, there in of_kind("client") if here != there
-        ),
-    )
-
-
-def _address(text: str) -> str:
-    """Decode an address of /proc/net/tcp: words of four bytes, little-endian on amd64
-    and arm64."""
-    words = [bytes.fromhex(text[at : at + 8])[::-1] for at in range(0, len(text), 8)]
-    address = ipaddress.ip_address(b"".join(words))
-    return str(getattr(address, "ipv4_mapped", None) or address)
 
 
 def stored_revision(host: Host) -> int:
@@ -140,7 +82,6 @@ def stage(
 def step(
     host: Host,
     name: Literal[
-        "look",
         "revision",
         "stage",
         "halt",

@@ -22,7 +22,7 @@ from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Backups, Snapshot, open_backups
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.take_snapshot import save_stopped_member
-from etcdops.cluster import certificates
+from etcdops.cluster import certificates, health_gate
 from etcdops.errors import (
     HostError,
     HostsFailed,
@@ -275,7 +275,7 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
 
     def restart(host: Host) -> bool:
         # its old data is not back, as the user has been told
-        if on_host.read_state(host).swapped:
+        if health_gate.ask(host, queries="").restore.swapped:
             return False
         on_host.step(host, "undo", paths.RECOVERY)
         fact = hosts.facts[host.name]

@@ -18,10 +18,15 @@ from etcdops.backup.latest import describe_age
 from etcdops.cluster import auth_state, certificates
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.etcd import cluster_health
-from etcdops.hosts import refusals
+from etcdops.hosts import connected_clients, refusals
 from etcdops.hosts.facts import read_facts, views_of
 from etcdops.output import count, format_size
-from etcdops.restore import hosts_with_old_data, on_host, restore_refusals, swap_data
+from etcdops.restore import (
+    hosts_with_old_data,
+    on_host,
+    restore_refusals,
+    swap_data,
+)
 from etcdops.restore.find_moment import find_moment
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.recover import restart_survivors, save_survivors
@@ -361,7 +366,7 @@ def _is_sealed(old: OldCluster) -> bool:
     It cannot be undone any more: some hosts may have set their old data aside.
     """
     return any(
-        old.unfinished_swap in (*restore.sealed, *restore.old_data)
+        old.unfinished_swap in (*restore.sealed, *restore.set_aside)
         for restore in old.restores.values()
     )
 
@@ -439,9 +444,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
     members = {
         address for member in run.config.members for address in member.own_addresses
     }
-    clients = {
-        address for restore in old.restores.values() for address in restore.clients
-    }
+    clients = connected_clients.read(run.fleet) - members
     newer = old.revision - info.revision
     lost = ""
     if newer > 0:
@@ -456,7 +459,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         lost = "; everything that is not in this snapshot will be lost"
     run.ui.line(
         f"the running cluster: revision {old.revision},"
-        f" {count(len(clients - members), 'client host')} connected{lost}"
+        f" {count(len(clients), 'client host')} connected{lost}"
     )
 
 

@@ -152,8 +152,8 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
 
 
 def _answers(host: Host, urls: str, query: str) -> bool:
-    script = paths.script("client") + (
-        '\netcdctl --endpoints="$1" $SECURE --dial-timeout=4s --command-timeout=3s'
+    script = (
+        'etcdctl --endpoints="$1" $SECURE --dial-timeout=4s --command-timeout=3s'
         ' endpoint "$2" >/dev/null 2>&1'
     )
     return host.run_with_credentials(script, urls, query, check=False).rc == 0

@@ -3,14 +3,21 @@ set aside on the hosts."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from datetime import datetime
+from datetime import UTC, datetime
 
 from etcdops.answers import Answers
 from etcdops.errors import UsageError
 from etcdops.output import format_duration, format_size
 from etcdops.restore import on_host
 from etcdops.runs.run import Run
+
+# The size, time and name of each folder. Another run may delete it at this moment.
+SCRIPT = """
+for each in /var/lib/etcd/aside-*; do
+    state="$(du -s -k "$each" 2>/dev/null | cut -f1) $(stat -c %Y "$each" 2>/dev/null)"
+    case $state in [0-9]*' '[0-9]*) echo "$state ${each##*/aside-}" ;; esac
+done
+"""
 
 
 def list_(run: Run) -> None:
@@ -69,6 +76,14 @@ def newest(run: Run) -> dict[str, datetime]:
     return dict(sorted(times, key=lambda pair: pair[1]))
 
 
-def _read(run: Run) -> Answers[Mapping[str, tuple[int, datetime]]]:
+def _read(run: Run) -> Answers[dict[str, tuple[int, datetime]]]:
     """The size and time of the old data on each host, by its name."""
-    return run.fleet.try_all(lambda host: on_host.read_state(host).old_data)
+    return run.fleet.try_all(lambda host: parse(host.run(SCRIPT).stdout))
+
+
+def parse(text: str) -> dict[str, tuple[int, datetime]]:
+    folders = {}
+    for line in text.splitlines():
+        kibibytes, seconds, name = line.split(" ", 2)
+        folders[name] = int(kibibytes) << 10, datetime.fromtimestamp(int(seconds), UTC)
+    return folders

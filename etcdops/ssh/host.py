@@ -10,12 +10,14 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
+from etcdops import paths
 from etcdops.errors import ConnectionLost, HostError
 from etcdops.ssh.completed import Completed, last_words, saying
 from etcdops.ssh.sudo import Session, become_root
 
 if TYPE_CHECKING:
     from etcdops.config.settings import Member
+    from etcdops.etcd.credentials import Credentials
     from etcdops.ssh.connection import Relay
     from etcdops.ssh.fleet import Fleet
 
@@ -146,16 +148,26 @@ class Host:
         self,
         script: str,
         *args: str,
+        before: str = "",
+        user: Credentials | None = None,
         stdin: bytes | Iterable[bytes] = b"",
         timeout: float | None = None,
         check: bool = True,
         relay: Relay | None = None,
     ) -> Completed:
-        """Run a script that contains files/client.sh, which reads user and password for
-        etcd before ``stdin``."""
-        whole = self.credentials.prepend_to(stdin)
+        """``run`` a script that talks to the member on this host.
+
+        It comes after files/client.sh, which defines ``client`` and logs in to etcd as
+        ``user`` (default: the user of this run). ``before``: a script that comes before
+        both.
+        """
         return self.run(
-            script, *args, stdin=whole, timeout=timeout, check=check, relay=relay
+            paths.with_client(script, before),
+            *args,
+            stdin=(user or self.credentials).prepend_to(stdin),
+            timeout=timeout,
+            check=check,
+            relay=relay,
         )
 
     def open(self) -> Session:

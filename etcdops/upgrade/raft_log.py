@@ -35,11 +35,7 @@ class RaftLog:
 
 
 def read(host: Host) -> RaftLog:
-    return parse(
-        host.run_with_credentials(
-            paths.script("client", "raft-snapshot"), "look"
-        ).stdout
-    )
+    return parse(host.run_with_credentials(paths.parts("raft-snapshot"), "look").stdout)
 
 
 def parse(text: str) -> RaftLog:
@@ -75,7 +71,7 @@ def new_snapshots(run: Run, restarted: Collection[str]) -> Iterator[None]:
     members that are ``restarted`` within the block take part. If the block fails, the
     operator is told to restart the others.
     """
-    script = paths.script("client", "raft-snapshot")
+    script = paths.parts("raft-snapshot")
     changed: list[str] = []
     try:
         names = [

@@ -6,7 +6,7 @@ The cluster is always etcd01 to etcd03 at 192.0.2.11 to 13, led by etcd01.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
@@ -15,6 +15,7 @@ from etcdops.answers import Answers
 from etcdops.config.settings import Config
 from etcdops.etcd.cause import ServiceFacts
 from etcdops.etcd.etcdctl import ClusterMember, EndpointStatus, View
+from etcdops.etcd.restore_state import RestoreState
 from etcdops.health.checkup import HostCheckup
 from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
 
@@ -80,7 +81,6 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
         executable="",
         overwritten={},
         data="",
-        interrupted_restore="",
         mounted=False,
         data_folder=paths.STATE_DIR,
         log_folder="",
@@ -97,6 +97,24 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
         view=View(),
     )
     return replace(facts, **known)
+
+
+def interrupted(facts: HostFacts, id_: str) -> HostFacts:
+    """The same host, after the restore ``id_`` was cut short there."""
+    return with_restore(facts, RestoreState(blocked_by=id_))
+
+
+def with_restore(facts: HostFacts, restore: RestoreState) -> HostFacts:
+    return replace(facts, view=replace(facts.view, restore=restore))
+
+
+def with_restores(
+    facts: Answers[HostFacts], restores: Mapping[str, RestoreState]
+) -> Answers[HostFacts]:
+    """The same hosts, with what ``restores`` have left on some of them."""
+    return facts.map(
+        lambda fact: with_restore(fact, restores.get(fact.name, RestoreState()))
+    )
 
 
 def prepared(name: str = "etcd01", **known: Any) -> HostFacts:

@@ -298,12 +298,13 @@ def _ask_host(host: Host) -> RunningMember:
         f" CLIENT='{client}'"
     )
     script = "\n".join((head, paths.script("inspect-etcd", "etcd-status")))
-    done = host.run_with_credentials(
+    done = host.run(
         script,
         *process.folders_to_look_at,
         "--",
         *process.certificate_files,
         paths.ADOPTED,
+        stdin=host.credentials.prepend_to(b""),
     )
     member = parse_member(report, process, done.stdout)
     if denied := host.credentials.denial(member.view.error):

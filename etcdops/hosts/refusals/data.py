@@ -184,7 +184,7 @@ def empty_hosts(config: Config, facts: Facts) -> list[str]:
         name
         for name, fact in facts.items()
         if not fact.is_running
-        and not (fact.data or fact.misplaced_data or fact.interrupted_restore)
+        and not (fact.data or fact.misplaced_data or fact.view.restore.unfinished)
     ]
 
 

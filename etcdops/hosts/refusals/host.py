@@ -204,7 +204,7 @@ def cannot_join(
     yield from unsuitable_host(config, facts)
     current = int(str(facts.identity.get("member_id") or "0"), 16) in ids
     ours = facts.identity.get("cluster", config.cluster.name) == config.cluster.name
-    if facts.interrupted_restore:
+    if facts.view.restore.unfinished:
         yield from interrupted_restore(facts)
     elif not ours or (current and facts.identity.get("name") != facts.name):
         yield from is_other_member(config, facts)
@@ -244,11 +244,12 @@ def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
     `inv recover` first saves data, then replaces it as a restore does. In that second
     part the two look the same.
     """
-    if facts.interrupted_restore == paths.RECOVERY:
+    id_ = facts.view.restore.unfinished
+    if id_ == paths.RECOVERY:
         yield facts.refused("inv recover was cut short here", "inv recover again")
-    elif facts.interrupted_restore:
+    elif id_:
         yield facts.refused(
-            f"restore {facts.interrupted_restore} was cut short here",
+            f"restore {id_} was cut short here",
             "inv restore with the same snapshot goes on from there; inv restore-undo"
             " puts the old data back; if it was inv recover, or a host is lost for"
             " good: inv recover again",

@@ -28,7 +28,7 @@ def hosts_of_older_cluster(facts: Facts) -> list[str]:
     Only these two give a cluster such high revisions, and both give it a new token,
     which has the time. While one is under way, nobody knows which data will stay.
     """
-    if any(fact.interrupted_restore for fact in facts.values()):
+    if any(fact.view.restore.unfinished for fact in facts.values()):
         return []
     times = {
         name: token_time(fact.token)

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from etcdops import paths
 from etcdops.clients import auth_refusals
 from etcdops.clients.access import Access, Permission
 from etcdops.clients.application import Application
@@ -50,7 +49,7 @@ class Fleet(dict[str, Any]):
 
 def run_here(program: str, *arguments: str, **_: object) -> Completed:
     """Run the script with ``CLIENT`` instead of etcdctl."""
-    program = CLIENT + program.removeprefix(paths.script("client"))
+    program = CLIENT + program
     done = subprocess.run(
         ["sh", "-c", program, "sh", *arguments],
         capture_output=True,

@@ -364,7 +364,7 @@ def test_an_empty_prefix_deletes_nothing(requests: list[tuple[Any, ...]]) -> Non
 def test_host_without_etcdctl_hints_at_deploy(tmp_path: Path) -> None:
     (tmp_path / "sh").symlink_to("/bin/sh")
     done = subprocess.run(
-        ["sh", "-c", key_tasks.ONCE],
+        ["sh", "-c", paths.with_client(key_tasks.ONCE)],
         env={"PATH": str(tmp_path)},
         capture_output=True,
         text=True,
@@ -389,7 +389,7 @@ def test_etcdctl_of_an_adopted_host_is_found(tmp_path: Path) -> None:
     argv = [
         "/bin/sh",
         "-c",
-        key_tasks.ONCE.replace(paths.ADOPTED, str(record)),
+        paths.with_client(key_tasks.ONCE).replace(paths.ADOPTED, str(record)),
         "etcdops",
         "get",
         "/a",
@@ -404,7 +404,15 @@ def test_arguments_reach_etcdctl_unchanged(tmp_path: Path) -> None:
     fake = tmp_path / "etcdctl"
     fake.write_text('#!/bin/sh\nfor word; do printf "[%s]" "$word"; done\n')
     fake.chmod(0o755)
-    argv = ["/bin/sh", "-c", key_tasks.ONCE, "etcdops", "put", "a  b", "$HOME"]
+    argv = [
+        "/bin/sh",
+        "-c",
+        paths.with_client(key_tasks.ONCE),
+        "etcdops",
+        "put",
+        "a  b",
+        "$HOME",
+    ]
     done = subprocess.run(
         argv, env={"PATH": str(tmp_path)}, capture_output=True, text=True
     )
@@ -432,7 +440,7 @@ def test_etcdctl_may_send_what_etcd_accepts(
     words = [
         "/bin/sh",
         "-c",
-        key_tasks.ONCE,
+        paths.with_client(key_tasks.ONCE),
         "etcdops",
         "--endpoints=x",
         command,

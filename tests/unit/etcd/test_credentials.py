@@ -159,7 +159,7 @@ class Member:
         ]
         self.said = f"answer\thealth\t{base64.b64encode(json.dumps(health).encode()).decode()}\n"
 
-    def run_with_credentials(self, script: str) -> Completed:
+    def run_with_credentials(self, script: str, **_: Any) -> Completed:
         return Completed(0, self.said, "", 0.0)
 
 
@@ -272,9 +272,16 @@ class Etcd:
         )
 
     def run_with_credentials(
-        self, script: str, *words: str, stdin: bytes = b"", check: bool = True, **_: Any
+        self,
+        script: str,
+        *words: str,
+        stdin: bytes = b"",
+        check: bool = True,
+        user: Credentials | None = None,
+        **_: Any,
     ) -> Completed:
-        return self.run(script, *words, stdin=b"\n\n" + stdin, check=check)
+        stdin = (user or self.credentials).prepend_to(stdin)
+        return self.run(script, *words, stdin=stdin, check=check)
 
     def run(
         self, script: str, *words: str, stdin: bytes = b"", check: bool = True

@@ -20,6 +20,7 @@ from etcdops.cluster.member_data import MemberData
 from etcdops.errors import HostError, OpsError, Refused, Unhealthy, Unreachable
 from etcdops.etcd import etcdctl, messages
 from etcdops.etcd.etcdctl import View
+from etcdops.etcd.restore_state import RestoreState
 from etcdops.health import defrag
 from etcdops.hosts.facts import HostFacts
 from etcdops.members import add, member_list, move
@@ -27,8 +28,16 @@ from etcdops.members.entry import Entry
 from etcdops.members.member_list import Survey
 from etcdops.restore import recover, restore
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.on_host import RestoreState
-from tests.unit.build import NAMES, config, member, serving, status, three, view
+from tests.unit.build import (
+    NAMES,
+    config,
+    member,
+    serving,
+    status,
+    three,
+    view,
+    with_restores,
+)
 from tests.unit.fleet import Answering
 
 AWAY = Unreachable("no answer within 10 s", host="etcd03")
@@ -143,7 +152,7 @@ def test_recover_is_refused_if_a_member_has_a_quorum(
             "etcd03": AWAY,
         }
     )
-    hosts = recover.OldCluster(facts, {})
+    hosts = recover.OldCluster(facts)
     (finding,) = recover.quorum_not_lost(run_of(dict.fromkeys(NAMES)), hosts)
     assert finding.message == "etcd02 can commit: the cluster has its quorum"
     facts["etcd02"] = serving("etcd02", view=DOWN)
@@ -158,7 +167,7 @@ def test_recover_is_refused_if_members_run_in_different_clusters() -> None:
         ),
     )
     (finding,) = recover.quorum_not_lost(
-        run_of(dict.fromkeys(NAMES)), recover.OldCluster(facts, {})
+        run_of(dict.fromkeys(NAMES)), recover.OldCluster(facts)
     )
     assert (
         finding.message
@@ -188,7 +197,9 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
         lambda part, id_, names: done.append("set aside"),
     )
     restores = {name: RestoreState(swapped=("A",)) for name in facts}
-    assert not recover._end_unfinished(run, part, recover.OldCluster(facts, restores))
+    assert not recover._end_unfinished(
+        run, part, recover.OldCluster(with_restores(facts, restores))
+    )
     assert done == ["recorded", "set aside"]
 
 
@@ -426,7 +437,7 @@ def test_restore_needs_a_last_snapshot_unless_data_differs(
     monkeypatch.setattr(create, "snapshot_member", fails)
     views = {name: answer(name) for name in NAMES}
     state = OldCluster(
-        Answers({name: serving(name, view=view) for name, view in views.items()}), {}
+        Answers({name: serving(name, view=view) for name, view in views.items()})
     )
     run = run_of(views)
     store: Any = None

@@ -50,6 +50,7 @@ from tests.unit.build import (
     examined,
     fresh,
     identity,
+    interrupted,
     member,
     path,
     serving,
@@ -604,7 +605,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "restore cut short": (
         "data",
-        cluster(healthy("etcd02", interrupted_restore="20260820T1")),
+        cluster(interrupted(healthy("etcd02"), "20260820T1")),
         [
             "error etcd02: restore 20260820T1 was cut short here; inv restore with the"
             " same snapshot goes on from there; inv restore-undo puts the old data"

@@ -63,7 +63,7 @@ def test_systemd_is_asked_in_all_other_cases(tmp_path: Path, etcd: str) -> None:
 def test_etcdctl_is_started_only_where_etcd_runs(
     tmp_path: Path, process: str, asked: bool
 ) -> None:
-    script = CAN_COMMIT.replace(GROUPS, str(tmp_path))
+    script = paths.with_client(CAN_COMMIT).replace(GROUPS, str(tmp_path))
     program = (
         f"systemctl() {{ echo {process}; }}\netcdctl() {{ : >{tmp_path}/asked;"
         f" }}\n{script}"

@@ -13,6 +13,7 @@ from tests.unit.build import (
     config,
     cut_short,
     identity,
+    interrupted,
     serving,
     silent,
     status,
@@ -73,7 +74,7 @@ def test_such_a_host_may_join_again() -> None:
         three(
             away,
             restored("etcd01"),
-            serving("etcd03", interrupted_restore="20261222T013001Z-2e216b84"),
+            interrupted(serving("etcd03"), "20261222T013001Z-2e216b84"),
         ),
         three(away),
     ],

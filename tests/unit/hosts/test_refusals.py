@@ -31,6 +31,7 @@ from tests.unit.build import (
     cut_short,
     fresh,
     identity,
+    interrupted,
     member,
     path,
     prepared,
@@ -1198,7 +1199,7 @@ def test_peer_port_without_tls(facts: HostFacts, refused: bool) -> None:
 def test_interrupted_restore_names_the_task_to_continue(
     id_: str, said: str, ways: list[str]
 ) -> None:
-    (reason,) = refusals.host.interrupted_restore(serving(interrupted_restore=id_))
+    (reason,) = refusals.host.interrupted_restore(interrupted(serving(), id_))
     assert reason.message == said
     assert all(way in reason.hint for way in ways)
     assert ("inv restore" in reason.hint) == (id_ != "recover")
@@ -1365,7 +1366,7 @@ def test_too_few_members_for_a_new_address(
         (three(serving, fresh("etcd03")), []),
         (three(fresh, down("etcd02")), []),
         (three(down, fresh("etcd03", misplaced_data="/data")), []),
-        (three(down, fresh("etcd03", interrupted_restore="1")), []),
+        (three(down, interrupted(fresh("etcd03"), "1")), []),
         (
             three(
                 down,

@@ -34,6 +34,7 @@ from tests.unit.build import (
     cut_short,
     fresh,
     identity,
+    interrupted,
     member,
     path,
     serving,
@@ -339,7 +340,7 @@ def test_plan_to_move_a_member(alone: bool) -> None:
             "is member etcd02 of this cluster",
         ),
         (
-            fresh("etcd04", interrupted_restore="20260101T000000Z-ab"),
+            interrupted(fresh("etcd04"), "20260101T000000Z-ab"),
             "restore 20260101T000000Z-ab was cut short here",
         ),
         (

@@ -25,7 +25,7 @@ def without(*lost: str, rest: HostFacts) -> OldCluster:
         name: Unreachable("no answer", host=name) if name in lost else rest
         for name in NAMES
     }
-    return OldCluster(Answers(answers), {})
+    return OldCluster(Answers(answers))
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_a_quorum_of_the_old_cluster_is_not_left_out(
 
 
 def test_members_that_config_yaml_lacks_are_named() -> None:
-    old = OldCluster(Answers({"etcd01": serving()}), {})
+    old = OldCluster(Answers({"etcd01": serving()}))
     assert old.given_up(config(members=("etcd01",))) == [
         f"{name} (https://{address(name)}:2380)" for name in NAMES[1:]
     ]

@@ -13,13 +13,22 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.errors import HostError, OpsError, Refused, Unreachable
+from etcdops.etcd.restore_state import RestoreState
 from etcdops.hosts.facts import HostFacts
 from etcdops.restore import recover
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.on_host import RestoreState
 from etcdops.runs.run import Run
 from etcdops.ssh import Fleet
-from tests.unit.build import NAMES, config, cut_short, serving, silent, three, view
+from tests.unit.build import (
+    NAMES,
+    config,
+    cut_short,
+    serving,
+    silent,
+    three,
+    view,
+    with_restores,
+)
 
 AWAY = Unreachable("no answer within 10 s", host="etcd01")
 
@@ -29,9 +38,7 @@ def reachable(*facts: HostFacts, **restores: RestoreState) -> OldCluster:
     answer."""
     by_name = {fact.name: fact for fact in facts}
     answers = Answers({name: by_name.get(name, AWAY) for name in NAMES})
-    return OldCluster(
-        answers, {name: restores.get(name, RestoreState()) for name in by_name}
-    )
+    return OldCluster(with_restores(answers, restores))
 
 
 @pytest.fixture
@@ -231,7 +238,7 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
     run.dry_run = False
     done: list[str] = []
     monkeypatch.setattr(
-        recover.on_host, "read_state", lambda host: hosts.restores[host.name]
+        recover.health_gate, "ask", lambda host, queries: hosts.facts[host.name].view
     )
     monkeypatch.setattr(
         recover.on_host,
@@ -395,6 +402,6 @@ def test_a_half_done_swap_counts_more_than_a_recovery_that_had_not_begun_its_own
         "etcd01": RestoreState(blocked_by="recover"),
         "etcd02": RestoreState(swapped=("ID",), blocked_by="ID"),
     }
-    assert OldCluster(three(serving), restores).unfinished == "ID"
+    assert OldCluster(with_restores(three(serving), restores)).unfinished == "ID"
     del restores["etcd02"]
-    assert OldCluster(three(serving), restores).unfinished == "recover"
+    assert OldCluster(with_restores(three(serving), restores)).unfinished == "recover"

@@ -15,15 +15,15 @@ from etcdops.answers import Answers
 from etcdops.backup import find
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.errors import HostError, HostsFailed, Refused, Unhealthy, UsageError
+from etcdops.etcd.restore_state import RestoreState
 from etcdops.hosts.facts import HostFacts, PathFact
 from etcdops.restore import find_moment, restore, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.on_host import RestoreState
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
 from etcdops.snapshot.verify import verify_snapshot
 from tests.unit import snapshots
-from tests.unit.build import NAMES, config, serving, status, three, view
+from tests.unit.build import NAMES, config, serving, status, three, view, with_restores
 from tests.unit.fleet import FakeFleet
 
 USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
@@ -86,7 +86,7 @@ def restore_again(
         monkeypatch.setattr(
             restore.hosts_with_old_data,
             "read",
-            lambda run: OldCluster(facts or three(serving), restores),
+            lambda run: OldCluster(with_restores(facts or three(serving), restores)),
         )
         monkeypatch.setattr(swap_data, "set_old_data_aside", set_old_data_aside)
         backups = SimpleNamespace(
@@ -119,8 +119,8 @@ SUCCEEDED = {
 }
 HAS_COMMITTED = {
     **dict.fromkeys(NAMES, SEALED),
-    "etcd01": RestoreState(old_data={ID: (1, None)}),
-}  # type: ignore[dict-item]
+    "etcd01": RestoreState(set_aside=(ID,)),
+}
 
 
 @pytest.mark.parametrize("case", SUCCEEDED)
@@ -208,7 +208,7 @@ def test_a_time_is_in_the_future_only_by_the_clocks_of_the_hosts(
 ) -> None:
     """This machine may be hours behind."""
     monkeypatch.setattr(
-        restore.hosts_with_old_data, "read", lambda run: OldCluster(three(serving), {})
+        restore.hosts_with_old_data, "read", lambda run: OldCluster(three(serving))
     )
     with pytest.raises(UsageError, match="in the future"):
         restore.restore(run, None, **USUAL | {"at": "2999-01-01 14:31"})
@@ -218,7 +218,7 @@ def test_ten_minutes_ago_is_another_time_when_it_is_typed_again(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By now it may be after the mistake."""
-    old = OldCluster(three(serving), dict.fromkeys(NAMES, BLOCKED))
+    old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
     monkeypatch.setattr(restore.hosts_with_old_data, "read", lambda run: old)
     with pytest.raises(UsageError, match="--at=10m means a later time now"):
         restore.restore(run, None, **USUAL | {"at": "10m"})
@@ -269,7 +269,7 @@ def undo(
         monkeypatch.setattr(
             restore.hosts_with_old_data,
             "read",
-            lambda run: OldCluster(three(serving), restores),
+            lambda run: OldCluster(with_restores(three(serving), restores)),
         )
         monkeypatch.setattr(
             swap_data.on_host,
@@ -365,7 +365,9 @@ def test_what_may_have_been_served_is_saved_before_it_is_undone(
     states: Sequence[RestoreState],
     saved: bool,
 ) -> None:
-    old = OldCluster(three(serving), dict(zip(NAMES, states, strict=True)))
+    old = OldCluster(
+        with_restores(three(serving), dict(zip(NAMES, states, strict=True)))
+    )
     nothing: Any = None
     monkeypatch.setattr(
         restore, "save_last_snapshot", lambda *_: output.append("saved")
@@ -428,9 +430,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             find_moment.create, "snapshot_with_history", lambda *_: source
         )
         answer = view(status=status(cluster_id=0xB, revision=present))
-        old = OldCluster(
-            Answers({"etcd01": serving(view=answer)} if present else {}), {}
-        )
+        old = OldCluster(Answers({"etcd01": serving(view=answer)} if present else {}))
         store: Any = SimpleNamespace(manifests=lambda: manifests)
         (tmp_path / "work").mkdir()
         chosen = Backups(Run(Path("config.yaml")), store, tmp_path / "work", "b")
@@ -481,7 +481,7 @@ def test_plan_is_the_same_each_time(run: Run, tmp_path: Path) -> None:
     path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
     snapshot = Snapshot("a", path, verify_snapshot(path), None)
     conf = {paths.CONF: PathFact("file", 0o640, "root:etcd")}
-    old = OldCluster(three(lambda name: serving(name, paths=conf)), {})
+    old = OldCluster(three(lambda name: serving(name, paths=conf)))
     lines = restore._changes(run, old, snapshot)
     assert any("a new one" in line for line in lines), lines
     assert lines == restore._changes(run, old, snapshot)

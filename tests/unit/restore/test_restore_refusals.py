@@ -172,7 +172,7 @@ def test_snapshot_within_the_quota_fits(size: int, quota: object) -> None:
 def test_mount_point_cannot_be_renamed() -> None:
     facts = three(cut_short, cut_short("etcd02", mounted=True))
     reasons = restore_refusals.data_cannot_be_replaced(
-        run_of(*NAMES), OldCluster(facts, {})
+        run_of(*NAMES), OldCluster(facts)
     )
     assert [str(reason) for reason in reasons] == [
         "etcd02: /var/lib/etcd/default.etcd is a mount point, and cannot be renamed"

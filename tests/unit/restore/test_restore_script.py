@@ -11,10 +11,12 @@ from types import MappingProxyType
 import pytest
 
 from etcdops import paths
-from etcdops.etcd import cause
-from etcdops.hosts import script_report
-from etcdops.restore import on_host
-from etcdops.restore.on_host import RestoreState
+from etcdops.answers import Answers
+from etcdops.etcd.cluster_health import why_unhealthy
+from etcdops.etcd.etcdctl import View
+from etcdops.etcd.restore_state import RestoreState
+from etcdops.hosts.facts import parse_answers
+from etcdops.restore import set_aside
 
 ID = "20261122T211001Z-1f3c9a02"
 SYSTEMCTL = """#!/bin/sh
@@ -47,7 +49,11 @@ class Host:
         (folder / "systemctl").write_text(SYSTEMCTL)
         (folder / "systemctl").chmod(0o755)
         self.env = {"PATH": f"{folder}:{os.environ['PATH']}", "ROOT": str(self.root)}
-        script = paths.script("wal-folder", *(names or ("restore",)))
+        self.script = self._in_root(
+            paths.script("wal-folder", *(names or ("restore",)))
+        )
+
+    def _in_root(self, script: str) -> str:
         for place in (
             "/var/lib/etcd",
             "/etc/etcd",
@@ -58,7 +64,7 @@ class Host:
             script = script.replace(f" {place}", f" {self.root}{place}").replace(
                 f"={place}", f"={self.root}{place}"
             )
-        self.script = script.replace("tar -C / ", f"tar -C {self.root} ").replace(
+        return script.replace("tar -C / ", f"tar -C {self.root} ").replace(
             '"/$each"', f'"{self.root}/$each"'
         )
 
@@ -67,8 +73,9 @@ class Host:
         *words: str,
         env: Mapping[str, str] = MappingProxyType({}),
         fails: bool = False,
+        script: str = "",
     ) -> str:
-        argv = ["sh", "-c", self.script, "sh", *words]
+        argv = ["sh", "-c", self._in_root(script) or self.script, "sh", *words]
         done = subprocess.run(
             argv,
             capture_output=True,
@@ -81,7 +88,11 @@ class Host:
         return done.stdout
 
     def restores(self) -> RestoreState:
-        return on_host.parse(self.run("look", "2379"))
+        return self.view().restore
+
+    def view(self) -> View:
+        script = paths.script("etcd-status")
+        return parse_answers(self.run(script=script, env={"QUERIES": "", "WAIT": "1"}))
 
     def put(self, path: str, text: str) -> None:
         (self.root / path).parent.mkdir(parents=True, exist_ok=True)
@@ -166,7 +177,8 @@ def test_restore_is_sealed_until_it_is_committed(host: Host, case: str) -> None:
     host.run("commit", ID)
     state = host.restores()
     assert (state.unfinished, state.sealed) == ("", ())
-    assert set(state.old_data) == ({ID} if case.startswith("a member") else set())
+    assert state.set_aside == ((ID,) if case.startswith("a member") else ())
+    assert (*set_aside.parse(host.run(script=set_aside.SCRIPT)),) == state.set_aside
     # a second time, if the first run was cut short on another host
     host.run("seal", ID)
     host.run("commit", ID)
@@ -301,12 +313,9 @@ def test_only_the_member_itself_counts_as_running_etcd(
 def test_error_of_a_blocked_etcd_names_the_next_task(
     tmp_path: Path, id_: str, message: str, hints: list[str]
 ) -> None:
-    host = Host(tmp_path, "etcd-status")
+    host = Host(tmp_path)
     host.put("var/lib/etcd/restoring", f"{id_}\n")
-    report = host.run(env={"QUERIES": "", "WAIT": "1"})
-    service = cause.parse(script_report.rows(report))
-    assert service
-    text = cause.find_cause(service, "etcd01").text
+    text = why_unhealthy("etcd01", Answers({"etcd01": host.view()})).text
     assert text.startswith(message)
     assert all(hint in text for hint in hints)
     assert ("restore-undo" in text) == (id_ != "recover")

@@ -67,7 +67,7 @@ def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
         swap_data.host_changes, "record_joined", lambda *_: calls.append("record")
     )
     snapshot = Snapshot("a", Path("a.db"), info(), None)
-    return DataSwap(run, OldCluster(three(serving), {}), snapshot, ID, "token", 5, {})
+    return DataSwap(run, OldCluster(three(serving)), snapshot, ID, "token", 5, {})
 
 
 def on_each(step: str, *names: str) -> list[str]:
@@ -114,7 +114,7 @@ def test_members_that_still_run_in_the_old_cluster_are_an_error(swap: DataSwap) 
         OpsError,
         match=r"nothing was restored: the members still run in the old cluster \(c2\)",
     ):
-        replace(swap, old=OldCluster(old, {})).start_new_cluster()
+        replace(swap, old=OldCluster(old)).start_new_cluster()
 
 
 def test_every_host_is_sealed_before_the_first_commit(

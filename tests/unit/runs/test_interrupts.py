@@ -11,12 +11,12 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.errors import Refused
+from etcdops.etcd.restore_state import RestoreState
 from etcdops.restore import restore
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.on_host import RestoreState
 from etcdops.runs.interrupts import Interrupted, Interrupts
 from etcdops.runs.run import Run
-from tests.unit.build import NAMES, cut_short, three
+from tests.unit.build import NAMES, cut_short, three, with_restores
 from tests.unit.fleet import Answering
 
 
@@ -176,7 +176,9 @@ def undo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
     run = Run(tmp_path / "config.yaml", yes=True, command="inv restore-undo")
     run.path.write_text(TEXT)
     old = OldCluster(
-        Answers({}), {NAMES[0]: RestoreState(swapped=(ID,), blocked_by=ID)}
+        with_restores(
+            three(cut_short), {NAMES[0]: RestoreState(swapped=(ID,), blocked_by=ID)}
+        )
     )
     monkeypatch.setattr(restore.hosts_with_old_data, "read", lambda run: old)
     return run
@@ -222,7 +224,9 @@ def test_members_that_were_not_started_are_named(
     monkeypatch.setattr(
         restore.hosts_with_old_data,
         "read",
-        lambda run: OldCluster(three(cut_short), dict.fromkeys(NAMES, RestoreState())),
+        lambda run: OldCluster(
+            with_restores(three(cut_short), dict.fromkeys(NAMES, RestoreState()))
+        ),
     )
     with pytest.raises(Refused) as caught:
         restore.undo(undo)

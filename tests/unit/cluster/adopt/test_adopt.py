@@ -49,6 +49,7 @@ from etcdops.cluster.adopt.running_etcd import (
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Refused, UsageError
+from etcdops.etcd.credentials import Credentials
 from etcdops.etcd.etcdctl import View
 from etcdops.hosts.facts import parse_conf
 from etcdops.pki.ca import CA, LeafRequest
@@ -1368,16 +1369,14 @@ def test_a_host_is_asked_about_its_etcd_by_two_scripts() -> None:
     report = "process\t700\t/usr/bin/etcd\troot\t/\tetcd.service\nunit\t700\tMainPID\t700\netcdctl\t/usr/bin/etcdctl\n"
     report += f"argv\t700\t{b64(chr(0).join((*running().argv, '')))}\n"
 
-    def client(script: str, *args: str) -> SimpleNamespace:
+    def run(script: str, *args: str, stdin: bytes = b"") -> SimpleNamespace:
+        if not args:
+            return SimpleNamespace(stdout=report)
+        assert stdin == b"root\nsecret\n"
         sent.append((script, args))
         return SimpleNamespace(stdout="complaint\thealth\t\n")
 
-    host = SimpleNamespace(
-        name="h",
-        run=lambda script: SimpleNamespace(stdout=report),
-        run_with_credentials=client,
-        credentials=SimpleNamespace(denial=lambda text: None),
-    )
+    host = SimpleNamespace(name="h", run=run, credentials=Credentials("root", "secret"))
     member_ = adopt._ask_host(cast(Any, host))
     assert (member_.etcdctl, member_.host) == ("/usr/bin/etcdctl", "h")
     ((script, args),) = sent

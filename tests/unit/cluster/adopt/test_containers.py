@@ -131,5 +131,5 @@ def test_only_kubeadm_s_data_can_be_replaced(
 def test_why_a_static_pod_does_not_serve() -> None:
     down = ServiceFacts(manager="kubeadm")
     assert "crictl ps" in find_cause(down, "etcd01").hint
-    stopped = replace(down, interrupted_restore="restore")
+    stopped = replace(down, pods_stopped=True)
     assert "a restore was cut short" in find_cause(stopped, "etcd01").message

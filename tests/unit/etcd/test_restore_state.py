@@ -1,0 +1,56 @@
+"""What files/etcd-status.sh reports of the restores on a host."""
+
+import pytest
+
+from etcdops.etcd.cause import ServiceFacts, find_cause
+from etcdops.etcd.restore_state import RestoreState
+from etcdops.hosts.facts import parse_answers
+
+
+def parse(*facts: str) -> RestoreState:
+    lines = ["\t".join(["restore", *fact.split()]) for fact in facts]
+    return parse_answers("\n".join(lines)).restore
+
+
+def test_no_output_means_no_restores() -> None:
+    assert parse() == RestoreState()
+    assert RestoreState().unfinished == ""
+
+
+def test_every_line_of_the_output() -> None:
+    state = parse(
+        "swapped A", "sealed B", "blocks recover", "set_aside C", "set_aside D"
+    )
+    assert state == RestoreState(("A",), ("B",), ("C", "D"), blocked_by="recover")
+
+
+@pytest.mark.parametrize(
+    ("facts", "unfinished"),
+    [
+        (["swapped A"], "A"),
+        (["blocks A"], "A"),
+        (["swapped A", "sealed A"], "A"),
+        (["sealed A"], "A"),  # its data is set aside, its folder not yet deleted
+        (["swapped A", "blocks A"], "A"),
+        (["swapped A", "blocks recover"], "A"),
+        (["set_aside B"], ""),
+    ],
+)
+def test_restore_is_unfinished_once_it_has_changed_something(
+    facts: list[str], unfinished: str
+) -> None:
+    assert parse(*facts).unfinished == unfinished
+
+
+@pytest.mark.parametrize(
+    ("service", "cause"),
+    [
+        (ServiceFacts(), "a restore was cut short"),
+        (ServiceFacts(manager="kubeadm", pods_stopped=True), "a restore was cut short"),
+        (ServiceFacts(manager="kubeadm"), "its etcd, which kubeadm runs"),
+    ],
+)
+def test_restore_is_the_cause_unless_the_kubelet_has_the_pod_again(
+    service: ServiceFacts, cause: str
+) -> None:
+    assert find_cause(service, "etcd01", parse("swapped A")).message.startswith(cause)
