@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from etcdops.answers import Answers
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
-from etcdops.etcd.cause import DEPLOY, START, find_cause, on_host
+from etcdops.etcd.cause import DEPLOY, START, ServiceFacts, find_cause, on_host
 from etcdops.etcd.etcdctl import Alarm, ClusterMember, EndpointStatus, View
 from etcdops.etcd.releases import NEWEST, minor
 
@@ -72,7 +72,7 @@ def check_health(names: Collection[str], views: Views) -> ClusterHealth:
         ]
     reasons += [
         *member_list_differences(views),
-        *_unlike(names, views),
+        *_differences_from_config(names, views),
         *unfinished_members(names, views),
     ]
     return ClusterHealth(tuple(dict.fromkeys(reasons)))
@@ -94,10 +94,7 @@ def unhealthy_members(views: Views) -> list[Reason]:
 
 
 def why_unhealthy(name: str, views: Views) -> Reason | None:
-    """What is wrong with a member, and the command that helps; None if it is healthy.
-
-    Which one does may depend on the other members.
-    """
+    """What is wrong with a member, and the command that helps; None if it is healthy."""
     if error := views.errors.get(name):
         return Reason(error.message, host=name)
     view = views[name]
@@ -118,9 +115,15 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
     # what a running etcd says itself is more exact, unless it is only a timeout
     if not service or (service.runs and view.error and not view.hangs):
         return Reason(view.error or "etcd does not answer", host=name)
+    return _why_service_is_down(name, service, views)
+
+
+def _why_service_is_down(name: str, service: ServiceFacts, views: Views) -> Reason:
+    """The cause on its host, with a hint that also fits the other members."""
+    view = views[name]
     reason = find_cause(service, name, view.restore)
     hint = reason.hint
-    members = {member.name for members in _lists(views)[:1] for member in members}
+    members = member_list(views)
     if service.lost_data:
         hint = f"mount its disk; if the data is lost: {_way_to_new_data(name, views)}"
     elif service.is_new and (way := way_without_majority(views)):
@@ -130,11 +133,18 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
         one_host = on_host("systemctl stop etcd", START)
         hint = one_host if views.errors else "inv stop, then inv start"
     elif service.is_new and members:
-        hint = f"inv {'replace' if name in members else 'add'}-member {name}"
-    # one that has never started has no name
-    elif members and members.isdisjoint({name, ""}):
+        is_listed = any(member.name == name for member in members)
+        hint = f"inv {'replace' if is_listed else 'add'}-member {name}"
+    elif is_no_member(name, views):
         return Reason("is not a member of the cluster", f"inv add-member {name}", name)
     return replace(reason, hint=hint)
+
+
+def is_no_member(name: str, views: Mapping[str, View]) -> bool:
+    """Whether the member list certainly lacks ``name``: one that has never started has
+    no name there."""
+    names = {member.name for member in member_list(views)}
+    return bool(names) and names.isdisjoint({name, ""})
 
 
 def has_quorum(views: Mapping[str, View]) -> bool:
@@ -207,38 +217,44 @@ def lagging_members(views: Mapping[str, View]) -> Iterator[Reason]:
 
 
 def member_list_differences(views: Mapping[str, View]) -> Iterator[Reason]:
-    if len(set(_lists(views))) > 1:
+    lists = {frozenset(view.members) for view in views.values() if view.members}
+    if len(lists) > 1:
         yield Reason("the members do not agree who is a member")
 
 
-def _unlike(names: Collection[str], views: Mapping[str, View]) -> Iterator[Reason]:
-    names = {name for name in names if views.get(name, View()).error != OLDER}
-    for members in _lists(views)[:1]:
-        started = {member.name for member in members if member.started}
-        for name in sorted(names - started):
-            yield Reason(f"{name} is not a member of the cluster")
-        for name in sorted(started - names):
-            yield Reason(f"member {name} is not in config.yaml")
+def _differences_from_config(
+    names: Collection[str], views: Mapping[str, View]
+) -> Iterator[Reason]:
+    members = member_list(views)
+    if not members:
+        return
+    older = {name for name, view in views.items() if view.error == OLDER}
+    expected = set(names) - older
+    started = {member.name for member in members if member.started}
+    for name in sorted(expected - started):
+        yield Reason(f"{name} is not a member of the cluster")
+    for name in sorted(started - expected):
+        yield Reason(f"member {name} is not in config.yaml")
 
 
 def unfinished_members(
     names: Collection[str], views: Mapping[str, View]
 ) -> Iterator[Reason]:
-    for members in _lists(views)[:1]:
-        missing = set(names) - {member.name for member in members if member.started}
-        for member in members:
-            id_ = f"{member.id:x}"
-            if member.learner:
-                yield Reason(
-                    f"{member.name or id_} is still a learner",
-                    way_to_finish(names, member),
-                )
-            elif not member.started and not missing:
-                urls = ", ".join(member.peer_urls)
-                yield Reason(
-                    f"member {id_} at {urls} has never started",
-                    f"inv remove-member {id_}, or add it again",
-                )
+    members = member_list(views)
+    missing = set(names) - {member.name for member in members if member.started}
+    for member in members:
+        id_ = f"{member.id:x}"
+        if member.learner:
+            yield Reason(
+                f"{member.name or id_} is still a learner",
+                way_to_finish(names, member),
+            )
+        elif not member.started and not missing:
+            urls = ", ".join(member.peer_urls)
+            yield Reason(
+                f"member {id_} at {urls} has never started",
+                f"inv remove-member {id_}, or add it again",
+            )
 
 
 def way_to_finish(names: Collection[str], learner: ClusterMember) -> str:
@@ -283,8 +299,9 @@ def cluster_id_of(views: Mapping[str, View]) -> str:
     return next(ids, "")
 
 
-def _lists(views: Mapping[str, View]) -> list[frozenset[ClusterMember]]:
-    return [frozenset(view.members) for view in views.values() if view.members]
+def member_list(views: Mapping[str, View]) -> tuple[ClusterMember, ...]:
+    """The member list of the first member that tells it; empty if none does."""
+    return next((view.members for view in views.values() if view.members), ())
 
 
 def voters(views: Mapping[str, View]) -> Mapping[str, EndpointStatus]:

@@ -27,6 +27,7 @@ from etcdops.etcd.cluster_health import (
     check_health,
     different_clusters,
     has_quorum,
+    is_no_member,
     is_without_quorum,
     statuses_of,
     unfinished_downgrade,
@@ -142,13 +143,9 @@ def status(run: Run) -> None:
 def _mark_given_up(views: Views) -> None:
     """Do not advise to bring back a host that the cluster has gone on without, as after
     `inv recover`: its old etcd must not start."""
-    lists = [
-        view.members for view in views.values() if view.has_quorum and view.members
-    ]
-    members = {member.name for listed in lists for member in listed}
+    serving = {name: view for name, view in views.items() if view.has_quorum}
     for name, error in views.errors.items():
-        # one that has never started has no name
-        if members and members.isdisjoint({name, ""}):
+        if is_no_member(name, serving):
             error.message += ", and it is no member any more"
             error.hint = f"keep its etcd off; inv remove-member {name}"
 

@@ -73,6 +73,18 @@ def unsuitable_host(
     yield from symlink_in_place_of_folder(facts)
     yield from not_enough_space(config, facts)
     yield from read_only_folders(facts, [*_new_files(facts), *written])
+    yield from _foreign_programs(facts)
+    yield from _ports_taken(config, member, facts)
+    if facts.runs_foreign_etcd:
+        yield facts.refused(
+            f"an etcd that etcdops did not set up runs here ({facts.executable},"
+            f" {facts.unit.fragment})",
+            "if it belongs to this cluster: inv adopt; otherwise stop it, and move its"
+            " unit and data directory away",
+        )
+
+
+def _foreign_programs(facts: HostFacts) -> Iterator[Refused]:
     for program in paths.PROGRAMS:
         path = f"{paths.BIN_DIR}/{program}"
         fact = facts.paths.get(path)
@@ -81,6 +93,9 @@ def unsuitable_host(
                 f"{path} was not put there by etcdops",
                 f"move it away: mv {path} {path}.old",
             )
+
+
+def _ports_taken(config: Config, member: Member, facts: HostFacts) -> Iterator[Refused]:
     # one program may listen on IPv4 and IPv6
     for listener in dict.fromkeys(facts.listeners):
         is_own = listener.pid == facts.unit.pid and facts.is_running
@@ -94,13 +109,6 @@ def unsuitable_host(
                 f"port {listener.port} is taken by {owner}",
                 "stop it; etcd needs this port",
             )
-    if facts.runs_foreign_etcd:
-        yield facts.refused(
-            f"an etcd that etcdops did not set up runs here ({facts.executable},"
-            f" {facts.unit.fragment})",
-            "if it belongs to this cluster: inv adopt; otherwise stop it, and move its"
-            " unit and data directory away",
-        )
 
 
 def _needs_port(config: Config, member: Member, port: int) -> bool:
