@@ -14,8 +14,9 @@ from typing import Any
 from etcdops.config.load import new_reader
 from etcdops.config.settings import Member
 
-# One that ruamel.yaml makes: ``value`` is the text of a scalar, the nodes of a list, or
-# the pairs of nodes of a mapping. ``flow_style`` says that it is in braces or brackets.
+# A node of ruamel.yaml. ``value`` is the text of a scalar, the nodes of a list, or the
+# pairs of nodes of a mapping. ``flow_style`` says that it is in braces or brackets,
+# ``style`` which quote a scalar has.
 Node = Any
 # Text that needs no quotes. A name such as ``true`` does, and is left to the user
 PLAIN = re.compile(r"[A-Za-z][A-Za-z0-9._-]*|\d+(\.\d+){2,}")
@@ -26,26 +27,27 @@ def add_member(text: str, member: Member) -> str:
     """Add ``member`` after the last one, in braces if that is in braces."""
     members = _find(text, "members")
     last = members.value[-1]
-    key, _ = last.value[0]
-    pairs = [
-        _pair(name, value, key)
-        for name, value in member.model_dump(exclude_defaults=True).items()
-    ]
+    first_key, _ = last.value[0]
+    values = member.model_dump(exclude_defaults=True)
+    pairs = [_pair(name, value, first_key) for name, value in values.items()]
+    after_dash = members.start_mark.column + len("- ")
+    item = _joined(pairs, last, after_dash)
     if last.flow_style:
-        item = "{" + ", ".join(pairs) + "}"
-    else:
-        indent = " " * (members.start_mark.column + 2)
-        item = f"\n{indent}".join(pairs)
-    return _insert(text, members, -1, item if members.flow_style else f"- {item}")
+        item = "{" + item + "}"
+    if not members.flow_style:
+        item = "- " + item
+    return _append(text, members, item)
 
 
 def remove_member(text: str, index: int) -> str:
     """Remove the member at ``index``. Comments on lines of their own stay."""
-    return _remove(text, _find(text, "members"), index)
+    members = _find(text, "members")
+    return _remove(text, members, index)
 
 
 def change_address(text: str, index: int, address: str) -> str:
-    return _change(text, _find(text, "members", index, "address"), address)
+    member = _find(text, "members").value[index]
+    return _change(text, _values(member)["address"], address)
 
 
 def change_version(
@@ -64,48 +66,53 @@ def set_value(text: str, path: Sequence[str], value: object) -> str:
     around it."""
     node = _find(text)
     for depth, name in enumerate(path):
-        pairs = {key.value: inner for key, inner in node.value}
-        if name not in pairs:
-            last, _ = node.value[-1]
-            new = _pair(path[-1], value, last)
-            for section in reversed(path[depth:-1]):
-                quoted = json.dumps(section) if last.style else section
-                new = f"{quoted}: {{{new}}}"
-            return _insert(text, node, len(node.value) - 1, new)
-        node = pairs[name]
+        if name not in _values(node):
+            return _add_value(text, node, path[depth:], value)
+        node = _values(node)[name]
     return _change(text, node, value)
+
+
+def _add_value(text: str, mapping: Node, path: Sequence[str], value: object) -> str:
+    """Add ``backup: {schedule: {keep: 7}}`` for the path backup, schedule, keep."""
+    last_key, _ = mapping.value[-1]
+    *sections, name = path
+    new = _pair(name, value, last_key)
+    for section in reversed(sections):
+        new = _written(section, last_key.style) + ": {" + new + "}"
+    return _append(text, mapping, new)
 
 
 def replace_section(text: str, name: str, new: str) -> str:
     """Replace a section of the file, and leave the comments after it."""
     root = _find(text)
-    index = [key.value for key, _ in root.value].index(name)
-    start, end = _ranges(text, root)[index]
-    return text[:start] + new + text[end:]
+    return _replace(text, root, _index(root, name), new)
 
 
 def _replace_setting(text: str, name: str, new: Sequence[tuple[str, object]]) -> str:
     settings = _find(text, "cluster", "settings")
-    index = [key.value for key, _ in settings.value].index(name)
+    index = _index(settings, name)
     if not new:
         return _remove(text, settings, index)
     key, _ = settings.value[index]
     pairs = [_pair(new_name, value, key) for new_name, value in new]
-    indent = " " * key.start_mark.column
-    separator = ", " if settings.flow_style else f"\n{indent}"
-    start, end = _ranges(text, settings)[index]
-    return text[:start] + separator.join(pairs) + text[end:]
+    joined = _joined(pairs, settings, key.start_mark.column)
+    return _replace(text, settings, index, joined)
 
 
-def _find(text: str, *path: str | int) -> Node:
+def _find(text: str, *path: str) -> Node:
     """The value at ``path``; ``LookupError`` if there is none."""
     node = new_reader().compose(text)
-    for part in path:
-        if isinstance(part, int):
-            node = node.value[part]
-        else:
-            node = {key.value: value for key, value in node.value}[part]
+    for name in path:
+        node = _values(node)[name]
     return node
+
+
+def _values(mapping: Node) -> dict[str, Node]:
+    return {key.value: value for key, value in mapping.value}
+
+
+def _index(mapping: Node, name: str) -> int:
+    return list(_values(mapping)).index(name)
 
 
 def _ranges(text: str, node: Node) -> list[tuple[int, int]]:
@@ -115,19 +122,23 @@ def _ranges(text: str, node: Node) -> list[tuple[int, int]]:
     ``LookupError`` if there are comments between brackets: nobody knows to which item
     they belong.
     """
-    ranges = []
+    ranges = [_range(text, node, item) for item in node.value]
     between = text[node.start_mark.index : node.end_mark.index]
-    for item in node.value:
-        first, last = item if isinstance(item, tuple) else (item, item)
-        start = first.start_mark.index
-        if first is last and not node.flow_style:
-            start = text.rindex("-", 0, start)
-        end = _end(text, last)
-        ranges.append((start, end))
+    for start, end in ranges:
         between = between.replace(text[start:end], "", 1)
     if node.flow_style and "#" in between:
         raise LookupError("comments between brackets")
     return ranges
+
+
+def _range(text: str, node: Node, item: Node) -> tuple[int, int]:
+    if isinstance(item, tuple):
+        key, value = item
+        return key.start_mark.index, _end(text, value)
+    start = item.start_mark.index
+    if not node.flow_style:
+        start = text.rindex("-", 0, start)
+    return start, _end(text, item)
 
 
 def _end(text: str, node: Node) -> int:
@@ -138,32 +149,46 @@ def _end(text: str, node: Node) -> int:
     return len(text[: node.end_mark.index].rstrip())
 
 
-def _insert(text: str, node: Node, index: int, new: str) -> str:
-    """Add the item or pair ``new`` after the one at ``index``, on a line of its own if
-    that has one."""
+def _append(text: str, node: Node, new: str) -> str:
+    """Add the item or pair ``new`` after the last one, on a line of its own if that
+    has one."""
+    start, end = _ranges(text, node)[-1]
+    before = text[_line_start(text, start) : start]
+    if not node.flow_style:
+        end = _line_end(text, end)
+        separator = "\n" + before
+    elif before.strip():
+        separator = ", "
+    else:
+        separator = ",\n" + before
+    return text[:end] + separator + new + text[end:]
+
+
+def _replace(text: str, node: Node, index: int, new: str) -> str:
+    """Replace an item or a pair."""
     start, end = _ranges(text, node)[index]
-    before = text[text.rfind("\n", 0, start) + 1 : start]
-    if node.flow_style:
-        separator = ", " if before.strip() else f",\n{before}"
-        return text[:end] + separator + new + text[end:]
-    end = _line_end(text, end)
-    return f"{text[:end]}\n{before}{new}{text[end:]}"
+    return text[:start] + new + text[end:]
 
 
 def _remove(text: str, node: Node, index: int) -> str:
     """Remove an item or a pair, with its comma, or with its lines."""
     ranges = _ranges(text, node)
-    start, end = ranges[index]
     if len(ranges) == 1:
-        return f"{text[:start]}{'' if node.flow_style else '{}'}{text[end:]}"
-    if node.flow_style and index:
-        _, start = ranges[index - 1]
-    elif node.flow_style:
-        end, _ = ranges[1]
-    else:
-        start = text.rfind("\n", 0, start) + 1
+        empty = "" if node.flow_style else "{}"
+        return _replace(text, node, index, empty)
+    start, end = ranges[index]
+    if not node.flow_style:
+        start = _line_start(text, start)
         end = _line_end(text, end) + 1
+    elif index:
+        _, start = ranges[index - 1]  # with the comma before it
+    else:
+        end, _ = ranges[1]  # with the comma after it
     return text[:start] + text[end:]
+
+
+def _line_start(text: str, at: int) -> int:
+    return text.rfind("\n", 0, at) + 1
 
 
 def _line_end(text: str, at: int) -> int:
@@ -175,22 +200,30 @@ def _change(text: str, node: Node, value: object) -> str:
     """Replace a value, and keep the quotes around a text."""
     start = node.start_mark.index
     end = _end(text, node)
-    new = _written(value, in_quotes=False)
     has_quoted_text = node.style and node.value
     if has_quoted_text and isinstance(value, str) and NEEDS_NO_ESCAPE.match(value):
         new = text[start:end].replace(node.value, value)
+    else:
+        new = _written(value)
     return text[:start] + new + text[end:]
+
+
+def _joined(pairs: Sequence[str], mapping: Node, column: int) -> str:
+    """``pairs`` with commas if ``mapping`` is in braces, else one below the other."""
+    if mapping.flow_style:
+        return ", ".join(pairs)
+    indent = " " * column
+    return f"\n{indent}".join(pairs)
 
 
 def _pair(name: str, value: object, like: Node) -> str:
     """``name: value``, with quotes if the key ``like`` has some, as in JSON."""
-    return ": ".join(
-        _written(word, in_quotes=bool(like.style)) for word in (name, value)
-    )
+    return f"{_written(name, like.style)}: {_written(value, like.style)}"
 
 
-def _written(value: object, *, in_quotes: bool) -> str:
-    """``value`` as it stands in the file, with quotes where YAML may need them."""
-    if isinstance(value, str) and PLAIN.fullmatch(value) and not in_quotes:
+def _written(value: object, quote: str | None = None) -> str:
+    """``value`` as it stands in the file: in quotes where YAML may need them, or if its
+    neighbour has a ``quote``."""
+    if isinstance(value, str) and PLAIN.fullmatch(value) and not quote:
         return value
     return json.dumps(value, ensure_ascii=False, default=str)  # a date is text
