@@ -7,22 +7,14 @@ import codecs
 import re
 from difflib import SequenceMatcher
 
-# U+DC80...: Python's surrogateescape
-_BYTES = {0xDC00 + byte: 0x10FF00 + byte for byte in range(128, 256)}
-_TABLE = _BYTES | str.maketrans(
-    {
-        # Joined files and copied texts have marks that nobody sees, and old DOS
-        # programs end a file with Ctrl-Z.
-        **dict.fromkeys(
-            "\ufeff\u200b\u200e\u200f\u2060\xad\x1a\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069"
-        ),
-        **dict.fromkeys(
-            "\xa0\u1680\u202f\u205f\u3000\u2028\u2029"
-            + "".join(map(chr, range(0x2000, 0x200B))),
-            " ",
-        ),
-    }
-)
+# Python reads a byte that is not UTF-8 as U+DC80... (surrogateescape), which YAML
+# refuses even in a comment. So such a byte is U+10FF80... in the text.
+_FROM_BYTES = {0xDC00 + byte: 0x10FF00 + byte for byte in range(128, 256)}
+_TO_BYTES = {character: byte for byte, character in _FROM_BYTES.items()}
+# Joined files and copied texts have marks that nobody sees, and old DOS programs end a
+# file with Ctrl-Z.
+_INVISIBLE = "[\ufeff\u200b\u200e\u200f\u2060\xad\x1a\u202a-\u202e\u2066-\u2069]"
+_SPACE = "[\xa0\u1680\u2000-\u200a\u202f\u205f\u3000\u2028\u2029]"
 
 
 def decode(data: bytes) -> str:
@@ -45,20 +37,25 @@ def encode(text: str, old: bytes) -> bytes:
     content = old.decode(*encoding)
     # not a part of the first line, which may be edited
     mark = "\ufeff" if content.startswith("\ufeff") else ""
-    line_end = next(
-        (ending for ending in ("\r\n", "\n", "\r") if ending in content), "\n"
-    )
-    before = content.removeprefix(mark).splitlines(keepends=True)
+    line_end = _line_end(content)
+    saved = content.removeprefix(mark).splitlines(keepends=True)
+    before = [_clean(line) for line in saved]
     after = text.splitlines(keepends=True)
+    changes = SequenceMatcher(a=before, b=after, autojunk=False).get_opcodes()
     result = mark
-    for change, start, end, first, last in SequenceMatcher(
-        None, [*map(_clean, before)], after, False
-    ).get_opcodes():
-        edited = "".join(after[first:last]).replace("\n", line_end)
-        result += "".join(before[start:end]) if change == "equal" else edited
-    return result.translate({new: byte for byte, new in _BYTES.items()}).encode(
-        *encoding
-    )
+    for change, old_start, old_end, new_start, new_end in changes:
+        if change == "equal":
+            result += "".join(saved[old_start:old_end])
+        else:
+            result += "".join(after[new_start:new_end]).replace("\n", line_end)
+    return result.translate(_TO_BYTES).encode(*encoding)
+
+
+def _line_end(content: str) -> str:
+    for ending in ("\r\n", "\n", "\r"):
+        if ending in content:
+            return ending
+    return "\n"
 
 
 def _encoding(data: bytes) -> tuple[str, str]:
@@ -72,6 +69,9 @@ def _encoding(data: bytes) -> tuple[str, str]:
 
 
 def _clean(text: str) -> str:
-    text = re.sub("\r\n?", "\n", text.translate(_TABLE))
+    text = text.translate(_FROM_BYTES)
+    text = re.sub(_INVISIBLE, "", text)
+    text = re.sub(_SPACE, " ", text)
+    text = re.sub("\r\n?", "\n", text)
     # YAML allows no tab there, although nobody sees it
     return re.sub(r"(?m)^ *\t[ \t]*(?=#|$)", "", text)
