@@ -68,7 +68,7 @@ def add_member(config: Config, member: Member) -> Edit:
     _require_free(member, config.members)
     return _edit(
         config,
-        _with_members(config, [*config.members, member]),
+        config.with_members([*config.members, member]),
         f"add {member.name}",
         lambda text: yaml_edit.add_member(text, member),
     )
@@ -83,7 +83,7 @@ def remove_member(config: Config, name: str) -> Edit:
     others = [member for member in config.members if member.name != name]
     return _edit(
         config,
-        _with_members(config, others),
+        config.with_members(others),
         f"remove {name}",
         lambda text: yaml_edit.remove_member(text, index),
     )
@@ -102,13 +102,13 @@ def replace_member(config: Config, name: str, member: Member) -> Edit:
     if member == config.members[index].model_copy(update={"address": address}):
         return _edit(
             config,
-            _with_members(config, [*before, member, *after]),
+            config.with_members([*before, member, *after]),
             f"change the address of {name} to {address}",
             lambda text: yaml_edit.change_address(text, index, address),
         )
     return _edit(
         config,
-        _with_members(config, [*before, *after, member]),
+        config.with_members([*before, *after, member]),
         f"replace {name} by {member.name}",
         lambda text: yaml_edit.remove_member(yaml_edit.add_member(text, member), index),
     )
@@ -210,10 +210,6 @@ def _require_free(new: Member, members: Sequence[Member]) -> None:
             raise UsageError(message, hint="choose another address")
 
 
-def _with_members(config: Config, members: Sequence[Member]) -> Config:
-    return config.model_copy(update={"members": members})
-
-
 def _edit(
     config: Config,
     wanted: Config,
@@ -227,21 +223,19 @@ def _edit(
     """
     path = config.path.resolve()
     old = _read(config, path)
-    text = why = ""
     try:
         text = change(file_encoding.decode(old))
-        if parse_config(text, config.path) != wanted:
-            why = "another setting would change as well"
+        if parse_config(text, config.path) == wanted:
+            return Edit(path, old, file_encoding.encode(text, old), wanted)
+        why = "another setting would change as well"
     except (ConfigError, LookupError, ValueError, YAMLError) as error:
         why = "it is written in a way that etcdops cannot edit"
         if isinstance(error, ConfigError) and error.problems[0].key:
             why = error.problems[0].message
-    if why:
-        raise UsageError(
-            f"{config.path}: cannot {what}: {why}",
-            hint="edit the file yourself, then run the same command again",
-        )
-    return Edit(path, old, file_encoding.encode(text, old), wanted)
+    raise UsageError(
+        f"{config.path}: cannot {what}: {why}",
+        hint="edit the file yourself, then run the same command again",
+    )
 
 
 def _read(config: Config, path: Path) -> bytes:
@@ -251,15 +245,14 @@ def _read(config: Config, path: Path) -> bytes:
     """
     try:
         data = path.read_bytes()
-        known = path.stat()
+        owner = path.stat().st_uid
         same = parse_config(file_encoding.decode(data), config.path) == config
     except (OSError, ConfigError):
-        raise _changed(path) from None
+        same = False
     if not same:
         raise _changed(path)
-    user = os.geteuid()
     if (
-        user not in (0, known.st_uid)
+        os.geteuid() not in (0, owner)
         or not os.access(path, os.W_OK)
         or not os.access(path.parent, os.W_OK | os.X_OK)
     ):

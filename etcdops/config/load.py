@@ -1,5 +1,4 @@
-"""Read config.yaml, and report all mistakes in it at once, each with its line and
-key."""
+"""Read config.yaml, and report all its mistakes at once, each with line and key."""
 
 from __future__ import annotations
 
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Any, get_args
 
 from pydantic import ValidationError
+from pydantic.fields import FieldInfo
 from ruamel.yaml import YAML
 from ruamel.yaml.constructor import (
     ConstructorError,
@@ -35,7 +35,6 @@ from etcdops.config.settings import (
 from etcdops.config.types import certificate_name
 from etcdops.errors import UsageError
 from etcdops.etcd import flags
-from etcdops.etcd.flags import wrong_value
 
 Location = tuple[int | str, ...]  # of a value in the file
 MISSING = "is missing"
@@ -56,16 +55,17 @@ class Problem:
     key: str
     message: str
 
+    def __str__(self) -> str:
+        key = f"{self.key}: " if self.key else ""
+        return f"{self.line}: {key}{self.message}"
+
 
 class ConfigError(UsageError):
     """The file has mistakes. ``problems`` has all of them, in the order of the file."""
 
     def __init__(self, path: Path, problems: list[Problem]) -> None:
         self.problems = sorted(problems, key=attrgetter("line", "key"))
-        lines = [
-            ": ".join(filter(None, (f"{path}:{item.line}", item.key, item.message)))
-            for item in self.problems
-        ]
+        lines = [f"{path}:{problem}" for problem in self.problems]
         super().__init__("\n".join(lines))
 
 
@@ -77,14 +77,12 @@ def load_config(path: Path) -> Config:
     try:
         data = path.read_bytes()
     except OSError as error:
-        ways = {
-            IsADirectoryError: "name the file in it",
-            PermissionError: "make it readable for this user",
-        }
-        hint = (
-            f"{ways.get(type(error), 'inv init writes one')}; or name another file with"
-            " -f or ETCDOPS_CONFIG"
-        )
+        way = "inv init writes one"
+        if isinstance(error, IsADirectoryError):
+            way = "name the file in it"
+        elif isinstance(error, PermissionError):
+            way = "make it readable for this user"
+        hint = f"{way}; or name another file with -f or ETCDOPS_CONFIG"
         what = error.strerror
         if isinstance(error, FileNotFoundError) and path.is_symlink():
             what = f"is a link to {path.readlink()}, which does not exist"
@@ -100,34 +98,39 @@ def parse_config(text: str, path: Path) -> Config:
     Relative paths in it start at the folder of ``path``.
     """
     try:
-        config, problems = _check(text, path)
+        return _check(text, path)
     except (YAMLError, RecursionError) as error:
-        mark = getattr(error, "problem_mark", None)
-        line = mark.line if mark else text.count("\n", 0, getattr(error, "position", 0))
-        line, what = typing_mistakes.find(text, line + 1)
+        line, what = typing_mistakes.find(text, _line_of(error, text))
         raise ConfigError(path, [Problem(line, "", what)]) from None
-    if config is None or problems:
-        raise ConfigError(path, _explained(text, problems))
-    return config
 
 
-def _check(text: str, path: Path) -> tuple[Config | None, list[Problem]]:
-    """The configuration, or all mistakes but those that stop the parser."""
+def _line_of(error: Exception, text: str) -> int:
+    """The line at which the parser has stopped, counted from 1."""
+    if mark := getattr(error, "problem_mark", None):
+        return int(mark.line) + 1
+    position = getattr(error, "position", 0)
+    return text.count("\n", 0, position) + 1
+
+
+def _check(text: str, path: Path) -> Config:
+    """``ConfigError`` has all mistakes but those that stop the parser."""
     yaml = new_reader()
     yaml.Constructor = _Constructor
     data = yaml.load(text)
-    problems: list[Problem] = yaml.constructor.problems
     if not isinstance(data, dict):
-        return None, [
-            Problem(1, "", "the file must have the keys 'cluster' and 'members'")
-        ]
-    mistakes = list(_contradictions(data))
-    config = None
+        problem = Problem(1, "", "the file must have the keys 'cluster' and 'members'")
+        raise ConfigError(path, _explained(text, [problem]))
+    problems: list[Problem] = yaml.constructor.problems
+    for location, message in _contradictions(data):
+        problems.append(_problem(data, location, message))
     try:
         config = Config.model_validate(data, context=path.absolute())
+        if not problems:
+            return config
     except ValidationError as error:
-        mistakes += [(item["loc"], _explain(item)) for item in error.errors()]
-    return config, problems + [_problem(data, *mistake) for mistake in mistakes]
+        for item in error.errors():
+            problems.append(_problem(data, item["loc"], _explain(item)))
+    raise ConfigError(path, _explained(text, problems))
 
 
 def member_from_options(
@@ -175,9 +178,8 @@ class _Constructor(RoundTripConstructor):
         if not isinstance(key, str):
             trouble = "a key must be text; put it in quotes"
         elif key in mapping:
-            trouble = (
-                f"is here twice; the first one is in line {mapping.lc.key(key)[0] + 1}"
-            )
+            first, _ = mapping.lc.key(key)
+            trouble = f"is here twice; the first one is in line {first + 1}"
         else:
             return True
         written = key_node.value if isinstance(key_node.value, str) else ""
@@ -297,15 +299,15 @@ _KINDS = {
 }
 
 
-def _section(location: tuple[int | str, ...]) -> type[Section]:
+def _section(location: Location) -> type[Section]:
     """The section at ``location``, which has the keys allowed there.
 
     Indexes and branches of a union are ignored.
     """
     section: type[Section] = Config
     for part in location:
-        field = section.model_fields.get(str(part))
-        section = next(_sections(field.annotation if field else None), section)
+        if field := section.model_fields.get(str(part)):
+            section = _section_in(field) or section
     return section
 
 
@@ -313,27 +315,33 @@ def similar_keys(config: Config, typed: str) -> list[str]:
     """At most three keys that have all words of ``typed``: for ``quota``
     cluster.settings.quota-backend-bytes. None if ``typed`` is a key itself."""
     settings = flags.known(config.cluster.version) or ()
-    keys = [*_keys(Config), *(f"cluster.settings.{name}" for name in sorted(settings))]
+    keys = list(_keys(Config))
+    keys += [f"cluster.settings.{name}" for name in sorted(settings)]
     words = re.findall(r"[a-z]+", typed.lower())
+    if typed in keys or not words:
+        return []
     similar = [key for key in keys if all(word in key for word in words)]
-    return [] if typed in keys or not words else similar[:3]
+    return similar[:3]
 
 
 def _keys(section: type[Section]) -> Iterator[str]:
     """The keys of a section, and those of the sections in it."""
     for name, field in section.model_fields.items():
-        inner = [key for part in _sections(field.annotation) for key in _keys(part)]
-        yield from (f"{name}.{key}" for key in inner) if inner else [name]
+        if inner := _section_in(field):
+            yield from (f"{name}.{key}" for key in _keys(inner))
+        else:
+            yield name
 
 
-def _sections(annotation: Any) -> Iterator[type[Section]]:
-    """The sections in a type annotation, such as S in ``S | None`` and ``list[S]``."""
-    for kind in (annotation, *get_args(annotation)):
+def _section_in(field: FieldInfo) -> type[Section] | None:
+    """The section in the type of a field, such as S in ``S | None`` and ``list[S]``."""
+    for kind in (field.annotation, *get_args(field.annotation)):
         if isinstance(kind, type) and issubclass(kind, Section):
-            yield kind
+            return kind
+    return None
 
 
-def _contradictions(data: Any) -> Iterator[tuple[Location, str]]:
+def _contradictions(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
     """Mistakes in the combination of values in ``data``, which may be of wrong types,
     too."""
     cluster = _mapping(data, "cluster")
@@ -386,7 +394,8 @@ def _equal_ports(
     host."""
     usual = {"client_port": paths.CLIENT_PORT, "peer_port": paths.PEER_PORT}
     own = [key for key in usual if key in section]
-    ports = [{**usual, **cluster, **section}[key] for key in usual]
+    values = {**usual, **cluster, **section}
+    ports = [values[key] for key in usual]
     if "listen-metrics-urls" not in _mapping(cluster, "settings"):
         ports.append(paths.METRICS_PORT)
     if own and any(ports.count(port) > 1 for port in ports):
@@ -407,9 +416,10 @@ def _wrong_setting(cluster: dict[str, Any], key: str, value: Any) -> str:
         if known and key not in known:
             meant = _suggest(key, known, "etcd --help lists all settings")
             return f"etcd {version} has no such setting; {meant}"
-    return wrong_value(key, value) if isinstance(value, str | int | float) else ""
+    return flags.wrong_value(key, value) if isinstance(value, str | int | float) else ""
 
 
-def _mapping(node: Any, key: str) -> dict[str, Any]:
-    value = node.get(key) if isinstance(node, dict) else None
+def _mapping(node: dict[str, Any], key: str) -> dict[str, Any]:
+    """The mapping at ``key``; an empty one if something else is there."""
+    value = node.get(key)
     return value if isinstance(value, dict) else {}

@@ -48,12 +48,6 @@ class MemberDefaults(Section):
     data_dir: types.DataDir = paths.STATE_DIR
     wal_dir: types.WalDir = ""
 
-    @property
-    def member_defaults(self) -> MemberDefaults:
-        return MemberDefaults(
-            **{name: getattr(self, name) for name in MemberDefaults.model_fields}
-        )
-
 
 class Member(Section):
     """An etcd member. ``ssh`` and ``port`` are for SSH if ``address`` and ssh.port do
@@ -79,7 +73,9 @@ class Member(Section):
     def with_defaults(self, cluster: MemberDefaults) -> Member:
         """The member itself, which takes from ``cluster`` every value that it does not
         have."""
-        self._defaults = cluster.member_defaults
+        # only these, so that members stay equal when another key of the cluster changes
+        values = {key: getattr(cluster, key) for key in MemberDefaults.model_fields}
+        self._defaults = MemberDefaults(**values)
         return self
 
     def own_or_default(self, key: str) -> Any:
@@ -128,24 +124,17 @@ class Member(Section):
     @property
     def own_addresses(self) -> tuple[str, ...]:
         """The addresses that its host must have."""
-        more = (self.peer_address or self.address, *self.own_or_default("listen"))
-        return tuple(
-            dict.fromkeys(
-                address for address in (self.address, *more) if address != types.ANY
-            )
-        )
+        addresses = (self.address, self.for_peers.host, *self.own_or_default("listen"))
+        different = dict.fromkeys(addresses)
+        return tuple(address for address in different if address != types.ANY)
 
     def client_listeners(self, schemes: Iterable[str]) -> list[str]:
-        listen = self.own_or_default("listen")
-        everywhere = types.ANY in listen or not types.is_ip_address(self.address)
-        hosts = (
-            [types.ANY]
-            if everywhere
-            else dict.fromkeys((self.address, *listen, LOOPBACK))
-        )
+        hosts = [self.address, *self.own_or_default("listen"), LOOPBACK]
+        if types.ANY in hosts or not types.is_ip_address(self.address):
+            hosts = [types.ANY]
         return [
             self.for_clients._replace(host=host).url(scheme)
-            for host in hosts
+            for host in dict.fromkeys(hosts)
             for scheme in schemes
         ]
 
@@ -156,9 +145,9 @@ class Member(Section):
         change. So a member with a DNS name listens on all addresses.
         """
         at = self.for_peers
-        return (
-            at if types.is_ip_address(at.host) else at._replace(host=types.ANY)
-        ).url(scheme)
+        if not types.is_ip_address(at.host):
+            at = at._replace(host=types.ANY)
+        return at.url(scheme)
 
 
 class ClusterSection(MemberDefaults):
@@ -392,11 +381,12 @@ class Config(Section):
 
     def shown(self, name: str) -> str:
         """A path in the file, as it is reached from the current folder."""
-        return (
-            name
-            if self.path.parent.absolute() == Path.cwd()
-            else str(self.resolve(name))
-        )
+        if self.path.parent.absolute() == Path.cwd():
+            return name
+        return str(self.resolve(name))
+
+    def with_members(self, members: Iterable[Member]) -> Config:
+        return self.model_copy(update={"members": list(members)})
 
     @property
     def names(self) -> list[str]:
@@ -431,10 +421,8 @@ class Config(Section):
     @property
     def client_urls(self) -> list[str]:
         """The endpoints of the whole cluster, for etcdctl and other clients."""
-        return [
-            member.for_clients.url("https" if self.cluster.tls else "http")
-            for member in self.members
-        ]
+        scheme = "https" if self.cluster.tls else "http"
+        return [member.for_clients.url(scheme) for member in self.members]
 
     @property
     def gateway_urls(self) -> list[str]:
@@ -459,7 +447,7 @@ class Config(Section):
         for member in self.members:
             if member.name == name:
                 return member
-        known = ", ".join(member.name for member in self.members)
+        known = ", ".join(self.names)
         raise UsageError(
             f"no member is called '{name}' in {self.path}", hint=f"members: {known}"
         )

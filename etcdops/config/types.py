@@ -39,11 +39,8 @@ class HostPort(NamedTuple):
         return cls(parts.hostname or "", parts.port or 0)
 
     def __str__(self) -> str:
-        return (
-            f"[{self.host}]:{self.port}"
-            if ":" in self.host
-            else f"{self.host}:{self.port}"
-        )
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{host}:{self.port}"
 
     def url(self, scheme: str) -> str:
         """Its URL, with brackets around an IPv6 address."""
@@ -143,15 +140,14 @@ def certificate_name(value: str) -> str:
 
 def _version(value: object) -> object:
     number = "(?:0|[1-9][0-9]{0,4})"
-    match = re.fullmatch(
-        rf"v?({number}\.{number})\.{number}", text := str(value).strip()
-    )
+    version = str(value).strip().removeprefix("v")
+    match = re.fullmatch(rf"({number}\.{number})\.{number}", version)
     if match is None:
-        newest = NEWEST.get(text.removeprefix("v").removesuffix(".x"), NEWEST["3.6"])
+        newest = NEWEST.get(version.removesuffix(".x"), NEWEST["3.6"])
         raise ValueError(f"write all three parts of an etcd release, such as {newest}")
     if match[1] not in SUPPORTED_MINORS:
         raise ValueError(f"only {', '.join(SUPPORTED_MINORS)} are supported")
-    return text.removeprefix("v")
+    return version
 
 
 def duration(value: object) -> timedelta | None:
