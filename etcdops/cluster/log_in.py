@@ -11,7 +11,7 @@ from typing import Any, NoReturn
 from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
 from etcdops.runs.run import Run
-from etcdops.ssh.openssh import Address, OpenSSH, split_address
+from etcdops.ssh.openssh import Address, member_address, split_address
 
 # what ~/.ssh/config says of a host
 Lookup = Callable[[str], Mapping[str, Any]]
@@ -40,7 +40,7 @@ def _become_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
     # it needs Fabric, which is slow to import
     from etcdops.ssh.user_config import UserConfig
 
-    argv = ssh_command(run.config, member, UserConfig(OpenSSH()).lookup)
+    argv = ssh_command(run.config, member, UserConfig().lookup)
     os.execvp("ssh", [*argv, *command])  # noqa: S606 - as the user would type it
 
 
@@ -65,13 +65,7 @@ def ssh_command(config: Config, member: Member, lookup: Lookup) -> list[str]:
     """The command that logs in to the host of ``member``; what config.yaml does not
     set comes from ~/.ssh/config."""
     ssh = config.ssh
-    written = ssh.model_dump(exclude_unset=True)
-    user, host, port = split_address(member.ssh or member.address)
-    target = Address(
-        user or written.get("user", ""),
-        host,
-        member.port or port or written.get("port", 0),
-    )
+    target = member_address(member, ssh)
     command = _with_options(config, target, lookup)
     if ssh.gateway.lower() == "none":
         command.append("-oProxyJump=none")
@@ -82,7 +76,7 @@ def ssh_command(config: Config, member: Member, lookup: Lookup) -> list[str]:
         jump = shlex.join([*_with_options(config, gateway, lookup), gateway.host])
         escaped = jump.replace("%", "%%")
         command.append(f"-oProxyCommand={escaped} -W '[%h]:%p'")
-    return [*command, host]
+    return [*command, target.host]
 
 
 def _with_options(config: Config, address: Address, lookup: Lookup) -> list[str]:

@@ -30,7 +30,7 @@ from etcdops.errors import HostError, Unreachable, UsageError
 from etcdops.ssh.connection import Link, close
 from etcdops.ssh.known_hosts import HostKey, KnownHosts, known_name
 from etcdops.ssh.login import KeyLogin, agent_socket
-from etcdops.ssh.openssh import Address, OpenSSH, split_address
+from etcdops.ssh.openssh import Address, member_address, split_address
 from etcdops.ssh.transport import FastSocket, GreetedTransport
 from etcdops.ssh.user_config import (
     UserConfig,
@@ -69,7 +69,7 @@ class Connector:
         self._known = KnownHosts(
             resolve(ssh.known_hosts), accept_new=ssh.host_keys == "accept-new"
         )
-        self._user_config = UserConfig(OpenSSH())
+        self._user_config = UserConfig()
         self._jumps: dict[tuple[str, str, int], JumpHost] = {}
         self._lock = threading.Lock()
         self._transports: list[paramiko.Transport] = []
@@ -80,15 +80,11 @@ class Connector:
 
         ``HostError`` says why that is not possible.
         """
-        written = self._ssh.model_dump(exclude_unset=True)
-        address = member.ssh or member.address
 
         def describe() -> Connection:
-            target = split_address(address)
-            user = target.user or written.get("user", "")
-            port = member.port or target.port or written.get("port", 0)
-            return self._connection(Address(user, target.host, port), self._gateway())
+            return self._connection(member_address(member, self._ssh), self._gateway())
 
+        address = member.ssh or member.address
         return self._link(describe, address, "'ssh' of the member, ssh.gateway")
 
     def connect_other(self, host: str, user: str, port: int) -> Link:
@@ -106,9 +102,8 @@ class Connector:
         to open others."""
         with self._lock:
             self._closed = True
-            transports = self._transports
-        # jump hosts come first. Once they are closed, no other waits for them
-        for transport in transports:
+        # Jump hosts come first. Once they are closed, no other waits for them.
+        for transport in self._transports:
             close(transport)
 
     def _link(
@@ -186,10 +181,10 @@ class Connector:
         return gateway or (command and proxy_command(command, tokens(connection)))
 
     def _prepare(self, connection: Connection) -> Connection:
-        options, meaning = connection.ssh_config, tokens(connection)
-        name = options.get("hostkeyalias") or known_name(
-            connection.host, connection.port
-        )
+        options = connection.ssh_config
+        meaning = tokens(connection)
+        alias = options.get("hostkeyalias")
+        name = alias or known_name(connection.host, connection.port)
 
         def paths(keyword: str) -> list[Path]:
             return [expand_path(name, meaning) for name in options.get(keyword, [])]
@@ -202,9 +197,7 @@ class Connector:
             "banner_timeout": limit,
             "auth_timeout": limit,
             "channel_timeout": limit,
-            "transport_factory": lambda sock, **rest: self._transport(
-                sock, name, **rest
-            ),
+            "transport_factory": partial(self._transport, name),
             "auth_strategy": KeyLogin(
                 connection.user,
                 [*self._keys, *paths("identityfile")],
@@ -220,7 +213,7 @@ class Connector:
         with self._lock:
             return self._jumps.setdefault(key, JumpHost(connection))
 
-    def _transport(self, sock: Any, name: str, **options: Any) -> paramiko.Transport:
+    def _transport(self, name: str, sock: Any, **options: Any) -> paramiko.Transport:
         """A transport that prefers fast ciphers and the known types of host keys, and
         that notices a dead network."""
         if isinstance(sock, socket.socket):

@@ -15,6 +15,7 @@ import subprocess
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from etcdops.config.settings import Member, SshSection
 from etcdops.errors import UsageError
 from etcdops.ssh.completed import last_words
 
@@ -31,22 +32,40 @@ Settings = dict[str, Any]
 LISTS = ("identityfile", "certificatefile")
 
 
-class OpenSSH:
-    """The settings of ``ssh`` for each host.
+def ask_ssh(host: str, *options: str) -> Settings | None:
+    """The settings of ``ssh`` for a host.
 
     None if it cannot tell: there is no ``ssh`` or another program of this name, the
     user id has no name, or HOME is another folder than in passwd(5), where ``ssh``
     looks for the user's files. ``UsageError`` if it refuses these files.
     """
-
-    def __init__(self) -> None:
-        self._program = shutil.which("ssh") if _has_usual_home() else None
-        self._answers: dict[str, Settings | None] = {}
-
-    def settings(self, host: str) -> Settings | None:
-        if host not in self._answers:
-            self._answers[host] = _ask(self._program, host)
-        return self._answers[host]
+    program = shutil.which("ssh")
+    if not (program and host and _has_usual_home()):
+        return None
+    command = [program, "-G", "-T", "-o", f"IdentityFile={NO_KEY}", *options]
+    try:
+        done = subprocess.run(
+            [*command, "--", host],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=TIMEOUT,
+        )
+    except subprocess.TimeoutExpired:
+        raise UsageError(
+            f"ssh -G {host}: no answer within {TIMEOUT:g} s",
+            hint="check 'Match exec' in ~/.ssh/config",
+        ) from None
+    if "jumphost loop" in done.stderr:  # "Host *" sets the jump host for itself, too
+        return ask_ssh(host, "-o", "ProxyJump=none")
+    if done.returncode == REFUSED:
+        reasons = re.sub(r".*: terminating, .*", "", done.stderr)  # it only counts them
+        raise UsageError(
+            f"ssh refuses its settings: {last_words(reasons)}",
+            hint="correct them; 'ssh -G HOST' checks them",
+        )
+    return parse(done.stdout) if done.returncode == 0 else None
 
 
 class Address(NamedTuple):
@@ -74,6 +93,18 @@ def split_address(address: str) -> Address:
     return Address(user, host, int(port or 0))
 
 
+def member_address(member: Member, ssh: SshSection) -> Address:
+    """Where config.yaml says to log in for ``member``. A user or port that it does not
+    set stays empty, so that ~/.ssh/config can set it."""
+    written = ssh.model_dump(exclude_unset=True)
+    user, host, port = split_address(member.ssh or member.address)
+    return Address(
+        user or written.get("user", ""),
+        host,
+        member.port or port or written.get("port", 0),
+    )
+
+
 def local_user() -> str:
     """The name with which ``ssh`` logs in if nothing sets one.
 
@@ -87,35 +118,6 @@ def _has_usual_home() -> bool:
         return Path(pwd.getpwuid(os.getuid()).pw_dir).resolve() == Path.home().resolve()
     except (KeyError, RuntimeError):
         return False
-
-
-def _ask(program: str | None, host: str, *options: str) -> Settings | None:
-    if not (program and host):
-        return None
-    command = [program, "-G", "-T", "-o", f"IdentityFile={NO_KEY}", *options]
-    try:
-        done = subprocess.run(
-            [*command, "--", host],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            text=True,
-            errors="replace",
-            timeout=TIMEOUT,
-        )
-    except subprocess.TimeoutExpired:
-        raise UsageError(
-            f"ssh -G {host}: no answer within {TIMEOUT:g} s",
-            hint="check 'Match exec' in ~/.ssh/config",
-        ) from None
-    if "jumphost loop" in done.stderr:  # "Host *" sets the jump host for itself, too
-        return _ask(program, host, "-o", "ProxyJump=none")
-    if done.returncode == REFUSED:
-        reasons = re.sub(r".*: terminating, .*", "", done.stderr)  # it only counts them
-        raise UsageError(
-            f"ssh refuses its settings: {last_words(reasons)}",
-            hint="correct them; 'ssh -G HOST' checks them",
-        )
-    return parse(done.stdout) if done.returncode == 0 else None
 
 
 def parse(output: str) -> Settings:

@@ -16,7 +16,7 @@ import shlex
 import shutil
 import socket
 from collections.abc import Iterator, Mapping
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 
 from fabric.connection import Connection
@@ -24,7 +24,7 @@ from paramiko import SSHConfig
 from paramiko.config import ConfigParseError
 
 from etcdops.errors import UsageError
-from etcdops.ssh.openssh import OpenSSH, Settings, local_user, split_address
+from etcdops.ssh.openssh import Settings, ask_ssh, local_user, split_address
 
 _DEPTH = 16  # as in OpenSSH
 
@@ -41,16 +41,16 @@ _IGNORE_CTRL_C = "trap '' INT HUP; exec "
 class UserConfig(SSHConfig):
     """The settings of each host, in the form that Fabric reads."""
 
-    def __init__(self, openssh: OpenSSH) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self._openssh = openssh
+        self._ask_ssh = cache(ask_ssh)
 
     def lookup(self, hostname: str) -> Settings:  # type: ignore[override]
         """The settings for a host.
 
         ``user`` is there only if a file sets it: ``ssh`` itself uses the local name.
         """
-        settings = self._openssh.settings(hostname)
+        settings = self._ask_ssh(hostname)
         if settings is None:
             return self._files.lookup(hostname)
         unused = _UNUSED
@@ -89,9 +89,8 @@ class FileConfig(SSHConfig):
         Of ProxyJump and ProxyCommand the first counts, as for ssh.
         """
         options: Settings = dict(super().lookup(hostname))
-        first = next(
-            (key for key in options if key in {"proxyjump", "proxycommand"}), ""
-        )
+        proxies = (key for key in options if key in {"proxyjump", "proxycommand"})
+        first = next(proxies, "")
         if first == "proxycommand" or options.get("proxyjump", "").lower() == "none":
             options.pop("proxyjump", None)
         if "certificatefile" in options:  # paramiko finds only the first

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import UsageError
-from etcdops.ssh.openssh import OpenSSH, split_address
+from etcdops.ssh.openssh import ask_ssh, split_address
 from etcdops.ssh.user_config import FileConfig, UserConfig, read_user_config
 
 
@@ -147,7 +147,7 @@ def test_ssh_and_paramiko_find_the_same(
     other: dict[str, str | None],
 ) -> None:
     user_config(text.replace("FOLDER", str(tmp_path)))
-    options = UserConfig(OpenSSH()).lookup("db1")
+    options = UserConfig().lookup("db1")
     wanted = {
         "hostname": "10.0.0.11",
         "user": "ops",
@@ -167,12 +167,12 @@ def test_ssh_says_itself_why_it_refuses_its_files(
 ) -> None:
     user_config("Host db1\n Port 22 # a comment\n Nonsense yes\n")
     if request.node.callspec.params["user_config"] == "files":
-        assert OpenSSH().settings("db1") is None
+        assert ask_ssh("db1") is None
         return
-    openssh = OpenSSH()
+    config = UserConfig()
     for _ in range(2):  # the second connection gets the same answer
         with pytest.raises(UsageError) as caught:
-            openssh.settings("db1")
+            config.lookup("db1")
         assert str(caught.value).startswith("ssh refuses its settings: /")
         assert str(caught.value).endswith(
             "/.ssh/config: line 3: Bad configuration option: nonsense"
@@ -201,4 +201,4 @@ def test_another_program_called_ssh_is_not_asked(
     (tmp_path / "ssh").write_text("#!/bin/sh\necho 'Unknown option -G' >&2\nexit 1\n")
     (tmp_path / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert OpenSSH().settings("db1") is None
+    assert ask_ssh("db1") is None
