@@ -20,6 +20,11 @@ class Completed:
     seconds: float
     began: bool = True
 
+    @property
+    def was_ended(self) -> bool:
+        """Whether the exit status is that of `timeout`, or of a signal."""
+        return self.rc in {124, 137, -1}
+
 
 def last_words(text: str, lines: int = 3) -> str:
     """The last ``lines`` that are not blank, as one line."""

@@ -37,6 +37,9 @@ PIECE = 512 << 10  # bytes of output in one read. They fit into the processor's 
 # it again, it takes what follows for passwords, and ends.
 PASSWORD_SECONDS = 10.0
 
+# What paramiko raises if the connection is broken or closed
+BROKEN = (EOFError, OSError, SSHException)
+
 # Functions that get stdout and stderr. Without the second, stderr is in the result
 Relay = tuple[Callable[[bytes], object], Callable[[bytes], object] | None]
 
@@ -89,22 +92,20 @@ class Link:
         begins.
         """
         start = time.monotonic()
+        deadline = start + limit
         channel = self._session(limit)
         try:
             self._request(channel, "exec", command)
             out, err = relay or (None, None)
-            readers = (
-                OutputReader(channel.recv, out, first_line),
-                OutputReader(channel.recv_stderr, err, first_line),
-            )
+            stdout = OutputReader(channel.recv, out, first_line)
+            stderr = OutputReader(channel.recv_stderr, err, first_line)
             chunks = [stdin] if isinstance(stdin, bytes) else stdin
             if password:
-                chunks = _after_password(password, readers[0].ready, chunks)
+                chunks = _after_password(password, stdout.ready, chunks)
             feeding = in_background(partial(self._feed, channel, chunks))
-            stdout, stderr = [reader.result(start + limit) for reader in readers]
-            if not channel.status_event.wait(
-                max(0.0, start + limit - time.monotonic())
-            ):
+            printed = stdout.result(deadline)
+            errors = stderr.result(deadline)
+            if not channel.status_event.wait(_seconds_until(deadline)):
                 raise TimeoutError
         except BaseException as error:
             # before the channel: to close a channel can take for ever if the host does
@@ -112,7 +113,7 @@ class Link:
             self.close()
             if isinstance(error, TimeoutError):
                 raise _silent(limit) from None
-            if isinstance(error, EOFError | OSError | SSHException):
+            if isinstance(error, BROKEN):
                 raise _lost() from None
             raise
         finally:
@@ -125,10 +126,10 @@ class Link:
             raise _lost()
         return Completed(
             channel.exit_status,
-            stdout,
-            stderr,
+            printed,
+            errors,
             time.monotonic() - start,
-            any(reader.began for reader in readers),
+            stdout.began or stderr.began,
         )
 
     def _feed(self, channel: Channel, chunks: Iterable[bytes]) -> None:
@@ -141,7 +142,7 @@ class Link:
             self.close()  # to close only the channel would not wake the readers
             raise
         # the connection may be closed by now
-        with contextlib.suppress(OSError, EOFError, SSHException):
+        with contextlib.suppress(*BROKEN):
             channel.shutdown_write()
 
     def subsystem(self, name: str, limit: float) -> Channel:
@@ -172,7 +173,7 @@ class Link:
                     "its sshd does not allow forwarding", hint=NoForwarding.HINT
                 ) from None
             raise HostError(f"{address}:{port}: {error.text}") from None
-        except (SSHException, EOFError, OSError) as error:
+        except BROKEN as error:
             raise HostError(f"{address}:{port}: {error}") from None
         channel.settimeout(limit)
         return channel
@@ -182,7 +183,8 @@ class Link:
         for transport in reversed(self._transports):
             with contextlib.suppress(ChannelException):  # sshd refuses another session
                 return self._session_of(transport, limit)
-        self._transports.append(transport := self._connect().transport)
+        transport = self._connect().transport
+        self._transports.append(transport)
         if not self.alive:  # closed meanwhile, by another thread
             self.close()
             raise _lost()
@@ -200,11 +202,11 @@ class Link:
             return transport.open_session(window_size=WINDOW, timeout=limit)
         except ChannelException:
             raise
-        except (SSHException, EOFError, OSError):
+        except BROKEN:
             self.close()
-            raise (
-                _silent(limit) if time.monotonic() - start >= limit else _lost()
-            ) from None
+            if time.monotonic() - start >= limit:
+                raise _silent(limit) from None
+            raise _lost() from None
 
     def _request(self, channel: Channel, kind: str, value: str | bytes) -> None:
         """Like ``Channel.exec_command``, but do not wait for the answer.
@@ -234,6 +236,10 @@ def _after_password(
     yield from chunks
 
 
+def _seconds_until(deadline: float) -> float:
+    return max(0.0, deadline - time.monotonic())
+
+
 def _lost() -> ConnectionLost:
     return ConnectionLost(
         "the connection was lost while a command ran",
@@ -257,7 +263,7 @@ def _silent(limit: float) -> HostError:
 def close(transport: Transport) -> None:
     """Close ``transport`` at once, in any state."""
     # If its jump host is closed already, the last message cannot be sent.
-    with contextlib.suppress(EOFError, OSError, SSHException):
+    with contextlib.suppress(*BROKEN):
         transport.close()
 
 
@@ -266,7 +272,7 @@ def _send(channel: Channel, data: bytes) -> bool:
 
     False if the command does not read it any more; its status and stderr say why.
     """
-    with contextlib.suppress(EOFError, OSError, SSHException):
+    with contextlib.suppress(*BROKEN):
         channel.sendall(data)
         return True
     return False
@@ -318,5 +324,5 @@ class OutputReader:
 
     def result(self, deadline: float) -> str:
         """Wait for the whole output. ``TimeoutError`` at ``deadline``."""
-        output = self._output.result(max(0.0, deadline - time.monotonic()))
+        output = self._output.result(_seconds_until(deadline))
         return output.decode(errors="replace")

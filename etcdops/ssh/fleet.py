@@ -33,13 +33,16 @@ class Fleet:
     end.
 
     Work runs on daemon threads, one for each host. A thread pool would delay Ctrl-C,
-    because Python waits for its threads. ``resolve`` turns a path in config.yaml into
-    an absolute one. ``ask`` shows a prompt and returns a password. It runs on the
-    thread that waits for the work, so that it can restore the terminal. It is None if
-    nobody can answer. ``credentials``: the login at etcd. ``hooks``: called around each
-    command of a run that changes something. ``shared``: another fleet, whose
-    connections are used for the hosts that both have. They stay open when this one is
-    closed. ``clock``: is told the time of the hosts.
+    because Python waits for its threads.
+
+    ``resolve``: turns a path in config.yaml into an absolute one.
+    ``ask``: shows a prompt and returns a password; None if nobody can answer. It runs
+        on the thread that waits for the work, so that it can restore the terminal.
+    ``credentials``: the login at etcd.
+    ``hooks``: called around each command of a run that changes something.
+    ``shared``: another fleet, whose connections are used for the hosts that both have.
+        They stay open when this one is closed.
+    ``clock``: is told the time of the hosts.
     """
 
     def __init__(
@@ -95,10 +98,10 @@ class Fleet:
         """
         if self.hooks:
             self.hooks.stop_if_interrupted()
-        chosen = (
-            self._hosts.values() if names is None else [self[name] for name in names]
-        )
-        hosts = [host for host in self._hosts.values() if host in chosen]
+        hosts = list(self._hosts.values())
+        if names is not None:
+            chosen = [self[name] for name in names]
+            hosts = [host for host in hosts if host in chosen]
         calls: queue.SimpleQueue[Call] = queue.SimpleQueue()
         results: dict[str, T | BaseException] = {}
 
@@ -153,22 +156,18 @@ class Fleet:
         """Close every connection at once, even while work is running."""
         with self._lock:
             self.closed = True
-            connector = self._connector
-        if connector is not None:
-            connector.close()
+        if self._connector:
+            self._connector.close()
 
     def _host(self, member: Member) -> Host:
-        other = self._shared
-        host = other._hosts.get(member.name) if other else None
-        if (
-            other
-            and host
-            and host.member == member
-            and other.ssh == self.ssh
-            and other.credentials == self.credentials
-        ):
-            host.dns_names |= self.dns_names  # it must resolve new ones, too
-            return host
+        """The host of the shared fleet if it is reached in the same way, else a new
+        one."""
+        shared = self._shared
+        if shared and shared.ssh == self.ssh and shared.credentials == self.credentials:
+            host = shared._hosts.get(member.name)
+            if host and host.member == member:
+                host.dns_names |= self.dns_names  # it must resolve new ones, too
+                return host
         return Host(member, self)
 
     def connect(self, member: Member) -> Link:
@@ -226,7 +225,8 @@ class Password:
             return self._values[user]
 
     def _prompt(self, prompt: str) -> str:
-        ask, calls = self._ask, self.calls.queue
+        ask = self._ask
+        calls = self.calls.queue
         if ask is None:
             return ""
         if calls is None:

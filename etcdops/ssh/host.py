@@ -119,15 +119,14 @@ class Host:
             execute = partial(
                 session.execute, args=args, stdin=stdin, limit=limit, relay=relay
             )
-            output = (
-                self._hooks.run(self, session, script, args, execute)
-                if self._hooks
-                else execute(script)
-            )
-            if output.rc in {124, 137, -1} and output.seconds >= limit:
+            if self._hooks:
+                output = self._hooks.run(self, session, script, args, execute)
+            else:
+                output = execute(script)
+            if output.was_ended and output.seconds >= limit:
                 raise HostError(
-                    f"stopped, because it took longer than {limit:g}"
-                    f" s{saying(output.stderr)}",
+                    f"stopped, because it took longer than {limit:g} s"
+                    f"{saying(output.stderr)}",
                     hint=(
                         "ssh.command_timeout in config.yaml sets the limit for a"
                         " command"
@@ -140,8 +139,8 @@ class Host:
                 )
             if check and output.rc != 0:
                 words = last_words(output.stderr) or last_words(output.stdout)
-                silent = f"a command ended with exit status {output.rc}"
-                raise HostError(words or f"{silent} and no message")
+                silent = f"a command ended with exit status {output.rc} and no message"
+                raise HostError(words or silent)
             return output
 
     def run_with_credentials(
@@ -179,7 +178,7 @@ class Host:
             if self._open is None or not self._open.link.alive:
                 if self._failed and time.monotonic() - self._failed[0] < RETRY_AFTER:
                     raise copy.copy(self._failed[1])
-                self._open, self._failed = self._connected(), None
+                self._open = self._connected()
             return self._open
 
     @property
@@ -197,12 +196,6 @@ class Host:
         link = self.open().link
         with self._name_in_errors(), self._call(f"tunnel {address}:{port}"):
             return link.tunnel(address, port, timeout)
-
-    def close(self) -> None:
-        """Close the connection. The next ``run`` opens another."""
-        opened, self._open = self._open, None
-        if opened is not None:
-            opened.link.close()
 
     @contextmanager
     def _name_in_errors(self) -> Iterator[None]:
@@ -223,9 +216,9 @@ class Host:
         self._fleet.clock.compare(self.name, ahead)
 
     def _call(self, what: str) -> AbstractContextManager[object]:
-        return (
-            self._hooks.record_call(self.name, what) if self._hooks else nullcontext()
-        )
+        if self._hooks:
+            return self._hooks.record_call(self.name, what)
+        return nullcontext()
 
     def _connected(self) -> Session:
         try:

@@ -17,7 +17,6 @@ import hashlib
 import hmac
 import os
 import re
-from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -30,6 +29,8 @@ LINE = re.compile(
     r"\s*(@revoked\s+)?([^\s@#]\S*)"
     r"\s+(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa)\s+(\S+).*"
 )
+# the name of a server that is not at port 22
+WITH_PORT = re.compile(r"^\[(.+)\]:(\d+)$")
 
 
 @dataclass(frozen=True)
@@ -42,10 +43,9 @@ class HostKey:
     @property
     def fingerprint(self) -> str:
         """The fingerprint as ``ssh-keygen -l`` prints it."""
-        digest = (
-            base64.b64encode(hashlib.sha256(self.blob).digest()).decode().rstrip("=")
-        )
-        return f"{self.type} SHA256:{digest}"
+        digest = hashlib.sha256(self.blob).digest()
+        encoded = base64.b64encode(digest).decode().rstrip("=")
+        return f"{self.type} SHA256:{encoded}"
 
 
 @dataclass(frozen=True)
@@ -55,7 +55,7 @@ class KnownHost:
     path: Path
     line: int
     revoked: bool
-    names: tuple[str, ...]
+    names: list[str]
     key: HostKey
 
     def __str__(self) -> str:
@@ -94,7 +94,7 @@ def parse(text: str, path: Path) -> list[KnownHost]:
             with suppress(binascii.Error):
                 key = HostKey(kind, base64.b64decode(encoded, validate=True))
                 entries.append(
-                    KnownHost(path, number, bool(revoked), tuple(names.split(",")), key)
+                    KnownHost(path, number, bool(revoked), names.split(","), key)
                 )
     return entries
 
@@ -133,17 +133,17 @@ class KnownHosts:
         ``HostError`` if it is revoked, has changed or is not accepted.
         """
         name = name.lower()
-        entries = self._read()
-        if self._judge(entries, name, key):
+        if self._is_known(name, key):
             return
         if not self._accept_new:
+            server = WITH_PORT.sub(r"-p \2 \1", name)
             raise HostError(
                 f"the host key {key.fingerprint} of {name} is not in {self._path}",
                 hint=(
                     "correct ssh.known_hosts in config.yaml; or run 'cat"
                     " /etc/ssh/ssh_host_*_key.pub | ssh-keygen -lf -' on the host's"
                     " console, and if it shows the same key, add it:"
-                    f" {_keyscan(name)} >> {self._path}"
+                    f" ssh-keyscan {server} >> {self._path}"
                 ),
             )
         try:
@@ -162,9 +162,8 @@ class KnownHosts:
         entries: list[KnownHost] = []
         for path in (self._path, SYSTEM):
             try:
-                entries += parse(
-                    path.read_text(encoding="utf-8", errors="replace"), path
-                )
+                text = path.read_text(encoding="utf-8", errors="replace")
+                entries += parse(text, path)
             except FileNotFoundError:
                 continue
             except OSError as error:
@@ -174,17 +173,18 @@ class KnownHosts:
                 raise HostError(f"{path}: {error.strerror}", hint=hint) from None
         return entries
 
-    def _judge(self, entries: Sequence[KnownHost], name: str, key: HostKey) -> bool:
+    def _is_known(self, name: str, key: HostKey) -> bool:
         """True if the key is known, False if the host is new.
 
         ``HostError`` if the key is revoked or has changed.
         """
-        # as for ssh, this key of the host itself is enough if no line names the port
-        about = [entry for entry in entries if entry.covers(name)] or [
-            entry
-            for entry in entries
-            if entry.key == key and entry.covers(_without_port(name))
-        ]
+        entries = self._read()
+        about = [entry for entry in entries if entry.covers(name)]
+        if not about:  # as for ssh, this key of the host without its port is enough
+            host = _without_port(name)
+            about = [
+                entry for entry in entries if entry.key == key and entry.covers(host)
+            ]
         same = [entry for entry in about if entry.key == key]
         for entry in same:
             if entry.revoked:
@@ -221,7 +221,7 @@ class KnownHosts:
             with suppress(OSError):
                 fcntl.flock(file, fcntl.LOCK_EX)
             # another thread or process has added it meanwhile
-            if self._judge(self._read(), name, key):
+            if self._is_known(name, key):
                 return
             before = self._path.read_bytes()
             end = "" if before.endswith(b"\n") or not before else "\n"
@@ -234,13 +234,4 @@ class KnownHosts:
 
 
 def _without_port(name: str) -> str:
-    return re.sub(r"^\[(.+)\]:\d+$", r"\1", name)
-
-
-def _keyscan(name: str) -> str:
-    bracketed = re.fullmatch(r"\[(.+)\]:(\d+)", name)
-    return (
-        f"ssh-keyscan -p {bracketed[2]} {bracketed[1]}"
-        if bracketed
-        else f"ssh-keyscan {name}"
-    )
+    return WITH_PORT.sub(r"\1", name)

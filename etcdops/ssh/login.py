@@ -86,9 +86,7 @@ class KeyLogin:
                     refused = " (the agent refused to sign)" if login.refused else ""
                     tried.append(f"{label}{refused}")
                     if "timeout" in str(error):
-                        raise self._too_slow(
-                            label, transport, agent if login.signing else None
-                        ) from None
+                        raise self._too_slow(label, login, agent) from None
                     if not transport.is_active():
                         raise HostError(
                             f"login as {self._user} refused, tried {', '.join(tried)}; "
@@ -111,9 +109,7 @@ class KeyLogin:
     def _offers(
         self, agent: KeyAgent, tried: list[str], locked: list[Path]
     ) -> Iterator[tuple[str, PKey]]:
-        files = self._configured or [
-            Path("~/.ssh").expanduser() / name for name in _USUAL
-        ]
+        files = self._configured or [Path.home() / ".ssh" / name for name in _USUAL]
         for path in files:
             if path.suffix == ".pub":
                 continue  # it says which of the agent's keys is meant
@@ -142,12 +138,10 @@ class KeyLogin:
                     if add_certificate(key, certificate):
                         yield f"{name} with {_short(certificate)}", key
 
-    def _too_slow(
-        self, label: str, transport: Transport, signing: KeyAgent | None
-    ) -> HostError:
-        if signing:
+    def _too_slow(self, label: str, login: Login, agent: KeyAgent) -> HostError:
+        if login.signing:
             return HostError(
-                f"login as {self._user} with {label}: the agent at {signing.path} did"
+                f"login as {self._user} with {label}: the agent at {agent.path} did"
                 f" not sign within {SIGNATURE:g} s",
                 hint=(
                     "confirm the login where the agent asks (a window, a fingerprint, a"
@@ -156,7 +150,7 @@ class KeyLogin:
             )
         return HostError(
             f"login as {self._user} with {label}: no answer within"
-            f" {transport.auth_timeout:g} s",
+            f" {login.transport.auth_timeout:g} s",
             hint=(
                 "the host takes too long to check the user; ssh.connect_timeout sets"
                 " the limit"
@@ -169,8 +163,10 @@ class KeyLogin:
         offers = ", ".join(tried) or "no key, because there is none in ~/.ssh"
         if agent.reason:
             offers += f"; {agent.reason}"
-        hint = "check ssh.user and ssh.key in config.yaml"
-        hint += "; ssh-copy-id puts a key on a host"
+        hint = (
+            "check ssh.user and ssh.key in config.yaml; ssh-copy-id puts a key on a"
+            " host"
+        )
         if locked:
             names = " ".join(map(str, locked))
             hint = f"unlock the key for this session: ssh-add {names}"

@@ -198,7 +198,8 @@ class Sftp:
 
         (After paramiko's ``prefetch``, Ctrl-C prints a traceback.)
         """
-        client, answers = self._client, _Answers()
+        client = self._client
+        answers = _Answers()
         offsets = range(start, end, PIECE)
         requests = [
             client._async_request(

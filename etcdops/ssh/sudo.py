@@ -25,8 +25,7 @@ ENVIRONMENT = (
 KILL_AFTER = 5  # seconds between SIGTERM and SIGKILL
 # seconds that we wait longer than the host, so that it can report the timeout
 GRACE = 2.0
-# bytes: the longest argument in Linux (MAX_ARG_STRLEN). sshd passes a command as one
-# argument
+# bytes: sshd passes a command as one argument, which Linux limits (MAX_ARG_STRLEN)
 LONGEST = 128 * 1024 - 1
 
 # Start-up files of the login shell may print something before each command, on both
@@ -47,8 +46,9 @@ NO_RIGHT = "not in the sudoers file|not allowed|may not run|afraid I can't do th
 # What sudo-rs adds to its reason if there is no second password
 NO_MORE_INPUT = "sudo: Authentication required but not attempted"
 PROBE = (
-    'id -u; echo "$SHELL"; command -v sudo >/dev/null || exit 127; LC_ALL=C sudo -n --'
-    " env true"
+    'id -u; echo "$SHELL"; '
+    "command -v sudo >/dev/null || exit 127; "
+    "LC_ALL=C sudo -n -- env true"
 )
 
 
@@ -84,12 +84,15 @@ class Session:
             "-k",
             str(KILL_AFTER),
             f"{limit:.3f}",
-            *("sh", "-c", BEGIN + script, "etcdops"),
+            "sh",
+            "-c",
+            BEGIN + script,
+            "etcdops",
             *args,
         ]
-        line = (
-            command_line(words, csh=True) if self.csh else NOT_CSH + command_line(words)
-        )
+        line = command_line(words, csh=self.csh)
+        if not self.csh:
+            line = NOT_CSH + line
         command = line.encode("utf-8", "surrogateescape")  # as os.fsencode
         if b"\0" in command or len(command) > LONGEST:
             raise ValueError(
@@ -99,8 +102,7 @@ class Session:
         output = self.link.execute(
             command, stdin, limit + GRACE, relay, FIRST_LINE, self.password
         )
-        # these mean that it was ended
-        if not output.began and output.rc not in {124, 137, -1}:
+        if not output.began and not output.was_ended:
             raise _runs_nothing(self.link.user, output)
         return output
 

@@ -308,7 +308,7 @@ def test_more_sessions_than_sshd_allows_on_one_connection(
         assert opened is not None
         transports = opened.link._transports
         assert len(transports) == 4 // sessions
-        host.close()
+        opened.link.close()
         assert not any(transport.is_active() for transport in transports)
 
 
@@ -327,7 +327,7 @@ def test_lost_connection_is_reported_and_opened_again(host: Host) -> None:
         host.run(f"{SESSION}; kill -9 $session; sleep 5")
     assert "unknown" in caught.value.hint
     assert host.run("echo again").stdout == "again\n"
-    host.close()
+    host.open().link.close()
     assert host.run("echo and again").stdout == "and again\n"
 
 
