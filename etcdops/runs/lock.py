@@ -24,13 +24,13 @@ import random
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from etcdops import paths
 from etcdops.errors import HostError, LockLost, OpsError
 from etcdops.runs.lock_owner import Held, Owner, refusal
 from etcdops.runs.record import RunRecord
-from etcdops.ssh import Fleet, Host, Session
+from etcdops.ssh import Fleet, Host, Session, by_line
 from etcdops.ssh.clock import steady
 
 BEAT = 5.0  # seconds between two signs of life
@@ -42,8 +42,11 @@ TRIES = 12  # rounds in which two runs that began in the same instant compete
 ENDING = SILENCE + 10.0  # seconds to wait for the lock of a run that is silent
 NOTICED = 2.0  # seconds in which the hosts notice that a run has ended
 FAREWELL = 3.0  # seconds for the hosts to note in their journals how the run ended
+LINGER = 150.0  # seconds for which a command of an earlier run may still run on a host
 LONGEST = 7 * 86400.0  # seconds that a run may last
-TRYING, CONFIRMED = b",", b"."  # the two signs of life that files/lock.sh knows
+# the two signs of life that files/lock.sh knows
+TRYING = b","
+CONFIRMED = b"."
 
 
 class HeldByOther(OpsError):
@@ -63,14 +66,9 @@ class Lock:
         *,
         command: str = "",
         break_lock: bool = False,
-        linger: float = 150.0,
     ) -> None:
         """``command``: as the operator typed it. ``break_lock``: take the lock from a
-        run that has it.
-
-        ``linger``: seconds for which a command of an earlier run may still run on a
-        host.
-        """
+        run that has it."""
         self.owner = owner
         # goes before each command of the run
         self.check_script = f"LOCK={owner.run}\n{paths.script('check-lock')}"
@@ -78,7 +76,6 @@ class Lock:
         self._say = say
         self._command = command
         self._break_lock = break_lock
-        self._linger = linger
         # The keys are those of the hosts.
         self._locks: dict[str, HostLock] = {}
         self._guards: dict[str, threading.Lock] = {}
@@ -93,7 +90,7 @@ class Lock:
     def hosts(self) -> list[str]:
         return sorted({lock.host for lock in self._locks.values() if not lock.ended})
 
-    def take(self, fleet: Fleet, names: list[str]) -> dict[str, OpsError]:
+    def take(self, fleet: Fleet, names: Sequence[str]) -> dict[str, OpsError]:
         """Take the lock on all hosts at once. Returns the errors of hosts on which that
         failed.
 
@@ -185,15 +182,16 @@ class Lock:
             lock.wait(until - time.monotonic())
 
     def _take_one(self, host: Host, session: Session, *, again: bool) -> None:
-        how = "break" if self._break_lock and not self.taken else "first"
-        how = "again" if again else how
-        lock = HostLock(host, session, self.owner, how, self._linger)
+        how = "again" if again else "first"
+        if self._break_lock and not self.taken:
+            how = "break"
+        lock = HostLock(host, session, self.owner, how)
         answer = lock.answer(ANSWER + SILENCE * again)
         if answer == ["busy"]:
             self._say(
                 f"waiting: a command of an earlier run is still running on {host.name}"
             )
-            answer = lock.answer(self._linger + ANSWER)
+            answer = lock.answer(LINGER + ANSWER)
         match answer:
             case ["taken"]:
                 self._locks[host.key] = lock
@@ -233,25 +231,21 @@ class Lock:
 class HostLock:
     """Starts the process on a host, and sends it signs of life from a thread."""
 
-    def __init__(
-        self, host: Host, session: Session, owner: Owner, how: str, linger: float
-    ) -> None:
-        """``how`` and ``linger`` are arguments of files/lock.sh."""
+    def __init__(self, host: Host, session: Session, owner: Owner, how: str) -> None:
+        """``how`` is an argument of files/lock.sh: first, again or break."""
         self.host = host.name
         self._session = session
         self._input: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         self._answers: queue.SimpleQueue[list[str]] = queue.SimpleQueue()
         # when the signs of life without an answer were sent
         self._sent: deque[float] = deque()
-        self._rest = b""
         # when the last sign of life was sent that the host has answered
         self._heard = steady()
         self._news = threading.Condition()
         self._stderr = b""
         self._over = False
-        args = (owner.run, f"{SILENCE:g}", f"{linger:g}", how)
         self._thread = threading.Thread(
-            target=self._run, args=(owner, args), name=f"lock-{host.name}", daemon=True
+            target=self._run, args=(owner, how), name=f"lock-{host.name}", daemon=True
         )
         self._thread.start()
 
@@ -300,8 +294,9 @@ class HostLock:
     def wait(self, seconds: float) -> None:
         self._thread.join(max(0.0, seconds))
 
-    def _run(self, owner: Owner, args: tuple[str, ...]) -> None:
-        relay = (self._read_stdout, self._read_stderr)
+    def _run(self, owner: Owner, how: str) -> None:
+        args = (owner.run, f"{SILENCE:g}", f"{LINGER:g}", how)
+        relay = (by_line(self._read_line), self._read_stderr)
         try:
             self._session.execute(
                 paths.script("lock"), args, self._stdin(owner), LONGEST, relay
@@ -330,18 +325,16 @@ class HostLock:
             self._sent.append(steady())
             yield sign
 
-    def _read_stdout(self, chunk: bytes) -> None:
-        *lines, self._rest = (self._rest + chunk).split(b"\n")
-        for line in lines:
-            if line:
-                fields = line.decode(errors="replace").split("\t")
-                self._answers.put(fields)
-                if fields[0] in ("held", "lost"):
-                    self._input.put(b"")  # the process has ended: end its input as well
-            elif self._sent:
-                with self._news:
-                    self._heard = self._sent.popleft()
-                    self._news.notify_all()
+    def _read_line(self, line: str) -> None:
+        if line:
+            fields = line.split("\t")
+            self._answers.put(fields)
+            if fields[0] in ("held", "lost"):
+                self._input.put(b"")  # the process has ended: end its input as well
+        elif self._sent:  # an empty line answers a sign of life
+            with self._news:
+                self._heard = self._sent.popleft()
+                self._news.notify_all()
 
     def _read_stderr(self, chunk: bytes) -> None:
         self._stderr = (self._stderr + chunk)[-400:]

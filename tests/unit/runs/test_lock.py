@@ -350,10 +350,12 @@ def run(
         name: str,
         only: Sequence[str] = (),
         say: Callable[[str], None] = len,
+        linger: float = 5.0,
         **options: Any,
     ) -> FakeFleet:
+        monkeypatch.setattr(lock_module, "LINGER", linger)
         kept = record.RunRecord(tmp_path / "runs", name, lambda: {"at": 0}, len)
-        lock = Lock(owner(name), kept, say, **{"linger": 5.0, **options})
+        lock = Lock(owner(name), kept, say, **options)
         locks.append(lock)
         return FakeFleet(
             {
