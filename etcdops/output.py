@@ -17,7 +17,9 @@ from etcdops.program_name import with_typed_name
 
 MANY_CHANGES = 8  # lines; more are counted instead
 LINE_SECONDS = 10  # between two lines about a transfer
-LARGE = 5 << 20  # bytes. A smaller transfer is too short for a progress bar
+KIB = 1024
+MIB = 1024 * KIB
+LARGE = 5 * MIB  # a smaller transfer is too short for a progress bar
 # name of a transfer, bytes done, bytes in all (0: unknown)
 Progress = Callable[[str, int, int], None]
 
@@ -43,12 +45,12 @@ class Reporter:
 
         Lines that several hosts share are printed once.
         """
+        hosts = [host for host in by_host if by_host[host]]
+        if hosts:
+            self.step(f"{title} {', '.join(hosts)}")
         lines = group_by_line(by_host)
-        changed = {host: of_host for host, of_host in by_host.items() if of_host}
-        if changed:
-            self.step(f"{title} {', '.join(changed)}")
         if len(lines) > MANY_CHANGES and not self.details:
-            numbers = {host: [count(len(of), "change")] for host, of in changed.items()}
+            numbers = {host: [count(len(by_host[host]), "change")] for host in hosts}
             lines = [*group_by_line(numbers), "inv history latest lists them"]
         for line in lines:
             self.line(line)
@@ -92,7 +94,8 @@ class Reporter:
         for column in columns:  # on a narrow terminal only the last one is folded
             table.add_column(column, no_wrap=column != columns[-1], overflow="fold")
         for row in rows:
-            table.add_row(*(Text(printable(with_typed_name(cell))) for cell in row))
+            cells = [printable(with_typed_name(cell)) for cell in row]
+            table.add_row(*map(Text, cells))
         # In a file or a pipe the table takes the width that it needs.
         width = None if sys.stdout.isatty() else 400
         Console(file=sys.stdout, highlight=False, width=width).print(table)
@@ -223,14 +226,13 @@ def printable(text: str) -> str:
     breaks."""
     # undoes os.fsdecode
     whole = text.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
-    return "".join(
-        (
-            character
-            if character.isprintable() or character == "\n"
-            else character.encode("unicode_escape").decode()
-        )
-        for character in whole
-    )
+    return "".join(map(_escaped, whole))
+
+
+def _escaped(character: str) -> str:
+    if character.isprintable() or character == "\n":
+        return character
+    return character.encode("unicode_escape").decode()
 
 
 def group_by_line(by_host: Mapping[str, Sequence[object]]) -> list[str]:
@@ -260,12 +262,11 @@ def count(number: int, noun: str) -> str:
 
 
 def format_size(size: int) -> str:
-    """``size`` bytes in the largest unit that fits: ``512 B``, ``20 KiB``, ``4.1
-    MiB``."""
-    if size >= 1 << 20:
-        return f"{size / (1 << 20):.1f} MiB"
-    if size >= 1 << 10:
-        return f"{size / (1 << 10):.0f} KiB"
+    """Bytes in the largest unit that fits: ``512 B``, ``20 KiB``, ``4.1 MiB``."""
+    if size >= MIB:
+        return f"{size / MIB:.1f} MiB"
+    if size >= KIB:
+        return f"{size / KIB:.0f} KiB"
     return f"{size} B"
 
 
@@ -273,6 +274,6 @@ def format_duration(time: timedelta) -> str:
     """``time`` in the largest unit that fits: ``45 s``, ``5 min``, ``2 h``, ``3 d``."""
     seconds = max(0, int(time.total_seconds()))
     for unit, size in (("d", 86400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * size or (seconds >= size and seconds % size == 0):
+        if seconds == size or seconds >= 2 * size:  # 90 s must not become 1 min
             return f"{seconds // size} {unit}"
     return f"{seconds} s"

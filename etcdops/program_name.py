@@ -44,10 +44,8 @@ def with_typed_name(text: str) -> str:
     with the pages of the manual where they are."""
     text = re.sub(r"(?<![\w/.-])docs(?=/[a-z-]+\.md)", lambda match: _manual(), text)
     typed = shlex.join([NAME, *_options])
-    command = (
-        # the group: what needs no configuration, or names it
-        r"(?<![\w/.-])(?:\./)?inv (?=(-f |--|lab\.)|[a-z-])"
-    )
+    # the group: what needs no configuration, or names it
+    command = r"(?<![\w/.-])(?:\./)?inv (?=(-f |--|lab\.)|[a-z-])"
     return re.sub(command, lambda match: f"{NAME if match[1] else typed} ", text)
 
 

@@ -15,6 +15,8 @@ from etcdops.errors import UsageError
 from etcdops.runs.record import Event, folder_of
 from etcdops.runs.run import Run
 
+TIME = "%Y-%m-%dT%H:%M:%SZ"
+
 
 @dataclass(frozen=True)
 class PastRun:
@@ -36,8 +38,8 @@ class PastRun:
 
 def past_runs(folder: Path) -> list[PastRun]:
     """Every run that has a record, the newest first."""
-    runs = (past_run(path) for path in sorted(folder.glob("*.jsonl"), reverse=True))
-    return [past for past in runs if past]
+    paths = sorted(folder.glob("*.jsonl"), reverse=True)
+    return [past for path in paths if (past := past_run(path))]
 
 
 def past_run(path: Path) -> PastRun | None:
@@ -47,15 +49,15 @@ def past_run(path: Path) -> PastRun | None:
         with path.open("rb") as file:
             lines = file.readlines()
             is_running = _is_locked(file.fileno())
-        first = _event(lines[0])
-        last = next(filter(None, map(_event, reversed(lines))), {})
+        first = next(_events(lines[:1]), {})
+        last = next(_events(reversed(lines)), {})
         code = last.get("code")  # only the end of a run has one
         state = "running" if is_running else "cut short"
         texts = ("task", "command", "who", "cluster")
         return PastRun(
             run=path.stem,
             **{key: str(first.get(key) or "?") for key in texts},
-            began=f"{datetime.fromtimestamp(first['at'], UTC):%Y-%m-%dT%H:%M:%SZ}",
+            began=datetime.fromtimestamp(first["at"], UTC).strftime(TIME),
             seconds=float(last.get("s", 0)),
             exit=code,
             state=state if code is None else "ended",
@@ -68,15 +70,15 @@ def events(path: Path) -> list[Event]:
     """All events of a record, without a last line that a killed run has written in
     part."""
     with path.open("rb") as file:
-        return [event for line in file if (event := _event(line))]
+        return list(_events(file))
 
 
-def _event(line: bytes) -> Event:
-    with contextlib.suppress(ValueError):
-        value = json.loads(line)
-        if isinstance(value, dict):
-            return value
-    return {}
+def _events(lines: Iterable[bytes]) -> Iterator[Event]:
+    for line in lines:
+        with contextlib.suppress(ValueError):
+            event = json.loads(line)
+            if event and isinstance(event, dict):
+                yield event
 
 
 def _is_locked(handle: int) -> bool:
@@ -98,14 +100,12 @@ def history(
         _show_run(run, folder, _find(runs, which), calls=calls)
         return
     if since:
-        runs = [past for past in runs if past.began >= f"{since:%Y-%m-%dT%H:%M:%SZ}"]
+        runs = [past for past in runs if past.began >= since.strftime(TIME)]
     shown = runs if since or limit <= 0 else runs[:limit]
     run.emit([vars(past) for past in shown], lambda: _show_table(run, folder, shown))
-    if len(runs) > len(shown) and not run.json:
-        run.ui.warn(
-            f"older runs that are not shown: {len(runs) - len(shown)}; --limit=0"
-            " shows all"
-        )
+    older = len(runs) - len(shown)
+    if older and not run.json:
+        run.ui.warn(f"older runs that are not shown: {older}; --limit=0 shows all")
 
 
 def _find(runs: list[PastRun], which: str) -> PastRun:
@@ -118,10 +118,8 @@ def _find(runs: list[PastRun], which: str) -> PastRun:
             hint = f"inv snapshot.changes {which} shows what happened to a key"
         raise UsageError(f"there is no record of a run {which}", hint=hint)
     if len(matches) > 1:
-        raise UsageError(
-            f"{which} matches {', '.join(past.run for past in matches[:5])}",
-            hint="give more of the id",
-        )
+        ids = ", ".join(past.run for past in matches[:5])
+        raise UsageError(f"{which} matches {ids}", hint="give more of the id")
     return matches[0]
 
 
@@ -132,11 +130,10 @@ def _show_table(run: Run, folder: Path, runs: list[PastRun]) -> None:
     columns = ("run", "began (UTC)", "who", "took", "end", "command")
     rows = []
     for past in runs:
-        took = (
-            f"{past.seconds:.1f} s"
-            if past.seconds < 120
-            else f"{past.seconds / 60:.0f} min"
-        )
+        if past.seconds < 120:
+            took = f"{past.seconds:.1f} s"
+        else:
+            took = f"{past.seconds / 60:.0f} min"
         end = {"ended": str(past.exit), "running": "runs"}.get(past.state, past.state)
         rows.append((past.run, _time(past), past.who, took, end, past.command))
     run.ui.table(columns, rows)
@@ -172,16 +169,24 @@ def describe(events: Iterable[Event], *, calls: bool) -> Iterator[str]:
     Successful calls of the same script on several hosts are one line, unless ``calls``.
     """
 
-    def script(event: Event) -> object:
-        """What calls have in common that are one line; nothing is equal to object()."""
-        return object() if calls or event.get("rc") != 0 else event.get("what")
+    def script(event: Event) -> str | None:
+        """The script of a successful call that may share its line with others."""
+        if calls or event.get("rc") != 0:
+            return None
+        return str(event.get("what"))
 
-    for _, group in groupby(_joined_calls(events), script):
+    for what, group in groupby(_joined_calls(events), script):
         same = list(group)
-        first = same[0]
-        is_short = first.get("rc") == 0 and not calls
-        for line in [_describe_calls(same)] if is_short else _describe(first):
-            yield f"{first.get('s', 0):>8.1f} s  {line}"
+        if what is not None:
+            yield _timed(same[0], _describe_calls(what, same))
+            continue
+        for event in same:
+            for line in _describe(event):
+                yield _timed(event, line)
+
+
+def _timed(event: Event, line: str) -> str:
+    return f"{event.get('s', 0):>8.1f} s  {line}"
 
 
 def _joined_calls(events: Iterable[Event]) -> Iterator[Event]:
@@ -191,45 +196,49 @@ def _joined_calls(events: Iterable[Event]) -> Iterator[Event]:
     """
     begun: dict[int, Event] = {}
     for event in events:
-        if event.get("event") == "call":
-            begun[event.get("n", 0)] = event
-        elif event.get("event") == "done":
-            yield {**event, **begun.pop(event.get("n", 0), {})}
+        kind = event.get("event")
+        number = event.get("n", 0)
+        if kind == "call":
+            begun[number] = event
+        elif kind == "done":
+            yield event | begun.pop(number, {})
         else:
             yield event
     yield from begun.values()
 
 
-def _describe_calls(calls: Sequence[Event]) -> str:
+def _describe_calls(what: str, calls: Sequence[Event]) -> str:
     hosts = sorted({str(call.get("host")) for call in calls})
     times = f", {len(calls)} times" if len(calls) > len(hosts) else ""
     took = max(call.get("took", 0.0) for call in calls)
-    return f"{', '.join(hosts)}  {calls[0].get('what')}  {took:.2f} s{times}"
+    return f"{', '.join(hosts)}  {what}  {took:.2f} s{times}"
+
+
+def _describe_call(event: Event) -> str:
+    call = f"{event.get('host')}  {event.get('what')} {event.get('args', '')}".rstrip()
+    if "took" not in event:
+        return f"{call}, and it is not known whether this finished"
+    rc = event.get("rc")
+    end = "no end" if rc is None else f"exit {rc}"
+    why = f": {event['error']}" if event.get("error") else ""
+    return f"{call}  {end} after {event['took']:.2f} s{why}"
 
 
 def _describe(event: Event) -> list[str]:
     match event.get("event"):
         case "call" | "done":
-            call = f"{event.get('host')}  {event.get('what')} {event.get('args', '')}"
-            if "took" not in event:
-                return [f"{call.rstrip()}, and it is not known whether this finished"]
-            rc = event.get("rc")
-            end = "no end" if rc is None else f"exit {rc}"
-            why = f": {event['error']}" if event.get("error") else ""
-            return [f"{call.rstrip()}  {end} after {event['took']:.2f} s{why}"]
+            return [_describe_call(event)]
         case "locked":
             hosts = ", ".join(event.get("hosts", ())) or "no host"
-            away = event.get("away", {}).items()
-            return [
-                f"lock held on {hosts}"
-                + "".join(f"; not on {name}: {why}" for name, why in away)
-            ]
+            line = f"lock held on {hosts}"
+            for name, why in event.get("away", {}).items():
+                line += f"; not on {name}: {why}"
+            return [line]
         case "saw":
             return [f"saw {event.get('host')} as {event.get('digest')}"]
         case "decided":
-            return [
-                f"decided: {line}" for line in event.get("lines") or ["nothing to do"]
-            ]
+            lines = event.get("lines") or ["nothing to do"]
+            return [f"decided: {line}" for line in lines]
         case "said":
             return str(event.get("text")).splitlines()
         case "end":

@@ -76,11 +76,10 @@ class Interrupts:
         for number, name in enumerate(names):
             before = ", ".join(names[:number])
             rest = ", ".join(names[number:])
-            self.progress = (
-                f"{before} {done}, {rest} not yet"
-                if before
-                else f"{rest} not {done} yet"
-            )
+            if before:
+                self.progress = f"{before} {done}, {rest} not yet"
+            else:
+                self.progress = f"{rest} not {done} yet"
             self.stop_if_interrupted()
             with self.defer():
                 yield name
@@ -117,13 +116,13 @@ class Interrupts:
             return "interrupted", "run the same command again to continue"
         if not self.touched:
             return "interrupted", "no host was changed"
-        safely = isinstance(error, Interrupted)
-        how = "interrupted" if safely else "interrupted in the middle of a step"
-        running = "" if safely else "commands that still run on a host finish there; "
         progress = f": {self.progress}" if self.progress else ""
+        hint = f"to continue: {command or 'the same command again'}"
+        if isinstance(error, Interrupted):
+            return f"interrupted{progress}", hint
         return (
-            f"{how}{progress}",
-            f"{running}to continue: {command or 'the same command again'}",
+            f"interrupted in the middle of a step{progress}",
+            f"commands that still run on a host finish there; {hint}",
         )
 
     def _handle(self, number: int, frame: FrameType | None) -> None:

@@ -38,13 +38,7 @@ class Owner:
         run's id separately."""
         # an older release has something in the second field
         fields = (self.who, UNKNOWN, str(self.pid), self.task, self.text)
-        # a name in Latin-1 has characters that cannot be sent
-        return "\t".join(
-            "".join(
-                character if character.isprintable() else "?" for character in field
-            )
-            for field in fields
-        )
+        return "\t".join(map(_printable, fields))
 
     @classmethod
     def of_this_process(cls, run: str, task: str) -> Owner:
@@ -82,27 +76,28 @@ class Held:
         )
 
 
+def _printable(field: str) -> str:
+    """A tab would end the field, and a name in Latin-1 cannot be sent."""
+    return "".join(character if character.isprintable() else "?" for character in field)
+
+
 def refusal(held: Mapping[str, Held], command: str) -> Locked:
     """The error for a run that comes second; ``held``: what each host said."""
-    known = max(
-        (other for other in held.values() if other.owner.who != UNKNOWN),
-        key=lambda other: other.confirmed,
-        default=None,
-    )
-    if known is None:
+    known = [other for other in held.values() if other.owner.who != UNKNOWN]
+    if not known:
         return Locked(
             f"another run is about to change this cluster ({', '.join(held)})",
             hint="run the same command again",
         )
-    owner = known.owner
+    winner = max(known, key=lambda other: other.confirmed)
+    owner = winner.owner
     said = ""
-    if known.silence > NOTABLE:
-        silence = format_duration(timedelta(seconds=known.silence))
+    if winner.silence > NOTABLE:
+        silence = format_duration(timedelta(seconds=winner.silence))
         said = f", last sign of life {silence} ago"
-    age = format_duration(timedelta(seconds=known.age))
-    names = ", ".join(
-        sorted(name for name, other in held.items() if other.owner.run == owner.run)
-    )
+    age = format_duration(timedelta(seconds=winner.age))
+    hosts = [name for name, other in held.items() if other.owner.run == owner.run]
+    names = ", ".join(sorted(hosts))
     return Locked(
         f"another run has locked {names}: inv {owner.task} by {owner.who} (process"
         f" {owner.pid}), for {age}{said}",

@@ -32,9 +32,8 @@ class Operation:
     def __init__(self, run: Run, task: str, *, break_lock: bool = False) -> None:
         """``break_lock``: take the lock from a run that has it."""
         began = datetime.now(UTC)
-        owner = Owner.of_this_process(
-            f"{began:%Y%m%dT%H%M%SZ}-{task}-{secrets.token_hex(2)}", task
-        )
+        run_id = f"{began:%Y%m%dT%H%M%SZ}-{task}-{secrets.token_hex(2)}"
+        owner = Owner.of_this_process(run_id, task)
         self._ui = run.ui
         self._interrupts = run.interrupts
         self.stop_if_interrupted = run.interrupts.stop_if_interrupted
@@ -42,7 +41,7 @@ class Operation:
         def describe() -> dict[str, Any]:
             return {
                 "at": round(began.timestamp(), 3),
-                "run": owner.run,
+                "run": run_id,
                 "task": task,
                 "command": run.command,
                 "who": owner.who,
@@ -52,7 +51,7 @@ class Operation:
                 "cluster": run.cluster_name,
             }
 
-        self.record = RunRecord(folder_of(run.path), owner.run, describe, run.ui.warn)
+        self.record = RunRecord(folder_of(run.path), run_id, describe, run.ui.warn)
         self.record_call = self.record.call
         self.record_event = self.record.write
         self.lock = Lock(
@@ -67,7 +66,7 @@ class Operation:
     def take_lock(self, fleet: Fleet, names: Sequence[str]) -> None:
         """Take the lock on every host of ``fleet`` that answers; ``Refused`` if another
         run has it."""
-        failed = self.lock.take(fleet, list(names))
+        failed = self.lock.take(fleet, names)
         away = {name: error.message for name, error in failed.items()}
         self.record.write("locked", hosts=self.lock.hosts, away=away)
         if warning := minority_warning(names, failed):
@@ -104,9 +103,9 @@ class Operation:
         """Release the lock and end the record; ``error``: what has ended the run."""
         code = exit_code(error)
         fields: dict[str, Any] = {}
-        if error:
-            fields["error"] = (
-                error_lines(error) if isinstance(error, OpsError) else [repr(error)]
-            )
+        if isinstance(error, OpsError):
+            fields["error"] = error_lines(error)
+        elif error:
+            fields["error"] = [repr(error)]
         self.lock.release(f"ended with {code} after {self.record.seconds:.1f} s")
         self.record.close(code=code, **fields)

@@ -123,11 +123,8 @@ class RunRecord:
     def _open(self) -> None:
         atomic_file.secret_folder(self._path.parents[1])
         atomic_file.private_folder(self._path.parent)
-        self._handle = os.open(
-            self._path,
-            os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | os.O_CLOEXEC,
-            0o600,
-        )
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND
+        self._handle = os.open(self._path, flags, 0o600)
         # Some network shares have no locks. There, the record counts as cut short while
         # the run goes on.
         with contextlib.suppress(OSError):
@@ -155,8 +152,6 @@ def delete_old(folder: Path) -> None:
 
 def shorten(arguments: str) -> str:
     """The beginning of a command's arguments, which may be whole scripts."""
-    return (
-        arguments
-        if len(arguments) <= MAX_ARGUMENTS
-        else f"{arguments[:MAX_ARGUMENTS]}..."
-    )
+    if len(arguments) <= MAX_ARGUMENTS:
+        return arguments
+    return f"{arguments[:MAX_ARGUMENTS]}..."

@@ -85,7 +85,8 @@ class Run:
         ``fleet`` calls this when a task first needs a host. So no task can forget it,
         and none takes the lock before it has checked what the operator gave it.
         """
-        config, operation = self.config, self.operation
+        config = self.config
+        operation = self.operation
         shared = self._base.fleet if self._base else None
         fleet = Fleet(
             [member for member in config.members if member.name in self.names],
@@ -129,10 +130,8 @@ class Run:
 
     @cached_property
     def keystore(self) -> Keystore:
-        from etcdops.pki.store import (
-            # also loads `cryptography`: a seventh of the time of a task without hosts
-            Keystore,
-        )
+        # also loads `cryptography`: a seventh of the time of a task without hosts
+        from etcdops.pki.store import Keystore
 
         return Keystore(self.config.resolve(self.config.pki.dir), self.config.pki)
 
@@ -140,7 +139,7 @@ class Run:
     def left_out(self) -> list[str]:
         """The members that this run does not touch, because their hosts are away."""
         left_out = self.config.chosen(self.without or "")
-        if left_out and not set(self.config.names) - set(left_out):
+        if left_out and set(left_out) == set(self.config.names):
             raise UsageError("--without names every member, so nothing is left to do")
         return left_out
 
@@ -197,9 +196,10 @@ class Run:
         if given.strip().lower() not in accepted:
             raise Refused(f"not confirmed; {otherwise}")
         self._refuse_changed_config("was changed since you were asked")
-        if facts is not None and (
-            changes := list(changes_since(facts, self.fleet.try_all(read_facts)))
-        ):
+        if facts is None:
+            return
+        now = self.fleet.try_all(read_facts)
+        if changes := list(changes_since(facts, now)):
             raise Refused(
                 f"the hosts have changed since you were asked: {'; '.join(changes)}",
                 hint="inv status; then run the same command again",
@@ -249,8 +249,8 @@ class Run:
     def announce_restarts(self) -> None:
         """Call this before members restart, and where a dry run would restart them: the
         operator is warned once."""
-        warn, self.warn_of_restarts = self.warn_of_restarts, None
-        if warn:
+        if warn := self.warn_of_restarts:
+            self.warn_of_restarts = None
             warn(self)
 
     def explain_interrupt(self, error: BaseException) -> OpsError:
@@ -314,8 +314,7 @@ class Run:
     def with_members(self, members: Sequence[Member]) -> Run:
         """The same run for a cluster of ``members``, which need not be in
         config.yaml."""
-        members = list(members)
-        return self.with_config(self.config.model_copy(update={"members": members}))
+        return self.with_config(self.config.with_members(members))
 
     def without_password(self) -> Run:
         """The same run for a cluster that was just restored, whose users have the
