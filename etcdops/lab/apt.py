@@ -55,17 +55,8 @@ def versions(package: str) -> list[str]:
 def fetch(packages: Iterable[str], folder: Path) -> None:
     """Download ``NAME=VERSION`` packages into ``folder``."""
     try:
-        run(
-            [
-                "env",
-                f"--chdir={folder}",
-                "apt-get",
-                f"--config-file={_conf()}",
-                "download",
-                *packages,
-            ],
-            seconds=300,
-        )
+        download = ["apt-get", f"--config-file={_conf()}", "download", *packages]
+        run(["env", f"--chdir={folder}", *download], seconds=300)
     except OpsError:
         # the mirror may have newer packages than the lists say
         (FOLDER / _FRESH).unlink(missing_ok=True)
@@ -76,7 +67,8 @@ def _conf() -> Path:
     """Write an apt.conf for ``SUITES`` on this machine's mirror, and update the lists
     once a day."""
     FOLDER.mkdir(parents=True, exist_ok=True)
-    conf, fresh = FOLDER / "apt.conf", FOLDER / _FRESH
+    conf = FOLDER / "apt.conf"
+    fresh = FOLDER / _FRESH
     with file_lock(
         FOLDER / "lock",
         UPDATE_SECONDS,

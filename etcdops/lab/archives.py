@@ -85,9 +85,8 @@ def obtain(version: str, say: Say, build: Build | None = None) -> Path:
 def _cached() -> list[str]:
     """The versions that are here, the oldest first."""
     paths = RELEASES.glob(f"{top_folder('*', _arch())}.tar.gz")
-    return sorted(
-        (path.name.split("-")[1].removeprefix("v") for path in paths), key=parse_version
-    )
+    versions = [path.name.split("-")[1].removeprefix("v") for path in paths]
+    return sorted(versions, key=parse_version)
 
 
 def _available() -> list[str]:
@@ -138,11 +137,8 @@ def _make(version: str, folder: Path, say: Say, build: Build | None) -> Path:
     """Make the archive, in ``folder`` or on the same file system."""
     if _official_answers():
         say(f"etcd {version}: downloading the official release")
-        return (
-            ReleaseArchives(ReleaseSection(), Path, RELEASES / "downloads")
-            .obtain(version, _arch())
-            .path
-        )
+        official = ReleaseArchives(ReleaseSection(), Path, RELEASES / "downloads")
+        return official.obtain(version, _arch()).path
     if package := _packages().get(version):
         say(f"etcd {version}: repacking Debian's packages")
         built = _unpack(package, folder)

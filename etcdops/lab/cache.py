@@ -4,13 +4,24 @@ lists of packages."""
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from etcdops.atomic_file import file_lock
 from etcdops.lab import overlay
 
 CACHE = Path("/var/cache/etcdops-lab")
+
+
+@contextmanager
+def locked_folder(folder: Path, seconds: float, holder: str) -> Iterator[None]:
+    """Make ``folder`` for root alone, and lock it as ``file_lock`` does."""
+    folder.mkdir(parents=True, exist_ok=True)
+    # or users of this machine could run set-uid programs of an image or a host
+    folder.chmod(0o700)
+    with file_lock(folder / "lock", seconds, holder):
+        yield
 
 
 def make_once(
@@ -25,10 +36,7 @@ def make_once(
     if path.exists():
         return path
     folder = path.parent
-    folder.mkdir(parents=True, exist_ok=True)
-    # or users of this machine could run set-uid programs of an image
-    folder.chmod(0o700)
-    with file_lock(folder / "lock", seconds, f"another run has been making {what}"):
+    with locked_folder(folder, seconds, f"another run has been making {what}"):
         if path.exists():
             return path
         for unfinished in folder.glob("making-*"):  # left by a killed run

@@ -15,6 +15,9 @@ from pathlib import Path
 
 from etcdops.errors import OpsError
 
+KILL_SECONDS = 10
+REMOVE_SECONDS = 5
+
 
 @dataclass(frozen=True)
 class ControlGroup:
@@ -69,19 +72,18 @@ class ControlGroup:
                     return int(pid)
         return 0
 
-    def kill(self, seconds: float = 10) -> None:
+    def kill(self) -> None:
         """Kill all processes of the host at the same moment, and wait until
         systemd-nspawn has ended, too.
 
         That is not killed, so that it can clean up after the host.
         """
-        until = time.monotonic() + seconds
+        until = time.monotonic() + KILL_SECONDS
         while self.populated():
             payload = self.folder / "payload"
+            group = payload if payload.exists() else self.folder
             with contextlib.suppress(OSError):  # it has ended already
-                (
-                    (payload if payload.exists() else self.folder) / "cgroup.kill"
-                ).write_text("1")
+                (group / "cgroup.kill").write_text("1")
             if time.monotonic() > until:
                 raise OpsError(
                     f"the processes of the control group {self.folder} do not end",
@@ -89,12 +91,12 @@ class ControlGroup:
                 )
             time.sleep(0.01)
 
-    def remove(self, seconds: float = 5) -> None:
+    def remove(self) -> None:
         """Remove the group, and all below it, from every hierarchy.
 
         Its processes must have ended.
         """
-        until = time.monotonic() + seconds
+        until = time.monotonic() + REMOVE_SECONDS
         for hierarchy in _mounted():
             top = hierarchy / self.path
             while top.exists():
@@ -104,8 +106,8 @@ class ControlGroup:
                         folder.rmdir()
                 except FileNotFoundError:
                     continue  # the kernel or systemd has removed it meanwhile
-                # busy until the kernel has removed the last process
                 except OSError as error:
+                    # busy until the kernel has removed the last process
                     if time.monotonic() > until:
                         raise OpsError(
                             f"cannot remove the control group {top}: {error.strerror}"

@@ -69,14 +69,10 @@ def install_missing(
         for program, package in programs.items()
         if not shutil.which(program, path=path)
     ]
-    if missing:
-        install(missing, say)
-
-
-def install(packages: Iterable[str], say: Callable[[str], None]) -> None:
-    """Install these packages, without the ones that they recommend."""
-    say(f"installing {', '.join(packages)}")
-    install = ["apt-get", "install", "--yes", "--no-install-recommends", *packages]
+    if not missing:
+        return
+    say(f"installing {', '.join(missing)}")
+    install = ["apt-get", "install", "--yes", "--no-install-recommends", *missing]
     try:
         run(install, seconds=300)
     except OpsError:  # usually because the package lists are missing or too old
@@ -100,10 +96,8 @@ def sources(suites: Iterable[str]) -> str:
     address, _, entry = mirror.partition("|")
     # A mirror may sign with a key of its own. Without this option, apt takes the keys
     # that the machine trusts for all sources.
-    named = re.findall(
-        r"(?i)signed-by\s*[:=]\s*(/[^\s\]]+)",
-        Path(entry.rpartition(":")[0]).read_text(),
-    )
+    file, _, _ = entry.rpartition(":")
+    named = re.findall(r"(?i)signed-by\s*[:=]\s*(/[^\s\]]+)", Path(file).read_text())
     keys = ""
     if named:
         keys = f"signed-by={','.join(dict.fromkeys([KEYRING, *named]))} "

@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 from collections.abc import Sequence
+from contextlib import closing
 
 from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
@@ -38,9 +39,7 @@ def up(run: Run, hosts: int, releases: str, *, plain: bool = False) -> None:
     machines = _up(run, hosts, re.findall(r"[^\s,]+", releases), plain=plain)
     login = open_lab(run).login
     run.ui.result(f"to log in to {machines[0].name}: {_sudo()}{login}")
-    run.ui.result(
-        f"to use these hosts: {_sudo()}inv -f {shlex.quote(str(CONFIG))} deploy"
-    )
+    run.ui.result(f"to use these hosts: {_command('deploy')}")
     listed = load_config(CONFIG).names
     for machine in machines:
         if machine.name not in listed:
@@ -52,6 +51,11 @@ def _sudo() -> str:
     """What a command needs before it: the files in lab/ belong to root. sudo passes no
     ETCDOPS_CONFIG on."""
     return "sudo " if "SUDO_USER" in os.environ else ""
+
+
+def _command(task: str) -> str:
+    """What runs ``task`` on the cluster of the lab."""
+    return f"{_sudo()}inv -f {shlex.quote(str(CONFIG))} {task}"
 
 
 def _up(
@@ -67,14 +71,16 @@ def _up(
     if fresh:
         LastRun.path(load_config(CONFIG)).unlink(missing_ok=True)
     for machine in machines:
-        shown = (getattr(machine, column) for column in COLUMNS)
-        run.ui.result("  ".join(shown))
+        run.ui.result("  ".join(_row(machine).values()))
     return machines
 
 
+def _row(machine: Machine) -> dict[str, str]:
+    return {column: getattr(machine, column) for column in COLUMNS}
+
+
 def status(run: Run) -> None:
-    machines = open_lab(run).status()
-    rows = [{key: getattr(machine, key) for key in COLUMNS} for machine in machines]
+    rows = [_row(machine) for machine in open_lab(run).status()]
 
     def show() -> None:
         if rows:
@@ -124,8 +130,7 @@ def demo(run: Run) -> None:
             ),
         )
     _up(run, 3)
-    cluster = Run(CONFIG, run.ui, command=run.command)
-    try:
+    with closing(Run(CONFIG, run.ui, command=run.command)) as cluster:
         deploy.deploy(cluster)
         health.status(cluster)
         cluster.ui.step("Write a key, and read it")
@@ -133,11 +138,8 @@ def demo(run: Run) -> None:
         key_tasks.get_all(cluster, "/demo/")
         create.backup(cluster)
         verify.verify(cluster, "latest", drill.drill)
-    finally:
-        cluster.close()
     run.ui.result(
-        f"to try the cluster: {_sudo()}inv -f {shlex.quote(str(CONFIG))} status; to"
-        f" delete it: {_sudo()}inv lab.down"
+        f"to try the cluster: {_command('status')}; to delete it: {_sudo()}inv lab.down"
     )
 
 

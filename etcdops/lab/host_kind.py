@@ -37,10 +37,17 @@ def _hardened(base: Path) -> dict[str, str | Path]:
     """A host with the settings that security scanners ask for."""
     return {
         "etc/ssh/sshd_config.d/hardened.conf": (
-            "MaxSessions 2\nMaxStartups 4:50:10\nMaxAuthTries 3\nLoginGraceTime"
-            " 30\nPermitRootLogin prohibit-password\nX11Forwarding"
-            " no\nAllowAgentForwarding no\nClientAliveInterval 300\nClientAliveCountMax"
-            " 2\nBanner /etc/issue.net\nLogLevel VERBOSE\n"
+            "MaxSessions 2\n"
+            "MaxStartups 4:50:10\n"
+            "MaxAuthTries 3\n"
+            "LoginGraceTime 30\n"
+            "PermitRootLogin prohibit-password\n"
+            "X11Forwarding no\n"
+            "AllowAgentForwarding no\n"
+            "ClientAliveInterval 300\n"
+            "ClientAliveCountMax 2\n"
+            "Banner /etc/issue.net\n"
+            "LogLevel VERBOSE\n"
         ),
         "etc/issue.net": "Authorized users only. All activity is recorded.\n",
         "etc/login.defs": re.sub(
@@ -52,8 +59,9 @@ def _hardened(base: Path) -> dict[str, str | Path]:
         ),
         "etc/profile.d/umask.sh": "umask 077\n",
         "etc/sudoers.d/hardened": (
-            'Defaults use_pty\nDefaults logfile="/var/log/sudo.log"\nDefaults'
-            " umask=0077\n"
+            "Defaults use_pty\n"
+            'Defaults logfile="/var/log/sudo.log"\n'
+            "Defaults umask=0077\n"
         ),
         **_at_boot(
             "mount -o remount,nosuid,nodev,noexec /tmp",
@@ -73,7 +81,8 @@ def _lived_in(base: Path, second_address: str) -> dict[str, str | Path]:
     title = "printf '\\033]0;%s\\007' \"$(hostname)\"\necho 'stdin: is not a tty' >&2\n"
     passwd = (base / "etc/passwd").read_text()
     return {
-        **{f"{home}/.bashrc": f"{greeting}{title}" for home in ("root", "home/opspw")},
+        "root/.bashrc": greeting + title,
+        "home/opspw/.bashrc": greeting + title,
         "home/ops/.cshrc": f"{greeting}set prompt='%n@%m %~ %# '\n",
         "etc/passwd": re.sub(r"(?m)^(ops:.*:)/bin/bash$", r"\1/bin/tcsh", passwd),
         "etc/default/locale": "LANG=de_DE.UTF-8\n",
@@ -82,8 +91,9 @@ def _lived_in(base: Path, second_address: str) -> dict[str, str | Path]:
             f"[Network]\nAddress={second_address}/24\n"
         ),
         "etc/default/etcd": (
-            "## etcd(1) daemon"
-            ' options\nETCD_NAME="old"\nETCD_DATA_DIR="/var/lib/etcd/default"\n'
+            "## etcd(1) daemon options\n"
+            'ETCD_NAME="old"\n'
+            'ETCD_DATA_DIR="/var/lib/etcd/default"\n'
         ),
         **_at_boot(
             "mkdir -p -m 0700 /srv/disk/lost+found /srv/disk/default/member"

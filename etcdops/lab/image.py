@@ -129,7 +129,8 @@ def ensure(say: Callable[[str], None], codename: str) -> Path:
 
     If there is none, it is built.
     """
-    packages, customize = PACKAGES, _CUSTOMIZE
+    packages = PACKAGES
+    customize = _CUSTOMIZE
     if codename == RUST_RELEASE:
         packages += _RUST_PACKAGES
         customize += _RUST_CUSTOMIZE

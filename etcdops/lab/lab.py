@@ -10,13 +10,14 @@ from __future__ import annotations
 import contextlib
 import shlex
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from etcdops import atomic_file
-from etcdops.atomic_file import NewFile, file_lock
+from etcdops.atomic_file import NewFile
 from etcdops.errors import OpsError, UsageError
 from etcdops.lab import debian, image, network, overlay
+from etcdops.lab.cache import locked_folder
 from etcdops.lab.cgroup import ControlGroup
 from etcdops.lab.host_kind import KINDS
 from etcdops.lab.machine import BOOT_SECONDS, Machine, new_ssh_key
@@ -97,16 +98,7 @@ class Lab:
                     kind = KINDS[0 if plain else number % len(KINDS)]
                     machine.create(base, kind)
             machines = self._machines()
-            public_key = self._public_key()
-            for machine in machines:
-                machine.admit(public_key)
-            # No other hosts' keys: a host that was made again has a new one.
-            keys = "".join(
-                f"{machine.address},{network.address6(machine.number)}"
-                f" {machine.host_key}\n"
-                for machine in machines
-            )
-            atomic_file.write([NewFile(self._known_hosts, keys.encode(), 0o644)])
+            self._exchange_keys(machines)
             self._start(machines)
             return machines
 
@@ -129,9 +121,8 @@ class Lab:
     def other_owner(self) -> Path | None:
         """The lab folder of the project that has made the hosts, if that is another
         project."""
-        debian.require_root_on_debian()
         # a killed run may leave this file without any host
-        if not self._machines() or not self._owner.exists():
+        if not self.status() or not self._owner.exists():
             return None
         owner = Path(self._owner.read_text().strip())
         return owner if owner != self._folder.absolute() else None
@@ -172,6 +163,16 @@ class Lab:
         """Connect a host to the network again."""
         with self._changing():
             network.set_cable(self._machine(name).name, plugged=True)
+
+    def _exchange_keys(self, machines: Sequence[Machine]) -> None:
+        """Let the hosts accept the project's key, and let the project know theirs."""
+        public_key = self._public_key()
+        known = ""  # no other hosts' keys: a host that was made again has a new one
+        for machine in machines:
+            machine.admit(public_key)
+            address6 = network.address6(machine.number)
+            known += f"{machine.address},{address6} {machine.host_key}\n"
+        atomic_file.write([NewFile(self._known_hosts, known.encode(), 0o644)])
 
     def _public_key(self) -> str:
         """The project's public key. If there is no key yet, it is made."""
@@ -222,20 +223,14 @@ class Lab:
             raise UsageError(f"the lab has no host '{name}'", hint=f"hosts: {hosts}")
         return machines[name]
 
-    @contextlib.contextmanager
-    def _changing(self) -> Iterator[None]:
+    def _changing(self) -> contextlib.AbstractContextManager[None]:
         """Let only one run at a time change the lab.
 
         ``Refused`` where it cannot run.
         """
         debian.require_root_on_debian()
-        self._hosts.mkdir(parents=True, exist_ok=True)
-        # or users of this machine could run set-uid programs of a host
-        self._hosts.chmod(0o700)
-        with file_lock(
-            self._hosts / "lock", LOCK_SECONDS, "another run has been changing the lab"
-        ):
-            yield
+        holder = "another run has been changing the lab"
+        return locked_folder(self._hosts, LOCK_SECONDS, holder)
 
 
 def config_text(machines: Iterable[Machine], version: str, archive: Path) -> str:

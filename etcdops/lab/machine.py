@@ -16,8 +16,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
 
 from etcdops.errors import OpsError
 from etcdops.lab import host_kind, image, network, overlay
@@ -98,14 +103,15 @@ class Machine:
         second_address = f"{network.IPV4}.{self.number}"
         files = {**self._identity(), **host_kind.files(kind, base, second_address)}
         for name, content in files.items():
-            _make_folder((root / name).parent)
+            path = root / name
+            _make_folder(path.parent)
             # a link in the image may lead to a file of this machine
-            (root / name).unlink(missing_ok=True)
+            path.unlink(missing_ok=True)
             if isinstance(content, Path):
-                (root / name).symlink_to(content)
+                path.symlink_to(content)
             else:
-                (root / name).write_text(content)
-                (root / name).chmod(0o600 if name == HOST_KEY else 0o644)
+                path.write_text(content)
+                path.chmod(0o600 if name == HOST_KEY else 0o644)
         (new / "base").write_text(str(base))
         (new / "kind").write_text(kind)
         new.rename(self.folder)
@@ -212,13 +218,9 @@ def new_ssh_key(comment: str) -> tuple[str, str]:
 
     ssh-keygen would take longer than all else that makes a host.
     """
-    key, encoding = Ed25519PrivateKey.generate(), serialization.Encoding
-    private = key.private_bytes(
-        encoding.PEM, serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()
-    )
-    public = key.public_key().public_bytes(
-        encoding.OpenSSH, serialization.PublicFormat.OpenSSH
-    )
+    key = Ed25519PrivateKey.generate()
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+    public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
     return private.decode(), f"{public.decode()} {comment}\n"
 
 
