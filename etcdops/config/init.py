@@ -54,9 +54,8 @@ def write_new(path: Path, hosts: str) -> str:
     try:
         parse_config(text, path)
     except ConfigError as error:  # the only text in it that we have not written
-        raise UsageError(
-            "--hosts: " + "; ".join(problem.message for problem in error.problems)
-        ) from None
+        mistakes = "; ".join(problem.message for problem in error.problems)
+        raise UsageError(f"--hosts: {mistakes}") from None
     atomic_file.write([atomic_file.NewFile(path, text.encode(), 0o644)])
     first = "" if addresses else "write the addresses of your hosts into it, then "
     return f"wrote {path}; next: {first}inv check"

@@ -206,9 +206,8 @@ class ReleaseSection(Section):
         have it."""
         if isinstance(self.sha256, str):
             return self.sha256
-        return next(
-            (digest for name, digest in self.sha256.items() if name == architecture), ""
-        )
+        digests: dict[Any, str] = self.sha256
+        return digests.get(architecture, "")
 
 
 class PkiSection(Section):

@@ -189,14 +189,18 @@ def _time_of_day(value: object) -> timedelta:
     return timedelta(hours=int(match[1]), minutes=int(match[2]))
 
 
-def _url(value: str) -> str:
-    good = re.fullmatch(r"(https?|file)://[^\s\"'`\\]+", value) is not None
+def _is_url(value: str) -> bool:
+    if not re.fullmatch(r"(https?|file)://[^\s\"'`\\]+", value):
+        return False
     try:
         parts = urlsplit(value)
-        good &= parts.scheme == "file" or (bool(parts.hostname) and parts.port != 0)
+        return parts.scheme == "file" or (bool(parts.hostname) and parts.port != 0)
     except ValueError:  # an invalid port, or a missing bracket
-        good = False
-    if not good:
+        return False
+
+
+def _url(value: str) -> str:
+    if not _is_url(value):
         raise ValueError("write an http, https or file URL")
     _text(value)
     for field in re.findall(r"\{(.*?)\}", value):
