@@ -20,23 +20,21 @@ def config_path(context: Context, *, makes_config: bool = False) -> Path:
     A task that ``makes_config`` writes a new one into the current folder.
     """
     given = context.config._runtime_path
-    if given is None:
-        given = os.environ.get("ETCDOPS_CONFIG") or None
-    if given is None and makes_config:
-        given = Path.cwd() / "config.yaml"
-    if given is None:
-        given = _nearest_config() or paths.PROJECT / "config.yaml"
-    return Path(given).absolute()
+    if given is not None:
+        return Path(given).absolute()
+    if given := os.environ.get("ETCDOPS_CONFIG"):
+        return Path(given).absolute()
+    if makes_config:
+        return Path.cwd() / "config.yaml"
+    return _nearest_config() or paths.PROJECT / "config.yaml"
 
 
 def _nearest_config() -> Path | None:
-    folders: list[Path] = []
     with suppress(OSError):  # the current folder may have been deleted
-        folders = [Path.cwd(), *Path.cwd().parents]
-    for folder in folders:
-        path = folder / "config.yaml"
-        if os.path.lexists(path) and _may_be_ours(path):
-            return path
+        for folder in (Path.cwd(), *Path.cwd().parents):
+            path = folder / "config.yaml"
+            if os.path.lexists(path) and _may_be_ours(path):
+                return path
     return None
 
 

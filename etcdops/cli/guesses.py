@@ -145,7 +145,7 @@ OTHER_WORDS = {
         "update, bump, upgrade-etcd, update-etcd, new-version, upgrade-cluster, "
         "etcd-upgrade, patch"
     ),
-    "inv reboot": ("reboot-hosts, rolling-reboot, patch-hosts, kernel, reboots"),
+    "inv reboot": "reboot-hosts, rolling-reboot, patch-hosts, kernel, reboots",
     "inv restart": (
         "rolling-restart, bounce, restart-cluster, restart-etcd, reboot-etcd"
     ),
@@ -197,7 +197,7 @@ OTHER_WORDS = {
     "inv etcdctl WORDS, for example inv etcdctl endpoint status": (
         "txn, transaction, ctl, etcd, elect-key"
     ),
-    "inv adopt ADDRESS": ("takeover, take-over, existing, attach, import-cluster"),
+    "inv adopt ADDRESS": "takeover, take-over, existing, attach, import-cluster",
     "inv recover": "force-new-cluster, disaster-recovery",
     "inv stop stops the cluster; no task deletes a whole one": (
         "destroy, uninstall, purge, teardown, tear-down, wipe, reset, down, undeploy, "
@@ -350,7 +350,7 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         ),
     },
     "": {
-        "inv TASK --dry-run shows what would change": ("what-if simulate noop"),
+        "inv TASK --dry-run shows what would change": "what-if simulate noop",
         "type it in the folder of that cluster, or: inv -f FOLDER/config.yaml TASK": (
             "cluster-name"
         ),
@@ -394,14 +394,21 @@ def instead_of_flag(task: str, flag: str, value: str) -> str:
     if wanted == "user" and ":" in value:  # etcdctl's, with the password
         name = shlex.quote(value.partition(":")[0])
         return f"inv config auth.user {name}; then you are asked for the password"
-    for answers in (INSTEAD_OF_FLAG.get(task, {}), INSTEAD_OF_FLAG[""]):
-        for answer, words in answers.items():
-            if wanted in words.split():
-                return answer.replace("VALUE", value or "...").replace("TASK", task)
+    if answer := _look_up(wanted, INSTEAD_OF_FLAG.get(task, {}), INSTEAD_OF_FLAG[""]):
+        return answer.replace("VALUE", value or "...").replace("TASK", task)
     setting = setting_for(task, wanted, value)
     if not setting and flags.is_setting(wanted):
         setting = f"cluster.settings.{wanted} {shlex.quote(value or '...')}"
     return _set(task, setting) if setting else ""
+
+
+def _look_up(word: str, *tables: Mapping[str, str]) -> str:
+    """The first answer that has ``word`` among its words, '' if there is none."""
+    for table in tables:
+        for answer, words in table.items():
+            if word in words.split():
+                return answer
+    return ""
 
 
 def _set(task: str, setting: str) -> str:
@@ -412,8 +419,7 @@ def _set(task: str, setting: str) -> str:
 
 def instead_of_word(task: str, word: str) -> str:
     """What to do instead of a word that ``task`` does not take, '' if nobody knows."""
-    if word in INTERVALS:
-        word = INTERVALS[word]
+    word = INTERVALS.get(word, word)
     flag = "every" if re.fullmatch(r"\d+[mhd]", word) else ""
     if setting := setting_for(task, flag, word):
         return _set(task, setting)
@@ -425,10 +431,9 @@ def task_for(typed: str, *more: str) -> str:
 
     ``more``: the words after it, as in ``alarm disarm``.
     """
-    if more and more[0].startswith("/"):
-        for answer, others in BEFORE_A_KEY.items():
-            if typed in others.split():
-                return answer.replace("KEY", shlex.quote(more[0]))
+    answer = _look_up(typed, BEFORE_A_KEY)
+    if answer and more and more[0].startswith("/"):
+        return answer.replace("KEY", shlex.quote(more[0]))
     words = " ".join([typed, *more[:1]])
     answer = _answer(words) or _answer(typed)
     if words in ETCDCTL:
@@ -485,12 +490,12 @@ def setting_for(task: str, flag: str, value: str) -> str:
     if value.startswith("s3://"):
         wanted = "s3"
         value = value.removeprefix("s3://").partition("/")[0]
-    for settings in (IN_CONFIG.get(task, {}), IN_CONFIG[""]):
-        for setting, words in settings.items():
-            if wanted in words.split():
-                key, _, pattern = setting.partition(" ")
-                return f"{key} {shlex.quote(pattern.replace('VALUE', value or '...'))}"
-    return ""
+    setting = _look_up(wanted, IN_CONFIG.get(task, {}), IN_CONFIG[""])
+    if not setting:
+        return ""
+    key, _, pattern = setting.partition(" ")
+    value = pattern.replace("VALUE", value or "...")
+    return f"{key} {shlex.quote(value)}"
 
 
 def is_slip(typed: str, name: str) -> bool:

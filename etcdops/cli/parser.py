@@ -59,13 +59,16 @@ class TaskContext(ParserContext):
         argument is a name that may be the same: an application may be called backup.
         """
         argument = self.args[self.optional] if self.optional else None
-        is_flag = word.startswith("-") and word != "-"
-        if not argument or is_flag or self.missing_positional_args:
+        if not argument or _is_flag(word) or self.missing_positional_args:
             return None
         if word in tasks and argument.name not in ANY_WORD:
             return None
         is_free = argument.raw_value is None or self.takes_several
         return argument if is_free else None
+
+
+def _is_flag(word: str) -> bool:
+    return word.startswith("-") and word != "-"
 
 
 def install() -> None:
@@ -83,8 +86,7 @@ def _handle(self: Any, word: str) -> None:
     if isinstance(context, TaskContext) and not self.waiting_for_flag_value:
         if word == "--yes" and word not in context.flags:
             return  # this task asks nothing
-        missing = context.missing_positional_args
-        if missing and word.startswith("-") and word != "-":
+        if context.missing_positional_args and _is_flag(word):
             if word in {"-h", "--help"}:
                 # to show the help, no arguments are needed
                 context.positional_args.clear()

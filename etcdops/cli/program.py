@@ -25,8 +25,8 @@ from invoke.util import helpline
 
 from etcdops import __version__, program_name
 from etcdops.cli import guesses, help_text, parser
-from etcdops.cli.task import OpsTask, may_harm, no_reader
-from etcdops.output import printable
+from etcdops.cli.task import OpsTask, may_harm
+from etcdops.output import discard, printable
 
 # Invoke's messages, and what they become
 REWORDED: dict[str, str | Callable[[re.Match[str]], str]] = {
@@ -96,47 +96,48 @@ class Inv(Program):
     @contextmanager
     def _usage(self) -> Iterator[None]:
         """Turn every mistake on the command line into one line and exit code 2."""
-        context = None
         try:
             yield
-            return
         except ParseError as error:
-            context = error.context
-            message = str(error)
+            context = error.context or ParserContext()
+            raise self._wrong_usage(str(error), context) from None
         except Exit as error:
             if not error.message:
                 raise
-            message = error.message
+            raise self._wrong_usage(error.message, ParserContext()) from None
+
+    def _wrong_usage(self, message: str, context: ParserContext) -> Exit:
+        """Invoke's ``message`` in our words, with what to type instead.
+
+        ``context`` has no name if the mistake is not among the words of a task.
+        """
         for pattern, plain in REWORDED.items():
             message = re.sub(pattern, plain, message)
-        task_name = context.name if context else ""
+        task_name = context.name or ""
         hint = f"inv {task_name} --help" if task_name else "inv --list shows the tasks"
-        if message.startswith("missing: ") and task_name in EXAMPLES:
-            hint = EXAMPLES[task_name]
+        if message.startswith("missing: "):
+            hint = EXAMPLES.get(task_name, hint)
         if unknown := re.fullmatch(r"No idea what '(.*)' is!", message):
             message, hint = self._explain_unknown(unknown[1], context, hint)
         hint = program_name.with_typed_name(hint)
-        raise Exit(f"error: {message.rstrip('.!')}; {hint}", code=2)
+        return Exit(f"error: {message.rstrip('.!')}; {hint}", code=2)
 
     def _explain_unknown(
-        self, word: str, context: ParserContext | None, hint: str
+        self, word: str, context: ParserContext, hint: str
     ) -> tuple[str, str]:
         """What is wrong with a word that is no task and no flag, and what to type
         instead."""
-        task_name = (context.name if context else "") or ""
+        task_name = context.name or ""
         if word.startswith("-"):
-            flags = [*self.initial_context.flags, *(context.flags if context else ())]
-            value = self._value_of(word)
-            if instead := guesses.instead_of_flag(task_name, word, value):
-                hint = instead
-            elif meant := guesses.similar_flag(word, flags):
+            flags = [*self.initial_context.flags, *context.flags]
+            if meant := guesses.similar_flag(word, flags):
                 hint = f"did you mean {', '.join(meant)}? {hint}"
-            return f"unknown flag '{word}'", hint
-        if not task_name:
-            return f"unknown task '{word}'", self._task_for(word) or hint
-        if instead := guesses.instead_of_word(task_name, word):
-            hint = instead
-        return f"unknown word '{word}'", hint
+            instead = guesses.instead_of_flag(task_name, word, self._value_of(word))
+            return f"unknown flag '{word}'", instead or hint
+        if task_name:
+            instead = guesses.instead_of_word(task_name, word)
+            return f"unknown word '{word}'", instead or hint
+        return f"unknown task '{word}'", self._task_for(word) or hint
 
     def _value_of(self, flag: str) -> str:
         """What was typed for a flag that nobody knows: '1h' in ``--every 1h``."""
@@ -269,8 +270,8 @@ def main() -> None:
         finally:
             if sys.stdout:  # None if the program was started with it closed
                 sys.stdout.flush()
-    except BrokenPipeError:
-        no_reader()
+    except BrokenPipeError:  # the reader has ended, as in `inv keys | head`
+        discard(sys.stdout)
 
 
 def _end() -> None:

@@ -23,7 +23,7 @@ from invoke.tasks import Task
 from etcdops import paths, program_name
 from etcdops.cli.config_path import config_path
 from etcdops.errors import OpsError, UsageError
-from etcdops.output import Reporter, discard, ignore_write_errors
+from etcdops.output import discard, ignore_write_errors
 
 if TYPE_CHECKING:
     from etcdops.runs.run import Run as Run
@@ -79,17 +79,21 @@ def task(
 ) -> Callable[[Callable[..., None]], Task[Any]]:
     """Make a function of ``run`` a task.
 
-    ``flags`` are keys of ``FLAGS``; their values reach the function through ``run``.
+    A task that changes something, as its flags show, has the lock of the cluster while
+    it works with hosts.
+
     Arguments without a default are required, and can be given without their flags, in
-    this order. So can the first one with a default, if it is a text; with
-    ``takes_several`` it gets all further words, with commas between them. In another
-    project, Invoke's own parser takes only required arguments without their flags, and
-    the one that ``positional`` names: an earlier release required it. ``canary``: the
-    task changes a cluster while clients write, and has the flags ``--canary``, with
-    this default, and ``--max-gap``. ``words``: it takes the words after ``--``.
-    ``makes_config``: it can begin without a config.yaml, and writes one. A task
-    that changes something, as its flags show, has the lock of the cluster while it
-    works with hosts.
+    this order. So can the first one with a default, if it is a text.
+
+    ``flags``: keys of ``FLAGS``; their values reach the function through ``run``.
+    ``positional``: an argument that an earlier release required. In another project,
+        Invoke's own parser takes only this one and required ones without their flags.
+    ``takes_several``: the first argument with a default gets all further words, with
+        commas between them.
+    ``canary``: the task changes a cluster while clients write. It has the flags
+        ``--canary``, with this default, and ``--max-gap``.
+    ``words``: it takes the words after ``--``.
+    ``makes_config``: it can begin without a config.yaml, and writes one.
     """
     defaults: dict[str, object] = dict.fromkeys(flags, False)
     if "without" in flags:
@@ -104,7 +108,7 @@ def task(
         @functools.wraps(function)
         def body(context: Context, **given: Any) -> None:
             complete_environment()
-            # and all that it needs: --list and completion must not wait for it
+            # --list and completion must not wait for this module and all that it needs
             from etcdops.runs.run import Run
 
             gc.freeze()
@@ -125,7 +129,7 @@ def task(
             changing = changes and not (run.dry_run or given.get("plan"))
             with (
                 ignore_write_errors() if changing else nullcontext(),
-                boundary(run.ui, run.explain_unreachable, run.explain_interrupt),
+                boundary(run),
             ):
                 if run.words and not words:
                     raise UsageError(
@@ -193,35 +197,29 @@ def _warn_of_restarts(run: Run) -> None:
 
 
 @contextmanager
-def boundary(
-    ui: Reporter,
-    explain: Callable[[OpsError], OpsError] = lambda error: error,
-    interrupted: Callable[[BaseException], OpsError] = lambda error: OpsError(
-        "interrupted"
-    ),
-) -> Iterator[None]:
+def boundary(run: Run) -> Iterator[None]:
     """Expected errors become lines on stderr and an exit code; Ctrl-C becomes 130."""
     try:
         yield
     except KeyboardInterrupt as error:
-        ui.error(interrupted(error))
+        run.ui.error(run.explain_interrupt(error))
         raise Exit(code=130) from None
-    except (OpsError, PermissionError) as error:
-        # such as the files of a lab, which belong to root
-        if isinstance(error, PermissionError):
-            if not error.filename:
-                raise
-            hint = "run the same command as the owner of this file, or with sudo"
-            error = OpsError(f"{error.filename}: {error.strerror}", hint=hint)
-        ui.error(explain(error))
+    except OpsError as error:
+        run.ui.error(run.explain_unreachable(error))
         raise Exit(code=error.exit_code) from None
-    except (BrokenPipeError, SystemExit) as error:
-        # rich makes one of it
-        if isinstance(error, SystemExit) and not isinstance(
-            error.__context__, BrokenPipeError
-        ):
+    except PermissionError as error:  # such as the files of a lab, which belong to root
+        if not error.filename:
             raise
-        no_reader()
+        hint = "run the same command as the owner of this file, or with sudo"
+        run.ui.error(OpsError(f"{error.filename}: {error.strerror}", hint=hint))
+        raise Exit(code=OpsError.exit_code) from None
+    except (BrokenPipeError, SystemExit) as error:
+        # The reader of stdout has ended, as in `inv keys | head`. rich makes a
+        # SystemExit of that.
+        cause = error.__context__ if isinstance(error, SystemExit) else error
+        if not isinstance(cause, BrokenPipeError):
+            raise
+        discard(sys.stdout)
         raise Exit(code=0) from None
 
 
@@ -229,12 +227,6 @@ def end(code: int) -> None:
     """End with ``code``, the exit code of another program that the task has run."""
     if code:
         raise Exit(code=code)
-
-
-def no_reader() -> None:
-    """Drop what is still in the buffer of stdout: its reader has ended, as in `inv keys
-    | head`."""
-    discard(sys.stdout)
 
 
 def _words() -> tuple[str, ...]:

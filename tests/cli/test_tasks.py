@@ -18,7 +18,6 @@ from invoke.tasks import Task
 import tasks
 from etcdops.cli.program import Inv
 from etcdops.cli.task import _words, boundary
-from etcdops.output import Reporter
 from etcdops.runs.run import Run
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -391,20 +390,20 @@ def test_ctrl_c_before_a_task_runs(line: Line, monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.mark.parametrize("end", [SystemExit(7), SystemExit("why")], ids=str)
 def test_a_system_exit_keeps_its_code(end: SystemExit) -> None:
-    with pytest.raises(SystemExit) as raised, boundary(Reporter()):
+    with pytest.raises(SystemExit) as raised, boundary(Run(Path("config.yaml"))):
         raise end
     assert raised.value is end
 
 
 def test_a_reader_that_has_gone_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     """rich ends the program with 1 when it meets a broken pipe."""
-    gone: list[bool] = []
-    monkeypatch.setattr("etcdops.cli.task.no_reader", lambda: gone.append(True))
+    gone: list[object] = []
+    monkeypatch.setattr("etcdops.cli.task.discard", gone.append)
     for pipe in (BrokenPipeError(), _as_rich_does()):
-        with pytest.raises(Exit) as raised, boundary(Reporter()):
+        with pytest.raises(Exit) as raised, boundary(Run(Path("config.yaml"))):
             raise pipe
         assert raised.value.code == 0
-    assert gone == [True, True]
+    assert gone == [sys.stdout, sys.stdout]
 
 
 def _as_rich_does() -> SystemExit:

@@ -7,6 +7,7 @@ import json
 import os
 import threading
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 from invoke.exceptions import Exit
@@ -29,6 +30,7 @@ from etcdops.output import (
     group_by_line,
     ignore_write_errors,
 )
+from etcdops.runs.run import Run
 
 GROUPED: dict[str, tuple[dict[str, list[str]], list[str]]] = {
     "nothing": ({}, []),
@@ -344,7 +346,7 @@ def test_messages_repeat_the_configuration_that_was_named(
 
 
 def test_file_of_another_user_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(Exit) as caught, boundary(Reporter()):
+    with pytest.raises(Exit) as caught, boundary(Run(Path("config.yaml"))):
         raise PermissionError(13, "Permission denied", "pki/ca-key.pem")
     assert caught.value.code == 1
     assert capsys.readouterr().err.startswith(

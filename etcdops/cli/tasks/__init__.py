@@ -62,17 +62,11 @@ class Tasks(Collection):
     """A collection in which a group may have the name of a task, as in ``upkeep`` and
     ``upkeep.schedule``."""
 
-    def add_group(self, name: str, *tasks: Task[Any]) -> None:
-        """Add the tasks ``name.TASK``."""
-        self.collections[name] = Collection(name, *tasks)
-
     def task_with_config(self, name: str | None) -> tuple[str, dict[str, Any]]:
         """Invoke would look for the default task of the group."""
-        return (
-            (self.tasks[name], self.configuration())
-            if name in self.tasks
-            else super().task_with_config(name)
-        )
+        if name in self.tasks:
+            return self.tasks[name], self.configuration()
+        return super().task_with_config(name)
 
 
 MODULES = (cluster, health, members, access, keys, backup, upgrade)
@@ -89,4 +83,5 @@ ns = Tasks(
     client,
     lab,
 )
-ns.add_group("upkeep", upkeep.schedule, upkeep.unschedule)
+# add_collection would refuse a name that a task has
+ns.collections["upkeep"] = Collection("upkeep", upkeep.schedule, upkeep.unschedule)
