@@ -69,10 +69,14 @@ def install_missing(
         for program, package in programs.items()
         if not shutil.which(program, path=path)
     ]
-    if not missing:
-        return
-    say(f"installing {', '.join(missing)}")
-    install = ["apt-get", "install", "--yes", "--no-install-recommends", *missing]
+    if missing:
+        install(missing, say)
+
+
+def install(packages: Iterable[str], say: Callable[[str], None]) -> None:
+    """Install these packages, without the ones that they recommend."""
+    say(f"installing {', '.join(packages)}")
+    install = ["apt-get", "install", "--yes", "--no-install-recommends", *packages]
     try:
         run(install, seconds=300)
     except OpsError:  # usually because the package lists are missing or too old
