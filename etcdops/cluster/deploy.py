@@ -23,7 +23,7 @@ from etcdops.cluster import (
 )
 from etcdops.cluster.canary import running_canary
 from etcdops.cluster.host_changes import Changes
-from etcdops.cluster.rolling_restart import WayBack
+from etcdops.cluster.rolling_restart import Rollback
 from etcdops.cluster.start_order import restart_hanging, start_members
 from etcdops.errors import Unhealthy
 from etcdops.etcd.cause import changed_unit
@@ -34,7 +34,6 @@ from etcdops.hosts.resources import (
     Change,
     Directory,
     Release,
-    diff,
     written_paths,
 )
 from etcdops.output import count
@@ -46,11 +45,12 @@ from etcdops.ssh import Host
 def deploy(
     run: Run,
     look: Callable[[Host], HostFacts] = gather,
-    way_back: WayBack = lambda name: None,
+    rollbacks: Mapping[str, Rollback] = {},
 ) -> bool:
     """Bring every host to what config.yaml says. True: a new, empty cluster runs.
 
-    ``way_back``: what to do with a member that does not come back from its restart.
+    ``rollbacks``: what to do with these members if they do not come back from their
+    restart.
     """
     began = time.monotonic()
     facts = look_and_check(run, look, skip_empty=True)
@@ -63,10 +63,9 @@ def deploy(
     start_stopped_members(run, plan)
     # the members that serve now know what the empty hosts need
     if len(facts) < len(run.names):
-        raise Unhealthy(
-            str(check_health(run.config.names, run.fleet.try_all(health_gate.ask)))
-        )
-    restart_members(run, plan, way_back)
+        views = run.fleet.try_all(health_gate.ask)
+        raise Unhealthy(str(check_health(run.config.names, views)))
+    restart_members(run, plan, rollbacks)
     check_cluster(run, plan)
     report(run, plan, began, is_checked=True)
     left_out.remind(run)
@@ -160,19 +159,17 @@ def decide(run: Run, facts: Facts, *steps: desired.Step) -> Plan:
     With only some ``steps``, no member restarts.
     """
     steps = steps or desired.STEPS
+    is_sent = desired.distribute in steps
+    starts = desired.start in steps
+    restarts = steps == desired.STEPS
     missing = []
-    if desired.distribute in steps and _has_certificates(run, facts):
+    if is_sent and _has_certificates(run, facts):
         missing = certificates.plan(run, is_new=_is_new(facts))
     token = host_changes.find_token(run.config, facts)
     wanted = host_changes.desired_states(run, facts, token)
-    is_sent = desired.distribute in steps
-    if is_sent or desired.start in steps:
-        restarts = steps == desired.STEPS
+    if is_sent or starts:
         refuse_unfit_pki_folder(wanted, restarts=restarts, is_sent=is_sent)
-    changes = {
-        name: diff(desired.resources(want, *steps), facts[name])
-        for name, want in wanted.items()
-    }
+    changes = host_changes.changes_for(wanted, *steps)
     refusals.refuse(
         reason
         for name, of_host in changes.items()
@@ -183,8 +180,8 @@ def decide(run: Run, facts: Facts, *steps: desired.Step) -> Plan:
     reasons = {
         name: _restart_reason(want, changes[name]) for name, want in wanted.items()
     }
-    start = members_to_start(facts, reasons) if desired.start in steps else {}
-    restart = members_to_restart(facts, reasons) if steps == desired.STEPS else {}
+    start = members_to_start(facts, reasons) if starts else {}
+    restart = members_to_restart(facts, reasons) if restarts else {}
     return Plan(facts, token, missing, changes, reasons, start, restart)
 
 
@@ -214,7 +211,7 @@ def _restart_reason(want: desired.DesiredHost, changes: Sequence[Change]) -> str
     """Why a running member must be restarted, '' if it need not be or does not run."""
     if not want.facts.is_running:
         return ""
-    gets_release = any(isinstance(change.resource, Release) for change in changes)
+    gets_release = host_changes.of_release(changes)
     other_archive = "its release comes from another archive" if gets_release else ""
     return desired.restart_reason(want) or other_archive
 
@@ -343,16 +340,16 @@ def start_stopped_members(run: Run, plan: Plan) -> None:
         run.ui.step(f"Start {', '.join(stopped)}")
         with_data = [name for name, fact in plan.facts.items() if fact.has_data]
         start_members(run, stopped, with_data)
-    restart_hanging(run, [name for name in hanging if name in plan.start])
+    restart_hanging(run, hanging)
 
 
-def restart_members(run: Run, plan: Plan, way_back: WayBack) -> None:
+def restart_members(run: Run, plan: Plan, rollbacks: Mapping[str, Rollback]) -> None:
     """Restart the members that run with something old, one at a time."""
     if not plan.restart:
         return
     warn_of_drop_ins(run, plan.facts)
     with running_canary(run):
-        rolling_restart.restart_all(run, plan.restart, plan.late, way_back)
+        rolling_restart.restart_all(run, plan.restart, plan.late, rollbacks)
 
 
 def warn_of_drop_ins(run: Run, facts: Facts) -> None:
@@ -427,8 +424,10 @@ def change_files(run: Run, step: desired.Step, *, skip_silent: bool = False) -> 
         return
     change_hosts(run, plan)
     report(run, plan, began, is_checked=False)
+    if step is not desired.configure:
+        return
     for name, why in plan.restart_reasons.items():
-        if why and step is desired.configure:
+        if why:
             is_installed = run.config.cluster.version in facts[name].releases
             way = "inv restart" if is_installed else "inv install, then inv restart"
             run.ui.warn(f"{name} still runs with its old configuration ({why}); {way}")

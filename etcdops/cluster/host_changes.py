@@ -18,7 +18,7 @@ from etcdops.hosts import apply, desired, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.hosts.refusals.member_list import token_time
 from etcdops.hosts.release_archives import ReleaseArchives
-from etcdops.hosts.resources import Change, File, Release
+from etcdops.hosts.resources import Change, File, Release, diff
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, host_lines
 from etcdops.ssh import Host
@@ -39,21 +39,30 @@ def desired_states(
     now = run.now()
     if token is None:
         token = find_token(run.config, facts)
+    wanted = {}
+    for member in run.config.members:
+        if fact := facts.get(member.name):
+            uses_tls = tls_stage.to_keep(fact, tls)
+            pki = run.keystore.member_files(member, now) if uses_tls else None
+            wanted[member.name] = desired.DesiredHost(
+                run.config, member, fact, token, pki
+            )
+    return wanted
+
+
+def changes_for(
+    wanted: Mapping[str, desired.DesiredHost], *steps: desired.Step
+) -> Changes:
+    """What these ``steps`` of a deploy change on each host."""
     return {
-        member.name: desired.DesiredHost(
-            run.config,
-            member,
-            facts[member.name],
-            token,
-            (
-                run.keystore.member_files(member, now)
-                if tls_stage.to_keep(facts[member.name], tls)
-                else None
-            ),
-        )
-        for member in run.config.members
-        if member.name in facts
+        name: diff(desired.resources(want, *steps), want.facts)
+        for name, want in wanted.items()
     }
+
+
+def of_release(changes: Sequence[Change]) -> list[Change]:
+    """Those of ``changes`` that install a release."""
+    return [change for change in changes if isinstance(change.resource, Release)]
 
 
 def find_token(config: Config, facts: Facts) -> str:
@@ -99,7 +108,7 @@ def fetch_archives(run: Run, facts: Facts, changes: Changes) -> dict[str, Archiv
     needed = {
         name: str(architecture(facts[name].machine))
         for name, of_host in changes.items()
-        if any(isinstance(change.resource, Release) for change in of_host)
+        if of_release(of_host)
     }
     if not needed:
         return {}
@@ -209,20 +218,13 @@ def record_joined(
     From then on the unit does not start etcd if the data directory is empty.
     ``keep_settings`` is for ``desired.after_joining``.
     """
-    now = {
-        name: replace(
-            facts[name], view=view, unit=replace(facts[name].unit, active="active")
-        )
-        for name, view in views.items()
-    }
+    now = {}
+    for name, view in views.items():
+        unit = replace(facts[name].unit, active="active")
+        now[name] = replace(facts[name], view=view, unit=unit)
     wanted = desired_states(run, now, token)
-    changes = {
-        name: [
-            Change(resource, "it has joined")
-            for resource in desired.after_joining(
-                wanted[name], keep_settings=keep_settings
-            )
-        ]
-        for name in names
-    }
+    changes = {}
+    for name in names:
+        resources = desired.after_joining(wanted[name], keep_settings=keep_settings)
+        changes[name] = [Change(resource, "it has joined") for resource in resources]
     push(run, changes, conf_is_tested=True)

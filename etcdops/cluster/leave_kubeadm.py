@@ -62,24 +62,22 @@ def leave_kubeadm(run: Run) -> None:
         # deploy would start a member that is down as a service, without a way back
         health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
         _wait_for_api_servers(run, api_ports)
-
-    def way_back(name: str) -> Rollback | None:
-        if name not in pods:
-            return None
-        return Rollback(
-            new="its systemd unit",
-            old="its pod",
-            serves_new=lambda: _serves(run, name, api_ports),
-            undo=lambda: _put_back(run, [name]),
-            verify=lambda: _wait_for_api_servers(run, api_ports),
-        )
-
-    deploy(run, look, way_back)
+    deploy(run, look, {name: _rollback(run, name, api_ports) for name in pods})
     if run.dry_run:
         return
     run.fleet.all(lambda host: _step(host, "stay_outside"))
     if api_ports:
         _tell_kubeadm(run)
+
+
+def _rollback(run: Run, name: str, api_ports: Mapping[str, int]) -> Rollback:
+    return Rollback(
+        new="its systemd unit",
+        old="its pod",
+        serves_new=lambda: _serves(run, name, api_ports),
+        undo=lambda: _put_back(run, [name]),
+        verify=lambda: _wait_for_api_servers(run, api_ports),
+    )
 
 
 def _tell_kubeadm(run: Run) -> None:

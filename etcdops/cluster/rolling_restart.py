@@ -40,10 +40,6 @@ class Rollback:
     cancel_hint: str = ""
 
 
-# what to do with a member of this name that does not come back
-WayBack = Callable[[str], Rollback | None]
-
-
 def one_by_one(
     run: Run, names: Sequence[str], done: str = "restarted"
 ) -> Iterator[tuple[str, Sequence[str]]]:
@@ -67,23 +63,23 @@ def restart_all(
     run: Run,
     reasons: Mapping[str, str],
     changes: Changes,
-    way_back: WayBack = lambda name: None,
+    rollbacks: Mapping[str, Rollback] = {},
 ) -> None:
     """Restart these members one by one, each for its reason, and send it its changes
-    right before. ``way_back``: what undoes them if that fails."""
+    right before. ``rollbacks``: what undoes them if that fails, by member."""
     for name, rest in one_by_one(run, [*reasons]):
         why = f" ({reasons[name]})" if reasons[name] else ""
         run.ui.step(f"Restart {name}{why}")
         own = {name: changes.get(name, ())}
         send = partial(host_changes.push, run, own)
-        restart_member(run, name, rest, send, way_back(name))
+        restart_member(run, name, rest, send, rollbacks.get(name))
 
 
 def restart_member(
     run: Run,
     name: str,
     rest: Sequence[str],
-    prepare: Callable[[], None] = lambda: None,
+    prepare: Callable[[], None],
     rollback: Rollback | None = None,
 ) -> None:
     """Restart one member while the cluster is healthy, and roll back if that fails.
@@ -104,7 +100,8 @@ def restart_member(
         if isinstance(error, LockLost):
             failed: OpsError = error
             failed.message += f"; {name} was being restarted, and may be down"
-        # do not stop a second one
+        # A member that serves stays as it is: another one is in trouble, and two must
+        # not be down.
         elif rollback is None or (
             isinstance(error, Unhealthy) and rollback.serves_new()
         ):

@@ -21,6 +21,7 @@ from etcdops.cluster import (
     ports,
 )
 from etcdops.cluster.canary import running_canary
+from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import restart_all
 from etcdops.cluster.rotate_certs import look_at_cluster, send_certificates
 from etcdops.cluster.start_order import start_members
@@ -28,7 +29,7 @@ from etcdops.errors import HostError, Refused
 from etcdops.etcd.cluster_health import check_health, leader_last
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.facts import Facts, fingerprints, gather, views_of
-from etcdops.hosts.resources import Change, File, diff
+from etcdops.hosts.resources import File, diff
 from etcdops.pki.ca_rollover import CA_STEMS, STAGES, CaRollover, RolloverStage
 from etcdops.pki.folder import CLIENT_CA
 from etcdops.runs.run import Run
@@ -124,8 +125,8 @@ class Rotation:
             return
         deploy.refuse_unfit_pki_folder(host_changes.desired_states(run, facts))
         if not any(fact.is_running for fact in facts.values()):
-            # after inv stop, which a cluster of two members needs: one alone has no
-            # quorum
+            # This is so after inv stop, which a cluster of two members needs for a
+            # restart: one member alone has no quorum.
             return
         verdict = check_health(run.config.names, views_of(facts))
         if not verdict:
@@ -237,8 +238,7 @@ class Rotation:
             ),
             hint=ASK_FIRST,
         )
-        # the answer may have taken hours, and another run may have changed the hosts
-        # meanwhile
+        # The answer may have taken hours, in which the hosts may have changed.
         self._check_stage()
 
     def _check_stage(self) -> None:
@@ -303,9 +303,7 @@ class Rotation:
         restart_all(run, dict.fromkeys(running, what), changes)
         self._check_stage()
 
-    def _look_again(
-        self,
-    ) -> tuple[Facts, dict[str, str], dict[str, tuple[Change, ...]]]:
+    def _look_again(self) -> tuple[Facts, dict[str, str], Changes]:
         """Issue what is due.
 
         Returns the facts of the hosts, what each lacks, and the changes that bring it.
@@ -313,10 +311,7 @@ class Rotation:
         facts = self.run.fleet.all(gather)
         certificates.issue(self.run, facts)
         wanted = host_changes.desired_states(self.run, facts)
-        changes = {
-            name: diff(desired.distribute(want), facts[name])
-            for name, want in wanted.items()
-        }
+        changes = host_changes.changes_for(wanted, desired.distribute)
         return facts, find_missing(wanted), changes
 
 
@@ -368,9 +363,7 @@ def _missing_on(want: desired.DesiredHost) -> str:
         return f"{' '.join(names)} not copied yet"
     if want.pki and want.facts.is_running:
         bundles = {paths.CLIENT_CA: want.pki.client_ca, paths.PEER_CA: want.pki.peer_ca}
-        if any(
-            want.facts.loaded_cas(path) != fingerprints((pem or b"").decode())
-            for path, pem in bundles.items()
-        ):
-            return "not restarted yet"
+        for path, pem in bundles.items():
+            if want.facts.loaded_cas(path) != fingerprints((pem or b"").decode()):
+                return "not restarted yet"
     return ""

@@ -71,10 +71,9 @@ class Move:
         return [name for name in others if self.facts[name].view.has_quorum]
 
     def changes(self) -> Sequence[Change]:
-        want = host_changes.desired_states(self.run, self.facts)[self.name]
-        return diff(
-            desired.resources(want, desired.distribute, desired.configure), self.fact
-        )
+        wanted = host_changes.desired_states(self.run, self.facts)
+        steps = (desired.distribute, desired.configure)
+        return diff(desired.resources(wanted[self.name], *steps), self.fact)
 
     @property
     def systemctl_verb(self) -> str:

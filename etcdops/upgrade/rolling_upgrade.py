@@ -15,6 +15,7 @@ from typing import Any
 
 from etcdops.backup import create
 from etcdops.cluster import auth_state, health_gate, host_changes, member_data
+from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import (
     Rollback,
     one_by_one,
@@ -34,7 +35,7 @@ from etcdops.etcd.releases import minor
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts import apply, desired, refusals
 from etcdops.hosts.facts import Facts, gather
-from etcdops.hosts.resources import Change, Release, diff
+from etcdops.hosts.resources import Change
 from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run
 from etcdops.upgrade import raft_log
@@ -104,17 +105,11 @@ class RollingUpgrade:
         release = config.release.model_copy(update={"sha256": ""})
         return self.run.with_config(config.model_copy(update={"release": release}))
 
-    def changes(
-        self, facts: Facts, run: Run | None = None
-    ) -> dict[str, Sequence[Change]]:
+    def changes(self, facts: Facts, run: Run | None = None) -> Changes:
         """What to change on each host for the release of ``run``, by default the new
         one."""
-        wants = host_changes.desired_states(run or self.new, facts)
-        steps = (desired.install, desired.configure)
-        return {
-            name: diff(desired.resources(want, *steps), facts[name])
-            for name, want in wants.items()
-        }
+        wanted = host_changes.desired_states(run or self.new, facts)
+        return host_changes.changes_for(wanted, desired.install, desired.configure)
 
     def carry_out(self) -> None:
         """Bring every member to the new release, and write it to config.yaml."""
@@ -131,14 +126,7 @@ class RollingUpgrade:
         refusals.refuse_hosts(
             facts, partial(refusals.host.not_enough_space, new.config)
         )
-        releases = {
-            name: [
-                change
-                for change in changes[name]
-                if isinstance(change.resource, Release)
-            ]
-            for name in changes
-        }
+        releases = {name: host_changes.of_release(changes[name]) for name in changes}
         host_changes.push(new, releases, facts)
         host_changes.test_config(new, changes)
         refusals.refuse(self._other_changes(facts))
