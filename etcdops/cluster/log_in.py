@@ -28,9 +28,9 @@ def log_in(run: Run) -> int:
     name, *command = run.words
     if command[:1] == ["--"]:
         del command[0]
-    if name not in ("all", "--all") or name in run.names:
-        _become_ssh(run, name, command)
-    return _run_everywhere(run, " ".join(command))
+    if name in ("all", "--all") and name not in run.names:
+        return _run_everywhere(run, " ".join(command))
+    _become_ssh(run, name, command)
 
 
 def _become_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
@@ -52,13 +52,15 @@ def _run_everywhere(run: Run, command: str) -> int:
     if not command:
         raise UsageError("no command for all hosts", hint="such as inv ssh all df -h")
     answers = run.fleet.try_all(lambda host: host.run(command, check=False))
+    exit_code = 0
     for name, done in answers.items():
-        for line in (*done.stdout.splitlines(), *done.stderr.splitlines()):
+        for line in done.stdout.splitlines() + done.stderr.splitlines():
             run.ui.data(f"{name}  {line}")
         if done.rc:
             run.ui.warn(f"{name}: the command ended with {done.rc}")
+            exit_code = exit_code or done.rc
     answers.raise_errors()
-    return next((done.rc for done in answers.values() if done.rc), 0)
+    return exit_code
 
 
 def ssh_command(config: Config, member: Member, lookup: Lookup) -> list[str]:
@@ -70,11 +72,11 @@ def ssh_command(config: Config, member: Member, lookup: Lookup) -> list[str]:
     if ssh.gateway.lower() == "none":
         command.append("-oProxyJump=none")
     elif ssh.gateway:
-        # ProxyJump would use neither the user nor the key nor the known hosts of
-        # config.yaml
+        # ProxyJump would not use the user, the key and the known hosts of config.yaml.
         gateway = split_address(ssh.gateway)
-        jump = shlex.join([*_with_options(config, gateway, lookup), gateway.host])
-        escaped = jump.replace("%", "%%")
+        jump = _with_options(config, gateway, lookup)
+        jump.append(gateway.host)
+        escaped = shlex.join(jump).replace("%", "%%")
         command.append(f"-oProxyCommand={escaped} -W '[%h]:%p'")
     return [*command, target.host]
 
@@ -82,11 +84,14 @@ def ssh_command(config: Config, member: Member, lookup: Lookup) -> list[str]:
 def _with_options(config: Config, address: Address, lookup: Lookup) -> list[str]:
     """``ssh`` with what config.yaml says, but without the host."""
     ssh = config.ssh
+    key = f'"{config.resolve(ssh.key)}"' if ssh.key else ""
+    user = address.user or lookup(address.host).get("user") or ssh.user
     options = {
-        "IdentityFile": f'"{config.resolve(ssh.key)}"' if ssh.key else "",
+        "IdentityFile": key,
         "Port": address.port,
         "StrictHostKeyChecking": ssh.host_keys.replace("strict", "yes"),
-        "User": address.user or lookup(address.host).get("user") or ssh.user,
+        "User": user,
         "UserKnownHostsFile": f'"{config.resolve(ssh.known_hosts)}"',
     }
-    return ["ssh", *(f"-o{name}={value}" for name, value in options.items() if value)]
+    flags = [f"-o{name}={value}" for name, value in options.items() if value]
+    return ["ssh", *flags]

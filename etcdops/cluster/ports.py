@@ -10,15 +10,17 @@ from __future__ import annotations
 import re
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
 
 from etcdops.cluster import health_gate
+from etcdops.config.types import HostPort
 from etcdops.errors import NoForwarding, Reason, Refused
 from etcdops.hosts.tls_stage import HTTP, HTTPS, TlsStage
 from etcdops.pki import handshake
 from etcdops.pki.ca import CA, LeafRequest
-from etcdops.pki.folder import PEER_CA
+from etcdops.pki.folder import MEMBERS, PEER_CA
 from etcdops.pki.handshake import HTTP1_REQUEST, Served
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.runs.run import Run
@@ -26,6 +28,29 @@ from etcdops.ssh import Host
 
 # seconds to wait for a new certificate: etcd reads the file again at each handshake
 TIMEOUT = 10.0
+
+
+@dataclass(frozen=True)
+class MemberPort:
+    """``pair``: the certificate and key in pki.dir that this port must accept."""
+
+    member: str
+    at: HostPort
+    pair: Path
+
+    def __str__(self) -> str:
+        return f"{self.member}: port {self.at.port}"
+
+
+def _ports(run: Run, host: Host) -> tuple[MemberPort, MemberPort]:
+    """The port for clients, and the one for peers."""
+    member = host.member
+    folder = run.keystore.folder
+    own_folder = folder / MEMBERS / member.name
+    return (
+        MemberPort(member.name, member.for_clients, folder / "client"),
+        MemberPort(member.name, member.for_peers, own_folder / "peer"),
+    )
 
 
 def wait_until_correct(
@@ -36,12 +61,12 @@ def wait_until_correct(
 ) -> None:
     """Test these members, or all, until ``find_errors`` finds none; ``Unhealthy`` with
     the errors after so many ``seconds``."""
-    health_gate.wait_until(
-        run,
-        lambda: run.fleet.all(lambda host: list(find_errors(host)), names or None),
-        lambda errors: [Reason(line) for lines in errors.values() for line in lines],
-        seconds=seconds,
-    )
+
+    def look() -> list[Reason]:
+        errors = run.fleet.all(lambda host: list(find_errors(host)), names or None)
+        return [Reason(line) for lines in errors.values() for line in lines]
+
+    health_gate.wait_until(run, look, lambda reasons: reasons, seconds=seconds)
 
 
 def wait_for_certificates(run: Run, *names: str) -> None:
@@ -72,17 +97,16 @@ def hosts_without_forwarding(run: Run) -> list[Refused]:
 def certificate_errors(run: Run, host: Host) -> Iterator[str]:
     """Each port that does not show the certificate in pki.dir, or does not let in a
     client that has one from there."""
-    folder = run.keystore.folder
-    member = host.member
-    pki = run.keystore.member_files(member, run.now())
-    peer = folder / "members" / member.name / "peer"
-    for at, pair, ca, expected in (
-        (member.for_clients, folder / "client", pki.client_ca, pki.server),
-        (member.for_peers, peer, pki.peer_ca, pki.peer),
+    pki = run.keystore.member_files(host.member, run.now())
+    for_clients, for_peers = _ports(run, host)
+    for port, ca, expected in (
+        (for_clients, pki.client_ca, pki.server),
+        (for_peers, pki.peer_ca, pki.peer),
     ):
         trust = (ca or b"").decode()
-        served = handshake.check_access(host, at, pair, trust, as_peer=pair == peer)
-        port = f"{member.name}: port {at.port}"
+        served = handshake.check_access(
+            host, port.at, port.pair, trust, as_peer=port is for_peers
+        )
         if served.unseen:
             yield f"{port} cannot be tested: {served.unseen}; {NoForwarding.HINT}"
         elif served.trouble:
@@ -115,27 +139,30 @@ def old_ca_errors(run: Run, host: Host, cas: Mapping[str, CA]) -> Iterator[str]:
 
 def _connect_with(
     run: Run, host: Host, cas: Mapping[str, CA]
-) -> Iterator[tuple[str, Served]]:
+) -> Iterator[tuple[MemberPort, Served]]:
     """What each port says to a client with a certificate of these ``cas``, which is
     made for this. One that has expired cannot issue any, and needs no test."""
     member = host.member
+    for_clients, for_peers = _ports(run, host)
     for stem, ca in cas.items():
-        at = member.for_clients
-        request = LeafRequest("client", "nobody")
-        if stem == PEER_CA:
-            at = member.for_peers
+        as_peer = stem == PEER_CA
+        if as_peer:
+            port = for_peers
             request = LeafRequest("peer", member.name, member.own_addresses)
+        else:
+            port = for_clients
+            request = LeafRequest("client", "nobody")
         try:
             leaf = ca.issue(request, "ecdsa-p256", timedelta(hours=1), run.now())
         except PemError:
             continue
-        # that no other user may open
+        # No other user may open this folder.
         with tempfile.TemporaryDirectory(prefix="etcdops-") as folder:
             Path(folder, "test.pem").write_bytes(leaf.certificate_pem)
             Path(folder, "test-key.pem").write_bytes(leaf.key_pem)
             pair = Path(folder, "test")
-            served = handshake.check_access(host, at, pair, as_peer=stem == PEER_CA)
-        yield f"{host.name}: port {at.port}", served
+            served = handshake.check_access(host, port.at, pair, as_peer=as_peer)
+        yield port, served
 
 
 def access_errors(run: Run, host: Host, stage: TlsStage) -> Iterator[str]:
@@ -145,27 +172,25 @@ def access_errors(run: Run, host: Host, stage: TlsStage) -> Iterator[str]:
     Tried: plain http, TLS with a certificate, and TLS without. ``NoForwarding`` if sshd
     does not forward connections.
     """
-    member = host.member
-    folder = run.keystore.folder
     cas = run.keystore.cas()
-    client = folder / "client"
-    peer = folder / "members" / member.name / "peer"
-    for at, schemes, ca, pair in (
-        (member.for_clients, stage.clients, cas[0].ca, client),
-        (member.for_peers, (stage.peers,), cas[-1].ca, peer),
+    no_certificate = run.keystore.folder / "none"
+    for_clients, for_peers = _ports(run, host)
+    for port, schemes, ca in (
+        (for_clients, stage.clients, cas[0].ca),
+        (for_peers, (stage.peers,), cas[-1].ca),
     ):
         tried: list[tuple[str, Path | None, bool]] = [
             ("plain http", None, HTTP in schemes)
         ]
+        trust = None
         if ca:  # else the cluster has never used https
+            trust = ca.certificate_pem.decode()
             tried += [
-                ("a certificate", pair, HTTPS in schemes),
-                ("TLS and no certificate", folder / "none", False),
+                ("a certificate", port.pair, HTTPS in schemes),
+                ("TLS and no certificate", no_certificate, False),
             ]
-        trust = ca.certificate_pem.decode() if ca else None
-        port = f"{member.name}: port {at.port}"
-        for kind, stem, should_be in tried:
-            answer = handshake.request(host, at, stem, trust, HTTP1_REQUEST)
+        for kind, pair, should_be in tried:
+            answer = handshake.request(host, port.at, pair, trust, HTTP1_REQUEST)
             is_let_in = re.match(rb"HTTP/1\.\d 200 ", answer)
             if is_let_in and not should_be:
                 yield f"{port} accepts clients with {kind}, but must not"
