@@ -78,7 +78,7 @@ def _serials(keystore: Keystore, name: str) -> frozenset[int]:
     """The serial numbers of the application's certificates. ``UsageError`` if there is
     no such application."""
     folder = application.folder_of(keystore, name)
-    # which has only a certificate
+    # Prometheus has only a certificate, and no record.
     if name != PROMETHEUS or not revocation.serials_in(folder):
         application.find(keystore, name)
     return revocation.serials_in(folder)
@@ -112,13 +112,9 @@ def _reasons_against(
 
     ``resumes``: it was, to some of the members, by a run that was killed.
     """
-    if own := [
-        setting
-        for setting in REVOCATION_SETTINGS.values()
-        if setting in run.config.cluster.settings
-    ]:
+    if setting := shut_out.setting_of_own_list(run):
         yield Refused(
-            f"cluster.settings has a {own[0]} of your own",
+            f"cluster.settings has a {setting} of your own",
             hint=(
                 "add the certificate to that list yourself; or remove the setting, then"
                 " run inv deploy"
@@ -144,7 +140,7 @@ def _test(run: Run, name: str) -> str:
     has_key = (folder / "client-key.pem").exists()
 
     def errors(host: Host) -> Iterator[str]:
-        at = run.config.member(host.name).for_clients
+        at = host.member.for_clients
         if has_key and not handshake.check_access(host, at, revoked).refusal:
             yield f"{host.name} still accepts the certificate of {name}"
         if why := handshake.check_access(host, at, good).refusal:

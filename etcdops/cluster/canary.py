@@ -23,18 +23,18 @@ from etcdops.runs.run import Run
 from etcdops.ssh import by_line
 
 PREFIX = "/etcdops/canary/"
-# seconds between two writes; with the start of etcdctl that makes about ten writes a
-# second
+# Seconds between two writes. With the time that etcdctl needs to start, there are about
+# ten writes a second.
 PAUSE = 0.05
 FIRST_WRITE = 12.0  # seconds within which the first write must succeed
 LAST_WRITE = 30.0  # seconds that the last write and the deletion of the key may take
 LOCK_GAP = 10.0  # seconds after which Patroni gives up its lock: its retry_timeout
 DAY = 86400.0  # seconds
-# seconds after which a lock is lost that nobody renews, by default in Patroni; the
-# script has it, too
+# Seconds after which a lock is lost that nobody renews. This is Patroni's default, and
+# the script has it, too.
 LOCK_TTL = 30.0
-# a second; the unit of /proc/uptime, which the script reads because that starts no
-# process
+# The script reads the time from /proc/uptime, because that starts no process. There a
+# second has so many ticks.
 TICKS = 100
 
 
@@ -43,7 +43,7 @@ class Canary:
     one."""
 
     def __init__(self, run: Run, schemes: tuple[str, str] | None = None) -> None:
-        """``schemes``: http or https, first before and then after ``switch_scheme``."""
+        """``schemes``: http or https, before and after ``switch_scheme``."""
         self._run = run
         self._schemes = schemes
         self._switched = threading.Event()
@@ -122,9 +122,7 @@ class Canary:
     def _write(self) -> None:
         script = paths.parts("canary")
         usual = "https" if self._run.config.cluster.tls else "http"
-        now, later = (
-            self._endpoints(scheme) for scheme in self._schemes or (usual, usual)
-        )
+        now, later = map(self._endpoints, self._schemes or (usual, usual))
         # written from hosts that were lost; the script deletes them as well
         keys: list[str] = []
         while not self._stop.is_set():
@@ -312,16 +310,18 @@ class CanaryReport:
     def __str__(self) -> str:
         why = f" ({self.why})" if self.why else ""
         lost = f", at least {self.lost} LOST" if self.lost else ""
-        away = (
-            f"; no writes for {self.unwatched:.1f} s, because the canary's host did not"
-            " answer"
-        )
-        lock = f"; {self.lock}" if self.lock.seconds >= 2 else ""
-        return (
+        text = (
             f"{self.writes} writes, {self.failed} failed{why}, {self.retried} tried"
-            f" again{lost}; longest gap {self.gap:.2f} s, p99 {self.p99:.2f}"
-            f" s{away if self.unwatched >= 1 else ''}{lock}"
+            f" again{lost}; longest gap {self.gap:.2f} s, p99 {self.p99:.2f} s"
         )
+        if self.unwatched >= 1:
+            text += (
+                f"; no writes for {self.unwatched:.1f} s, because the canary's host did"
+                " not answer"
+            )
+        if self.lock.seconds >= 2:
+            text += f"; {self.lock}"
+        return text
 
 
 def longest_gap(writes: Sequence[Write]) -> float:

@@ -30,8 +30,8 @@ from etcdops.runs.run import Run
 from etcdops.ssh import Host, retry_if_lost
 
 POLL = 0.2  # seconds between two looks at the members, if they answer quickly
-# after a slow look, the pause is as long as the look, up to this: busy hosts are asked
-# less often
+# After a slow look, the pause is as long as the look, up to so many seconds. So busy
+# hosts are asked less often.
 MAX_POLL = 1.0
 ALARM_HINTS = {
     etcdctl.NOSPACE: "inv space frees space and clears the alarm",
@@ -39,8 +39,8 @@ ALARM_HINTS = {
 }
 FIRST_MESSAGE = 2.0  # seconds of waiting before the operator is told why
 NEXT_MESSAGE = 5.0  # seconds between two such messages
-# seconds for which the cluster must stay healthy: a member may fail right after it has
-# come up
+# Seconds for which the cluster must stay healthy, because a member may fail right after
+# it has come up.
 SETTLE = 1.0
 # The same for a member that has ended by itself before. systemd starts it again after
 # five seconds, so one look before that shows whether it has ended.
@@ -170,13 +170,11 @@ def wait_healthy(
         return [Reason(f"healthy now; it must stay so for {settle:g} s")]
 
     def pause() -> float:
+        if healthy_since is None:
+            return POLL
         # One look at the end of that time is enough: etcd.service starts a failed
         # member again after five seconds.
-        return (
-            POLL
-            if healthy_since is None
-            else max(healthy_since + settle - time.monotonic(), 0.0)
-        )
+        return max(healthy_since + settle - time.monotonic(), 0.0)
 
     return wait_until(
         run, lambda: run.fleet.try_all(look), missing, seconds=seconds, pause=pause

@@ -125,7 +125,7 @@ def keys(
 
 def count_keys(run: Run, prefix: str, *, in_hex: bool = False) -> None:
     """Print how many keys begin with ``prefix``."""
-    first, end = _key_range(parse_key(prefix, in_hex), b"")
+    first, end = _key_range(parse_key(prefix, in_hex))
     number = KeyClient(run).send("get --count-only", first, end).get("count", 0)
     run.emit({"count": number}, str(number))
 
@@ -187,7 +187,7 @@ def show_value(
 
 def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -> None:
     """Print the keys that begin with ``prefix``, with their values."""
-    first, end = _key_range(parse_key(prefix, in_hex), b"")
+    first, end = _key_range(parse_key(prefix, in_hex))
     show_all(run, KeyClient(run).read(first, end, revision), in_hex=in_hex)
 
 
@@ -378,9 +378,10 @@ def _write(run: Run, command: str, key: bytes, *value: bytes) -> dict[str, Any]:
         ) from None
 
 
-def _key_range(prefix: bytes, after: bytes) -> tuple[bytes, bytes]:
+def _key_range(prefix: bytes, after: bytes = b"") -> tuple[bytes, bytes]:
     """The first key to list, and the first one beyond ``prefix``."""
-    return max(prefix or b"\0", after + b"\0" if after else b""), range_end(prefix)
+    # No key is empty, and a zero byte behind a key makes the next possible one.
+    return max(prefix, after + b"\0"), range_end(prefix)
 
 
 class KeyClient:
@@ -421,14 +422,10 @@ class KeyClient:
         and values may have any bytes, and `ps` does not show them.
         """
         lines = [*conditions, "", *requests, "", "", ""]
-        # their answers may take long to arrive
-        only_reads = all(request.startswith("get ") for request in requests)
-        timeout = (
-            None
-            if only_reads
-            else min(WRITE_TIMEOUT, self._run.config.ssh.command_timeout)
-        )
         text = "\n".join(lines).encode()
+        timeout = None  # the answer to a read may take long to arrive
+        if not all(request.startswith("get ") for request in requests):
+            timeout = min(WRITE_TIMEOUT, self._run.config.ssh.command_timeout)
         try:
             done = run_etcdctl(
                 self._run,
@@ -442,7 +439,7 @@ class KeyClient:
             # without etcdctl's log
             failed.message = failed.message.partition(': {"')[0]
             raise
-        try:
+        with suppress(ValueError, LookupError, TypeError, AttributeError):
             said = json.loads(done.stdout)
             answers = [
                 answer
@@ -450,20 +447,13 @@ class KeyClient:
                 for answer in response["Response"].values()
             ]
             refused = conditions and not said.get("succeeded")
-            understood = done.rc == 0 and len(answers) == (
-                0 if refused else len(requests)
-            )
-        except (ValueError, LookupError, TypeError, AttributeError):
-            understood = False
-        if not understood:
-            message = reason(done.stderr, done.rc)
-            if denied := self._run.credentials.denial(message):
-                raise denied
-            known = (hint for text, hint in HINTS.items() if text in message)
-            raise OpsError(
-                message, hint="" if done.rc == 127 else next(known, "inv status")
-            )
-        return answers
+            expected = 0 if refused else len(requests)
+            if done.rc == 0 and len(answers) == expected:
+                return answers
+        message = reason(done.stderr, done.rc)
+        known = (hint for text, hint in HINTS.items() if text in message)
+        hint = "" if done.rc == 127 else next(known, "inv status")
+        raise self._run.credentials.denial(message) or OpsError(message, hint=hint)
 
     def read(self, first: bytes, end: bytes, revision: int = 0) -> Iterator[KeyValue]:
         """The keys from ``first`` to before ``end``, in order, as they were at
@@ -537,16 +527,13 @@ def run_etcdctl(
     already.
     """
     flags = {word.partition("=")[0] for word in words}
-    own = (
-        []
-        if "--endpoints" in flags
-        else [f"--endpoints={','.join(run.config.client_urls)}"]
-    )
+    if "--endpoints" not in flags:
+        words = [f"--endpoints={','.join(run.config.client_urls)}", *words]
     user = Credentials() if "--user" in flags else run.credentials
 
     def work(host: Host) -> Completed:
         return host.run_with_credentials(
-            script, *own, *words, user=user, stdin=stdin, check=False, **how
+            script, *words, user=user, stdin=stdin, check=False, **how
         )
 
     return run.fleet.on(name, work)

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from etcdops.answers import Answers
 from etcdops.cluster import health_gate
 from etcdops.errors import Reason, Unhealthy
-from etcdops.etcd.cluster_health import Views, quorum
+from etcdops.etcd.cluster_health import Views, quorum, statuses_of
 from etcdops.etcd.etcdctl import parse_hashkv
 from etcdops.hosts import script_report
 from etcdops.hosts.run_etcdctl import run_client
@@ -131,6 +131,15 @@ def compare(by_member: DataByMember, revision: int) -> Comparison:
     )
 
 
+@dataclass(frozen=True)
+class DataAtRevision:
+    """``compacted``: to which revisions the members that were asked are compacted."""
+
+    revision: int
+    by_member: DataByMember
+    compacted: set[int | None]
+
+
 def collect(run: Run, known: Views | None = None) -> tuple[int, DataByMember]:
     """Ask every member what it holds at the newest revision that all of them have;
     returns that revision as well.
@@ -140,36 +149,33 @@ def collect(run: Run, known: Views | None = None) -> tuple[int, DataByMember]:
     they have answered a moment ago.
     """
     if known:
-        revision, by_member, compacted = _ask_all(run, known)
-        if len(compacted) == 1 and None not in compacted:
-            return revision, by_member
-    revision, by_member, _ = health_gate.wait_until(
+        data = _ask_all(run, known)
+        if len(data.compacted) == 1 and None not in data.compacted:
+            return data.revision, data.by_member
+
+    def look() -> DataAtRevision:
+        views = run.fleet.try_all(lambda host: health_gate.ask(host, "status members"))
+        return _ask_all(run, views)
+
+    waits = Reason("the members are compacted to different revisions")
+    data = health_gate.wait_until(
         run,
-        lambda: _ask_all(
-            run, run.fleet.try_all(lambda host: health_gate.ask(host, "status members"))
-        ),
-        lambda answers: (
-            []
-            if len(answers[2]) <= 1
-            else [Reason("the members are compacted to different revisions")]
-        ),
-        enough=lambda answers: len(answers[2] - {None}) <= 1,
+        look,
+        lambda data: [waits] if len(data.compacted) > 1 else [],
+        enough=lambda data: len(data.compacted - {None}) <= 1,
     )
-    return revision, by_member
+    return data.revision, data.by_member
 
 
-def _ask_all(run: Run, views: Views) -> tuple[int, DataByMember, set[int | None]]:
-    """The newest revision in all ``views``, what the members hold there, and to which
-    revisions they are compacted."""
-    revisions = {
-        name: view.status.revision for name, view in views.items() if view.status
-    }
-    if not revisions:
+def _ask_all(run: Run, views: Views) -> DataAtRevision:
+    """What the members hold at the newest revision that is in all ``views``."""
+    statuses = statuses_of(views)
+    if not statuses:
         if not views:
             views.raise_errors()
         raise Unhealthy("no member reports its revision", hint="inv status")
-    revision = min(revisions.values())
-    answers = run.fleet.try_all(lambda host: ask(host, revision), revisions)
+    revision = min(status.revision for status in statuses.values())
+    answers = run.fleet.try_all(lambda host: ask(host, revision), statuses)
     errors = views.errors | answers.errors
     by_member = Answers(
         {
@@ -177,7 +183,8 @@ def _ask_all(run: Run, views: Views) -> tuple[int, DataByMember, set[int | None]
             for name in views.names
         }
     )
-    return revision, by_member, {answer.compact_revision for answer in answers.values()}
+    compacted = {answer.compact_revision for answer in answers.values()}
+    return DataAtRevision(revision, by_member, compacted)
 
 
 def check_same(run: Run, views: Views) -> None:
@@ -186,7 +193,7 @@ def check_same(run: Run, views: Views) -> None:
     Nothing is compared while the members run different releases: before 3.4.33 and
     3.5.14, etcd's hash covers deleted keys as well.
     """
-    if len({view.status.version for view in views.values() if view.status}) > 1:
+    if len({status.version for status in statuses_of(views).values()}) > 1:
         return
     revision, by_member = collect(run, views)
     result = compare(by_member, revision)

@@ -57,10 +57,10 @@ def steps(
     that another copy of pki.dir has issued."""
     if not run.config.cluster.tls:
         return []
-    revocation = revocation_of(run, [name], own)
-    sent = _list_changes(run, others, is_known=not revocation.lines)
+    revoking = revocation_of(run, [name], own)
+    sent = _list_changes(run, others, is_known=not revoking.lines)
     return [
-        revocation,
+        revoking,
         Step(
             [f"{host}  {paths.REVOKED}" for host in sent],
             lambda: host_changes.push(run, _list_changes(run, others)),
@@ -120,8 +120,10 @@ def of_other_copy(run: Run, fact: HostFacts) -> frozenset[int]:
 def note_other_copies(run: Run, facts: Iterable[HostFacts]) -> None:
     """Record the certificates that another copy of pki.dir has issued for members, so
     that they are revoked with the member."""
+    if not run.config.cluster.tls:
+        return
     pki = run.keystore.folder
-    for fact in facts if run.config.cluster.tls else ():
+    for fact in facts:
         if serials := of_other_copy(run, fact):
             with atomic_file.locked(pki):
                 revocation.note_serials(pki / MEMBERS / fact.name, serials)
@@ -203,6 +205,17 @@ def can_issue(run: Run) -> bool:
     return all(ca and ca.key_pem for _, ca in run.keystore.cas())
 
 
+def setting_of_own_list(run: Run) -> str:
+    """The setting with which the operator names a revocation list, '' if there is none.
+
+    etcd reads that list then, and not ours.
+    """
+    for setting in REVOCATION_SETTINGS.values():
+        if setting in run.config.cluster.settings:
+            return setting
+    return ""
+
+
 def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
     """Say which members read the list only after a restart, because they were started
     before both of their ports had one, and whether their release ignores it.
@@ -219,13 +232,9 @@ def warn_of_old_members(run: Run, name: str, others: Facts) -> None:
                 f"etcd {version} {bug.what}, so those of {name} still give access; inv"
                 f" upgrade --to={bug.fixed_in}, or newer, ends that"
             )
-    if own := [
-        setting
-        for setting in REVOCATION_SETTINGS.values()
-        if setting in run.config.cluster.settings
-    ]:
+    if setting := setting_of_own_list(run):
         run.ui.warn(
-            f"cluster.settings has a {own[0]} of your own: add the certificates of"
+            f"cluster.settings has a {setting} of your own: add the certificates of"
             f" {name} to it, from {run.config.pki.dir}/revoked"
         )
     old = [

@@ -13,8 +13,8 @@ from etcdops.etcd.messages import is_damage
 from etcdops.hosts import apply
 from etcdops.runs.run import Run
 
-# seconds for a member to answer its peers; it takes nearly as long if one of them is
-# away
+# Seconds that a member gets to answer its peers. It takes nearly as long if one of them
+# is away.
 FIRST_ANSWER = 8
 MESSAGE_AFTER = 5  # seconds of waiting before the operator is told so
 
@@ -85,7 +85,6 @@ def start_first(
     if len(stopped) < 2:
         return []
     old = [name for name in stopped if name in with_data]
-    new = sorted(
-        {*stopped} - {*old}, key=lambda name: config.member(name).for_peers.url("https")
-    )
+    new = [name for name in stopped if name not in with_data]
+    new.sort(key=lambda name: config.member(name).for_peers.url("https"))
     return [*old, *new[:1]]
