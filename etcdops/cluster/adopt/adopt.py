@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import posixpath
 import stat
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
 from etcdops import atomic_file, file_encoding, output, paths
+from etcdops.atomic_file import NewFile
 from etcdops.cluster import deploy
 from etcdops.cluster.adopt import certificates, config_yaml, differences, refusals
 from etcdops.cluster.adopt.certificates import FoundCertificates
@@ -40,6 +41,9 @@ from etcdops.pki.revocation import SERIALS
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
+OTHER_FILE = "use another file: inv -f FILE adopt --hosts=..., or set ETCDOPS_CONFIG"
+PURPOSES = {"server": "clients", "peer": "peers"}  # of a CA, by what it issues
+
 
 def adopt(run: Run, hosts: str, name: str) -> None:
     """``hosts``: some or all hosts of the cluster, separated by commas. ``name``: for a
@@ -52,7 +56,7 @@ def adopt(run: Run, hosts: str, name: str) -> None:
         _report_deployed(run, old, running)
         return
     plan = _decide(config, old, running, name, ssh_user, run.now())
-    if not run.dry_run and not plan.is_empty:
+    if plan.written and not run.dry_run:
         run.record_plan(plan.lines())
         _write(run, old, plan)
     changes, trouble = _preview_deploy(run, plan)
@@ -81,42 +85,37 @@ class Adoption:
         return self.members[0].manager
 
     @property
-    def is_empty(self) -> bool:
-        return not (self.text or self.files or self.records)
+    def written(self) -> list[tuple[str, str]]:
+        """The files to write, each with its place: 'here', or the name of a host."""
+        files = [("here", str(self.config.path))] if self.text else []
+        for name in sorted(self.files):
+            files.append(("here", f"{self.config.pki.dir}/{name}"))
+        return files + [(name, paths.ADOPTED) for name in self.records]
 
     def lines(self) -> list[str]:
-        lines = [f"here  write {self.config.path}"] if self.text else []
-        lines += [
-            f"here  write {self.config.pki.dir}/{name}" for name in sorted(self.files)
-        ]
-        return lines + [f"{name}  write {paths.ADOPTED}" for name in self.records]
+        return [f"{place}  write {path}" for place, path in self.written]
 
-    def ca_key_lines(self) -> list[str]:
+    def ca_key_lines(self) -> Iterator[str]:
         """Where the key of each CA was found, and what to do about it."""
-        lines: list[str] = []
         if self.manager:  # it renews the certificates, and needs the key where it is
-            return lines
-        folder = self.config.pki.dir
+            return
         for ca in self.certificates.cas:
-            purpose = " and ".join(
-                {"server": "clients", "peer": "peers"}[role] for role in ca.roles
-            )
-            if not ca.key_at:
-                lines.append(
+            purpose = " and ".join(PURPOSES[role] for role in ca.roles)
+            key = f"{self.config.pki.dir}/{ca.stem}-key.pem"
+            place, _, path = ca.key_at.partition(":")
+            if not place:
+                yield (
                     f"the key of the CA for {purpose} was not found: the present"
                     " certificates stay, and expire on"
                     f" {min(self.certificates.kept.values()):%Y-%m-%d}; put the key"
-                    f" into {folder}/{ca.stem}-key.pem, so that deploy can issue new"
-                    " ones"
+                    f" into {key}, so that deploy can issue new ones"
                 )
-            elif not ca.key_at.startswith("pki.dir:"):
-                host, _, path = ca.key_at.partition(":")
-                lines.append(
-                    f"the key of the CA for {purpose} is in {folder}/{ca.stem}-key.pem"
-                    f" now; delete the copy on {host}, unless somebody signs with it,"
-                    f" as Kubespray does for new nodes: shred -u {path}"
+            elif place != "pki.dir":
+                yield (
+                    f"the key of the CA for {purpose} is in {key} now; delete the copy"
+                    f" on {place}, unless somebody signs with it, as Kubespray does for"
+                    f" new nodes: shred -u {path}"
                 )
-        return lines
 
     def document(
         self, deploy: Mapping[str, Sequence[str]], *, dry_run: bool
@@ -128,13 +127,13 @@ class Adoption:
             for difference in of_member:
                 left.setdefault(difference, []).append(name)
         return {
-            "adopted": not dry_run or self.is_empty,
+            "adopted": not (dry_run and self.written),
             "config": str(self.config.path),
             "cluster": self.config.cluster.name,
             "version": self.config.cluster.version,
             "tls": self.config.cluster.tls,
             "members": [describe(member) for member in self.members],
-            "written": [line.partition("  write ")[2] for line in self.lines()],
+            "written": [path for _, path in self.written],
             "left": [
                 {"what": what, "why": why, "members": names}
                 for (what, why), names in left.items()
@@ -187,9 +186,8 @@ def adopted_conf(config: Config, member: RunningMember) -> bytes:
     }
     until = "" if member.manager else " until `inv deploy` has taken it over"
     head = f"# Written by `inv adopt`: how it runs{until}. Delete it to give that up.\n"
-    return (
-        head + "".join(f"{name}={value}\n" for name, value in values.items() if value)
-    ).encode()
+    lines = "".join(f"{name}={value}\n" for name, value in values.items() if value)
+    return (head + lines).encode()
 
 
 def _read(run: Run) -> str:
@@ -217,10 +215,7 @@ def _first_config(old: OldConfig, hosts: str) -> tuple[Config, str]:
             raise Refused(
                 f"{old.path} describes another cluster ({addresses}), and was not"
                 " changed",
-                hint=(
-                    "use another file: inv -f FILE adopt --hosts=..., or set"
-                    " ETCDOPS_CONFIG"
-                ),
+                hint=OTHER_FILE,
             )
         return config, ""
     if not words:
@@ -234,15 +229,13 @@ def _first_config(old: OldConfig, hosts: str) -> tuple[Config, str]:
         words = [word.rpartition("@")[2] for word in words]
         ssh = config.ssh.model_copy(update={"user": user})
         config = config.model_copy(update={"ssh": ssh})
-    return (
-        config.model_copy(update={"members": [_member(word, word) for word in words]}),
-        user,
-    )
+    members = [_member(word, word) for word in words]
+    return config.model_copy(update={"members": members}), user
 
 
-def _member(name: str, address: str, ssh: str = "", **more: Any) -> Member:
+def _member(name: str, address: str, **more: Any) -> Member:
     """A member that need not be valid: config.yaml is checked as a whole later."""
-    return Member.model_construct(name=name, address=address, ssh=ssh, **more)
+    return Member.model_construct(name=name, address=address, **more)
 
 
 def _find_members(run: Run) -> list[RunningMember]:
@@ -260,12 +253,8 @@ def _find_members(run: Run) -> list[RunningMember]:
         run.ui.step(f"Look at {', '.join(missing)}, too")
         running += _ask(run, [_member(address, address) for address in missing])
         running.sort(key=lambda member: member.name)
-    refuse(
-        [
-            *(reason for member in running for reason in refusals.of_member(member)),
-            *refusals.of_cluster(running),
-        ]
-    )
+    reasons = [reason for member in running for reason in refusals.of_member(member)]
+    refuse([*reasons, *refusals.of_cluster(running)])
     return running
 
 
@@ -346,18 +335,14 @@ def _decide(
     cluster."""
     if running[0].uses_tls:
         running = certificates.without_unnamed_addresses(running, _read_pki(config))
-    members = _describe_members(config if old.has("members") else None, running)
-    addresses, actual = (
-        [member.for_peers.host for member in those]
-        for those in (config.members, members)
-    )
+    members = _describe_members(config.members if old.has("members") else [], running)
+    addresses = [member.for_peers.host for member in config.members]
+    actual = [member.for_peers.host for member in members]
     if old.has("members") and set(addresses) != set(actual):
         raise Refused(
             f"{old.path} describes another cluster ({', '.join(addresses)}) than the"
             f" one that runs ({', '.join(actual)}), and was not changed",
-            hint=(
-                "use another file: inv -f FILE adopt --hosts=..., or set ETCDOPS_CONFIG"
-            ),
+            hint=OTHER_FILE,
         )
     text = old.text
     # A deploy that was interrupted has written the files already.
@@ -391,27 +376,24 @@ def _decide(
 
 
 def _describe_members(
-    config: Config | None, running: Sequence[RunningMember]
+    configured: Sequence[Member], running: Sequence[RunningMember]
 ) -> list[Member]:
     """The members for config.yaml: named as in the cluster, and reached as this run has
     reached them."""
-    known = {member.name: member for member in config.members} if config else {}
+    known = {member.name: member for member in configured}
     members = []
     for member in running:
-        old = known.get(member.host) or _member(
-            "", "", "" if member.host == member.client_address else member.host
-        )
-        names = (
-            old.names
-            if old.names is not None
-            else certificates.other_names(member, running) or None
-        )
+        ssh = "" if member.host == member.client_address else member.host
+        old = known.get(member.host) or _member("", "", ssh=ssh)
+        names = old.names
+        if names is None:
+            names = certificates.other_names(member, running) or None
         is_apart = member.address != member.client_address
         members.append(
             _member(
-                member.name,
-                member.client_address,
-                old.ssh,
+                name=member.name,
+                address=member.client_address,
+                ssh=old.ssh,
                 port=old.port,
                 names=names,
                 client_port=HostPort.of(member.client_url).port,
@@ -443,31 +425,23 @@ def _write(run: Run, old: OldConfig, plan: Adoption) -> None:
     if plan.files:
         run.ui.step(f"Write {plan.config.pki.dir}")
         atomic_file.secret_folder(folder)
+        new = [
+            NewFile(folder / name, data, 0o600 if name.endswith("-key.pem") else 0o644)
+            for name, data in plan.files.items()
+        ]
         with atomic_file.locked(folder):
-            atomic_file.write(
-                [
-                    atomic_file.NewFile(
-                        folder / name,
-                        data,
-                        0o600 if name.endswith("-key.pem") else 0o644,
-                    )
-                    for name, data in plan.files.items()
-                ]
-            )
+            atomic_file.write(new)
     if plan.text:
         run.ui.step(f"Write {old.path}")
         path = old.path.resolve()
-        mode, before = (
-            (stat.S_IMODE(path.stat().st_mode), path.read_bytes())
-            if path.exists()
-            else (0o644, b"")
-        )
-        new = [atomic_file.NewFile(path, file_encoding.encode(plan.text, before), mode)]
+        mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
+        before = path.read_bytes() if path.exists() else b""
+        new = [NewFile(path, file_encoding.encode(plan.text, before), mode)]
         copy = path.with_name(f"{path.name}.before-adopt")
         # a second run must not replace the operator's file by ours
         if old.text.strip() and not copy.exists():
             run.ui.line(f"as it was: {copy}")
-            new.insert(0, atomic_file.NewFile(copy, before, mode))
+            new.insert(0, NewFile(copy, before, mode))
         with atomic_file.locked(path.parent):
             atomic_file.write(new)
     if plan.records:
@@ -501,12 +475,10 @@ def _preview_deploy(run: Run, plan: Adoption) -> tuple[dict[str, Sequence[str]],
 
 def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> None:
     if run.dry_run:
-        for line in plan.lines():
+        for line in plan.lines() or ["nothing to do"]:
             run.ui.result(line)
         for line in plan.text.splitlines():
             run.ui.data(f"    {line}")
-        if plan.is_empty:
-            run.ui.result("nothing to do")
     if left := output.group_by_line(plan.differences):
         run.ui.result("left behind, or other after the first deploy:")
         for line in left:
@@ -518,7 +490,7 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
         for line in output.group_by_line(changes):
             run.ui.result(f"    {line}")
     if not run.dry_run:
-        done = "nothing to do: adopted already" if plan.is_empty else "adopted"
+        done = "adopted" if plan.written else "nothing to do: adopted already"
         cluster = plan.config.cluster
         size = output.count(len(plan.members), "member")
         version = plan.members[0].version

@@ -8,7 +8,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 
-from etcdops.cluster.adopt.running_etcd import CERTIFICATE_SETTINGS, RunningMember
+from etcdops.cluster.adopt.running_etcd import (
+    CA_SETTINGS,
+    CERTIFICATE_SETTINGS,
+    RunningMember,
+)
 from etcdops.config.types import ANY, certificate_name
 from etcdops.errors import Refused
 from etcdops.pki import revocation
@@ -16,8 +20,6 @@ from etcdops.pki.ca import CA, LeafRequest, Pair, Role
 from etcdops.pki.folder import CLIENT_CA, MEMBERS, PEER_CA
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.pki.revocation import SERIALS
-
-CA_SETTINGS = {CLIENT_CA: "trusted-ca-file", PEER_CA: "peer-trusted-ca-file"}
 
 
 @dataclass(frozen=True)
@@ -70,29 +72,26 @@ def find(
             continue
         for role in issuer.roles:
             for member in members:
-                stem = f"members/{member.name}/{role}"
+                stem = f"{MEMBERS}/{member.name}/{role}"
                 pair = _pair(member, role)
-                if why := issuer.ca.why_unusable(
-                    pair, LeafRequest(role, member.name, member.own_addresses), now
-                ):
+                request = LeafRequest(role, member.name, member.own_addresses)
+                if why := issuer.ca.why_unusable(pair, request, now):
                     refusals.append(_unusable(member, role, why, issuer.stem))
                 copy(stem, pair)
-                kept[f"{stem}.pem"] = inspect(
-                    pki.get(f"{stem}.pem", pair.certificate_pem)
-                ).not_after
+                in_use = pki.get(f"{stem}.pem", pair.certificate_pem)
+                kept[f"{stem}.pem"] = inspect(in_use).not_after
         # etcdctl uses the server certificate, too, as in the guide
         if "server" in issuer.roles:
             copy("client", _pair(members[0], "server"))
             for member in members:
-                copy(f"members/{member.name}/client", _pair(member, "server"))
+                copy(f"{MEMBERS}/{member.name}/client", _pair(member, "server"))
+    ca_files = [f"{stem}{end}" for stem in CA_SETTINGS for end in (".pem", "-key.pem")]
     refusals += [
         Refused(
             f"{name} in pki.dir belongs to another cluster",
             hint="move that folder away, or set another pki.dir",
         )
-        for name in (
-            f"{stem}{end}" for stem in CA_SETTINGS for end in (".pem", "-key.pem")
-        )
+        for name in ca_files
         if name in pki and files.get(name, b"").split() != pki[name].split()
     ]
     return FoundCertificates(files, tuple(cas), kept, tuple(refusals))
@@ -129,9 +128,7 @@ def _unnamed(member: RunningMember, roles: Sequence[Role]) -> Iterator[str]:
     for role in roles:
         with suppress(PemError):
             names = inspect(_pair(member, role).certificate_pem).sans
-            yield from (
-                address for address in member.listens_on if address not in {ANY, *names}
-            )
+            yield from set(member.listens_on) - {ANY, *names}
 
 
 def _cannot_issue(
@@ -160,10 +157,10 @@ def other_names(member: RunningMember, members: Sequence[RunningMember]) -> list
     names = set[str]()
     for certificate, _ in CERTIFICATE_SETTINGS.values():
         with suppress(PemError):
-            names |= set(inspect(member.file_content(certificate)).sans)
+            names.update(inspect(member.file_content(certificate)).sans)
     for other in members:  # the guide has one certificate for all hosts
         names -= LeafRequest("server", other.name, other.own_addresses).sans
-    return sorted(name for name in names if _is_dialled(name))
+    return sorted(filter(_is_dialled, names))
 
 
 def _is_dialled(name: str) -> bool:

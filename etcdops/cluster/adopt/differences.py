@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from etcdops import paths
-from etcdops.cluster.adopt.effective_settings import as_flag
+from etcdops.cluster.adopt.effective_settings import NOT_SETTINGS, as_flag
 from etcdops.cluster.adopt.kept_settings import (
     OWN_LIMITS,
     common_settings,
@@ -87,9 +87,8 @@ def find(
 
 def _new_settings(config: Config, members: Sequence[RunningMember]) -> Iterator[Pair]:
     """The defaults of deploy that nobody has set yet."""
-    given = {
-        name for member in members for name in member.settings.values
-    } | config.cluster.settings.keys()
+    given = {name for member in members for name in member.settings.values}
+    given.update(config.cluster.settings)
     defaults = default_settings(members[0].version)
     added = [f"{name} {value}" for name, value in defaults.items() if name not in given]
     if added:
@@ -108,9 +107,8 @@ def _settings(
     yield from member.settings.ignored.items()
     for name, value in member.settings.values.items():
         common = most_common(members, name)
-        wanted = as_flag(
-            flags.with_unit(name, config.cluster.settings.get(name, common))
-        )
+        configured = config.cluster.settings.get(name, common)
+        wanted = as_flag(flags.with_unit(name, configured))
         why = why_dropped(name, value, member.version)
         if not why and value != wanted and not MANAGED_SETTINGS.fullmatch(name):
             why = f"config.yaml has {wanted}"
@@ -126,12 +124,8 @@ def _settings(
     for name, value in common_settings(members).items():
         wanted = as_flag(config.cluster.settings.get(name, value))
         if name not in member.settings.values:
-            why = (
-                "because most members have it"
-                if wanted == value
-                else "because config.yaml has it"
-            )
-            yield f"{name} {wanted}", f"will be added, {why}"
+            source = "most members have" if wanted == value else "config.yaml has"
+            yield f"{name} {wanted}", f"will be added, because {source} it"
 
 
 def _urls(member: RunningMember, wanted: Member) -> Iterator[Pair]:
@@ -142,7 +136,7 @@ def _urls(member: RunningMember, wanted: Member) -> Iterator[Pair]:
         "listen-peer-urls": [wanted.peer_listener(scheme)],
     }
     for setting, new in new_urls.items():
-        for url in filter(None, member.settings.get(setting).split(",")):
+        for url in member.settings.urls(setting):
             at_all_addresses = (
                 HostPort.of(url)._replace(host=ANY).url(url.partition(":")[0])
             )
@@ -169,13 +163,9 @@ def _unit(config: Config, member: RunningMember) -> Iterator[Pair]:
 
 def _variables(config: Config, member: RunningMember) -> Iterator[Pair]:
     """Variables of its process, by name only: their values may be secrets."""
-    own = {"ETCD_UNSUPPORTED_ARCH"} & member.environ.keys()
-    wanted = set(
-        re.findall(
-            r"(\w+)=",
-            str(config.cluster.unit.get("Service", {}).get("Environment", "")),
-        )
-    )
+    own = NOT_SETTINGS & member.environ.keys()
+    environment = config.cluster.unit.get("Service", {}).get("Environment", "")
+    wanted = set(re.findall(r"(\w+)=", str(environment)))
     for name in sorted({*member.other_variables, *own} - SET_BY_SYSTEMD - wanted):
         yield (
             f"variable {name}",

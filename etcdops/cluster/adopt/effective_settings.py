@@ -49,6 +49,10 @@ class EffectiveSettings:
     def get(self, name: str, default: str = "") -> str:
         return self.values.get(name, default)
 
+    def urls(self, name: str) -> list[str]:
+        """The items of a flag that has commas between them."""
+        return [url for url in self.get(name).split(",") if url]
+
     def is_true(self, name: str) -> bool:
         """Whether a flag is set to true, in one of Go's spellings."""
         return self.get(name).lower() in {"true", "1", "t"}
@@ -72,16 +76,13 @@ def read(
         for name, value in {**variables, **_parse_flags(argv)}.items()
     }
     if text is None:
-        known = flags.known(version)
         ignored = {
             name: "etcd does not know it"
             for name in variables
-            if known and name not in known and not MANAGED_SETTINGS.fullmatch(name)
+            if is_unknown(name, version)
         }
-        return EffectiveSettings(
-            {name: value for name, value in given.items() if name not in ignored},
-            ignored,
-        )
+        used = {name: value for name, value in given.items() if name not in ignored}
+        return EffectiveSettings(used, ignored)
     ignored = {
         name: "etcd ignores it, because it has a configuration file"
         for name in given
@@ -107,6 +108,12 @@ def read(
                 value = int(value)  # Helm writes large numbers as 8.589934592e+09
             values[name] = _with_small_scheme(as_flag(duration_from_file(name, value)))
     return EffectiveSettings(values, ignored)
+
+
+def is_unknown(name: str, version: str) -> bool:
+    """Whether it is certain that this release has no such setting."""
+    known = flags.known(version)
+    return bool(known) and name not in known and not MANAGED_SETTINGS.fullmatch(name)
 
 
 def _parse_flags(argv: Sequence[str]) -> dict[str, str]:
@@ -148,5 +155,5 @@ def _with_small_scheme(value: str) -> str:
 def as_flag(value: Any) -> str:
     """A value of a YAML file as the text of a flag."""
     if isinstance(value, list):
-        return ",".join(as_flag(item) for item in value)
+        return ",".join(map(as_flag, value))
     return shown(value)

@@ -6,15 +6,16 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+from etcdops.cluster.adopt.effective_settings import is_unknown
 from etcdops.cluster.adopt.running_etcd import RunningMember, most_common, unit_lines
 from etcdops.config.settings import MANAGED_SETTINGS
-from etcdops.etcd import flags
 
 # log outputs that are no files
 STREAMS = {"default", "stderr", "stdout", "systemd/journal"}
 # Settings of a unit that mean the same in the unit of etcdops
 LIMITS = re.compile(
-    r"(Memory|CPU|IO|Allowed|Startup|Tasks|NUMA)[A-Za-z]+|Nice|Slice|Limit[A-Z]+|OOMScoreAdjust|OOMPolicy"
+    "(Memory|CPU|IO|Allowed|Startup|Tasks|NUMA)[A-Za-z]+"
+    "|Nice|Slice|Limit[A-Z]+|OOMScoreAdjust|OOMPolicy"
 )
 # Why these settings, as NAME=VALUE, cannot stay
 DROPPED = {
@@ -47,7 +48,7 @@ def common_settings(members: Sequence[RunningMember]) -> dict[str, str]:
 def common_limits(members: Sequence[RunningMember]) -> dict[str, list[str]]:
     """``cluster.unit.Service`` for config.yaml: the limits that the units of all
     members have."""
-    first, *others = (_limits(member) for member in members)
+    first, *others = map(_limits, members)
     return {
         key: values
         for key, values in first.items()
@@ -78,7 +79,6 @@ def why_dropped(name: str, value: str, version: str) -> str:
     for setting, why in DROPPED.items():
         if re.match(setting, f"{name}={value}"):
             return why
-    known = flags.known(version)
-    if known and name not in known and not MANAGED_SETTINGS.fullmatch(name):
+    if is_unknown(name, version):
         return f"etcd {version} has no such setting"
     return ""

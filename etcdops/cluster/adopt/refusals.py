@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 from etcdops import paths
 from etcdops.cluster.adopt.running_etcd import (
+    CA_SETTINGS,
     CERTIFICATE_SETTINGS,
     EtcdHost,
     RunningMember,
@@ -128,13 +129,11 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
         etcd.client_url,
         host.etcdctl,
     ]
-    if unsafe := next(
-        (text for text in values if not SAFE_IN_SHELL.fullmatch(text)), ""
-    ):
+    if unsafe := [text for text in values if not SAFE_IN_SHELL.fullmatch(text)]:
         yield (
             (
-                f"{unsafe!r}: adopt does not accept spaces or special characters in a"
-                " path or URL"
+                f"{unsafe[0]!r}: adopt does not accept spaces or special characters in"
+                " a path or URL"
             ),
             "change it",
         )
@@ -211,11 +210,8 @@ def _urls(member: RunningMember) -> Iterator[Reason]:
             ),
         )
     port = HostPort.of(client_url).port
-    listens = [
-        HostPort.of(url).port
-        for url in member.settings.get("listen-client-urls").split(",")
-        if url
-    ]
+    urls = member.settings.urls("listen-client-urls")
+    listens = [HostPort.of(url).port for url in urls]
     if listens and port not in listens:
         yield (
             (
@@ -294,7 +290,7 @@ def _data(member: RunningMember) -> Iterator[Reason]:
         return
     # deploy changes the owner of the data, and follows no symlink: etcd could not read
     # what is behind one.
-    folders = (new, *(f"{old}/member{part}" for part in ("", "/wal", "/snap")))
+    folders = (new, f"{old}/member", f"{old}/member/wal", f"{old}/member/snap")
     links = {path: member.links[path] for path in folders if path in member.links}
     for path, target in links.items():
         yield (
@@ -310,9 +306,8 @@ def _data(member: RunningMember) -> Iterator[Reason]:
             f"its write-ahead log is in {log}, inside of {old}/member",
             f"stop this member; mv {log} {old}/wal; set wal-dir to {old}/wal; start it",
         )
-    if old == new or here.inode == there.inode:
-        return
-    if there.has_data:
+    # two paths with the same inode are one folder
+    if there.has_data and here.inode != there.inode:
         yield f"its data is in {old}, but {new} has data, too", f"mv {new} {new}.old"
 
 
@@ -378,7 +373,7 @@ def of_cluster(members: Sequence[RunningMember]) -> Iterator[Refused]:
             "some members serve clients with TLS, others without",
             hint="finish that change first",
         )
-    for setting in ("trusted-ca-file", "peer-trusted-ca-file"):
+    for setting in CA_SETTINGS.values():
         if len({member.file_content(setting).strip() for member in members}) > 1:
             yield Refused(
                 f"the members do not trust the same CA ({setting})",

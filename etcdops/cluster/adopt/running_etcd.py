@@ -7,6 +7,7 @@ import base64
 import ipaddress
 import posixpath
 import re
+import statistics
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
@@ -20,8 +21,10 @@ from etcdops.config.types import ANY, HostPort
 from etcdops.etcd.etcdctl import ClusterMember, View, parse_view
 from etcdops.hosts import script_report
 from etcdops.hosts.script_report import Row
+from etcdops.pki.folder import CLIENT_CA, PEER_CA
 
 DEFAULT_TOKEN = "etcd-cluster"  # etcd's own  # noqa: S105
+CA_SETTINGS = {CLIENT_CA: "trusted-ca-file", PEER_CA: "peer-trusted-ca-file"}
 CERTIFICATE_SETTINGS = {
     "server": ("cert-file", "key-file"),
     "peer": ("peer-cert-file", "peer-key-file"),
@@ -88,21 +91,17 @@ class EtcdProcess:
             self.argv, self.environ, self.config, self.version
         )
 
-    def file(self, setting: str) -> str:
-        """The absolute path that a setting names, '' if it is not set."""
-        return self._absolute(self.settings.get(setting))
-
-    def _absolute(self, path: str) -> str:
+    def file(self, setting: str, default: str = "") -> str:
+        """The absolute path that a setting or else ``default`` names, '' for none."""
+        path = self.settings.get(setting) or default
         return posixpath.normpath(posixpath.join(self.cwd, path)) if path else ""
 
     @property
     def data_dir(self) -> str:
         """The data directory; by default etcd uses NAME.etcd in the folder where it was
         started."""
-        settings = self.settings
-        return self._absolute(
-            settings.get("data-dir") or f"{settings.get('name', 'default')}.etcd"
-        )
+        name = self.settings.get("name", "default")
+        return self.file("data-dir", f"{name}.etcd")
 
     @property
     def wal_dir(self) -> str:
@@ -116,18 +115,14 @@ class EtcdProcess:
     @property
     def folders_to_look_at(self) -> list[str]:
         """Every folder where it has data, and the one where deploy will put it."""
-        return list(
-            dict.fromkeys(
-                [self.data_dir, paths.DATA_DIR, self.wal_dir, self.usual_wal_dir]
-            )
-        )
+        folders = [self.data_dir, paths.DATA_DIR, self.wal_dir, self.usual_wal_dir]
+        return list(dict.fromkeys(folders))
 
     @property
     def client_url(self) -> str:
         """The URL that it advertises to clients."""
-        return self.settings.get(
-            "advertise-client-urls", "http://localhost:2379"
-        ).split(",")[0]
+        urls = self.settings.get("advertise-client-urls", "http://localhost:2379")
+        return urls.split(",")[0]
 
     @property
     def uses_tls(self) -> bool:
@@ -136,18 +131,19 @@ class EtcdProcess:
     @property
     def tls_flags(self) -> str:
         """The flags with which etcdctl on its host reaches it."""
+        if not self.uses_tls:
+            return ""
         flags = {"cacert": "trusted-ca-file", "cert": "cert-file", "key": "key-file"}
-        tls = flags if self.uses_tls else {}
         return " ".join(
             f"--{flag}={path}"
-            for flag, setting in tls.items()
+            for flag, setting in flags.items()
             if (path := self.file(setting))
         )
 
     @property
     def certificate_files(self) -> list[str]:
         pairs = chain.from_iterable(CERTIFICATE_SETTINGS.values())
-        names = ["trusted-ca-file", "peer-trusted-ca-file", *pairs]
+        names = [*CA_SETTINGS.values(), *pairs]
         return list(dict.fromkeys(path for name in names if (path := self.file(name))))
 
 
@@ -197,14 +193,10 @@ class RunningMember(EtcdProcess):
     def listed(self) -> ClusterMember | None:
         """Its entry in the member list."""
         status = self.view.status
-        return next(
-            (
-                member
-                for member in self.view.members or ()
-                if status and member.id == status.member_id
-            ),
-            None,
-        )
+        for member in self.view.members or ():
+            if status and member.id == status.member_id:
+                return member
+        return None
 
     @property
     def name(self) -> str:
@@ -234,7 +226,7 @@ class RunningMember(EtcdProcess):
     @property
     def listens_on(self) -> list[str]:
         """The other addresses on which it serves clients, or only ``ANY``."""
-        urls = filter(None, self.settings.get("listen-client-urls").split(","))
+        urls = self.settings.urls("listen-client-urls")
         hosts = dict.fromkeys(map(host_of, urls))
         if hosts.keys() & {ANY, "::"}:
             return [ANY]
@@ -271,11 +263,8 @@ class RunningMember(EtcdProcess):
         """``wal_dir`` for config.yaml: a log that is on another disk than the data
         stays there."""
         log = self.wal_dir
-        return (
-            log
-            if self.has_log_elsewhere and self._differ("device", log, self.data_dir)
-            else ""
-        )
+        is_apart = self.has_log_elsewhere and self._differ("device", log, self.data_dir)
+        return log if is_apart else ""
 
     def _differ(self, what: Literal["device", "inode"], *folders: str) -> bool:
         """Whether two folders, if both are known, are on two devices, or are two
@@ -328,17 +317,18 @@ def _parse_process(
     """``files``: signs of tools that run etcd themselves."""
     pid, executable, user, cwd, service = fields
     own = {row[0]: row[2] for row in rows if len(row) == 3 and row[1] == pid}
-    argv, environ, unit_text = (
-        script_report.decode(own.get(kind, "")) for kind in ("argv", "environ", "text")
-    )
-    variables = environ.split("\n")
+
+    def text(kind: str) -> str:
+        return script_report.decode(own.get(kind, ""))
+
+    variables = text("environ").split("\n")
     return EtcdProcess(
         pid=int(pid),
         executable=executable,
         user=user,
         cwd=cwd,
         service=service,
-        argv=tuple(argv.split("\0")[:-1]),
+        argv=tuple(text("argv").split("\0")[:-1]),
         environ=dict(
             line.split("=", 1)
             for line in variables
@@ -347,24 +337,29 @@ def _parse_process(
         other_variables=tuple(
             line for line in variables if line and not line.startswith("ETCD")
         ),
-        config=script_report.decode(own["config"]) if "config" in own else None,
+        config=text("config") if "config" in own else None,
         unit={row[2]: row[3] for row in rows if row[:2] == ["unit", pid]},
-        unit_text=unit_text,
+        unit_text=text("text"),
         manager=_manager(files + own["cgroup"]) if "cgroup" in own else "",
         mounts=tuple(own.get("mounts", "").split()),
     )
 
 
 def _manager(signs: str) -> str:
-    return next(
-        (name for sign, name in MANAGERS.items() if sign in signs), "containerd"
-    )
+    for sign, name in MANAGERS.items():
+        if sign in signs:
+            return name
+    return "containerd"
 
 
 def parse_member(host: EtcdHost, process: EtcdProcess, text: str) -> RunningMember:
     """Parse the report of files/inspect-etcd.sh and files/etcd-status.sh."""
     rows = script_report.rows(text)
-    devices = {row[1]: row[2] for row in rows if row[0] == "member"}
+    devices = dict(script_report.of_kind(rows, "member"))
+    folders = {}
+    for path, content, inode in script_report.of_kind(rows, "data"):
+        device = devices.get(path, inode.partition(":")[0])
+        folders[path] = FolderOnDisk(content == "member", inode, device)
     return RunningMember(
         **vars(process),
         host=host.address,
@@ -373,13 +368,7 @@ def parse_member(host: EtcdHost, process: EtcdProcess, text: str) -> RunningMemb
         ),
         etcdctl=host.etcdctl,
         files=_contents(rows, "file"),
-        data_folders={
-            row[1]: FolderOnDisk(
-                row[2] == "member", row[3], devices.get(row[1], row[3].split(":")[0])
-            )
-            for row in rows
-            if row[0] == "data"
-        },
+        data_folders=folders,
         links=dict(script_report.of_kind(rows, "link")),
         keys=host.keys,
     )
@@ -403,5 +392,5 @@ def unit_lines(text: str) -> Iterator[tuple[str, str, str]]:
 
 
 def most_common(members: Sequence[RunningMember], setting: str) -> str:
-    values = [member.settings.get(setting) for member in members]
-    return max(values, key=values.count)
+    """The value that most members have; of two such values the first."""
+    return statistics.mode(member.settings.get(setting) for member in members)
