@@ -26,7 +26,9 @@ for name; do
     report "role $name" "$(ask --write-out=json role get "$name" 2>/dev/null)"
 done
 """
-READ, READWRITE = 0, 2  # as etcd numbers them
+# as etcd numbers them
+READ = 0
+READWRITE = 2
 Command = tuple[str, ...]
 
 
@@ -53,12 +55,10 @@ class Permission:
 
 def needed_by(application: Application) -> list[Permission]:
     kind = READ if application.rights == "read" else READWRITE
-    prefixes = (application.prefix, application.kind.also_writes)
-    permissions = [
-        Permission(kind, prefix.encode(), range_end(prefix.encode()))
-        for prefix in prefixes
-        if prefix
-    ]
+    permissions = []
+    for prefix in (application.prefix, application.kind.also_writes):
+        if first := prefix.encode():
+            permissions.append(Permission(kind, first, range_end(first)))
     if key := application.kind.also_reads:
         permissions.append(Permission(READ, key.encode(), b""))
     return permissions
@@ -92,8 +92,9 @@ def parse(report: str) -> Access:
     for about, text in values.items():
         kind, _, name = about.partition(" ")
         if kind == "user" and text:
-            users[name] = tuple(json.loads(text).get("roles") or ())
-        if kind == "role" and text:
+            granted = json.loads(text).get("roles") or ()
+            users[name] = tuple(granted)
+        elif kind == "role" and text:
             permissions = json.loads(text).get("perm") or ()
             roles[name] = tuple(map(_permission, permissions))
     return Access("on" in values, users, roles)
@@ -126,6 +127,7 @@ def plan(
     needed = needed_by(wanted)
     granted = access.roles.get(name, ())
     roles = access.users.get(name, ())
+
     commands: list[Command] = []
     if name in access.users and new_password:
         commands.append(("user", "delete", name))
@@ -133,22 +135,23 @@ def plan(
     if name not in access.users or new_password:
         login = "--interactive=false" if wanted.kind.uses_gateway else "--no-password"
         commands.append(("user", "add", name, login))
-    if role == name:
+    if role == name:  # else it is root, which may do everything
         if name not in access.roles:
             commands.append(("role", "add", name))
-        commands += [
-            permission.grant(name) for permission in needed if permission not in granted
-        ]
+        for permission in needed:
+            if permission not in granted:
+                commands.append(permission.grant(name))
     if role not in roles:
         commands.append(("user", "grant-role", name, role))
-    if old and old.role != role and old.role in roles:
+    if old is None:
+        return commands
+
+    if old.role != role and old.role in roles:
         commands.append(("user", "revoke-role", name, old.role))
     keys = {permission.key for permission in needed}
-    commands += [
-        permission.revoke(name)
-        for permission in (needed_by(old) if old else ())
-        if permission in granted and permission.key not in keys
-    ]
+    for permission in needed_by(old):
+        if permission in granted and permission.key not in keys:
+            commands.append(permission.revoke(name))
     return commands
 
 
@@ -163,7 +166,7 @@ def reasons_against(wanted: Application, access: Access) -> Iterator[Refused]:
     application."""
     name = wanted.name
     hint = "choose another name; or delete it first, if nobody uses it: inv etcdctl "
-    if others := [role for role in access.users.get(name, ()) if role != wanted.role]:
+    if others := _other_roles(wanted, access):
         yield Refused(
             f"etcd already has a user {name}, with the role {', '.join(others)}",
             hint=f"{hint}user delete {name}",
@@ -175,9 +178,16 @@ def reasons_against(wanted: Application, access: Access) -> Iterator[Refused]:
         )
 
 
+def _other_roles(wanted: Application, access: Access) -> list[str]:
+    """The roles that the user with its name has, and does not need."""
+    roles = access.users.get(wanted.name, ())
+    return [role for role in roles if role != wanted.role]
+
+
 def _has_other_rights(wanted: Application, access: Access) -> bool:
     """Whether the role with its name may do something that it does not need."""
-    return not {*access.roles.get(wanted.name, ())} <= {*needed_by(wanted)}
+    granted = access.roles.get(wanted.name, ())
+    return not set(granted).issubset(needed_by(wanted))
 
 
 def difference(wanted: Application, access: Access) -> str:
@@ -186,7 +196,7 @@ def difference(wanted: Application, access: Access) -> str:
         return "has no user for it"
     if plan(wanted, access):
         return "gives it fewer rights"
-    more = [role for role in access.users[wanted.name] if role != wanted.role]
+    more = _other_roles(wanted, access)
     if _has_other_rights(wanted, access):
         more.append("other keys")
     return f"gives it more: {', '.join(more)}" if more else ""
@@ -197,6 +207,6 @@ def change(
 ) -> None:
     """Run etcdctl commands on the host of ``member``, one after the other; only `user
     add` reads the password."""
+    stdin = f"{password}\n".encode()
     for words in commands:
-        stdin = f"{password}\n".encode()
         etcdctl(run.fleet[member], *words, stdin=stdin)

@@ -4,11 +4,13 @@ configuration."""
 from __future__ import annotations
 
 import secrets
+from collections.abc import Sequence
 from pathlib import Path
 
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.clients import access, application, certificate
+from etcdops.clients.application import Application
 from etcdops.cluster import certificates, deploy, host_changes
 from etcdops.errors import UsageError
 from etcdops.hosts import refusals
@@ -32,14 +34,8 @@ def add(
     and continues. Only the record of an existing application comes last, because it
     says what etcd must still take away.
     """
-    certificates.require_tls(run)
+    _require_ca(run)
     keystore = run.keystore
-    if keystore.cas()[0].ca is None:
-        raise UsageError(
-            f"{run.config.pki.dir}: there is no CA",
-            hint="copy the folder from the machine that has deployed the cluster; for a"
-            " new cluster: inv deploy",
-        )
     known = application.read(keystore, name)
     wanted = application.choose(run.config, name, prefix, program, known, read_only)
     if read_only and wanted.program:
@@ -49,23 +45,13 @@ def add(
     folder = application.folder_of(keystore, name)
     request = _read_request(csr, folder) if csr else b""
     member, present = access.read(run, [name])
-    # A certificate from an older copy of pki.dir, or from that of another cluster,
-    # would not be accepted.
-    facts = {member: run.fleet.on(member, read_facts)}
-    deploy.refuse_unfit_pki_folder(
-        host_changes.desired_states(run, facts), restarts=True
-    )
+    _refuse_unfit_pki_folder(run, member)
     now = run.now()
     planned = certificate.plan(keystore, wanted, now, request)
     if not known:
         refusals.refuse(access.reasons_against(wanted, present))
 
-    password = ""
-    is_new = False  # whether etcd must be told the password
-    if wanted.kind.uses_gateway:
-        kept = (keystore.read(folder / application.PASSWORD) or b"").decode().strip()
-        password = kept or secrets.token_urlsafe(24)
-        is_new = not kept or bool(known and not known.kind.uses_gateway)
+    password, is_new = _password(run, wanted, known)
     commands = access.plan(wanted, present, known, new_password=is_new)
     contents = application.files(run.config, folder, wanted, password, present.on)
     if request:
@@ -83,16 +69,55 @@ def add(
         return
 
     record = [file for file in files if known and file.path.name == application.RECORD]
-    with atomic_file.locked(keystore.folder):
-        atomic_file.write([file for file in files if file not in record])
+    _write(run, [file for file in files if file not in record])
     certificate.issue(keystore, wanted, now)
     access.change(run, member, commands, password)
-    with atomic_file.locked(keystore.folder):
-        atomic_file.write(record)
+    _write(run, record)
+
     section = wanted.kind.section
     what = f"; {section} says where to copy them" if section else ""
     run.ui.result(f"the files that {name} needs are in {shown}{what}")
     run.ui.result(wanted.describe(present.on))
+
+
+def _require_ca(run: Run) -> None:
+    certificates.require_tls(run)
+    if run.keystore.cas()[0].ca is None:
+        raise UsageError(
+            f"{run.config.pki.dir}: there is no CA",
+            hint=(
+                "copy the folder from the machine that has deployed the cluster; for a"
+                " new cluster: inv deploy"
+            ),
+        )
+
+
+def _refuse_unfit_pki_folder(run: Run, member: str) -> None:
+    """``Refused`` if pki.dir is an older copy, or that of another cluster: ``member``
+    would not accept a certificate from there."""
+    facts = {member: run.fleet.on(member, read_facts)}
+    wanted = host_changes.desired_states(run, facts)
+    deploy.refuse_unfit_pki_folder(wanted, restarts=True)
+
+
+def _password(
+    run: Run, wanted: Application, known: Application | None
+) -> tuple[str, bool]:
+    """Its password, '' if it needs none; and whether etcd must be told it."""
+    if not wanted.kind.uses_gateway:
+        return "", False
+    folder = application.folder_of(run.keystore, wanted.name)
+    content = run.keystore.read(folder / application.PASSWORD) or b""
+    kept = content.decode().strip()
+    if not kept:
+        return secrets.token_urlsafe(24), True
+    # A run that was killed may have written the file, and not told etcd.
+    return kept, known is not None and not known.kind.uses_gateway
+
+
+def _write(run: Run, files: Sequence[NewFile]) -> None:
+    with atomic_file.locked(run.keystore.folder):
+        atomic_file.write(files)
 
 
 def _read_request(name: str, folder: Path) -> bytes:

@@ -141,16 +141,18 @@ def choose(
     """
     if read_only is None:
         read_only = known is not None and known.read_only
-    program = program or (known.program if known else name if name in PROGRAMS else "")
+    if not program and known:
+        program = known.program
+    elif not program and name in PROGRAMS:
+        program = name
     if program and program not in PROGRAMS:
         raise UsageError(
             f"--for={program}: unknown program",
             hint=f"one of {', '.join(PROGRAMS)}; or leave --for out",
         )
     kind = PROGRAMS.get(program, ANY)
-    prefix = prefix or (
-        known.prefix if known and known.program == program else kind.prefix
-    )
+    if not prefix:
+        prefix = known.prefix if known and known.program == program else kind.prefix
     # the program reads its keys with a slash at the end, or without one
     if kind.prefix:
         prefix = prefix.rstrip("/") + ("/" if kind.prefix.endswith("/") else "")

@@ -23,7 +23,7 @@ from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.credentials import ROOT, Credentials
 from etcdops.etcd.etcdctl import View
 from etcdops.hosts import refusals
-from etcdops.hosts.facts import HostFacts, gather, views_of
+from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run, password_prompt
 
@@ -191,15 +191,14 @@ def plan(
         verb = "passwd" if name in users else "add"
         words = ("user", verb, name, "--interactive=false")
         commands[words] = f"{password}\n".encode("utf-8", "surrogateescape")
-    others: list[access.Command] = [
-        ("user", "grant-role", name, ROOT) for name in dict.fromkeys((ROOT, *passwords))
-    ]
-    return commands | dict.fromkeys(
-        [*others, ("auth", "enable"), ("user", "delete", rescue.user)], b""
-    )
+    for name in (ROOT, *passwords):
+        commands["user", "grant-role", name, ROOT] = b""
+    commands["auth", "enable"] = b""
+    commands["user", "delete", rescue.user] = b""
+    return commands
 
 
-def _look(run: Run) -> Mapping[str, HostFacts]:
+def _look(run: Run) -> Facts:
     """Look at every host; ``Refused`` unless the cluster is healthy."""
     folder = run.config.backup.schedule.dir
     facts = run.fleet.all(lambda host: gather(host, folder, also=("schedule-status",)))

@@ -15,7 +15,7 @@ from etcdops.cluster.auth_state import AuthState
 from etcdops.errors import Refused
 from etcdops.etcd.credentials import PASSWORD, ROOT
 from etcdops.hosts import backup_units, connected_clients, script_report
-from etcdops.hosts.facts import HostFacts
+from etcdops.hosts.facts import Facts
 from etcdops.hosts.resources import diff
 from etcdops.hosts.run_etcdctl import run_client
 from etcdops.runs.run import Run
@@ -29,7 +29,7 @@ done
 """
 
 
-def cut_off_without_tls(run: Run, facts: Mapping[str, HostFacts]) -> Iterator[Refused]:
+def cut_off_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
     """Why the tasks, or scheduled backups, would have no access without
     certificates."""
     if not run.config.auth.user:
@@ -51,7 +51,7 @@ def cut_off_without_tls(run: Run, facts: Mapping[str, HostFacts]) -> Iterator[Re
 
 
 def tasks_cut_off(
-    run: Run, facts: Mapping[str, HostFacts], states: Mapping[str, AuthState]
+    run: Run, facts: Facts, states: Mapping[str, AuthState]
 ) -> Iterator[Refused]:
     """Why the tasks, or scheduled backups, would have no access."""
     user = run.credentials
@@ -96,10 +96,10 @@ class InUse:
     applications: Sequence[Application] = ()  # that have a certificate from here
 
 
-def look(run: Run, facts: Mapping[str, HostFacts]) -> InUse:
-    own = {"127.0.0.1", "::1"} | {
-        address for fact in facts.values() for address in fact.addresses
-    }
+def look(run: Run, facts: Facts) -> InUse:
+    own = {"127.0.0.1", "::1"}
+    for fact in facts.values():
+        own |= fact.addresses
     connected = connected_clients.read(run.fleet)
     prefixes = [prefix for program in PROGRAMS.values() for prefix in program.prefixes]
     of_patroni = [*PROGRAMS[patroni.PROGRAM].prefixes, *patroni.prefixes(run)]

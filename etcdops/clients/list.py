@@ -87,6 +87,6 @@ def _agreement(client: Application, row: dict[str, Any], known: Access | None) -
         )
     if known is None:
         return "unknown"
-    # which takes no rights away
+    # client.add helps only if something is missing: it takes no rights away.
     advice = f"; inv client.add {client.name}" if access.plan(client, known) else ""
     return f"{row['difference']}{advice}" if row["difference"] else "agrees"

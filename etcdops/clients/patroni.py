@@ -7,14 +7,14 @@ stays.
 
 from __future__ import annotations
 
-import json
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from etcdops.clients import application
 from etcdops.cluster import auth_state
+from etcdops.etcd.etcdctl import parse_object
 from etcdops.hosts import script_report
 from etcdops.runs.run import Run
 
@@ -66,18 +66,10 @@ def parse(report: str) -> list[Postgres]:
     for about, config in values.items():
         kind, _, scope = about.partition(" ")
         if kind == "scope":
-            primary = _read(values.get(f"primary {scope}", ""))
-            paused = _read(config).get("pause") is True
+            primary = parse_object(values.get(f"primary {scope}", ""))
+            paused = parse_object(config).get("pause") is True
             clusters.append(Postgres(scope, paused, str(primary.get("version", ""))))
     return clusters
-
-
-def _read(text: str) -> Mapping[str, object]:
-    try:
-        document = json.loads(text)
-    except ValueError:
-        return {}
-    return document if isinstance(document, dict) else {}
 
 
 def prefixes(run: Run) -> list[str]:
@@ -104,7 +96,7 @@ def warn_of_restarts(run: Run) -> None:
     )
     report = next(iter(answers.values()), "")
     warning = describe(parse(report))
-    if not warning or "on\tyes" not in report.splitlines():
+    if not warning or "on" not in script_report.values(report):
         return
     if run.yes or run.dry_run or not sys.stdin.isatty():
         run.ui.warn(warning)
