@@ -62,14 +62,15 @@ def next_name(names: Sequence[str]) -> str:
 def without_later_members(run: Run, survey: Survey, name: str) -> tuple[Run, Survey]:
     """Leave out the members in config.yaml, other than ``name``, that the cluster does
     not have yet."""
+
+    def is_listed(member: Member) -> bool:
+        known_by = (member.name, member.for_peers.host)
+        return any(member_list.find_any(survey.members, who) for who in known_by)
+
     later = [
         member.name
         for member in run.config.members
-        if member.name != name
-        and not any(
-            member_list.find_any(survey.members, who)
-            for who in (member.name, member.for_peers.host)
-        )
+        if member.name != name and not is_listed(member)
     ]
     if later:
         run.ui.line(f"not added now, and not in the cluster yet: {', '.join(later)}")
@@ -78,7 +79,8 @@ def without_later_members(run: Run, survey: Survey, name: str) -> tuple[Run, Sur
 
 
 def _add(join: Join) -> None:
-    run, name = join.run, join.name
+    run = join.run
+    name = join.name
     voters = len(run.names)
     if join.is_done:
         run.ui.result(
@@ -98,20 +100,23 @@ def _add(join: Join) -> None:
 
 
 def _steps(join: Join) -> list[Step]:
-    run, name = join.run, join.name
     replaces_keys = join.has_keys_of_former_member
+    revoking = []
+    if replaces_keys:
+        revoking = shut_out.steps(join.run, join.name, join.other_hosts)
     return [
-        *(shut_out.steps(run, name, join.other_hosts) if replaces_keys else []),
+        *revoking,
         join.certificates(replaces_keys=replaces_keys),
         join.download(),
-        *join.steps(f"the cluster is as before, without {name}"),
+        *join.steps(f"the cluster is as before, without {join.name}"),
     ]
 
 
 def _ask(join: Join) -> None:
     """Ask before something is lost that a person has made, and say what an earlier run
     has left."""
-    run, name, entry = join.run, join.name, join.entry
+    name = join.name
+    entry = join.entry
     what = ""
     if entry.mistake and entry.remove_first:
         what = (
@@ -124,9 +129,11 @@ def _ask(join: Join) -> None:
             " and set its data aside, with all that clients have written there since"
         )
     elif entry.listed or entry.remove_first:
-        run.ui.line(f"an earlier run has begun to add {name}; this run finishes it")
+        join.run.ui.line(
+            f"an earlier run has begun to add {name}; this run finishes it"
+        )
     if what:
-        run.confirm(what, join.survey.facts)
+        join.run.confirm(what, join.survey.facts)
 
 
 def _new_member(
@@ -180,16 +187,13 @@ def _require_healthy(join: Join) -> None:
         return replace(view.without_nospace(), members=members or None)
 
     views = join.survey.views.without([join.name])
-    health = check_health(
-        [name for name in join.run.names if name != join.name], views.map(without_new)
-    )
+    old = [name for name in join.run.names if name != join.name]
+    health = check_health(old, views.map(without_new))
     if not health:
         lost = without_quorum(views)
-        ways = [
-            "inv start",
-            *(f"if {name} is lost: inv replace-member {name}" for name in lost),
-        ]
+        replacing = [f"if {name} is lost: inv replace-member {name}" for name in lost]
+        ways = ["inv start", *replacing] if lost else ["inv status"]
         raise Refused(
             f"a member can only be added to a healthy cluster: {health}",
-            hint=health.hint(*ways if lost else ["inv status"]),
+            hint=health.hint(*ways),
         )

@@ -11,6 +11,7 @@ import re
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from urllib.parse import urlsplit
 
 from etcdops import paths
@@ -34,8 +35,9 @@ from etcdops.runs.steps import Step, do_all, lines_of
 from etcdops.ssh import Host
 
 LONGEST = 6 * 3600.0  # seconds for a learner that makes progress and never catches up
-# if etcd ends, systemd starts it again: how long to wait, and how often
-RESTART_SECONDS, MAX_STARTS = 20, 3
+# If etcd ends, systemd starts it again.
+RESTART_SECONDS = 20  # how long to wait for that
+MAX_STARTS = 3  # and how often
 IN_SYNC = 0.9  # of the leader's entries: etcd does not promote a learner with fewer
 
 
@@ -132,19 +134,18 @@ class Join:
         return diff(desired.resources(self._desired(fact), *steps), fact)
 
     def _desired(self, fact: HostFacts) -> desired.DesiredHost:
-        want = host_changes.desired_states(self.run, {self.name: fact}, self.token)[
-            self.name
-        ]
+        wanted = host_changes.desired_states(self.run, {self.name: fact}, self.token)
         stage = tls_stage.for_new_member(
             self.other_hosts.values(), self.run.config.cluster.tls
         )
-        # etcd does not start a new member whose initial-cluster differs from the member
-        # list
+        # etcd does not start a new member unless its initial-cluster has the same URLs
+        # as the member list.
         schemes = {
             listed.name: urlsplit(listed.peer_urls[0]).scheme
             for listed in self.survey.members
             if listed.peer_urls and listed.name != self.name
         }
+        want = wanted[self.name]
         return replace(want, joining=True, stage=stage, peer_schemes=schemes)
 
     def certificates(self, *, replaces_keys: bool) -> Step:
@@ -172,7 +173,8 @@ class Join:
         ``undone`` describes the cluster if that failed and the new member was removed
         again.
         """
-        run, name = self.run, self.name
+        run = self.run
+        name = self.name
         joining = self._joining()
         return [
             Step(lines_of(joining), lambda: self._do_or_undo(joining, undone)),
@@ -203,7 +205,9 @@ class Join:
 
     def _joining(self) -> list[Step]:
         """The steps until it is a voter, which can be undone."""
-        run, name, entry = self.run, self.name, self.entry
+        run = self.run
+        name = self.name
+        entry = self.entry
         via = self.others[0]
         steps = [Step([], self._warn_of_bugs)]
         if entry.remove_first:
@@ -273,7 +277,8 @@ class Join:
         ``HostError`` if it does not start, makes no progress, or cannot be reached by
         one of the others.
         """
-        run, name = self.run, self.name
+        run = self.run
+        name = self.name
         self._add()
         run.ui.step(f"Start {name}, and wait until it is in sync")
         run.fleet.on(name, lambda host: apply.control_etcd(host, "begin", seconds=0))
@@ -346,9 +351,8 @@ class Join:
         Hosts that cannot test it are skipped.
         """
         at = self.member.for_peers
-        for other, why in self.run.fleet.try_all(
-            lambda host: connection_error(host, at), self.others
-        ).items():
+        errors = self.run.fleet.try_all(partial(connection_error, at=at), self.others)
+        for other, why in errors.items():
             if why:
                 raise HostError(f"{other} cannot reach {at}: {why}", host=self.name)
 
@@ -364,7 +368,8 @@ class Join:
 
     def _undo(self, undone: str) -> str:
         """Remove it again, unless it is a voter; return what the state is then."""
-        run, name = self.run, self.name
+        run = self.run
+        name = self.name
         run.reconnect()  # Ctrl-C has closed every connection
         run.ui.step(f"Remove {name} again")
         try:
@@ -383,7 +388,8 @@ class Join:
     def _remove(self) -> str:
         """Remove it from the cluster and from its host; if it is a voter already, say
         so instead."""
-        run, name = self.run, self.name
+        run = self.run
+        name = self.name
         for _ in range(2):
             views = run.fleet.try_all(health_gate.ask, self.others)
             members = member_list.listed(views)
@@ -397,7 +403,7 @@ class Join:
                 " left as it is"
             )
             raise HostError(message, host=name)
-        if listed and self._is_voter(members):
+        if listed and listed.is_voter:
             return (
                 f"{name} is a voter already: run the same command again to finish the"
                 " rest"

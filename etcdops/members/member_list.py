@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from urllib.parse import urlsplit
@@ -104,6 +104,11 @@ def addresses(member: ClusterMember) -> set[str]:
     return {urlsplit(url).hostname or "" for url in member.peer_urls}
 
 
+def name_of(member: ClusterMember) -> str:
+    """Its name; its id if it has none, because it has never started."""
+    return member.name or f"{member.id:x}"
+
+
 def named(members: Sequence[ClusterMember], name: str, url: str) -> list[ClusterMember]:
     """The members with this name, and those at this URL that have no name because they
     have never started."""
@@ -124,15 +129,11 @@ def find(
 
 def find_any(members: Sequence[ClusterMember], who: str) -> ClusterMember | None:
     """Find a member by its name, its id in hexadecimal, or its address."""
-    return next(
-        (
-            member
-            for member in members
-            if who
-            in {member.name, f"{member.id:x}", f"{member.id:016x}"} | addresses(member)
-        ),
-        None,
-    )
+    for member in members:
+        ids = (f"{member.id:x}", f"{member.id:016x}")
+        if who in (member.name, *ids, *addresses(member)):
+            return member
+    return None
 
 
 def look(run: Run, changed: str) -> Survey:
@@ -323,7 +324,7 @@ def change_hosts(
     run: Run,
     title: str,
     changes: Callable[[], Changes],
-    facts: Mapping[str, HostFacts] = {},
+    facts: Facts = {},
 ) -> Step:
     """Send ``changes`` to their hosts, as ``host_changes.push``.
 
@@ -362,7 +363,7 @@ def _warn_of_old_addresses(run: Run) -> None:
         )
 
 
-def initial_cluster_changes(run: Run, others: Facts) -> dict[str, list[Change]]:
+def initial_cluster_changes(run: Run, others: Facts) -> Changes:
     """etcd.conf with the new initial-cluster, for all hosts but that of the member that
     comes or goes.
 

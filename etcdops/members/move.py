@@ -41,8 +41,8 @@ class Move:
     member: Member
     facts: Answers[HostFacts]
     listed: ClusterMember  # as in the member list, or else as in its own data
-    # the others have no quorum without it, so it must start before the member list can
-    # change
+    # The others have no quorum without it. So it must start before the member list can
+    # change.
     is_needed: bool
     edit: edit_config.Edit | None
 
@@ -62,13 +62,11 @@ class Move:
     def changed_through(self) -> list[str]:
         """The members through which the member list is changed; itself only if the
         others cannot do it alone."""
-        others = [name for name in self.facts if name != self.name]
+        others = self.facts.without([self.name])
         if self.is_needed:
-            return [
-                *(name for name in others if self.facts[name].is_running),
-                self.name,
-            ]
-        return [name for name in others if self.facts[name].view.has_quorum]
+            running = [name for name, fact in others.items() if fact.is_running]
+            return [*running, self.name]
+        return [name for name, fact in others.items() if fact.view.has_quorum]
 
     def changes(self) -> Sequence[Change]:
         wanted = host_changes.desired_states(self.run, self.facts)
@@ -85,7 +83,9 @@ class Move:
         return "" if runs_with_url and not self.changes() else "restart"
 
     def steps(self) -> list[Step]:
-        run, name, verb = self.run, self.name, self.systemctl_verb
+        run = self.run
+        name = self.name
+        verb = self.systemctl_verb
         via = self.changed_through[0]
         updates = self.updates(member_list.listed(views_of(self.facts)))
         update = Step(
@@ -165,17 +165,16 @@ def move_member(run: Run, name: str, address: str) -> None:
     known = run.config.member(name)
     new = member_from_options(run.config.cluster, name, address or known.address)
     member = known.model_copy(update={"address": new.address})
-    edit = (
-        edit_config.replace_member(run.config, name, member)
-        if member != known
-        else None
-    )
+    edit = None
+    if member != known:
+        edit = edit_config.replace_member(run.config, name, member)
     new_run = run.with_config(edit.config) if edit else run
     _move(_plan(new_run, known, member, edit))
 
 
 def _move(move: Move) -> None:
-    run, where = move.run, f"{move.name} is at {move.member.address}"
+    run = move.run
+    where = f"{move.name} is at {move.member.address}"
     steps = move.steps()
     if not lines_of(steps):
         run.ui.result(f"nothing to do: {where}, and all members know it")
@@ -256,7 +255,8 @@ def _find_listed(
 ) -> tuple[ClusterMember, bool]:
     """The member as in the member list, and whether the others have no quorum without
     it."""
-    name, url = member.name, member_list.peer_url(run.config, member)
+    name = member.name
+    url = member_list.peer_url(run.config, member)
     members = member_list.listed(views_of(facts))
     id_ = int(facts[name].identity["member_id"], 16)
     old_url = facts[name].conf.get("ETCD_INITIAL_ADVERTISE_PEER_URLS", "")
@@ -270,21 +270,18 @@ def _find_listed(
             f"inv remove-member {name}, then inv add-member {name}"
             f" --address={member.address}",
         )
+    address = member.for_peers.host
     for other in members:
         # else its host has another address by now, too
-        stays = other.name not in facts or facts[other.name].has_address(
-            member.for_peers.host
-        )
+        stays = other.name not in facts or facts[other.name].has_address(address)
         if other != listed and url in other.peer_urls and stays:
-            taken = (
-                f"{member.for_peers.host} is the address of member"
-                f" {other.name or f'{other.id:x}'}"
-            )
+            taken = f"{address} is the address of member {member_list.name_of(other)}"
             raise Refused(taken, host=name, hint="inv members")
     voters = sum(not entry.learner for entry in members) or len(run.names)
-    is_needed = sum(
+    serving = sum(
         fact.view.has_quorum for other, fact in facts.items() if other != name
-    ) < quorum(voters)
+    )
+    is_needed = serving < quorum(voters)
     if is_needed:
         refusals.refuse(
             refusals.data.stays_without_quorum(run.config, facts, name, voters)

@@ -60,7 +60,9 @@ class Removal:
         return self.survey.facts.without([self.name])
 
     def steps(self) -> list[Step]:
-        run, name, member = self.run, self.name, self.member
+        run = self.run
+        name = self.name
+        member = self.member
         steps = []
         if member:
             steps += leaving(run, run, self.survey, member, name, self.own)
@@ -171,14 +173,10 @@ def _remove(run: Run, removal: Removal) -> None:
 def _nameless(config: Config, members: Sequence[ClusterMember]) -> ClusterMember | None:
     """A member that has never started, and that is none of config.yaml."""
     known = {member_list.peer_url(config, member) for member in config.members}
-    return next(
-        (
-            member
-            for member in members
-            if not member.name and known.isdisjoint(member.peer_urls)
-        ),
-        None,
-    )
+    for member in members:
+        if not member.name and known.isdisjoint(member.peer_urls):
+            return member
+    return None
 
 
 def _plan(run: Run, name: str) -> Removal:
@@ -204,7 +202,7 @@ def _plan_unknown(run: Run, member: ClusterMember) -> Removal:
     was interrupted."""
     config = run.config
     address = next(iter(member_list.addresses(member)))
-    name = member.name or f"{member.id:x}"
+    name = member_list.name_of(member)
     same = [other.name for other in config.members if other.for_peers.host == address]
     if not same:
         new = member_from_options(config.cluster, name, address)

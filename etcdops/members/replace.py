@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from urllib.parse import urlsplit
 
 from etcdops.answers import Answers
 from etcdops.backup import missing_writes
@@ -19,6 +18,7 @@ from etcdops.config import edit_config
 from etcdops.config.edit_config import Edit
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Member
+from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
 from etcdops.etcd import cluster_health
 from etcdops.etcd.etcdctl import ClusterMember
@@ -74,15 +74,18 @@ class Replacement:
         other_ids = {
             other.id for other in self.join.survey.members if other != self.listed
         }
-        if int(str(fact.identity.get("member_id") or "0"), 16) in other_ids:
+        id_ = str(fact.identity.get("member_id") or "0")
+        if int(id_, 16) in other_ids:
             return (
-                "has an address that leads to the host of"
-                f" {fact.identity.get('member_id')}, a member of the cluster"
+                f"has an address that leads to the host of {id_}, a member of the"
+                " cluster"
             )
         return clean_host.why_not(self.join.run.config, fact)
 
     def steps(self) -> list[Step]:
-        run, old, join = self.join.run, self.old, self.join
+        old = self.old
+        join = self.join
+        run = join.run
         keeps_keys = self.keeps_keys
         # the new member has the same name: its keys are made when the old ones are away
         replaces_keys = not keeps_keys and old.name == join.name
@@ -123,7 +126,7 @@ class Replacement:
             ]
         return [
             line
-            for fact in self.old_facts.values()
+            for fact in self.own
             if not self.why_not_clean(fact)
             for line in clean_host.lines(where, fact)
         ]
@@ -174,9 +177,9 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
             "ssh": ssh or ("" if is_other_host else known.ssh),
         }
     )
-    edit = (
-        None if member == known else edit_config.replace_member(run.config, old, member)
-    )
+    edit = None
+    if member != known:
+        edit = edit_config.replace_member(run.config, old, member)
     if run.config.names == [old]:
         raise Refused(
             "it is the only member: no other has its data",
@@ -191,18 +194,15 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
 def _plan(
     run: Run, old_run: Run, old: Member, member: Member, edit: Edit | None
 ) -> Replacement:
-    run, survey = add.without_later_members(
-        run, member_list.look(run, member.name), member.name
-    )
+    survey = member_list.look(run, member.name)
+    run, survey = add.without_later_members(run, survey, member.name)
     if error := survey.facts.errors.get(member.name):
         way = f"to use another host: inv replace-member {old.name} ADDRESS"
         raise HostsFailed([error], hint=way)
     fact = survey.facts[member.name]
     old_facts = old_run.fleet.try_all(gather, [old.name])
-    was, will_be = (
-        (configured.name, member_list.peer_url(run.config, configured))
-        for configured in (old, member)
-    )
+    was = (old.name, member_list.peer_url(run.config, old))
+    will_be = (member.name, member_list.peer_url(run.config, member))
     moves = any(
         [
             *refusals.host.data_in_other_folder(run.config, fact),
@@ -218,9 +218,8 @@ def _plan(
     members = tuple(other for other in survey.members if other != listed)
     join = Join.plan(run, member, survey, members, edit)
     if not join.entry.listed:
-        _refuse_if_others_are_down(
-            join, [other for other in members if other != join.entry.remove_first]
-        )
+        staying = [other for other in members if other != join.entry.remove_first]
+        _refuse_if_others_are_down(join, staying)
     return Replacement(old_run, old, listed, old_facts, join)
 
 
@@ -259,19 +258,16 @@ def find_replaced(
     facts of the new host, say that it does not run there, or that it runs with its data
     in another folder than the new one will have (``to_other_folder``).
     """
-    name, url = old
-    candidates = member_list.named(members, name, url)
-    if new[0] == name:
-        is_new_host = new[1] == url or fact.has_address(urlsplit(new[1]).hostname or "")
-
-        def is_new(listed: ClusterMember) -> bool:
-            runs_there = runs_with_quorum(fact, listed) and not to_other_folder
-            return new[1] in listed.peer_urls and (
-                not listed.is_voter or runs_there or not is_new_host
-            )
-
-        candidates = [listed for listed in candidates if not is_new(listed)]
-    return next(iter(candidates), None)
+    old_name, old_url = old
+    new_name, new_url = new
+    is_new_host = new_url == old_url or fact.has_address(HostPort.of(new_url).host)
+    for listed in member_list.named(members, old_name, old_url):
+        if new_name != old_name or new_url not in listed.peer_urls:
+            return listed
+        runs_there = runs_with_quorum(fact, listed) and not to_other_folder
+        if listed.is_voter and is_new_host and not runs_there:
+            return listed
+    return None
 
 
 def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> None:
@@ -282,7 +278,7 @@ def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> 
         return
     for listed in members:
         if not listed.learner and listed.id not in join.survey.healthy_ids:
-            name = listed.name or f"{listed.id:x}"
+            name = member_list.name_of(listed)
             address = next(iter(member_list.addresses(listed)))
             raise Refused(
                 f"etcd {version} accepts no new member while another one is down:"
@@ -296,16 +292,17 @@ def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> 
 
 
 def _replace(plan: Replacement) -> None:
-    run, old, join = plan.join.run, plan.old, plan.join
+    old = plan.old
+    join = plan.join
+    run = join.run
     if plan.is_done:
         run.ui.result(
             f"nothing to do: {join.name} at {join.member.address} is a voter, and"
             " healthy"
         )
         return
-    for reason in cluster_health.unhealthy_members(
-        join.survey.views.without([join.name])
-    ):
+    others = join.survey.views.without([join.name])
+    for reason in cluster_health.unhealthy_members(others):
         run.ui.warn(f"another member is not healthy: {reason}")
     member_list.warn_of_silent_hosts(run, join.survey.facts)
     if not plan.keeps_keys:
@@ -326,7 +323,7 @@ def _replace(plan: Replacement) -> None:
     )
     if done is None:
         return
-    healthy = f"{len(join.others) + 1} of {len(join.run.names)} members are healthy"
+    healthy = f"{len(join.others) + 1} of {len(run.names)} members are healthy"
     run.ui.result(f"{new} is a voter in the place of {old.name}: {healthy}")
     shut_out.warn_of_old_members(run, old.name, join.other_hosts)
     if join.member.address != old.address:
