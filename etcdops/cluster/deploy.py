@@ -131,7 +131,7 @@ def look_and_check(
     *,
     skip_silent: bool = False,
     skip_empty: bool = False,
-) -> dict[str, HostFacts]:
+) -> Facts:
     """The facts of every host. ``HostsFailed`` if one does not answer, ``Refused`` if a
     change would be unsafe.
 

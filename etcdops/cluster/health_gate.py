@@ -126,7 +126,8 @@ def wait_until(
             raise Unhealthy(join_reasons(reasons), hint=resume_hint(run))
         if now >= due and reasons != said:
             run.ui.line(f"waiting: {join_reasons(reasons)}")
-            said, due = reasons, now + NEXT_MESSAGE
+            said = reasons
+            due = now + NEXT_MESSAGE
         time.sleep(max(pause(), min(now - asked, MAX_POLL)))
 
 

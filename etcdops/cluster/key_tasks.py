@@ -79,7 +79,8 @@ CAN_COMMIT = """
 PATIENCE = 0.5  # seconds
 # seconds; without a quorum, `etcdctl txn` would try to write for ever
 WRITE_TIMEOUT = 30.0
-FIRST_PAGE, MAX_PAGE = 100, 10_000  # keys with their values in one answer of etcd
+FIRST_PAGE = 100  # keys with their values in the first answer of etcd
+MAX_PAGE = 10_000  # and in a later one
 PAGE_SIZE = 8 << 20  # bytes that the values in one answer should have
 LARGER = (
     "for larger values, raise max-request-bytes under cluster.settings; above 2 MiB"

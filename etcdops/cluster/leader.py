@@ -99,10 +99,11 @@ def _missing_leader(views: Views) -> Sequence[Reason]:
 
     The others may still name a leader that has just ended.
     """
-    nobody = not views.errors and not cluster_health.find_leader(views)
-    return [*cluster_health.without_one_leader(views)] or (
-        [Reason("no member that can be reached leads")] if nobody else []
-    )
+    if reasons := list(cluster_health.without_one_leader(views)):
+        return reasons
+    if views.errors or cluster_health.find_leader(views):
+        return []
+    return [Reason("no member that can be reached leads")]
 
 
 def successor(views: Mapping[str, View], leader: str) -> str:

@@ -8,10 +8,9 @@ does not come back, it gets its old release again, and the run ends.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
 from etcdops.backup import create
 from etcdops.cluster import auth_state, health_gate, host_changes, member_data
@@ -101,7 +100,7 @@ class RollingUpgrade:
     def old(self) -> Run:
         """The run with the configuration for the old release."""
         config = config_for(self.run.config, self.step.start)
-        # that of the new release
+        # The digest in config.yaml is that of the new release.
         release = config.release.model_copy(update={"sha256": ""})
         return self.run.with_config(config.model_copy(update={"release": release}))
 
@@ -132,10 +131,8 @@ class RollingUpgrade:
         refusals.refuse(self._other_changes(facts))
         views = health_gate.wait_healthy(run)
         self._require_possible(views, due)
-        run.ui.line(
-            "backup from before the change:"
-            f" {create.backup_without_pruning(run, views).file}"
-        )
+        backup = create.backup_without_pruning(run, views)
+        run.ui.line(f"backup from before the change: {backup.file}")
         with (
             raft_log.new_snapshots(run, due)
             if step.needs_new_wal
@@ -155,16 +152,9 @@ class RollingUpgrade:
                         f" {step.how_to_return}"
                     )
                 run.ui.step(f"Restart {name} ({step})")
-                self._restart(
-                    name,
-                    [
-                        change
-                        for change in changes[name]
-                        if change not in releases[name]
-                    ],
-                    rest,
-                    still_old,
-                )
+                sent = releases[name]
+                late = [change for change in changes[name] if change not in sent]
+                self._restart(name, late, rest, still_old)
         self._check_cluster()
         write_version(run, step.end)
 
@@ -194,9 +184,8 @@ class RollingUpgrade:
         # `inv start` would refuse
         if not failed and (mixed or self.run.config.cluster.version != step.start):
             require_running(self.run, facts, step.start)
-        health = check_health(
-            self.run.config.names, self.run.fleet.try_all(health_gate.ask)
-        )
+        views = self.run.fleet.try_all(health_gate.ask)
+        health = check_health(self.run.config.names, views)
         if not health:
             raise Refused(
                 f"the cluster is not healthy: {health}",
@@ -208,17 +197,17 @@ class RollingUpgrade:
         """A restart must not bring anything else: it could not be taken back together
         with the release."""
         if any(fact.running_version == self.step.end for fact in facts.values()):
-            # the step has begun already, and a setting may have been corrected so that
-            # it can continue
+            # The step has begun already, and a setting may have been corrected so that
+            # it can go on.
             return
         for name, want in host_changes.desired_states(self.old, facts).items():
             why = desired.restart_reason(want) if facts[name].is_running else ""
-            # which a run changes for new raft snapshots
+            # A run changes snapshot-count itself, for new raft snapshots.
             if why and why != "snapshot-count":
                 message = f"a restart would change more than the release: {why}"
                 yield Refused(message, host=name, hint="run inv deploy first")
 
-    def _require_possible(self, views: Mapping[str, Any], due: Sequence[str]) -> None:
+    def _require_possible(self, views: Views, due: Sequence[str]) -> None:
         """``Refused`` if a member, or the cluster, could not be used with the new
         release."""
         run = self.run

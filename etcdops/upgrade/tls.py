@@ -23,6 +23,7 @@ from etcdops.cluster import (
     ports,
 )
 from etcdops.cluster.canary import Canary, running_canary
+from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import (
     Rollback,
     one_by_one,
@@ -31,9 +32,9 @@ from etcdops.cluster.rolling_restart import (
 )
 from etcdops.config import edit_config
 from etcdops.errors import Refused
-from etcdops.etcd.cluster_health import check_health
+from etcdops.etcd.cluster_health import check_health, leader_last
 from etcdops.hosts import desired, refusals, tls_stage
-from etcdops.hosts.facts import HostFacts, gather
+from etcdops.hosts.facts import HostFacts, gather, views_of
 from etcdops.hosts.resources import Change, diff
 from etcdops.hosts.tls_stage import HTTP, HTTPS, TlsStage
 from etcdops.members import member_list
@@ -47,11 +48,8 @@ def enable_tls(run: Run, *, close_http: bool) -> None:
     serve http."""
     change = plan(run, TlsStage.TLS if close_http else TlsStage.PEERS)
     if close_http and change.is_due:
-        who = (
-            " (all clients use it so far)"
-            if TlsStage.PLAIN in change.stages.values()
-            else ""
-        )
+        is_plain = TlsStage.PLAIN in change.stages.values()
+        who = " (all clients use it so far)" if is_plain else ""
         run.confirm(
             f"The members stop serving plain http{who}, one after the other: clients"
             " then need https",
@@ -227,7 +225,7 @@ class TlsChange:
     def due(self, stage: TlsStage) -> list[str]:
         """The members to restart with ``stage``, the leader last."""
         names = tls_stage.passes(self.stages, self.goal).get(stage, [])
-        return sorted(names, key=lambda name: self.facts[name].view.is_leader)
+        return leader_last(names, views_of(self.facts))
 
     def peer_url(self, name: str, stage: TlsStage) -> str:
         return self.run.config.member(name).for_peers.url(stage.peers)
@@ -239,7 +237,7 @@ class TlsChange:
     def config_changes(self, name: str, stage: TlsStage) -> tuple[Change, ...]:
         return diff(desired.configure(self.desired_host(name, stage)), self.facts[name])
 
-    def certificate_changes(self) -> dict[str, tuple[Change, ...]]:
+    def certificate_changes(self) -> Changes:
         """The certificates that each host needs before its member can serve https."""
         return {
             name: diff(desired.distribute(self.desired_host(name, TlsStage.BOTH)), fact)
@@ -339,7 +337,8 @@ class TlsChange:
 
     def _do_with_canary(self, restarts: Sequence[Step]) -> None:
         run = self.run
-        new, old = (HTTPS, HTTP) if self.tls else (HTTP, HTTPS)
+        new = HTTPS if self.tls else HTTP
+        old = HTTP if self.tls else HTTPS
         serve_new = all(new in stage.clients for stage in self.stages.values())
         with running_canary(run, (new if serve_new else old, new)) as canary:
             self.canary = canary
@@ -398,11 +397,8 @@ class TlsChange:
 
     def _can_commit(self, name: str, stage: TlsStage) -> bool:
         """Whether the member runs with ``stage`` and has a quorum."""
-        facts = self.run.fleet.try_all(gather, [name])
-        return any(
-            fact.view.can_commit and tls_stage.of_host(fact) is stage
-            for fact in facts.values()
-        )
+        fact = self.run.fleet.try_all(gather, [name]).get(name)
+        return bool(fact and fact.view.can_commit and tls_stage.of_host(fact) is stage)
 
     def _put_back(self, name: str, stage: TlsStage) -> None:
         run = self.run
@@ -427,11 +423,10 @@ class TlsChange:
 def _test_ports(run: Run, stages: Mapping[str, TlsStage]) -> None:
     """Test that each port lets in the right clients and no others."""
     run.ui.step("Test every port with a certificate, without one, and with plain http")
-    untested = {reason.host: reason for reason in ports.hosts_without_forwarding(run)}
-    for reason in untested.values():
+    tested = list(run.names)
+    for reason in ports.hosts_without_forwarding(run):
         run.ui.warn(str(reason))
-    tested = [name for name in run.names if name not in untested]
-
+        tested.remove(reason.host)
     if tested:
         ports.wait_until_correct(
             run,

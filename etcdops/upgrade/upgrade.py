@@ -28,7 +28,7 @@ from etcdops.etcd.releases import (
 )
 from etcdops.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
 from etcdops.hosts import refusals
-from etcdops.hosts.facts import Facts, HostFacts, gather, views_of
+from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.output import count
 from etcdops.runs.run import Run
 from etcdops.upgrade.rolling_upgrade import (
@@ -96,7 +96,8 @@ def _newer(run: Run) -> str:
     """The commands for the newest release of this minor, and of the next one."""
     with suppress(OpsError):
         version = run.config.cluster.version
-        lines = SUPPORTED_MINORS[SUPPORTED_MINORS.index(minor(version)) :][:2]
+        at = SUPPORTED_MINORS.index(minor(version))
+        lines = SUPPORTED_MINORS[at : at + 2]
         releases = [NEWEST[line] for line in lines if NEWEST[line] != version]
         flag = " --dry-run" if run.dry_run else ""
         ways = [f"inv upgrade {release}{flag}" for release in releases]
@@ -136,7 +137,7 @@ def _version(text: str, example: str) -> str:
     return version
 
 
-def _look(run: Run) -> dict[str, HostFacts]:
+def _look(run: Run) -> Facts:
     """Look at every host; ``Refused`` with every reason against a change of the
     release."""
     run.announce_look()
@@ -189,7 +190,7 @@ def _change(
             except Refused as error:
                 if not done:
                     raise
-                why = "; ".join(str(reason) for reason in error.reasons or (error,))
+                why = "; ".join(map(str, error.reasons or [error]))
                 message = (
                     f"all members run {step.start} now, and the next step was refused:"
                     f" {why}"
@@ -241,21 +242,22 @@ def _plan(
     cancelled = _downgrade_to_cancel(views_of(facts), target)
     hops = [_document(run.config, step) for step in steps]
     document: dict[str, Any] = {"hops": hops}
-    first = [f"cancel the downgrade to {cancelled}"] if cancelled else []
+    lines = [f"cancel the downgrade to {cancelled}"] if cancelled else []
     changes = _lines_of_step(run, facts, steps[0]) if with_hosts and steps else []
-    if first or with_hosts:
-        document["plan"] = [*first, *changes]
-    lines = list(first)
+    if cancelled or with_hosts:
+        document["plan"] = lines + changes
     for step, hop in zip(steps, hops, strict=True):
-        lines += [str(step), *(f"    {note}" for note in hop["notes"])]
-    return document, [*lines, *changes]
+        lines.append(str(step))
+        lines += [f"    {note}" for note in hop["notes"]]
+    return document, lines + changes
 
 
 def _lines_of_step(run: Run, facts: Facts, step: VersionStep) -> list[str]:
     lines: list[str] = []
     for name, changes in RollingUpgrade(run, step).changes(facts).items():
         lines += [f"{name}  {change}" for change in changes]
-        lines += [f"{name}  systemctl restart etcd  (etcd {step})"] if changes else []
+        if changes:
+            lines.append(f"{name}  systemctl restart etcd  (etcd {step})")
     return [*lines, f"here  {run.path.name}: cluster.version {step.end}"]
 
 
