@@ -29,13 +29,13 @@ from etcdops.runs.steps import Step
 NEW_CAS = "inv rotate-ca ends that"
 
 
-def has_keys(run: Run, name: str, own: Iterable[HostFacts] = ()) -> bool:
+def has_keys(run: Run, name: str, own: HostFacts | None = None) -> bool:
     """Whether there are certificates for a member of this name: in pki.dir, or on its
     host, whose facts are ``own``, from another copy of pki.dir."""
-    return run.config.cluster.tls and (
-        any(revocation.serials_in(run.keystore.folder / MEMBERS / name))
-        or any(of_other_copy(run, fact) for fact in own)
-    )
+    if not run.config.cluster.tls:
+        return False
+    in_folder = revocation.serials_in(run.keystore.folder / MEMBERS / name)
+    return any(in_folder) or bool(own and of_other_copy(run, own))
 
 
 def refuse_older_list(run: Run, others: Facts) -> None:
@@ -50,7 +50,7 @@ def refuse_older_list(run: Run, others: Facts) -> None:
 
 
 def steps(
-    run: Run, name: str, others: Facts, own: Sequence[HostFacts] = ()
+    run: Run, name: str, others: Facts, own: HostFacts | None = None
 ) -> list[Step]:
     """Revoke the certificates of ``name``, which is no member any more, and send the
     list to the hosts ``others``. ``own``: the facts of its host, if it may have some
@@ -68,14 +68,13 @@ def steps(
     ]
 
 
-def revocation_of(
-    run: Run, names: Sequence[str], own: Sequence[HostFacts] = ()
-) -> Step:
+def revocation_of(run: Run, names: Sequence[str], own: HostFacts | None = None) -> Step:
     """Revoke the certificates of these members. ``own``: as for ``steps``."""
     pki = run.config.pki.dir
 
     def revoke_all() -> None:
-        note_other_copies(run, own)
+        if own:
+            note_other_copies(run, [own])
         for name in names:
             revoke(run, name)
 
@@ -130,14 +129,14 @@ def note_other_copies(run: Run, facts: Iterable[HostFacts]) -> None:
 
 
 def warn_of_other_copy(
-    run: Run, name: str, own: Iterable[HostFacts], others: Facts
+    run: Run, name: str, own: HostFacts | None, others: Facts
 ) -> None:
     """Say that another copy of pki.dir may have renewed the certificates of ``name``,
     and cannot be revoked here.
 
     ``own``: the facts of its host, which may still have them.
     """
-    if not run.config.cluster.tls or any(fact.certificates for fact in own):
+    if not run.config.cluster.tls or (own and own.certificates):
         return
     renewed = [other for other, fact in others.items() if of_other_copy(run, fact)]
     if renewed:

@@ -51,9 +51,9 @@ class Removal:
         )
 
     @property
-    def own(self) -> Sequence[HostFacts]:
+    def own(self) -> HostFacts | None:
         """The facts of its host, if that answers."""
-        return [fact for host, fact in self.survey.facts.items() if host == self.name]
+        return self.survey.facts.get(self.name)
 
     @property
     def others(self) -> Facts:
@@ -90,17 +90,14 @@ def leaving(
     survey: member_list.Survey,
     member: ClusterMember,
     name: str,
-    own: Sequence[HostFacts],
+    own: HostFacts | None,
 ) -> list[Step]:
     """A member leaves the cluster. ``old_run``: on the cluster with it; ``own``: the
     facts of its host, if that answers."""
-    steps = [
-        Step([], lambda: require_still_removable(run, survey, member, name)),
-        member_list.removal(run, survey.others(name), member, name),
-    ]
-    if any(fact.view.is_leader for fact in own):
-        steps.insert(1, member_list.handover(old_run, name, leads=True))
-    return steps
+    steps = [Step([], lambda: require_still_removable(run, survey, member, name))]
+    if own and own.view.is_leader:
+        steps.append(member_list.handover(old_run, name, leads=True))
+    return [*steps, member_list.removal(run, survey.others(name), member, name)]
 
 
 def remove_member(run: Run, name: str) -> None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from etcdops.answers import Answers
 from etcdops.backup import missing_writes
 from etcdops.cluster import shut_out
 from etcdops.config import edit_config
@@ -41,17 +40,12 @@ class Replacement:
     old: Member
     # the old member in the member list; None once it has left
     listed: ClusterMember | None
-    old_facts: Answers[HostFacts]  # of the old member
+    own: HostFacts | None  # of the old member's host, if that answers
     join: Join
 
     @property
     def is_done(self) -> bool:
         return self.listed is None and self.join.is_done
-
-    @property
-    def own(self) -> Sequence[HostFacts]:
-        """The facts of the old member's host, if that answers."""
-        return list(self.old_facts.values())
 
     @property
     def keeps_keys(self) -> bool:
@@ -84,24 +78,23 @@ class Replacement:
 
     def steps(self) -> list[Step]:
         old = self.old
+        own = self.own
         join = self.join
         run = join.run
         keeps_keys = self.keeps_keys
         # the new member has the same name: its keys are made when the old ones are away
         replaces_keys = not keeps_keys and old.name == join.name
         steps = []
-        if not keeps_keys:
+        if own and not keeps_keys:
             # before new ones are made: it says which ones are the old member's
-            steps.append(Step([], lambda: shut_out.note_other_copies(run, self.own)))
+            steps.append(Step([], lambda: shut_out.note_other_copies(run, [own])))
         if not replaces_keys:
             steps.append(join.certificates(replaces_keys=False))
         steps.append(join.download())
         if self.listed:
-            steps += leaving(
-                run, self.old_run, join.survey, self.listed, old.name, self.own
-            )
+            steps += leaving(run, self.old_run, join.survey, self.listed, old.name, own)
         if not keeps_keys:
-            steps += shut_out.steps(run, old.name, join.other_hosts, self.own)
+            steps += shut_out.steps(run, old.name, join.other_hosts, own)
         if replaces_keys:
             steps.append(join.certificates(replaces_keys=True))
         joining = join.steps(
@@ -111,7 +104,7 @@ class Replacement:
         if join.member.address == old.address:
             return [*steps, *joining]
         cleaning = Step(self._cleaned(), self.clean)
-        if self.old_facts.errors:  # perhaps it is back when the new member has joined
+        if own is None:  # perhaps it is back when the new member has joined
             return [*steps, *joining, cleaning]
         # an interrupted run finds the old host only while config.yaml has its address
         return [*steps, cleaning, *joining]
@@ -119,31 +112,25 @@ class Replacement:
     def _cleaned(self) -> list[str]:
         """What ``clean`` changes on the old member's host."""
         where = f"{self.old.name} ({self.old.address})"
-        if self.old_facts.errors:
+        if self.own is None:
             return [
                 f"{where}  if it answers by then: systemctl disable --now etcd, and"
                 " remove its files"
             ]
-        return [
-            line
-            for fact in self.own
-            if not self.why_not_clean(fact)
-            for line in clean_host.lines(where, fact)
-        ]
+        return [] if self.why_not_clean(self.own) else clean_host.lines(where, self.own)
 
     def clean(self) -> None:
         """Remove the old member from its host, if that answers by now and is still the
         old member's."""
-        answers = self.old_run.fleet.try_all(gather, self.old_facts.names)
-        for name in answers.errors:
-            clean_host.warn_unreachable(self.join.run, f"{name} at {self.old.address}")
-        for fact in answers.values():
-            if why := self.why_not_clean(fact):
-                self.old_run.ui.warn(
-                    f"{self.old.name} {why}, so its host is not changed"
-                )
-            else:
-                clean_host.clean(self.old_run, self.old.name, fact)
+        run = self.old_run
+        name = self.old.name
+        fact = run.fleet.try_all(gather, [name]).get(name)
+        if fact is None:
+            clean_host.warn_unreachable(run, f"{name} at {self.old.address}")
+        elif why := self.why_not_clean(fact):
+            run.ui.warn(f"{name} {why}, so its host is not changed")
+        else:
+            clean_host.clean(run, name, fact)
 
 
 def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None:
@@ -200,7 +187,7 @@ def _plan(
         way = f"to use another host: inv replace-member {old.name} ADDRESS"
         raise HostsFailed([error], hint=way)
     fact = survey.facts[member.name]
-    old_facts = old_run.fleet.try_all(gather, [old.name])
+    own = old_run.fleet.try_all(gather, [old.name]).get(old.name)
     was = (old.name, member_list.peer_url(run.config, old))
     will_be = (member.name, member_list.peer_url(run.config, member))
     moves = any(
@@ -213,14 +200,14 @@ def _plan(
     listed = find_replaced(survey.members, was, will_be, fact, to_other_folder=moves)
     if listed:
         require_removable(survey, survey.healthy_ids, listed, old.name)
-        for old_fact in old_facts.values():
-            _warn_if_needless(run, old, old_fact, listed)
+        if own:
+            _warn_if_needless(run, old, own, listed)
     members = tuple(other for other in survey.members if other != listed)
     join = Join.plan(run, member, survey, members, edit)
     if not join.entry.listed:
         staying = [other for other in members if other != join.entry.remove_first]
         _refuse_if_others_are_down(join, staying)
-    return Replacement(old_run, old, listed, old_facts, join)
+    return Replacement(old_run, old, listed, own, join)
 
 
 def _warn_if_needless(

@@ -198,11 +198,11 @@ def test_certificates_that_cannot_be_known_are_named(
     run: Any, renewed: Keystore
 ) -> None:
     others = {"etcd01": host("etcd01", renewed), "etcd02": host("etcd02", run.keystore)}
-    shut_out.warn_of_other_copy(run, "etcd03", [host("etcd03", renewed)], others)
+    shut_out.warn_of_other_copy(run, "etcd03", host("etcd03", renewed), others)
     assert run.said == []  # its own host tells them
-    shut_out.warn_of_other_copy(run, "etcd03", [], {"etcd02": others["etcd02"]})
+    shut_out.warn_of_other_copy(run, "etcd03", None, {"etcd02": others["etcd02"]})
     assert run.said == []  # no other copy has renewed any
-    shut_out.warn_of_other_copy(run, "etcd03", [fresh("etcd03")], others)
+    shut_out.warn_of_other_copy(run, "etcd03", fresh("etcd03"), others)
     (said,) = run.said
     assert "has renewed the certificates of etcd01, and perhaps those of etcd03" in said
     assert "inv rotate-ca" in said

@@ -189,7 +189,7 @@ def test_plan_to_replace_a_member_whose_host_answers() -> None:
     voters = tuple(voter for voter in survey.members if voter.name != "etcd03")
     join = Join.plan(run_of("etcd01", "etcd02", "etcd04"), NEW, survey, voters, EDIT)
     old = Member(name="etcd03", address=address("etcd03"))
-    plan = Replacement(join.run, old, plain("etcd03"), Answers({"etcd03": host}), join)
+    plan = Replacement(join.run, old, plain("etcd03"), host, join)
     shown("replace", lines_of(plan.steps()))
 
 
@@ -265,7 +265,7 @@ def test_host_of_another_member_is_not_cleaned_as_that_of_the_replaced_one(
     survey = survey_of(runs("etcd01"), runs("etcd02"), THERE)
     join = Join(run, member, survey, Entry(listed=plain("etcd03")), "", EDIT)
     old = Member(name="etcd03", address=address("etcd03"))
-    plan = Replacement(run, old, None, Answers({"etcd03": fact}), join)
+    plan = Replacement(run, old, None, fact, join)
     cleaned: list[str] = []
     monkeypatch.setattr(
         "etcdops.members.clean_host.clean", lambda run, name, fact: cleaned.append(name)
@@ -298,9 +298,9 @@ def test_config_yaml_is_changed_when_nothing_else_is_left(away: bool) -> None:
     voters = tuple(voter for voter in survey.members if voter.name != "etcd03")
     run = run_of("etcd01", "etcd02", "etcd04")
     join = Join.plan(run, NEW, survey, voters, EDIT)
-    answer = Unreachable("no route") if away else HOSTS["the old one's"][0]
+    own = None if away else HOSTS["the old one's"][0]
     old = Member(name="etcd03", address=address("etcd03"))
-    plan = Replacement(run, old, plain("etcd03"), Answers({"etcd03": answer}), join)
+    plan = Replacement(run, old, plain("etcd03"), own, join)
     lines = lines_of(plan.steps())
     assert f"etcd04  {paths.BACKUP_TIMER}" in lines
     written = lines.index("here  config.yaml: etcd04 at 192.0.2.14")
@@ -467,7 +467,7 @@ def test_old_member_is_not_removed_if_the_download_fails(
     run.yes = True
     join = Join.plan(run, NEW, survey, voters, EDIT)
     old = Member(name="etcd03", address=address("etcd03"))
-    plan = Replacement(run, old, plain("etcd03"), Answers({}), join)
+    plan = Replacement(run, old, plain("etcd03"), None, join)
     done: list[str] = []
 
     def remove(*_: object) -> None:
