@@ -243,8 +243,8 @@ def put(
     revision = _write(run, command, name, content)["header"]["revision"]
     text = f"{on_one_line(name, in_hex)} set at revision {revision}"
     run.emit({"key": key, "revision": revision}, lambda: run.ui.data(text))
-    # a text of one line, such as a password
-    if value == "-" and content.find(b"\n") == len(content) - 1 > 0:
+    # In a text of one line, such as a password, the line break is rarely meant.
+    if value == "-" and re.fullmatch(rb"[^\n]+\n", content):
         run.ui.warn(
             'the value ends with a line break; without it: printf %s "$(cat FILE)" |'
             " inv put KEY -"

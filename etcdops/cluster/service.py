@@ -52,8 +52,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     except HostsFailed as error:
         start_others(run, {failure.host for failure in error.reasons})
         raise
-    # its old setup starts as it did before
     if any(fact.adopted for fact in facts.values()):
+        # Adopted members start with their old setup, as they did before.
         start_others(run, ())
         if not run.dry_run:
             health_gate.wait_healthy(run)
@@ -191,7 +191,7 @@ def restart(run: Run, members: str = "") -> None:
     _require_deployed(run, facts)
     left_out.refuse_if_unsafe(run, facts, restart=facts)
     refusals.refuse(refusals.data.members_in_different_clusters(facts))
-    # otherwise no member can be replaced
+    # The hint is to replace a member, which needs a quorum.
     if any(fact.view.has_quorum for fact in facts.values()):
         refusals.refuse_hosts(
             facts, lambda fact: refusals.data.data_is_gone(fact, facts)

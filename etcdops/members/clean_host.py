@@ -15,8 +15,8 @@ from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, UnitFact
 from etcdops.runs.run import Run
 
-# identity.json is the last: while it is there, the unit does not start etcd without
-# data
+# identity.json is removed last: as long as it is there, the unit does not start etcd
+# without data.
 MEMBER_FILES = (
     paths.UNIT,
     paths.CONF,
@@ -117,7 +117,7 @@ def remove_member(run: Run, name: str) -> None:
 
 def facts_after(fact: HostFacts) -> HostFacts:
     """The facts that the host will have once the member has been removed."""
-    # removed if they are empty
+    # These are removed if they are empty.
     folders = {paths.SSL_DIR, paths.CONF_DIR, paths.LIBRARY, paths.ENABLED_TIMERS}
     gone = {*MEMBER_FILES, *folders}
     rest = {path: entry for path, entry in fact.paths.items() if path not in gone}

@@ -295,7 +295,7 @@ class Join:
                 if not learner.fact.is_running:
                     ends += 1
                     self._require_start(RESTART_SECONDS if ends < MAX_STARTS else 1)
-                # less than before: the copy has begun again
+                # Only more than ever before counts: a copy may begin again and again.
                 if learner.applied > copied[0] or learner.size > copied[1]:
                     copied = (learner.applied, learner.size)
                     advanced = now
