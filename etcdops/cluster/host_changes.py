@@ -15,7 +15,7 @@ from etcdops.etcd.etcdctl import View
 from etcdops.etcd.messages import explain_failure
 from etcdops.etcd.releases import Archive, architecture
 from etcdops.hosts import apply, desired, tls_stage
-from etcdops.hosts.facts import Facts
+from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.hosts.refusals.member_list import token_time
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.hosts.resources import Change, File, Release, diff
@@ -128,7 +128,7 @@ def fetch_archives(run: Run, facts: Facts, changes: Changes) -> dict[str, Archiv
 def push(
     run: Run,
     changes: Changes,
-    facts: Facts = {},
+    facts: Mapping[str, HostFacts] = {},
     *,
     conf_is_tested: bool = False,
 ) -> None:

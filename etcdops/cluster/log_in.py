@@ -28,9 +28,10 @@ def log_in(run: Run) -> int:
     name, *command = run.words
     if command[:1] == ["--"]:
         del command[0]
-    if name in ("all", "--all") and name not in run.names:
-        return _run_everywhere(run, " ".join(command))
-    _become_ssh(run, name, command)
+    means_all = name in ("all", "--all") and name not in run.names
+    if not means_all:
+        _become_ssh(run, name, command)
+    return _run_everywhere(run, " ".join(command))
 
 
 def _become_ssh(run: Run, name: str, command: list[str]) -> NoReturn:

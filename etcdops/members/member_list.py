@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from urllib.parse import urlsplit
@@ -324,7 +324,7 @@ def change_hosts(
     run: Run,
     title: str,
     changes: Callable[[], Changes],
-    facts: Facts = {},
+    facts: Mapping[str, HostFacts] = {},
 ) -> Step:
     """Send ``changes`` to their hosts, as ``host_changes.push``.
 
