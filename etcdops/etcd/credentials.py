@@ -95,10 +95,14 @@ def get_credentials(user: str, ask: Callable[[str], str] | None) -> Credentials:
     # half of its line end.
     given = os.environ.get(PASSWORD, "").removeprefix("\ufeff").removesuffix("\r")
     password = given or (ask(f"[etcd] password for {user}: ") if ask else "")
-    if not password or "\n" in password:
+    if not password:
         raise UsageError(
-            f"etcd wants a password for {user}, without a line break",
+            f"etcd wants a password for {user}",
             hint=f"run this in a terminal, or set {PASSWORD}",
+        )
+    if "\n" in password:
+        raise UsageError(
+            f"the password for {user} has a line break", hint=f"correct {PASSWORD}"
         )
     return Credentials(user, password)
 

@@ -243,7 +243,8 @@ def test_no_way_in(
     errors = [line for line in done.stderr.splitlines() if line.startswith("error: ")]
     assert len(errors) == (len(NAMES) + 1 if each_its_own else 1), errors
     assert all("; " in line for line in errors), errors
-    assert "wrong" not in done.stderr
+    # the password; the name of the test's folder has that word, too
+    assert "wrong" not in done.stderr.replace(str(new.folder), "")
 
 
 @pytest.mark.parametrize(
