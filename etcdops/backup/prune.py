@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
+from operator import attrgetter
 
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest, by_age
@@ -17,7 +18,7 @@ from etcdops.backup.own_backups import (
 )
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.store import Store
-from etcdops.config.settings import KeepSection
+from etcdops.config.settings import Config, KeepSection
 from etcdops.errors import UsageError
 from etcdops.runs.run import Run
 
@@ -49,14 +50,16 @@ def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
         run.ui.result(f"{backup.name}  kept: {why}")
     for what in store.damaged:
         run.ui.warn(f"{what}; not deleted")
-    for backup, why in kept(own, rule, run.now(), backups_to_keep(run.config, own)):
-        run.ui.result(f"{backup.name}  kept: {why}")
+    reasons = reasons_to_keep(run.config, own, rule, run.now())
+    for backup in own:
+        if backup in reasons:
+            run.ui.result(f"{backup.name}  kept: {reasons[backup]}")
     if not deleted:
         run.ui.result("nothing to do")
 
 
 def prune_store(
-    run: Run, store: Store, id_: str = "", rule: KeepSection | None = None
+    run: Run, store: Store, id_: str, rule: KeepSection | None = None
 ) -> Iterator[str]:
     """Delete the backups of this cluster that the ``rule`` (None: ``backup.keep``) does
     not keep; yields the name of each one, oldest first.
@@ -65,74 +68,65 @@ def prune_store(
     is the id of this cluster, if known.
     """
     own = own_backups(run, store.manifests(), id_, certain=True)
-    needed = backups_to_keep(run.config, own)
-    for manifest in expired(own, rule or run.config.backup.keep, run.now(), needed):
+    for manifest in expired(run.config, own, rule or run.config.backup.keep, run.now()):
         if not run.dry_run:
             store.remove(manifest)
         yield manifest.name
 
 
 def expired(
-    manifests: Collection[Manifest],
-    keep: KeepSection,
-    now: datetime,
-    needed: Iterable[Manifest] = (),
+    config: Config, backups: Collection[Manifest], keep: KeepSection, now: datetime
 ) -> list[Manifest]:
     """The backups to delete, oldest first; none if ``keep`` is empty."""
-    kept_names = {backup.name for backup, _ in kept(manifests, keep, now, needed)}
-    return sorted(
-        (manifest for manifest in manifests if manifest.name not in kept_names),
-        key=by_age,
-    )
+    reasons = reasons_to_keep(config, backups, keep, now)
+    return sorted((backup for backup in backups if backup not in reasons), key=by_age)
+
+
+def reasons_to_keep(
+    config: Config, backups: Collection[Manifest], keep: KeepSection, now: datetime
+) -> dict[Manifest, str]:
+    """The backups that must not be deleted, each with the reason."""
+    reasons = kept(backups, keep, now)
+    for backup in backups_to_keep(config, backups):
+        reasons.setdefault(backup, "it has writes that the cluster has lost")
+    return reasons
 
 
 def kept(
-    manifests: Iterable[Manifest],
-    keep: KeepSection,
-    now: datetime,
-    needed: Iterable[Manifest] = (),
-) -> list[tuple[Manifest, str]]:
-    """The backups of a cluster to keep, newest first, each with the reason.
+    backups: Iterable[Manifest], keep: KeepSection, now: datetime
+) -> dict[Manifest, str]:
+    """The backups of a cluster that ``keep`` keeps, each with the first reason.
 
-    Besides what ``keep`` asks for, these are: the last one of each cluster id, because
-    a cluster may have been created anew, without data; those that are dated in the
+    Besides what it asks for, these are: the last one of each cluster id, because a
+    cluster may have been created anew, without data; those that are dated in the
     future, because either clock may be wrong; and the highest revision of each id,
-    which is the last one if it was dated too early. And those that are ``needed``,
-    because they have writes that the cluster has lost.
+    which is the last one if it was dated too early.
     """
-    newest_first = sorted(manifests, key=by_age, reverse=True)
+    newest_first = sorted(backups, key=by_age, reverse=True)
     if not keep.deletes:
         why = "backup.keep is not set, so no backup is deleted"
-        return [(backup, why) for backup in newest_first]
-    reasons = {  # the first one for each name
-        backup.name: "dated in the future"
+        return dict.fromkeys(newest_first, why)
+    reasons = {
+        backup: "dated in the future"
         for backup in newest_first
         if is_ahead(backup, now)
     }
-    past = [backup for backup in newest_first if backup.name not in reasons]
-    highest_first = sorted(
-        past, key=lambda backup: (backup.revision, backup.taken), reverse=True
-    )
+    past = [backup for backup in newest_first if backup not in reasons]
+    highest_first = sorted(past, key=attrgetter("revision"), reverse=True)
     for backup in past[: keep.last]:
-        reasons[backup.name] = f"one of the newest {keep.last}"
-    for what, backups, name_group, count in (
+        reasons[backup] = f"one of the newest {keep.last}"
+    for what, candidates, name_group, count in (
         ("the newest", past, _day, keep.daily),
         ("the newest", past, _week, keep.weekly),
         ("the newest", past, _cluster, None),
         ("the highest revision", highest_first, _cluster, None),
     ):
         first: dict[str, Manifest] = {}
-        for backup in backups:
+        for backup in candidates:
             first.setdefault(name_group(backup), backup)
-        for group, backup in list(first.items())[:count]:
-            reasons.setdefault(backup.name, f"{what} of {group}")
-    for backup in needed:
-        reasons.setdefault(backup.name, "it has writes that the cluster has lost")
-    return [
-        (backup, reasons[backup.name])
-        for backup in newest_first
-        if backup.name in reasons
-    ]
+        for group in list(first)[:count]:
+            reasons.setdefault(first[group], f"{what} of {group}")
+    return reasons
 
 
 def _day(backup: Manifest) -> str:

@@ -18,7 +18,6 @@ from etcdops.backup.collect import collect
 from etcdops.backup.drill import drill
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.missing_writes import backups_to_keep
 from etcdops.backup.own_backups import own_backups
 from etcdops.backup.prune import expired, kept, prune
 from etcdops.backup.stores.encrypted import IDENTITY
@@ -203,10 +202,11 @@ def to_collect(look: Look) -> list[tuple[str, Manifest]]:
     keep = look.config.backup.keep
     if not keep.deletes:
         keep = KeepSection(last=1)
+    wanted = kept(look.backups, keep, look.now)
     return [
         (name, backup)
-        for backup, _ in kept(look.backups, keep, look.now)
-        if backup.name not in look.stored
+        for backup in look.backups
+        if backup in wanted and backup.name not in look.stored
         for name, manifests in look.on_hosts.items()
         if backup in manifests
     ]
@@ -232,8 +232,7 @@ def prune_due(look: Look) -> str:
     """Never under the alarm CORRUPT: an old backup may be the last good one."""
     if is_corrupt(look.answers):
         return ""
-    needed = backups_to_keep(look.config, look.backups)
-    old = expired(look.backups, look.config.backup.keep, look.now, needed)
+    old = expired(look.config, look.backups, look.config.backup.keep, look.now)
     return first([backup.name for backup in old if backup.name in look.stored])
 
 

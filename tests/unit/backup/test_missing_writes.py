@@ -143,8 +143,8 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
     behind, further = Answers(at(*SAME)), Answers(at(*[(450, 900)] * 3))
     assert find(run_with(tmp_path, behind), behind, [older, good])
     backups = [older, good, later]
-    needed = missing_writes.backups_to_keep(config(tmp_path), backups)
-    assert expired(backups, KeepSection(last=1), later.taken, needed) == [older]
+    keep = KeepSection(last=1)
+    assert expired(config(tmp_path), backups, keep, later.taken) == [older]
     missing = find(run_with(tmp_path, further), further, [older, later])
     assert missing
     assert missing.reason.hint.endswith("inv snapshot.list")

@@ -8,12 +8,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdops.backup.manifest import Manifest
+from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.prune import expired, kept
 from etcdops.config.settings import KeepSection
+from tests.unit.build import config
 from tests.unit.snapshots import NOW, manifest
 
 NONE = KeepSection()
+CONFIG = config()
 
 
 def at(text: str, id_: str = "", revision: int = 36) -> Manifest:
@@ -86,8 +88,8 @@ EXAMPLES: dict[str, tuple[KeepSection, list[Manifest], list[str]]] = {
 def test_kept_and_expired(
     keep: KeepSection, manifests: list[Manifest], stay: list[str]
 ) -> None:
-    staying = [backup for backup, _ in kept(manifests, keep, NOW)]
-    gone = expired(manifests, keep, NOW)
+    staying = sorted(kept(manifests, keep, NOW), key=by_age, reverse=True)
+    gone = expired(CONFIG, manifests, keep, NOW)
     assert [f"{backup.taken:%m-%d %H}" for backup in staying] == stay
     assert sorted(backup.name for backup in [*staying, *gone]) == sorted(
         backup.name for backup in manifests
@@ -98,7 +100,9 @@ def test_kept_and_expired(
 def test_kept_gives_reasons() -> None:
     keep = KeepSection(last=1, daily=2, weekly=3)
     manifests = [*DAYS, at("12-24 02")]
-    assert [why for _, why in kept(manifests, keep, NOW)] == [
+    reasons = kept(manifests, keep, NOW)
+    newest_first = sorted(reasons, key=by_age, reverse=True)
+    assert [reasons[backup] for backup in newest_first] == [
         "dated in the future",
         "one of the newest 1",
         "the newest of 2026-11-21",
@@ -129,7 +133,7 @@ keeps = st.builds(
 
 
 def gone(manifests: list[Manifest], keep: KeepSection) -> set[str]:
-    return {backup.name for backup in expired(manifests, keep, NOW)}
+    return {backup.name for backup in expired(CONFIG, manifests, keep, NOW)}
 
 
 @given(many, keeps)
