@@ -59,6 +59,11 @@ class Backups:
     def manifests(self) -> list[Manifest]:
         return self.store.manifests()
 
+    @cached_property
+    def on_hosts(self) -> dict[str, list[Manifest]]:
+        """The backups that the members have made by themselves, by host."""
+        return backups_on_hosts.manifests_by_host(self.run)
+
     @property
     def own(self) -> list[Manifest]:
         """Those of this cluster, also the data that restores have replaced."""
@@ -78,8 +83,8 @@ class Backups:
         try:
             path = Path(which).expanduser()
             is_file = path.is_file()
-        # the name is too long, or has the home of an unknown user
         except (OSError, RuntimeError):
+            # the name is too long, or has the home of an unknown user
             raise UsageError(f"'{which}' is not a valid file name") from None
         if "/" in which and not path.exists():
             raise OpsError(
@@ -132,16 +137,18 @@ class Backups:
         """The scheduled backup of this name, if the host of a member has it."""
         if not FILE_NAME.fullmatch(f"{name}.json"):
             return None
-        for host, manifests in backups_on_hosts.manifests_by_host(self.run).items():
+        for host, manifests in self.on_hosts.items():
             for manifest in manifests:
                 if manifest.name == name:
-                    copied = backups_on_hosts.copy(self.run, host, manifest, self.work)
-                    return Snapshot(name, *copied, manifest)
+                    path, info = backups_on_hosts.copy(
+                        self.run, host, manifest, self.work
+                    )
+                    return Snapshot(name, path, info, manifest)
         return None
 
     def _from_file(self, path: Path) -> Snapshot:
         manifest = self._manifest_beside(path)
-        # else somebody has decrypted it by hand
+        # The manifest may say "encrypted" of a file that somebody has decrypted by hand
         is_age = next(read_chunks(path), b"").startswith(AGE)
         if manifest and manifest.encrypted and is_age:
             (self.work / manifest.file).symlink_to(path)

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.atomic_file import read_chunks
-from etcdops.backup import backups_on_hosts, create, moment, temporary_etcd
+from etcdops.backup import create, moment, temporary_etcd
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
@@ -25,7 +25,13 @@ from etcdops.backup.take_snapshot import fetch, manifest_of
 from etcdops.cluster import health_gate, member_data
 from etcdops.cluster.member_data import MemberData
 from etcdops.errors import HostError, OpsError, Refused, Unhealthy, raise_local
-from etcdops.etcd.cluster_health import Views, leader_last, statuses_of
+from etcdops.etcd.cluster_health import (
+    Views,
+    cluster_id_of,
+    different_clusters,
+    leader_last,
+    statuses_of,
+)
 from etcdops.runs.run import Run
 from etcdops.snapshot.cut_at_revision import cut
 from etcdops.snapshot.log_entries import last_entry_in, read_entries
@@ -53,10 +59,9 @@ def with_history(
         return snapshot
     views = run.fleet.try_all(health_gate.ask)
     running = statuses_of(views)
-    cluster_ids = {f"{status.cluster_id:x}" for status in running.values()}
-    if len(cluster_ids) != 1:
+    if not running or different_clusters(views):
         raise Refused(f"{DROPPED}, and no cluster runs whose log has it", hint=OTHERS)
-    (cluster_id,) = cluster_ids
+    cluster_id = cluster_id_of(views)
     times = create.recorded_times(run, cluster_id, ["times.compacted", "times"])
     known = moment.recorded_by_members(times)
     if not isinstance(wanted, int) and not any(at.time <= wanted for at in known):
@@ -110,12 +115,9 @@ def last_before(revision: int, backups: Iterable[Manifest]) -> Manifest | None:
 
 def _last_backup_before(backups: Backups, revision: int, cluster_id: str) -> Snapshot:
     """The backup to begin with, from the store or from the host that has made it."""
-    on_hosts = backups_on_hosts.manifests_by_host(backups.run)
-    manifests = [*backups.own, *chain.from_iterable(on_hosts.values())]
-    last = last_before(
-        revision,
-        [manifest for manifest in manifests if manifest.cluster_id == cluster_id],
-    )
+    everywhere = chain(backups.own, *backups.on_hosts.values())
+    of_cluster = [backup for backup in everywhere if backup.cluster_id == cluster_id]
+    last = last_before(revision, of_cluster)
     if not last:
         raise Refused(f"{DROPPED}, and no backup is from before it", hint=OTHERS)
     return backups.find(last.name)
@@ -131,15 +133,16 @@ def _repeat_log(
     the members have recorded. ``HostError`` if the log does not go back to the backup,
     or leads to other data than the member has: the log of another member may do.
     """
-    log, new_log, repeated = (
-        work / f"{host.name}.{end}" for end in ("log", "new", "all")
-    )
+    log = work / f"{host.name}.log"
+    new_log = work / f"{host.name}.new"
+    repeated = work / f"{host.name}.all"
     first = last_entry_in(backup.path) + 1
     send_log = paths.parts("log-files", "replay-memory", "send-log")
     report = fetch_file(
         host, partial(host.run_with_credentials, send_log, str(first)), log
     )
     member = member_data.from_fields(report)
+    revision = member.revision or 0
     try:
         with log.open("rb") as stream:
             applied = int(report["applied"])
@@ -161,10 +164,9 @@ def _repeat_log(
     )
     said, info = fetch(host, script, repeated)
     new_log.unlink()
-    if info.revision < (member.revision or 0):
+    if info.revision < revision:
         raise HostError(
-            f"its log only leads to revision {info.revision}, and it is at"
-            f" {member.revision}",
+            f"its log only leads to revision {info.revision}, and it is at {revision}",
             host=host.name,
         )
     repeated_hash = member_data.from_fields(said).hash
@@ -176,7 +178,7 @@ def _repeat_log(
         )
     # The temporary etcd has ended leases since, which the cluster may not have done.
     path = work / f"{host.name}.db"
-    cut(repeated, path, member.revision or 0)
+    cut(repeated, path, revision)
     repeated.unlink()
     info = verify_snapshot(path)
     manifest = manifest_of(host, cluster, report, info, MemberData())
