@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Any
 
 from etcdops.backup import find
+from etcdops.backup.drill import drill
 from etcdops.backup.find import Snapshot
 from etcdops.backup.latest import describe_age
 from etcdops.errors import OpsError
@@ -16,13 +16,8 @@ from etcdops.runs.run import Run
 from etcdops.snapshot.count_keys import count_keys
 
 
-def verify(
-    run: Run,
-    which: str,
-    drill: Callable[[Run, Snapshot], dict[str, Any]] | None = None,
-    id_: str = "",
-) -> None:
-    """Verify the snapshot ``which``, as ``Backups.find`` knows it; with ``drill`` also
+def verify(run: Run, which: str, id_: str = "", *, with_drill: bool = False) -> None:
+    """Verify the snapshot ``which``, as ``Backups.find`` knows it; ``with_drill`` also
     by a restore.
 
     ``id_`` is the id of this cluster, if known.
@@ -30,8 +25,7 @@ def verify(
     with find.open_backups(run, id_) as backups:
         snapshot = backups.find(which)
         keys = _count_keys(snapshot)
-        drilled = drill(run, snapshot) if drill else None
-    info = snapshot.info
+        drilled = drill(run, snapshot) if with_drill else None
     manifest = snapshot.manifest
     if not manifest:
         run.ui.warn(
@@ -39,7 +33,7 @@ def verify(
         )
     document = {
         "name": snapshot.name,
-        **asdict(info),
+        **asdict(snapshot.info),
         "manifest": manifest.fields() if manifest else None,
         "keys": keys,
         "drill": drilled,
@@ -55,20 +49,16 @@ def _summary(snapshot: Snapshot, keys: int, drilled: dict[str, Any] | None) -> s
         f" {format_size(info.size)}"
     )
     if manifest:
-        text += (
-            f", {describe_age(datetime.now(UTC) - manifest.taken)}, from"
-            f" {manifest.member}"
-        )
+        age = describe_age(datetime.now(UTC) - manifest.taken)
+        text += f", {age}, from {manifest.member}"
     if drilled:
         hashes = {
             "hash_as_in_manifest": "its manifest",
             "hash_as_in_cluster": "the cluster",
         }
-        same = " and ".join(what for key, what in hashes.items() if drilled.get(key))
-        text += (
-            f"; a test restore on {drilled['on']}"
-            f" works{f', with the same data as {same}' if same else ''}"
-        )
+        text += f"; a test restore on {drilled['on']} works"
+        if same := [what for key, what in hashes.items() if drilled.get(key)]:
+            text += f", with the same data as {' and '.join(same)}"
     return text
 
 

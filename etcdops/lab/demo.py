@@ -11,7 +11,7 @@ from contextlib import closing
 
 from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
-from etcdops.backup import create, drill, verify
+from etcdops.backup import create, verify
 from etcdops.cluster import deploy, key_tasks
 from etcdops.config.load import load_config
 from etcdops.errors import Refused
@@ -137,7 +137,7 @@ def demo(run: Run) -> None:
         key_tasks.put(cluster, "/demo/hello", "world")
         key_tasks.get_all(cluster, "/demo/")
         create.backup(cluster)
-        verify.verify(cluster, "latest", drill.drill)
+        verify.verify(cluster, "latest", with_drill=True)
     run.ui.result(
         f"to try the cluster: {_command('status')}; to delete it: {_sudo()}inv lab.down"
     )

@@ -15,7 +15,6 @@ from itertools import chain
 from etcdops.backup import create
 from etcdops.backup.backups_on_hosts import manifests_by_host
 from etcdops.backup.collect import collect
-from etcdops.backup.drill import drill
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.own_backups import own_backups
@@ -316,7 +315,7 @@ JOBS = (
     Job(
         "drill",
         partial(drill_due, job="drill"),
-        lambda run, look: verify(run, "latest", drill, look.cluster_id),
+        lambda run, look: verify(run, "latest", look.cluster_id, with_drill=True),
     ),
     Job(
         "drill-key",

@@ -87,10 +87,9 @@ def verify(run: Run, snapshot: str = "latest", drill: bool = False) -> None:
     Checks the SHA-256, every page of the database, and whether the backup fits its
     manifest. Changes nothing.
     """
-    from etcdops.backup.drill import drill as restore_drill
     from etcdops.backup.verify import verify
 
-    verify(run, snapshot, restore_drill if drill else None)
+    verify(run, snapshot, with_drill=drill)
 
 
 @task(

@@ -442,10 +442,13 @@ def test_a_damaged_manifest_of_a_backup_is_an_error(run: Run) -> None:
 
 
 def test_verify_prints_what_the_drill_found(
-    config: Path, capsys: pytest.CaptureFixture[str]
+    config: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     new = store(run := Run(config, json=True))
-    verify(run, "latest", lambda run, source: {"path": source.path.name})
+    monkeypatch.setattr(
+        "etcdops.backup.verify.drill", lambda run, source: {"path": source.path.name}
+    )
+    verify(run, "latest", with_drill=True)
     assert json.loads(capsys.readouterr().out)["drill"] == {"path": new.file}
 
 
