@@ -13,7 +13,7 @@ from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.moment import MAX_GAP, Moment
 from etcdops.backup.own_backups import own_backups
-from etcdops.backup.writers import UNKNOWN, find_writers
+from etcdops.backup.writers import UNKNOWN, find_writers, one_for_each_client
 from etcdops.cluster import health_gate
 from etcdops.errors import OpsError, Refused
 from etcdops.etcd.cluster_health import statuses_of
@@ -52,17 +52,21 @@ def changes(
         manifests = backups.manifests
         snapshot = backups.find_for_restore(named) if named else _newest(backups)
         if wanted and not named:
-            snapshot = _with_history(backups, wanted, snapshot)
+            try:
+                snapshot = replay.with_history(backups, wanted, snapshot)
+            except Refused as error:
+                run.ui.warn(f"{error}; this is all that {snapshot.name} has")
         known = moment.recorded(snapshot.manifest, manifests)
-        after = snapshot.info.compact_revision or 0
+        oldest = snapshot.info.compact_revision or 0
+        after = oldest
         if isinstance(wanted, int):
-            after = max(after, wanted - 1)
+            after = max(oldest, wanted - 1)
         elif wanted:
             # 21:50 means yesterday until it is 21:50 today
             run.ui.line(f"since {moment.show(wanted)}")
-            before = [moment.revision for moment in known if moment.time <= wanted]
-            after = max([after, *before])
-            begin = moment.time_of(snapshot.info.compact_revision or 0, known)
+            before = [record.revision for record in known if record.time <= wanted]
+            after = max([oldest, *before])
+            begin = moment.time_of(oldest, known)
             if begin and begin > wanted:
                 run.ui.line(where_older(begin, manifests))
         writers = find_writers(run, snapshot, after, backups.work)
@@ -130,9 +134,10 @@ def where_older(begin: datetime, manifests: Sequence[Manifest]) -> str:
     """That the history begins later than somebody wants to see, as after a restore, and
     which backup has what was before."""
     older = [manifest for manifest in manifests if manifest.taken < begin]
-    name = max(older, key=by_age).name if older else ""
-    more = f"; older changes: inv snapshot.changes {name}" if name else ""
-    return f"this history begins at {moment.show(begin)}{more}"
+    text = f"this history begins at {moment.show(begin)}"
+    if older:
+        text += f"; older changes: inv snapshot.changes {max(older, key=by_age).name}"
+    return text
 
 
 def _newest(backups: find.Backups) -> Snapshot:
@@ -140,7 +145,8 @@ def _newest(backups: find.Backups) -> Snapshot:
     changes."""
     run = backups.run
     views = run.fleet.try_all(health_gate.ask)
-    reached = max((it.revision for it in statuses_of(views).values()), default=0)
+    statuses = statuses_of(views).values()
+    reached = max((status.revision for status in statuses), default=0)
     own = own_backups(run, backups.manifests)
     if reached > max((backup.revision for backup in own), default=0):
         try:
@@ -148,17 +154,6 @@ def _newest(backups: find.Backups) -> Snapshot:
         except OpsError as error:
             run.ui.warn(f"{error}; so this is what the latest backup has")
     return backups.find_for_restore("latest")
-
-
-def _with_history(
-    backups: find.Backups, wanted: datetime | int, snapshot: Snapshot
-) -> Snapshot:
-    """``snapshot``, or what a member's log has since the ``wanted`` moment."""
-    try:
-        return replay.with_history(backups, wanted, snapshot)
-    except Refused as error:
-        backups.run.ui.warn(f"{error}; this is all that {snapshot.name} has")
-        return snapshot
 
 
 def _lines(groups: Sequence[Group], known: Sequence[Moment], in_hex: bool) -> list[str]:
@@ -180,11 +175,9 @@ def _lines(groups: Sequence[Group], known: Sequence[Moment], in_hex: bool) -> li
 
 def _by(group: Group) -> str:
     """Such as 'by shop through etcd02' or 'by 3 clients'."""
-    clients = {writer._replace(member="") for writer in group.writers}
-    if len(clients) > MOST_WRITERS:
-        return f"by {len(clients)} clients"
-    # without the members, if one client has used several
-    writers = group.writers if len(group.writers) == len(clients) else clients
+    writers = one_for_each_client(group.writers)
+    if len(writers) > MOST_WRITERS:
+        return f"by {len(writers)} clients"
     return f"by {' and '.join(sorted(map(str, writers)))}"
 
 
@@ -207,9 +200,9 @@ def ways_back(mistake: Group, backup: str) -> Iterator[str]:
     revision = f"--revision={mistake.first - 1}"
     name = f"{shlex.quote(backup)} " if backup else ""
     snapshot = f"--snapshot={name}" if backup else ""
-    flags = (" --exact" if mistake.is_single else "") + (
-        " --overwrite" if mistake.kind == "changed" else ""
-    )
+    flags = " --exact" if mistake.is_single else ""
+    if mistake.kind == "changed":
+        flags += " --overwrite"
     yield (
         f"{with_typed_name('inv restore-keys ')}{as_argument(mistake.prefix)}"
         f" {snapshot}{revision}{flags}"
@@ -218,29 +211,24 @@ def ways_back(mistake: Group, backup: str) -> Iterator[str]:
 
 
 def _revisions(group: Group) -> str:
-    return f"revision {group.first}" + (
-        f" to {group.last}" if group.last > group.first else ""
-    )
+    until = f" to {group.last}" if group.last > group.first else ""
+    return f"revision {group.first}{until}"
 
 
 def _when(group: Group, known: Sequence[Moment]) -> str:
     """Such as '2026-12-20 14:30 to 14:32'; 'by' that time, if nobody knows the
     minute."""
-    first, last = (
-        moment.time_of(revision, known) for revision in (group.first, group.last)
-    )
+    first = moment.time_of(group.first, known)
+    last = moment.time_of(group.last, known)
     if not first or not last:
         return ""
-    before = max(
-        (moment.time for moment in known if moment.revision < group.first), default=None
-    )
-    is_known = before is not None and first - before <= MAX_GAP
+    earlier = [record.time for record in known if record.revision < group.first]
+    is_known = any(first - time <= MAX_GAP for time in earlier)
     by = "" if is_known else "by "
     # a host records the revision at the end of each minute, or right after it
     shift = timedelta(seconds=1) if is_known else timedelta()
-    begin, end = (
-        f"{(when - shift).astimezone():%Y-%m-%d %H:%M}" for when in (first, last)
-    )
+    begin = f"{(first - shift).astimezone():%Y-%m-%d %H:%M}"
+    end = f"{(last - shift).astimezone():%Y-%m-%d %H:%M}"
     if end <= begin:
         return f"{by}{begin}"
     same_day = end[:10] == begin[:10]
@@ -248,9 +236,8 @@ def _when(group: Group, known: Sequence[Moment]) -> str:
 
 
 def _fields(group: Group, known: Sequence[Moment], in_hex: bool) -> dict[str, Any]:
-    first, last = (
-        moment.time_of(revision, known) for revision in (group.first, group.last)
-    )
+    first = moment.time_of(group.first, known)
+    last = moment.time_of(group.last, known)
     return {
         "change": group.kind,
         "lease": group.leased,

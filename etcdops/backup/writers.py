@@ -125,14 +125,16 @@ def find_writers(
             lambda host: _read_log(host, words, last, work / f"{host.name}.requests"),
             [name],
         )
-        why = answers.errors.get(name)
-        for revision, requests in answers.values():
-            if possible := find_revisions(requests, snapshot.path, revision):
-                return {
-                    revision: find_writer(requests, members, run.config)
-                    for revision, requests in possible.items()
-                }
-            why = f"{name}: its log does not lead to the data in the backup"
+        if not answers:
+            why = answers.errors[name]
+            continue
+        start, logged = answers[name]
+        if possible := find_revisions(logged, snapshot.path, start):
+            return {
+                revision: find_writer(requests, members, run.config)
+                for revision, requests in possible.items()
+            }
+        why = f"{name}: its log does not lead to the data in the backup"
     run.ui.line(f"who has written it is not known: {why}")
     return {}
 
@@ -150,10 +152,14 @@ def find_writer(
             kind = "lease"
         member = members.get(request.member, "")
         writers.add(Writer(kind, request.client, member))
+    clients = one_for_each_client(writers)
+    return clients.pop() if len(clients) == 1 else UNKNOWN
+
+
+def one_for_each_client(writers: set[Writer]) -> set[Writer]:
+    """``writers``; without the members, if one client has used several."""
     clients = {writer._replace(member="") for writer in writers}
-    if len(clients) != 1:
-        return UNKNOWN
-    return (writers if len(writers) == 1 else clients).pop()
+    return clients if len(clients) < len(writers) else writers
 
 
 def _read_log(
