@@ -79,13 +79,13 @@ def backup(run: Run, file: str = "", *, new_store: bool = False) -> None:
     seconds = time.monotonic() - began
     for failure in views.errors.values():
         run.ui.warn(f"{failure} (the backup is complete without this member)")
+    where = f"{store.where} and {copy}" if copy else store.where
     run.emit(
         {**manifest.fields(), "store": store.where, "pruned": deleted},
         lambda: run.ui.result(
             f"{manifest.file}: revision {manifest.revision},"
             f" {format_size(manifest.size)} from {manifest.member}, verified and stored"
-            f" in {store.where}{f' and {copy}' if copy else ''}; it took"
-            f" {seconds:.1f} s"
+            f" in {where}; it took {seconds:.1f} s"
         ),
     )
     if prune_error:
@@ -226,7 +226,7 @@ def snapshot_member(
     run: Run, views: Mapping[str, View], name: str, path: Path, *, quorum: bool
 ) -> Manifest:
     """Save a verified snapshot of the member ``name`` to ``path``; ``quorum`` as for
-    ``snapshot.take``."""
+    ``take``."""
     status = views[name].status
     size = status.db_size if status else 0
     require_room(path.parent, size)
@@ -242,8 +242,8 @@ def snapshot_member(
             [name],
         )
     raise_local(answers.errors.values())
-    for error in answers.errors.values():
-        raise error
+    if not answers:
+        raise answers.errors[name]
     return answers[name]
 
 

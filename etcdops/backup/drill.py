@@ -71,11 +71,9 @@ def drill(run: Run, snapshot: Snapshot) -> dict[str, Any]:
     info = snapshot.info
     manifest = snapshot.manifest
     run.ui.step("Restore it into a temporary etcd")
-    arguments = [
-        str(START_TIMEOUT),
-        str(info.revision),
-        *(["--skip-hash-check"] if info.raw else []),
-    ]
+    arguments = [str(START_TIMEOUT), str(info.revision)]
+    if info.raw:
+        arguments.append("--skip-hash-check")
     if programs := _local_programs(run):
         with workspace_for(run.config) as work:
             where = "this machine"
@@ -134,8 +132,8 @@ def _local_programs(run: Run) -> Path | None:
     try:
         releases = ReleaseArchives(run.config.release, run.config.resolve, run.cache)
         archive = releases.obtain(run.config.cluster.version, arch)
-    # for example an archive for another architecture: then a member runs the drill
     except OpsError:
+        # for example an archive for another architecture: then a member runs the drill
         return None
     folder = run.cache / archive.sha256 / "programs"
     if not (folder / "complete").exists():

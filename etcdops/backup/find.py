@@ -206,8 +206,8 @@ def remind_of_backups(run: Run) -> None:
     """Warn if a cluster that was just created had another life: nobody else says that
     its data can come back."""
     with suppress(OpsError), open_store(run.config) as store:
-        for newest in own_backups(run, store.manifests())[:1]:
+        if own := own_backups(run, store.manifests()):
             run.ui.warn(
                 f"this cluster is new and empty, and {store.where} has a backup of it,"
-                f" {newest.name}; to bring its data back: inv restore latest"
+                f" {own[0].name}; to bring its data back: inv restore latest"
             )

@@ -32,32 +32,28 @@ class LastBackup(LocalRecord):
     store: str
     manifest: Manifest
 
-    def why_gone(self, where: str, files: Iterable[str]) -> str:
-        """Why the store ``where`` seems to be another one than before, or ''.
-
-        ``files`` are the names of its files. A newer backup shows that somebody else
-        uses the store as well, and may have deleted this one.
-        """
-        if self.store != where or any(map(self._is_as_new, files)):
-            return ""
-        return (
-            f"the last backup, of {self.manifest.taken.astimezone():%Y-%m-%d %H:%M}, is"
-            f" no longer in {where}"
-        )
-
-    def _is_as_new(self, file: str) -> bool:
-        """Whether ``file`` is of this backup, or of a newer one of the same cluster."""
-        name = re.escape(self.manifest.cluster)
-        backup = re.fullmatch(rf"{name}-(\d{{8}}T\d{{6}})Z-r\d+(-\d{{4}})?\.json", file)
-        return (
-            backup is not None and backup[1] >= f"{self.manifest.taken:%Y%m%dT%H%M%S}"
-        )
-
 
 def why_gone(config: Config, where: str, files: Iterable[str]) -> str:
-    """As ``LastBackup.why_gone``, for the one of this folder."""
+    """Why the store ``where`` seems to be another one than before, or ''.
+
+    ``files`` are the names of its files. A newer backup shows that somebody else uses
+    the store as well, and may have deleted the last one of this machine.
+    """
     last = LastBackup.read(config)
-    return last.why_gone(where, files) if last else ""
+    if not last or last.store != where:
+        return ""
+    taken = last.manifest.taken
+    cluster = re.escape(last.manifest.cluster)
+    for file in files:
+        name = re.fullmatch(
+            rf"{cluster}-(\d{{8}}T\d{{6}})Z-r\d+(-\d{{4}})?\.json", file
+        )
+        if name and name[1] >= f"{taken:%Y%m%dT%H%M%S}":
+            return ""
+    return (
+        f"the last backup, of {taken.astimezone():%Y-%m-%d %H:%M}, is no longer in"
+        f" {where}"
+    )
 
 
 def refuse_other_store(config: Config, store: Store) -> None:

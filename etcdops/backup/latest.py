@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime, timedelta
+from operator import attrgetter
 
 from etcdops.backup import last_backup
 from etcdops.backup.manifest import Manifest
@@ -59,9 +60,8 @@ def latest_backup(
             hint=f"inv backup makes one; {newer_on_hosts(run)}",
         )
     now = run.now()
-    newest = choose_latest(
-        own, [other for other in others if has_our_address(run, other)], now, id_
-    )
+    perhaps_own = [other for other in others if has_our_address(run, other)]
+    newest = choose_latest(own, perhaps_own, now, id_)
     for backup in own[: own.index(newest) + 1]:
         if is_ahead(backup, now):
             what = (
@@ -107,10 +107,10 @@ def warn_of_doubts(
         and backup.cluster_id != latest.cluster_id
         and has_our_address(run, backup)
     ]
-    for backup in doubtful[:1]:
+    if doubtful:
         run.ui.warn(
-            f"{backup.name} has an older date, but a higher revision; if a clock was"
-            " wrong, it is the latest"
+            f"{doubtful[0].name} has an older date, but a higher revision; if a clock"
+            " was wrong, it is the latest"
         )
 
 
@@ -144,7 +144,7 @@ def choose_latest(
         if backup.cluster_id == last.cluster_id
         and last.taken - backup.taken <= CLOCK_SKEW
     )
-    newest = max(at_once, key=lambda backup: (backup.revision, backup.taken))
+    newest = max(at_once, key=attrgetter("revision", "taken"))
     if higher := _higher(own, newest):
         raise _unknown(
             newest, higher[0], "but has a lower revision, so a clock was wrong"

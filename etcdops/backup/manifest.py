@@ -83,15 +83,12 @@ class Manifest(BaseModel):
     @property
     def name(self) -> str:
         """The name of the backup, and of its files."""
-        parts = [
-            self.cluster,
-            f"{self.taken:%Y%m%dT%H%M%SZ}",
-            f"r{self.revision}",
-            self.digits,
-        ]
-        return "-".join(
-            filter(None, [*parts, "rescue" if self.purpose == "rescue" else ""])
-        )
+        name = f"{self.cluster}-{self.taken:%Y%m%dT%H%M%SZ}-r{self.revision}"
+        if self.digits:
+            name += f"-{self.digits}"
+        if self.purpose == "rescue":
+            name += "-rescue"
+        return name
 
     @property
     def file(self) -> str:

@@ -118,9 +118,9 @@ def _of_data(name: str, cluster_id: int, revision: int) -> Reached:
     return Reached(cluster_id, revision, f"data of {name}", way=f"inv restore {name}")
 
 
-def of_members_ahead(views: Mapping[str, View]) -> list[Reached]:
-    """The members that have changes which others lack, although these have applied as
-    much of the log.
+def of_members_ahead(views: Mapping[str, View]) -> dict[str, Reached]:
+    """By name, the members that have changes which others lack, although these have
+    applied as much of the log.
 
     Each entry of the log raises the revision by one at most. A member with newer data
     than the others joins them again as soon as their log is as long as its own, and
@@ -135,11 +135,11 @@ def of_members_ahead(views: Mapping[str, View]) -> list[Reached]:
             and status.revision - other.revision > entries
         )
 
-    return [
-        _of_data(name, status.cluster_id, status.revision)
+    return {
+        name: _of_data(name, status.cluster_id, status.revision)
         for name, status in statuses.items()
         if any(is_ahead(status, other) for other in statuses.values())
-    ]
+    }
 
 
 def compare(
@@ -147,10 +147,10 @@ def compare(
 ) -> MissingWrites | None:
     """None if the cluster is as far as it has ever been, or if nobody can tell: without
     a quorum, the members that are away may have the rest."""
-    ahead = {one.source for one in of_members_ahead(views)}
+    ahead = of_members_ahead(views)
     now: dict[int, int] = {}
     for name, view in views.items():
-        if view.has_quorum and view.status and f"data of {name}" not in ahead:
+        if view.has_quorum and view.status and name not in ahead:
             id_ = view.status.cluster_id
             now[id_] = max(view.status.revision, now.get(id_, 0))
     behind = [
@@ -161,7 +161,7 @@ def compare(
     ]
     if not behind:
         return None
-    furthest = max(behind, key=lambda one: one.revision)
+    furthest = max(behind, key=attrgetter("revision"))
     revision = now[furthest.cluster_id]
     furthest = replace(furthest, fell_to=max(one.fell_to for one in behind))
 
@@ -195,7 +195,7 @@ def find(
         *([of_backup(last.manifest)] if last else []),
         *of_schedules(views),
         *of_records(views),
-        *of_members_ahead(views),
+        *of_members_ahead(views).values(),
         *_silent_members(run, views),
         *([seen.furthest] if seen else []),
     ]
@@ -228,11 +228,12 @@ def backups_to_keep(config: Config, backups: Iterable[Manifest]) -> list[Manifes
     """The backup that has most of the missing writes, if there is one: it must not be
     deleted."""
     seen = FellBehind.read(config)
+    if not seen:
+        return []
     useful = [
         backup
         for backup in backups
-        if seen
-        and backup.cluster_id == f"{seen.furthest.cluster_id:x}"
+        if backup.cluster_id == f"{seen.furthest.cluster_id:x}"
         and seen.furthest.was_lost_with(backup.taken, backup.revision)
     ]
     return sorted(useful, key=attrgetter("revision"))[-1:]

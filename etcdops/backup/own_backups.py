@@ -39,10 +39,8 @@ def own_backups(
     this one, even with other addresses. And backups of a restore that was undone are
     left out. Before a deletion, ``certain`` rules out both.
     """
-    addresses = [member.for_peers.host for member in run.config.members]
-    return of_one_cluster(
-        of_our_name(run, manifests, rescues=rescues), addresses, id_, certain=certain
-    )
+    same_name = of_our_name(run, manifests, rescues=rescues)
+    return of_one_cluster(same_name, _our_addresses(run), id_, certain=certain)
 
 
 def backups_of_others(
@@ -67,8 +65,11 @@ def of_our_name(
 
 
 def has_our_address(run: Run, manifest: Manifest) -> bool:
-    ours = {member.for_peers.host for member in run.config.members}
-    return not ours.isdisjoint(member_addresses(manifest))
+    return not _our_addresses(run).isdisjoint(member_addresses(manifest))
+
+
+def _our_addresses(run: Run) -> set[str]:
+    return {member.for_peers.host for member in run.config.members}
 
 
 def describe_other(manifest: Manifest) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from operator import attrgetter
 from typing import Any
 
 from etcdops.backup.manifest import Manifest
@@ -106,16 +107,14 @@ def summarize(views: Views) -> ScheduleStatus | None:
     if not installed:
         return None
     every = max(schedule.every for schedule in installed)
-    newest, age = min(
-        ((schedule.newest, schedule.age) for schedule in installed if schedule.newest),
-        key=lambda pair: pair[1],
-        default=(None, timedelta()),
-    )
+    with_backup = [schedule for schedule in installed if schedule.newest]
+    youngest = min(with_backup or installed, key=attrgetter("age"))
+    newest = youngest.newest
+    age = youngest.age
     limit = every + min(GRACE, every / 4)
     # A schedule that was installed a moment ago has not missed a backup yet.
-    overdue = min(schedule.unchanged_for for schedule in installed) > limit and (
-        newest is None or age > limit
-    )
+    unchanged_for = min(schedule.unchanged_for for schedule in installed)
+    overdue = unchanged_for > limit and (newest is None or age > limit)
     reasons = list(_reasons(schedules))
     if overdue:
         where = " on the hosts that answer" if views.errors else ""

@@ -108,8 +108,8 @@ def fetch(
     report = fetch_file(host, script, target, advance)
     try:
         return report, verify_snapshot(target)
-    # etcd copies damaged pages without noticing
     except DamagedData as error:
+        # etcd copies damaged pages without noticing
         what = error.message.removeprefix(f"{target}: ")
         raise HostError(
             f"its snapshot {what}; its own database may have the same damage",
@@ -125,7 +125,16 @@ def manifest_of(
     data: MemberData,
 ) -> Manifest:
     member_list = script_report.decode(report["members"])
-    members = parse_view({"members": member_list}, {}).members or ()
+    members = tuple(
+        RecordedMember(
+            f"{member.id:x}",
+            member.name,
+            member.peer_urls,
+            member.client_urls,
+            member.learner,
+        )
+        for member in parse_view({"members": member_list}, {}).members or ()
+    )
     return Manifest(
         cluster=cluster,
         cluster_id=f"{int(report['cluster_id']):x}",
@@ -140,17 +149,7 @@ def manifest_of(
         keys=data.keys,
         hash=data.hash,
         compact_revision=data.compact_revision,
-        members=tuple(
-            RecordedMember(
-                f"{member.id:x}",
-                member.name,
-                member.peer_urls,
-                member.client_urls,
-                member.learner,
-            )
-            for member in members
-        )
-        or info.members,
+        members=members or info.members,
         times=tuple(script_report.decode(report["times"]).splitlines()),
         size=info.size,
         sha256=info.sha256,

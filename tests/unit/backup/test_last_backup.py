@@ -6,8 +6,9 @@ from datetime import timedelta
 
 import pytest
 
-from etcdops.backup.last_backup import LastBackup
+from etcdops.backup.last_backup import LastBackup, why_gone
 from etcdops.backup.manifest import Manifest
+from tests.unit.build import config
 from tests.unit.snapshots import manifest
 
 LAST = manifest(age=timedelta(hours=1), digits="4711")
@@ -32,8 +33,10 @@ NAS = "/mnt/nas"
     ],
 )
 def test_last_backup_is_gone(
-    where: str, backups: list[Manifest], is_gone: bool
+    where: str, backups: list[Manifest], is_gone: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     files = [f"{backup.name}.json" for backup in backups]
-    why = LastBackup(store=NAS, manifest=LAST).why_gone(where, files)
+    last = LastBackup(store=NAS, manifest=LAST)
+    monkeypatch.setattr(LastBackup, "read", lambda config: last)
+    why = why_gone(config(), where, files)
     assert why.endswith("is no longer in /mnt/nas") is is_gone

@@ -52,7 +52,11 @@ def found(views: dict[str, View], *backups: str) -> MissingWrites | None:
         revision, cluster, hours = text.split()
         age = timedelta(hours=int(hours))
         manifests.append(manifest(revision=int(revision), cluster_id=cluster, age=age))
-    known = [*map(of_backup, manifests), *of_records(views), *of_members_ahead(views)]
+    known = [
+        *map(of_backup, manifests),
+        *of_records(views),
+        *of_members_ahead(views).values(),
+    ]
     return compare(views, known)
 
 
@@ -108,7 +112,7 @@ def test_writes_are_missing(
 def test_a_member_that_was_asked_later_has_not_lost_anything() -> None:
     """One write came between its two figures; a moment later, all have that."""
     first, later = at((101, 500), (100, 500), (100, 500)), at(*[(105, 505)] * 3)
-    assert compare(later, of_members_ahead(first)) is None
+    assert compare(later, [*of_members_ahead(first).values()]) is None
 
 
 def run_with(folder: Path, views: dict[str, View]) -> Run:
