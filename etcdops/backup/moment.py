@@ -34,7 +34,6 @@ FORMATS = (
 )
 OTHER_WAY = "inv snapshot.changes shows what happened when; then use --revision=N"
 
-
 by_revision = attrgetter("revision")
 
 
@@ -87,13 +86,14 @@ def parse_time(text: str, now: datetime | None, flag: str = "--at") -> datetime:
 
     ``UsageError`` names the ``flag`` that it was given with.
     """
-    here = datetime.now(UTC)
+    present = now or datetime.now(UTC)
     try:
         if ago := AGO.fullmatch(text.strip()):
-            return (now or here) - timedelta(**{UNITS[ago[2][0]]: int(ago[1])})
-        parsed = _read_clock(text.strip(), now or here)
-    # the last two: there is no such zone
+            unit = UNITS[ago[2][0]]
+            return present - timedelta(**{unit: int(ago[1])})
+        parsed = _read_clock(text.strip(), present)
     except (ValueError, OverflowError, OSError, KeyError):
+        # the last two say that there is no such zone
         raise UsageError(
             f"{flag} is a time, not {text!r}", hint=f"such as {FORMATS}"
         ) from None
@@ -105,9 +105,8 @@ def parse_time(text: str, now: datetime | None, flag: str = "--at") -> datetime:
 def parse_since(run: Run, text: str, names: Sequence[str] | None = None) -> datetime:
     """The time of ``--since`` by the clocks of these hosts, or of all."""
     parse_time(text, None, "--since")  # a mistake is said before any host is asked
-    run.fleet.try_all(
-        lambda host: host.run(":"), names
-    )  # every answer has the host's time
+    # Every answer has the time of its host, which `run.now` then goes by.
+    run.fleet.try_all(lambda host: host.run(":"), names)
     return parse_time(text, run.now(), "--since")
 
 
@@ -117,6 +116,7 @@ def _read_clock(text: str, now: datetime) -> datetime:
     if day in DAYS:
         date = now.astimezone().date() - timedelta(days=DAYS[day])
         text = f"{date} {rest or '00:00'}"
+    # Python wants no space before an offset such as +01:00, or before Z
     text = re.sub(r" ([+-]\d|Z$)", r"\1", text)
     zone = None
     start, _, name = text.rpartition(" ")
@@ -173,12 +173,10 @@ def first_after(wanted: datetime | int, backups: Iterable[Manifest]) -> Manifest
     position = attrgetter("revision" if isinstance(wanted, int) else "taken")
     later = [backup for backup in backups if position(backup) >= wanted]
     later.sort(key=position)
-    with_history = [
-        backup
-        for backup in later
-        if backup.cluster_id == later[0].cluster_id and _goes_back_to(wanted, backup)
-    ]
-    return next(iter(with_history or later), None)
+    for backup in later:
+        if backup.cluster_id == later[0].cluster_id and _goes_back_to(wanted, backup):
+            return backup
+    return later[0] if later else None
 
 
 def _goes_back_to(wanted: datetime | int, backup: Manifest) -> bool:
@@ -221,9 +219,9 @@ def completed(manifest: Manifest, records: Iterable[str]) -> tuple[str, ...]:
     known = recorded(manifest)
     for text in records:
         known = _fill_gaps(known, _parse_records(text.splitlines()))
-    # the last is its own
+    known.pop()  # the moment of the backup itself is no record
     return tuple(
-        f"{moment.time:%Y-%m-%dT%H:%M:%SZ} {moment.revision}" for moment in known[:-1]
+        f"{moment.time:%Y-%m-%dT%H:%M:%SZ} {moment.revision}" for moment in known
     )
 
 
@@ -265,7 +263,7 @@ def _known_to(backup: Manifest) -> list[Moment]:
     records = _parse_records(backup.times)
     if records and records[-1].revision >= backup.revision:
         return records
-    latest = max([backup.taken, *(record.time for record in records[-1:])])
+    latest = max(backup.taken, records[-1].time) if records else backup.taken
     return [*records, Moment(latest + PERIOD, backup.revision)]
 
 
@@ -286,11 +284,11 @@ def is_compacted(
 ) -> bool:
     """Whether a moment is from before the revision ``oldest``, to which the history was
     compacted; None if it never was."""
-    if oldest is None or isinstance(wanted, int):
-        return isinstance(wanted, int) and wanted < (oldest or 1)
-    return not any(
-        moment.time <= wanted for moment in known if moment.revision >= oldest
-    )
+    if isinstance(wanted, int):
+        return wanted < (oldest or 1)
+    if oldest is None:
+        return False
+    return all(moment.time > wanted for moment in known if moment.revision >= oldest)
 
 
 def choose(
@@ -316,11 +314,10 @@ def choose(
             hint="choose one of these, or another backup: inv snapshot.list",
         )
     matching = _revisions_at(wanted, covered)
-    # of the backup, which also has what was written right after that
+    # The last time is that of the backup, which also has what was written right after.
     if covered and wanted == covered[-1].time:
         matching = _revisions_at(wanted - timedelta(seconds=1), covered)
         matching = matching or {covered[-1].revision}
-    # several if a clock went backwards
     if len(matching) == 1:
         return matching.pop()
     raise Refused(
@@ -350,12 +347,13 @@ def _nearest(
 
 def _revisions_at(wanted: datetime, known: Sequence[Moment]) -> set[int]:
     """The last known revision before a time; several if a clock went backwards."""
-    return {
-        before.revision
-        for before, after in pairwise(known)
-        if before.time <= wanted < after.time
-        and (wanted - before.time <= MAX_GAP or before.revision == after.revision)
-    }
+    revisions = set()
+    for before, after in pairwise(known):
+        is_recent = wanted - before.time <= MAX_GAP
+        is_unchanged = before.revision == after.revision
+        if before.time <= wanted < after.time and (is_recent or is_unchanged):
+            revisions.add(before.revision)
+    return revisions
 
 
 def describe(revision: int, wanted: datetime | int, known: Sequence[Moment]) -> str:

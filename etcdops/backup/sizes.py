@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import asdict
+
 from etcdops.backup import find
 from etcdops.errors import OpsError
 from etcdops.etcd.key_format import on_one_line, parse_key, that_begins_with, to_text
@@ -29,28 +32,26 @@ def sizes(run: Run, which: str, prefix: str, *, in_hex: bool = False) -> None:
         what = f"{snapshot.name} has no key{that_begins_with(start, in_hex)}"
         raise OpsError(what, hint="inv keys lists the present ones")
     by_size = sorted(by_prefix.items(), key=lambda item: -item[1].size)
-    document = [
-        {
-            "prefix": to_text(name, in_hex),
-            "keys": used.keys,
-            "revisions": used.revisions,
-            "size": used.size,
-        }
-        for name, used in by_size
-    ]
-    rows = [_row(on_one_line(name, in_hex), used) for name, used in by_size[:ROWS]]
-    if rest := [used for _, used in by_size[ROWS:]]:
-        total = Usage(
-            keys=sum(used.keys for used in rest),
-            revisions=sum(used.revisions for used in rest),
-            size=sum(used.size for used in rest),
-        )
-        rows.append(_row(f"{len(rest)} others", total))
-    run.emit(
-        {"name": snapshot.name, "sizes": document},
-        lambda: run.ui.table(["size", "keys", "revisions", "begins with"], rows),
-    )
+    document = {
+        "name": snapshot.name,
+        "sizes": [
+            {"prefix": to_text(name, in_hex), **asdict(used)} for name, used in by_size
+        ],
+    }
+    rows = []
+    for name, used in by_size[:ROWS]:
+        title = on_one_line(name, in_hex)
+        rows.append(_row(title, [used]))
+    rest = [used for _, used in by_size[ROWS:]]
+    if rest:
+        rows.append(_row(f"{len(rest)} others", rest))
+    columns = ("size", "keys", "revisions", "begins with")
+    run.emit(document, lambda: run.ui.table(columns, rows))
 
 
-def _row(name: str, used: Usage) -> tuple[str, str, str, str]:
-    return format_size(used.size), str(used.keys), str(used.revisions), name
+def _row(title: str, parts: Sequence[Usage]) -> tuple[str, ...]:
+    """The cells for what these ``parts`` take together."""
+    size = sum(part.size for part in parts)
+    keys = sum(part.keys for part in parts)
+    revisions = sum(part.revisions for part in parts)
+    return format_size(size), str(keys), str(revisions), title
