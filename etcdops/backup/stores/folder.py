@@ -138,7 +138,8 @@ class FolderStore(Store):
         atomic_file.secret_folder(self._folder)
         with atomic_file.locked(self._folder, LOCK_TIMEOUT):
             self._delete_unfinished()
-            target, document = self._files(manifest)
+            target = self._folder / manifest.file
+            document = self._folder / manifest.document
             with file_errors(target):
                 try:
                     self._copy(source, manifest, part_of(target), progress)
@@ -154,9 +155,9 @@ class FolderStore(Store):
         return manifest
 
     def remove(self, manifest: Manifest) -> None:
-        target, document = self._files(manifest)
+        document = self._folder / manifest.document
         with (
-            file_errors(target, "removed"),
+            file_errors(self._folder / manifest.file, "removed"),
             atomic_file.locked(self._folder, LOCK_TIMEOUT),
         ):
             self._delete_unfinished()
@@ -164,9 +165,6 @@ class FolderStore(Store):
                 document.replace(part_of(document))
                 self._delete_unfinished()
                 atomic_file.sync(self._folder)
-
-    def _files(self, manifest: Manifest) -> tuple[Path, Path]:
-        return self._folder / manifest.file, self._folder / manifest.document
 
     def _copy(
         self, source: Path, manifest: Manifest, part: Path, progress: Progress
@@ -205,18 +203,14 @@ class FolderStore(Store):
         renamed already.
         """
         for part in self._folder.glob(".*.part"):
-            name = FILE_NAME.fullmatch(
-                part.name.removeprefix(".").removesuffix(".part")
-            )
-            if (
-                name
-                and name["kind"] == "json"
-                and not (self._folder / f"{name['name']}.json").exists()
-            ):
-                for kind in ("db", "db.age"):
-                    (self._folder / f"{name['name']}.{kind}").unlink(missing_ok=True)
-            if name:
-                part.unlink(missing_ok=True)
+            whole = self._folder / part.name.removeprefix(".").removesuffix(".part")
+            name = FILE_NAME.fullmatch(whole.name)
+            if not name:
+                continue
+            if name["kind"] == "json" and not whole.exists():
+                whole.with_suffix(".db").unlink(missing_ok=True)
+                whole.with_suffix(".db.age").unlink(missing_ok=True)
+            part.unlink(missing_ok=True)
 
 
 def _link(source: Path, target: Path) -> bool:

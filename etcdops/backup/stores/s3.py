@@ -103,24 +103,16 @@ class S3Store(Store):
             for page in pages.paginate(
                 Bucket=self._bucket, Prefix=self._prefix, Delimiter="/"
             ):
-                files |= {
-                    entry["Key"].removeprefix(self._prefix): entry["Size"]
-                    for entry in page.get("Contents", [])
-                }
+                for entry in page.get("Contents", []):
+                    files[entry["Key"].removeprefix(self._prefix)] = entry["Size"]
         return files
 
     def read(self, name: str) -> Iterator[bytes]:
+        key = self._prefix + name
         with self._translated_errors():
-            body = self._client.get_object(
-                Bucket=self._bucket, Key=self._prefix + name
-            )["Body"]
-        with body:
-            while True:
-                with self._translated_errors():
-                    chunk = body.read(CHUNK)
-                if not chunk:
-                    return
-                yield chunk
+            body = self._client.get_object(Bucket=self._bucket, Key=key)["Body"]
+            with body:
+                yield from body.iter_chunks(CHUNK)
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         etag = expected_etag(
@@ -179,13 +171,9 @@ class S3Store(Store):
             self._client.upload_fileobj(
                 stream, self._bucket, key, Callback=advance, Config=config
             )
-            if (
-                self._client.head_object(Bucket=self._bucket, Key=key)["ETag"].strip(
-                    '"'
-                )
-                == etag
-            ):
-                return
+            head = self._client.head_object(Bucket=self._bucket, Key=key)
+        if head["ETag"].strip('"') == etag:
+            return
         if sha256(self.read(name)) != expected:
             raise OpsError(
                 f"{self.where}/{name}: was sent, but other bytes were read back",
@@ -219,28 +207,22 @@ class S3Store(Store):
         from botocore import exceptions as of
 
         text = _one_line(error)
-        for kinds, kind, what, hint in (
-            (
-                of.NoCredentialsError | of.PartialCredentialsError,
-                UsageError,
-                "there are no credentials: ",
-                CREDENTIALS,
-            ),
-            (
-                of.SSLError,
-                HostError,
-                "no trusted TLS connection: ",
-                "set AWS_CA_BUNDLE to a file with the server's CA",
-            ),
-            (
-                of.ConnectionError | of.HTTPClientError | of.IncompleteReadError,
-                HostError,
-                "",
-                "check that the server runs, and backup.s3.endpoint",
-            ),
+        if isinstance(error, of.NoCredentialsError | of.PartialCredentialsError):
+            return UsageError(
+                f"{self.where}: there are no credentials: {text}", hint=CREDENTIALS
+            )
+        if isinstance(error, of.SSLError):
+            return HostError(
+                f"{self.where}: no trusted TLS connection: {text}",
+                hint="set AWS_CA_BUNDLE to a file with the server's CA",
+            )
+        if isinstance(
+            error, of.ConnectionError | of.HTTPClientError | of.IncompleteReadError
         ):
-            if isinstance(error, kinds):
-                return kind(f"{self.where}: {what}{text}", hint=hint)
+            return HostError(
+                f"{self.where}: {text}",
+                hint="check that the server runs, and backup.s3.endpoint",
+            )
         return UsageError(
             f"{self.where}: {text}",
             hint="see backup.s3 in config.yaml, and ~/.aws/config",

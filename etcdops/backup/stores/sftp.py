@@ -113,10 +113,9 @@ class SftpStore(Store):
         except HostError as error:
             if error.host:
                 raise
-            hint = (
-                f"{error.hint}; check backup.sftp in config.yaml: host, port, user and"
-                " path".removeprefix("; ")
-            )
+            hint = "check backup.sftp in config.yaml: host, port, user and path"
+            if error.hint:
+                hint = f"{error.hint}; {hint}"
             raise type(error)(error.message, hint=hint, host=section.host) from None
 
     def _write(

@@ -74,9 +74,8 @@ class Store(ABC):
             if parts and parts["kind"] == "json":
                 try:
                     manifests.append(self._manifest(name, files))
-                # the server failed, which says nothing about the file
                 except HostError:
-                    raise
+                    raise  # the server failed, which says nothing about the file
                 except OpsError as error:
                     self.damaged.append(error.message)
             elif parts and f"{parts['name']}.json" not in files:
