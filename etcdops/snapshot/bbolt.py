@@ -26,7 +26,10 @@ from typing import Any, NoReturn, Self
 from etcdops.atomic_file import file_errors
 from etcdops.errors import DamagedData, OpsError
 
-BRANCH, LEAF = 0x01, 0x02  # flags of a page
+# flags of a page
+BRANCH = 0x01
+LEAF = 0x02
+FREELIST = 0x10
 BUCKET = 0x01  # flag of a leaf's element: the value is a bucket
 MAX_KEY = 32768  # bytes; bbolt accepts no longer key
 
@@ -39,7 +42,6 @@ ELEMENT = 16
 
 MAGIC = 0xED0CDAED
 VERSION = 2
-FREELIST = 0x10  # flag of a page
 # etcd has bbolt rebuild the list when it opens the file
 NO_FREELIST = 0xFFFFFFFFFFFFFFFF
 PAGE_SIZES = [1024 << power for power in range(7)]
@@ -47,7 +49,8 @@ PAGE_SIZES = [1024 << power for power in range(7)]
 # magic number, version, size of a page, flags; root page of the buckets, sequence, page
 # of the freelist, number of pages, transaction, checksum of all that
 _META = struct.Struct("<IIIIQQQQQQ")
-_BUCKET = struct.Struct("<QQ")  # root page, or 0 if the bucket is inline; sequence
+# root page, or 0 if the bucket is inline; sequence
+BUCKET_HEADER = struct.Struct("<QQ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +84,11 @@ class Meta:
     pages: int  # how many pages the file has, free ones included
     transaction: int
 
+    @property
+    def size(self) -> int:
+        """The size of the database in bytes; the file may be longer."""
+        return self.pages * self.page_size
+
     def encode(self) -> bytes:
         """As the file has it, after the header of a page."""
         where = (self.root, 0, self.freelist, self.pages, self.transaction, 0)
@@ -101,11 +109,6 @@ class Database:
 
     def __exit__(self, *_: object) -> None:
         self._file.close()
-
-    @property
-    def size(self) -> int:
-        """The size of the database in bytes; the file may be longer."""
-        return self.meta.pages * self.meta.page_size
 
     def check(self) -> None:
         """Check every page: it is either free, or used once and of the right kind, with
@@ -147,11 +150,8 @@ class Database:
             raise DamagedData(f"{self.path}: is not an etcd database", hint=hint)
         newest = max(metas, key=lambda meta: meta.transaction)
         size = os.fstat(self._file.fileno()).st_size
-        if newest.pages * newest.page_size > size:
-            what = (
-                f"the database in it has {newest.pages * newest.page_size} bytes, the"
-                f" file only {size}"
-            )
+        if newest.size > size:
+            what = f"the database in it has {newest.size} bytes, the file only {size}"
             raise DamagedData(
                 f"{self.path}: is truncated: {what}",
                 hint="copy it again, or use another backup",
@@ -236,11 +236,10 @@ class Database:
             for key, value in leaf.items(buckets=True):
                 if key == name:
                     bucket = self._open_bucket(value)
-                    yield from (
-                        self._leaves(bucket, backwards=backwards)
-                        if isinstance(bucket, int)
-                        else [bucket]
-                    )
+                    if isinstance(bucket, int):
+                        yield from self._leaves(bucket, backwards=backwards)
+                    else:
+                        yield bucket
 
     def _leaves(self, root: int, *, backwards: bool = False) -> Iterator[Page]:
         waiting = [root]
@@ -255,12 +254,12 @@ class Database:
     def _open_bucket(self, value: bytes, page: int = 0) -> int | Page:
         """The root page of a bucket: its number, or the page itself if the bucket is so
         small that its value is it."""
-        if len(value) < _BUCKET.size:
+        if len(value) < BUCKET_HEADER.size:
             self._damaged(page)
-        root: int = _BUCKET.unpack_from(value)[0]
+        root: int = BUCKET_HEADER.unpack_from(value)[0]
         if root:
             return root
-        data = value[_BUCKET.size :]
+        data = value[BUCKET_HEADER.size :]
         inline = self._parse(page, lambda start, end: data[start:end], len(data))
         # such a bucket has no others in it
         if not inline.is_leaf or any(inline.items(buckets=True)):
@@ -326,9 +325,8 @@ def parse_page(read: Callable[[int, int], bytes], length: int) -> Page:
     leaf = flags == LEAF
     form = "<" + count * ("IIII" if leaf else "IIQ")
     numbers = struct.unpack(form, read(HEADER, body))
-    positions, sizes = (
-        (numbers[1::4], numbers[2::4]) if leaf else (numbers[0::3], numbers[1::3])
-    )
+    positions = numbers[1::4] if leaf else numbers[0::3]
+    sizes = numbers[2::4] if leaf else numbers[1::3]
     # a position counts from its element
     starts = list(map(add, positions, range(HEADER, body, ELEMENT)))
     ends = list(map(add, starts, sizes))
@@ -337,15 +335,14 @@ def parse_page(read: Callable[[int, int], bytes], length: int) -> Page:
         min(starts) < body or max(value_ends) > length or max(sizes) > MAX_KEY
     ):
         raise ValueError("an element that points out of the page")
-    keys = list(map(read, starts, ends))
     return Page(
-        leaf,
-        keys,
-        () if leaf else numbers[2::3],
-        numbers[0::4] if leaf else (),
-        read,
-        ends,
-        value_ends,
+        is_leaf=leaf,
+        keys=list(map(read, starts, ends)),
+        children=() if leaf else numbers[2::3],
+        flags=numbers[0::4] if leaf else (),
+        read=read,
+        value_starts=ends,
+        value_ends=value_ends,
     )
 
 

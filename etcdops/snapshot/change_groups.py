@@ -186,10 +186,7 @@ def group(
                 leased.discard(key)
             if revision <= after:
                 continue
-            kind = ("deleted", "added")[version] if version < 2 else "changed"
-            # A value that changes all the time is worth little, and so is one that its
-            # application will set again.
-            weight = (1, 0.01)[version] if version < 2 else 1 / version
+            kind, weight = _kind_and_weight(version)
             new = Group(
                 kind=kind,
                 leased=has_lease,
@@ -197,6 +194,7 @@ def group(
                 last=revision,
                 count=1,
                 prefix=key,
+                # the application of a key with a lease will set it again
                 weight=weight / 1000 if has_lease else weight,
                 changed={key} if version > 1 else set(),
                 writers={writer_of(revision)},
@@ -217,6 +215,15 @@ def group(
     if joined:
         groups = _joined(groups, len(prefix), gap)
     return Groups(groups, count, joined)
+
+
+def _kind_and_weight(version: int) -> tuple[str, float]:
+    """What a change to this version of a key is, and how much is lost by it."""
+    if version == 0:
+        return "deleted", 1
+    if version == 1:
+        return "added", 0.01
+    return "changed", 1 / version  # a value that changes all the time is worth little
 
 
 def worst(groups: Iterable[Group]) -> Group | None:

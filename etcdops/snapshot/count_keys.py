@@ -24,7 +24,9 @@ OVERHEAD = 60
 # and the length of the value, which is left out if it is 0. After a deletion there is
 # nothing. A regular expression needs a quarter of the time of a loop.
 _NUMBER = rb"[\x80-\xff]*[\x00-\x7f]"
-_FIELDS = re.compile(rb"\x10%b\x18%b\x20(%b)(?:\x2a(%b))?" % ((_NUMBER,) * 4))
+_FIELDS = re.compile(
+    rb"\x10%b\x18%b\x20(?P<version>%b)(?:\x2a(?P<value_size>%b))?" % ((_NUMBER,) * 4)
+)
 
 
 def read_changes(path: Path) -> Iterator[KeyValue]:
@@ -41,17 +43,19 @@ def read_changes(path: Path) -> Iterator[KeyValue]:
 
 def parse(revision: int, data: bytes) -> KeyValue:
     """The change that a revision of the bucket contains: an mvccpb.KeyValue."""
-    size, start = read_varint(data, 1)
-    end = start + size
-    key = data[start:end]
-    fields = _FIELDS.match(data, end)
-    if not fields or fields.end() == end:
+    key_size, key_start = read_varint(data, 1)
+    key_end = key_start + key_size
+    key = data[key_start:key_end]
+    fields = _FIELDS.match(data, key_end)
+    if not fields:
         return KeyValue(key, b"", revision, version=0)
-    version, value_size = fields.groups()
-    start = fields.end()
-    end = start + (read_varint(value_size, 0)[0] if value_size else 0)
-    lease = read_varint(data, end + 1)[0] if end < len(data) else 0
-    return KeyValue(key, data[start:end], revision, lease, read_varint(version, 0)[0])
+    version, _ = read_varint(fields["version"], 0)
+    value_size, _ = read_varint(fields["value_size"] or b"", 0)
+    value_end = fields.end() + value_size
+    value = data[fields.end() : value_end]
+    # Only the lease can follow, after a byte with the number of its field.
+    lease, _ = read_varint(data, value_end + 1)
+    return KeyValue(key, value, revision, lease, version)
 
 
 @dataclass(slots=True)
@@ -76,12 +80,15 @@ def usage(path: Path, prefix: bytes) -> dict[bytes, Usage]:
     which ends with a slash."""
     by_prefix: dict[bytes, Usage] = {}
     for key, created, size in _revisions(path):
-        if key.startswith(prefix):
-            end = key.find(b"/", len(prefix)) + 1
-            used = by_prefix.setdefault(key[:end] if end else key, Usage())
-            used.keys += created
-            used.revisions += bool(size)
-            used.size += size
+        if not key.startswith(prefix):
+            continue
+        slash = key.find(b"/", len(prefix))
+        name = key if slash < 0 else key[: slash + 1]
+        used = by_prefix.setdefault(name, Usage())
+        used.keys += created
+        used.size += size
+        if size:
+            used.revisions += 1
     return by_prefix
 
 
@@ -89,7 +96,8 @@ def _revisions(path: Path) -> Iterator[tuple[bytes, int, int]]:
     """For each revision: its key, whether it creates (1) or deletes (-1) the key, and
     its size in bytes."""
     with Database(path) as db:
-        finished, scheduled = compaction(dict(db.bucket(b"meta")))
+        meta = dict(db.bucket(b"meta"))
+    finished, scheduled = compaction(meta)
     # A finished compaction leaves one revision of each live key. An unfinished one may
     # leave several, of which the newest tells whether the key is live. Later revisions
     # are all there: version 1 is a new key.
@@ -104,5 +112,6 @@ def _revisions(path: Path) -> Iterator[tuple[bytes, int, int]]:
         elif version < 2:
             created = 1 if version else -1
         yield key, created, OVERHEAD + len(key) + len(value)
+    # Their revisions were counted above, so these have no size.
     for key, exists in half_compacted.items():
         yield key, int(exists), 0

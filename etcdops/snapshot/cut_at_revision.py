@@ -14,8 +14,11 @@ from __future__ import annotations
 import hashlib
 import os
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
+from itertools import pairwise
+from math import ceil
+from operator import itemgetter
 from pathlib import Path
 from struct import pack, unpack
 from typing import TypeVar
@@ -23,12 +26,14 @@ from typing import TypeVar
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.snapshot.bbolt import (
     BRANCH,
+    BUCKET_HEADER,
     ELEMENT,
     HEADER,
     LEAF,
     NO_FREELIST,
     PAGE,
     Database,
+    Meta,
     Page,
     parse_page,
 )
@@ -38,8 +43,9 @@ from etcdops.snapshot.protobuf import message
 # that a lease lives which is added again, unless its application renews it
 LEASE_SECONDS = 30
 ITEMS_IN_PAGE = 1000  # of a new bucket; bbolt divides the page when it changes it
-BUCKET_SIZE = 16  # bytes of its header
+COUNT_AT = 10  # where the header of a page has its number of elements
 T = TypeVar("T")
+Child = tuple[bytes, int]  # the first key of a page, and its number
 
 
 def cut(source: Path, target: Path, revision: int) -> None:
@@ -51,52 +57,39 @@ def cut(source: Path, target: Path, revision: int) -> None:
     """
     with Database(source) as db:
         meta = db.meta
-        size = db.size
-    leases = _missing_leases(source, revision)
+        leases = dict(db.bucket(b"lease"))
+    ended = _leases_in_use(source, revision) - leases.keys()
+    for id_ in ended:
+        # a leasepb.Lease
+        leases[id_] = message((1, int.from_bytes(id_)), (2, LEASE_SECONDS))
     with file_errors(target):
         with create_private(target) as copy:
             copy.writelines(read_chunks(source))
-            copy.truncate(size)  # without the SHA-256 at its end
+            copy.truncate(meta.size)  # without the SHA-256 at its end
         with target.open("r+b", buffering=0) as file:
             pages = _Pages(file.fileno(), meta.page_size, meta.pages)
-            pages.cut_bucket(
-                pages.find_bucket(b"key", meta.root), (revision + 1).to_bytes(8)
-            )
-            if leases:
-                pages.fill_bucket(pages.find_bucket(b"lease", meta.root), leases)
-            # The pages that were cut off are on no list. bbolt finds them if the file
-            # says that it has no list.
-            # as in any snapshot, the second meta is that of the transaction before
-            for number in (0, 1):
-                new = replace(
-                    meta,
-                    freelist=NO_FREELIST,
-                    pages=pages.end,
-                    transaction=meta.transaction - number,
-                )
-                os.pwrite(file.fileno(), new.encode(), number * meta.page_size + HEADER)
+            header = pages.find_bucket(b"key", meta.root)
+            pages.cut_bucket(header, (revision + 1).to_bytes(8))
+            if ended:
+                header = pages.find_bucket(b"lease", meta.root)
+                pages.fill_bucket(header, sorted(leases.items()))
+            pages.write_metas(meta)
             file.seek(0)
             digest = hashlib.file_digest(file, "sha256").digest()
             file.write(digest)
 
 
-def _missing_leases(path: Path, revision: int) -> list[tuple[bytes, bytes]]:
-    """All leases, with those that keys had at ``revision`` and that do not exist; none
-    if no lease is missing."""
-    used: dict[bytes, int] = {}
+def _leases_in_use(path: Path, revision: int) -> set[bytes]:
+    """The ids of the leases that keys had at ``revision``."""
+    by_key: dict[bytes, int] = {}
     for change in read_changes(path):
         if change.changed > revision:
             break
         if change.lease:
-            used[change.key] = change.lease
+            by_key[change.key] = change.lease
         else:
-            used.pop(change.key, None)
-    with Database(path) as db:
-        leases = dict(db.bucket(b"lease"))
-    missing = {id_.to_bytes(8) for id_ in used.values()} - leases.keys()
-    for id_ in missing:  # a leasepb.Lease
-        leases[id_] = message((1, int.from_bytes(id_)), (2, LEASE_SECONDS))
-    return sorted(leases.items()) if missing else []
+            by_key.pop(change.key, None)
+    return {id_.to_bytes(8) for id_ in by_key.values()}
 
 
 class _Pages:
@@ -107,7 +100,7 @@ class _Pages:
     """
 
     def __init__(self, file: int, size: int, end: int) -> None:
-        self.end = end  # the number of the next new page
+        self._end = end  # the number of the next new page
         self._file = file
         self._size = size
 
@@ -126,87 +119,92 @@ class _Pages:
         """Drop the keys of a bucket from ``end`` on."""
         (root,) = unpack("<Q", os.pread(self._file, 8, header))
         if not root:  # the bucket is so small that its only page follows the header
-            self._cut_leaf(header + BUCKET_SIZE, end)
+            self._cut_leaf(header + BUCKET_HEADER.size, end)
             return
         leaves = self._leaves(root)
-        # an empty bucket is an empty leaf
-        leaves = leaves[: max(1, bisect_left(leaves, (end,)))]
-        self._cut_leaf(leaves[-1][1] * self._size, end)
+        count = bisect_left(leaves, end, key=itemgetter(0))
+        del leaves[max(count, 1) :]  # an empty bucket is an empty leaf
+        _, last = leaves[-1]
+        self._cut_leaf(last * self._size, end)
         self._write_tree(header, leaves)
 
-    def _leaves(self, number: int) -> list[tuple[bytes, int]]:
-        """The numbers of the leaves below a page, each with its first key."""
+    def fill_bucket(self, header: int, items: Sequence[tuple[bytes, bytes]]) -> None:
+        """Give a bucket new content, in new pages."""
+        leaves = [self._write_leaf(part) for part in _parts(items)]
+        self._write_tree(header, leaves)
+
+    def write_metas(self, old: Meta) -> None:
+        """Write both metas, for the pages that there are now.
+
+        The pages that were cut off are on no list. bbolt finds them if the file says
+        that it has no list.
+        """
+        first = replace(old, freelist=NO_FREELIST, pages=self._end)
+        # as in any snapshot, the second meta is that of the transaction before
+        second = replace(first, transaction=old.transaction - 1)
+        os.pwrite(self._file, first.encode(), HEADER)
+        os.pwrite(self._file, second.encode(), self._size + HEADER)
+
+    def _leaves(self, number: int) -> list[Child]:
+        """The leaves below a page."""
         page = self._read(number * self._size)
         if page.is_leaf:
             return [(b"", number)]
-        if self._read(page.children[0] * self._size).is_leaf:
+        below = self._read(page.children[0] * self._size)
+        if below.is_leaf:
             return list(zip(page.keys, page.children, strict=True))
         return [leaf for child in page.children for leaf in self._leaves(child)]
 
     def _cut_leaf(self, place: int, end: bytes) -> None:
         count = bisect_left(self._read(place).keys, end)
-        os.pwrite(self._file, pack("<H", count), place + 10)
+        os.pwrite(self._file, pack("<H", count), place + COUNT_AT)
 
-    def fill_bucket(self, header: int, items: Sequence[tuple[bytes, bytes]]) -> None:
-        """Give a bucket new content, in new pages."""
-        leaves = [(part[0][0], self._write_leaf(part)) for part in _parts(items)]
-        self._write_tree(header, leaves)
-
-    def _write_tree(self, header: int, pages: Sequence[tuple[bytes, int]]) -> None:
+    def _write_tree(self, header: int, pages: Sequence[Child]) -> None:
         """Write the branches above these pages, and the root to the bucket's header."""
         while len(pages) > 1:
-            pages = [(part[0][0], self._write_branch(part)) for part in _parts(pages)]
-        os.pwrite(self._file, pack("<Q", pages[0][1]), header)
+            pages = [self._write_branch(part) for part in _parts(pages)]
+        _, root = pages[0]
+        os.pwrite(self._file, pack("<Q", root), header)
 
     def _read(self, place: int) -> Page:
         def read(start: int, end: int) -> bytes:
             return os.pread(self._file, end - start, place + start)
 
-        overflow = PAGE.unpack(read(0, HEADER))[3]
+        *_, overflow = PAGE.unpack(read(0, HEADER))
         return parse_page(read, (1 + overflow) * self._size)
 
-    def _write_leaf(self, items: Iterable[tuple[bytes, bytes]]) -> int:
-        return self._write(
-            LEAF,
-            [
-                (key + value, pack("<I", 0), pack("<II", len(key), len(value)))
-                for key, value in items
-            ],
-        )
+    def _write_leaf(self, items: Sequence[tuple[bytes, bytes]]) -> Child:
+        elements = content = b""
+        for key, value in items:
+            # a position counts from its element
+            position = len(items) * ELEMENT - len(elements) + len(content)
+            elements += pack("<IIII", 0, position, len(key), len(value))
+            content += key + value
+        first_key, _ = items[0]
+        return first_key, self._append(LEAF, len(items), elements + content)
 
-    def _write_branch(self, children: Iterable[tuple[bytes, int]]) -> int:
-        return self._write(
-            BRANCH,
-            [(key, b"", pack("<IQ", len(key), child)) for key, child in children],
-        )
+    def _write_branch(self, children: Sequence[Child]) -> Child:
+        elements = content = b""
+        for key, number in children:
+            position = len(children) * ELEMENT - len(elements) + len(content)
+            elements += pack("<IIQ", position, len(key), number)
+            content += key
+        first_key, _ = children[0]
+        return first_key, self._append(BRANCH, len(children), elements + content)
 
-    def _write(self, kind: int, elements: Sequence[tuple[bytes, bytes, bytes]]) -> int:
-        """Write a new page and return its number.
-
-        Elements are CONTENT, and what is before and after its position.
-        """
-        heads = content = b""
-        for index, (data, before, after) in enumerate(elements):
-            # from this element on
-            position = (len(elements) - index) * ELEMENT + len(content)
-            heads += before + pack("<I", position) + after
-            content += data
-        number = self.end
-        overflow = (HEADER + len(heads) + len(content) - 1) // self._size
-        self.end += 1 + overflow
-        page = PAGE.pack(number, kind, len(elements), overflow) + heads + content
-        os.pwrite(
-            self._file,
-            page.ljust((1 + overflow) * self._size, b"\0"),
-            number * self._size,
-        )
+    def _append(self, kind: int, count: int, body: bytes) -> int:
+        """Write a new page with so many elements, and return its number."""
+        number = self._end
+        pages = ceil((HEADER + len(body)) / self._size)
+        self._end += pages
+        data = PAGE.pack(number, kind, count, pages - 1) + body
+        data = data.ljust(pages * self._size, b"\0")
+        os.pwrite(self._file, data, number * self._size)
         return number
 
 
 def _parts(items: Sequence[T]) -> list[Sequence[T]]:
     """``items`` in parts of about the same size, one for each page."""
-    count = -(-len(items) // ITEMS_IN_PAGE)
-    return [
-        items[len(items) * at // count : len(items) * (at + 1) // count]
-        for at in range(count)
-    ]
+    count = ceil(len(items) / ITEMS_IN_PAGE)
+    limits = [len(items) * part // count for part in range(count + 1)]
+    return [items[start:end] for start, end in pairwise(limits)]

@@ -113,7 +113,8 @@ def read_entries(stream: BinaryIO) -> Iterator[LogEntry]:
                 waiting.pop()
             waiting.append(entry)
         elif kind == wal.STATE:
-            committed = read_fields(content)[0].get(3, 0)
+            numbers, _ = read_fields(content)
+            committed = numbers[3]
         while waiting and waiting[0].index <= committed:
             yield waiting.popleft()
         checksum = after
@@ -122,11 +123,11 @@ def read_entries(stream: BinaryIO) -> Iterator[LogEntry]:
 
 def _parse(content: bytes, checksum_before: int, checksum: int) -> LogEntry:
     numbers, strings = read_fields(content)
-    changes_members = numbers.get(1, 0) > 0
-    data = b"" if changes_members else strings.get(4, b"")
+    changes_members = numbers[1] > 0
+    data = b"" if changes_members else strings[4]
     return LogEntry(
-        index=numbers.get(3, 0),
-        term=numbers.get(2, 0),
+        index=numbers[3],
+        term=numbers[2],
         data=data,
         head=content[: len(content) - len(data)],
         checksum_before=checksum_before,
@@ -144,10 +145,10 @@ def parse_request(entry: LogEntry) -> Request | None:
     if not messages:
         return None
     number, content = next(iter(messages.items()))
-    id_ = header_numbers.get(1, 0) or numbers.get(1, 0)
+    id_ = header_numbers[1] or numbers[1]
     return Request(
         kind=KINDS.get(number, str(number)),
-        client=header_texts.get(2, b"").decode(errors="replace"),
+        client=header_texts[2].decode(errors="replace"),
         member=id_ >> 48,
         content=content,
     )

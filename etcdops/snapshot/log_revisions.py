@@ -24,7 +24,10 @@ from etcdops.snapshot.protobuf import all_fields
 
 MOST_COMPARED = 1000  # requests for one revision; more would take too long
 # The operations in a TxnRequest have these numbers.
-PUT, DELETE, TXN, LEASE_REVOKE = 2, 3, 4, 9
+PUT = 2
+DELETE = 3
+TXN = 4
+LEASE_REVOKE = 9
 OPERATIONS = {"put": PUT, "delete": DELETE, "txn": TXN, "lease revoke": LEASE_REVOKE}
 BRANCHES = 2, 3  # of a TxnRequest: what is done if its conditions hold, and if not
 
@@ -42,14 +45,14 @@ def find_revisions(
     the requests do not lead to the data in it.
     """
     keys = _Keys()
-    revisions: list[tuple[int, Changes]] = []
+    revisions: dict[int, Changes] = {}
     for number, changes in groupby(read_changes(snapshot), attrgetter("changed")):
         written: Changes = {
             change.key: (change.value, change.lease) if change.version else None
             for change in changes
         }
         if number > after:
-            revisions.append((number, written))
+            revisions[number] = written
         else:
             keys.apply(written)
 
@@ -58,26 +61,30 @@ def find_revisions(
             if keys.would_write(requests[place], written):
                 yield place
 
-    # each revision with the first request that can have written it, and what its keys
-    # were before
-    followed = []
+    firsts = {}  # the place of the first request that can have written each revision
+    before = {}  # what the keys were that each revision has changed
     begin = 0
-    for number, written in revisions:
-        first = next(writers(written, range(begin, len(requests))), None)
+    for number, written in revisions.items():
+        forwards = range(begin, len(requests))
+        first = next(writers(written, forwards), None)
         if first is None:
             return {}
-        followed.append((number, written, first, keys.apply(written)))
+        firsts[number] = first
+        before[number] = keys.apply(written)
         begin = first + 1
 
-    possible = {}
+    possible: dict[int, list[Request]] = {}
     end = len(requests)
-    for number, written, first, before in reversed(followed):
-        keys.apply(before)
-        last = next(writers(written, range(end - 1, first, -1)), first)
-        places: set[int] = set()
+    for number, written in reversed(revisions.items()):
+        keys.apply(before[number])
+        first = firsts[number]
+        backwards = range(end - 1, first, -1)
+        last = next(writers(written, backwards), first)
+        possible[number] = []
         if last - first <= MOST_COMPARED:
-            places = {first, *writers(written, range(first + 1, last)), last}
-        possible[number] = [requests[place] for place in sorted(places)]
+            between = writers(written, range(first + 1, last))
+            places = sorted({first, *between, last})
+            possible[number] = [requests[place] for place in places]
         end = last
     return possible
 
@@ -93,12 +100,15 @@ class _Keys:
         """Change keys, and return what they were before."""
         before: Changes = {}
         for name, new in changes.items():
-            before[name] = old = self._present.pop(name, None)
+            old = self._present.pop(name, None)
+            before[name] = old
             if old:
-                self._by_lease[old[1]].discard(name)
+                _, lease = old
+                self._by_lease[lease].discard(name)
             if new:
+                _, lease = new
                 self._present[name] = new
-                self._by_lease[new[1]].add(name)
+                self._by_lease[lease].add(name)
         return before
 
     def would_write(self, request: Request, written: Changes) -> bool:
@@ -120,11 +130,11 @@ class _Keys:
             return changes if changes.items() <= written.items() else None
         possible: list[Changes] = []
         for branch in BRANCHES:
+            steps = [step for field, step in all_fields(content) if field == branch]
             parts = [
                 self._part_of(written, inner, request)
-                for kind, part in all_fields(content)
-                if kind == branch
-                for inner, request in all_fields(part)
+                for step in steps
+                for inner, request in all_fields(step)
             ]
             if None not in parts:
                 possible.append(dict(ChainMap(*filter(None, parts))))

@@ -3,6 +3,7 @@ without a schema."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
@@ -13,8 +14,8 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
     while at < len(data):
         byte = data[at]
         number |= (byte & 0x7F) << shift
-        at = at + 1
-        shift = shift + 7
+        at += 1
+        shift += 7
         if byte < 0x80:
             break
     return number, at
@@ -60,9 +61,12 @@ def all_fields(message: bytes) -> Iterator[tuple[int, Any]]:
 
 
 def read_fields(message: bytes) -> tuple[dict[int, int], dict[int, bytes]]:
-    """The integers and the byte strings of a message, by field number."""
-    numbers: dict[int, int] = {}
-    strings: dict[int, bytes] = {}
+    """The integers and the byte strings of a message, by field number.
+
+    As in protobuf, a field that is not there is 0 or b''.
+    """
+    numbers: dict[int, int] = defaultdict(int)
+    strings: dict[int, bytes] = defaultdict(bytes)
     for field, value in all_fields(message):
         if isinstance(value, int):
             numbers[field] = value

@@ -23,7 +23,8 @@ from etcdops.snapshot.protobuf import message
 
 # How files/replay.sh restores the backup. etcd makes the ids of a member and of its
 # cluster from these.
-PEER_URL, TOKEN = "https://127.0.0.1:1", "replay"
+PEER_URL = "https://127.0.0.1:1"
+TOKEN = "replay"  # noqa: S105 - of the cluster, and no secret
 # the first entry of a restored member adds the member itself
 RESTORED = 1
 LEFT_OUT = {
@@ -91,10 +92,9 @@ class _NewLog:
         head += message((4, entry.data))[: -len(entry.data)]
         # The data is not read for the new checksum. If it is damaged, the new checksum
         # is as wrong as the old one, and etcd refuses to start.
-        difference = crc32c(entry.checksum_before, entry.head) ^ crc32c(
-            self.checksum, head
-        )
-        self.checksum = entry.checksum ^ difference_after(difference, len(entry.data))
+        old = crc32c(entry.checksum_before, entry.head)
+        new = crc32c(self.checksum, head)
+        self.checksum = entry.checksum ^ difference_after(old ^ new, len(entry.data))
         return wal.encode_record(wal.ENTRY, head + entry.data, self.checksum)
 
     def end(self) -> bytes:

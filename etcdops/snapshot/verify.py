@@ -68,7 +68,7 @@ def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
     size = path.stat().st_size
     with Database(path) as db, ThreadPoolExecutor(1) as pool:
         if not raw:
-            _check_end(path, size, db)
+            _check_end(db, size)
         checked = pool.submit(db.check)  # while another core computes the SHA-256
         sha256, matches = _read_sha256(path, size)
         if not raw and not matches:
@@ -78,7 +78,7 @@ def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
                 hint=DamagedData.HINT,
             )
         checked.result()
-        return _read_info(path, db, size, sha256, raw)
+        return _read_info(db, size, sha256, raw)
 
 
 def _refuse_other_files(path: Path) -> None:
@@ -101,13 +101,13 @@ def _refuse_other_files(path: Path) -> None:
         )
 
 
-def _check_end(path: Path, size: int, db: Database) -> None:
-    beyond = size - db.size
+def _check_end(db: Database, size: int) -> None:
+    beyond = size - db.meta.size
     if beyond == SHA256_SIZE:
         return
     if beyond % db.meta.page_size == 0:
         raise DamagedData(
-            f"{path}: has no SHA-256 at its end: it was cut off, or is a copy of a"
+            f"{db.path}: has no SHA-256 at its end: it was cut off, or is a copy of a"
             " member's member/snap/db",
             hint=(
                 "if it was cut off, copy it again; if it is from the disk of a member:"
@@ -116,7 +116,7 @@ def _check_end(path: Path, size: int, db: Database) -> None:
         )
     what = "truncated" if beyond < SHA256_SIZE else "damaged"
     raise DamagedData(
-        f"{path}: is {what}: {beyond} bytes follow after its end, and not the"
+        f"{db.path}: is {what}: {beyond} bytes follow after its end, and not the"
         f" {SHA256_SIZE} of its SHA-256",
         hint=DamagedData.HINT,
     )
@@ -136,27 +136,25 @@ def _read_sha256(path: Path, size: int) -> tuple[str, bool]:
     return digest.hexdigest(), content == end
 
 
-def _read_info(
-    path: Path, db: Database, size: int, sha256: str, raw: bool
-) -> SnapshotInfo:
+def _read_info(db: Database, size: int, sha256: str, raw: bool) -> SnapshotInfo:
     if not {b"key", b"meta", b"members"} <= {*db.buckets()}:
-        raise DamagedData(f"{path}: is a bbolt database, but not etcd's")
-    meta, cluster, auth = (
-        dict(db.bucket(name)) for name in (b"meta", b"cluster", b"auth")
-    )
+        raise DamagedData(f"{db.path}: is a bbolt database, but not etcd's")
+    meta = dict(db.bucket(b"meta"))
+    cluster = dict(db.bucket(b"cluster"))
+    auth = dict(db.bucket(b"auth"))
     stored = int.from_bytes((db.last_key(b"key") or b"")[:8])
-    compacted = compaction(meta)
+    compacted = max(compaction(meta))
     return SnapshotInfo(
         size=size,
         sha256=sha256,
         raw=raw,
         # If the newest revisions were deletions, compaction may have removed them. etcd
         # continues at its own revision.
-        revision=max(stored, *compacted, 1),
+        revision=max(stored, compacted, 1),
         stored_revision=stored,
-        compact_revision=max(compacted) or None,
+        compact_revision=compacted or None,
         members=tuple(
-            _member(path, key, value) for key, value in db.bucket(b"members")
+            _member(db.path, key, value) for key, value in db.bucket(b"members")
         ),
         cluster_version=cluster.get(b"clusterVersion", b"").decode(errors="replace"),
         storage_version=meta.get(b"storageVersion", b"").decode(errors="replace"),
@@ -167,9 +165,8 @@ def _read_info(
 def compaction(meta: dict[bytes, bytes]) -> tuple[int, int]:
     """The revisions of the last compaction that finished and of the last one that was
     requested; 0 if never."""
-    finished, scheduled = (
-        meta.get(name, b"") for name in (b"finishedCompactRev", b"scheduledCompactRev")
-    )
+    finished = meta.get(b"finishedCompactRev", b"")
+    scheduled = meta.get(b"scheduledCompactRev", b"")
     return int.from_bytes(finished[:8]), int.from_bytes(scheduled[:8])
 
 

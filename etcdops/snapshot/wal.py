@@ -47,13 +47,13 @@ class Log:
     ``member_id`` and ``cluster_id`` are 0 if the log is empty.
     """
 
-    position: Position = Position()
-    end: int = 0
-    crc: int = 0
-    term: int = 0
-    vote: int = 0
-    member_id: int = 0
-    cluster_id: int = 0
+    position: Position
+    end: int
+    crc: int
+    term: int
+    vote: int
+    member_id: int
+    cluster_id: int
 
     def commit_record(self) -> bytes:
         """The record to append to the log so that all of its entries are committed; b''
@@ -73,25 +73,26 @@ def read(stream: BinaryIO) -> Log:
     """Read the files of a log, one after the other, up to the first record that is
     incomplete."""
     term = index = committed = crc = end = 0
-    ids = (0, 0)
-    hard_state = (0, 0)
+    own_term = vote = member_id = cluster_id = 0
     for kind, content, checksum, after in records(stream):
         numbers, _ = read_fields(content)
-        first, second, third = (numbers.get(field, 0) for field in (1, 2, 3))
         if kind == METADATA:
-            ids = (first, second)
+            member_id = numbers[1]
+            cluster_id = numbers[2]
         elif kind == ENTRY:
-            term = second
-            index = third
+            term = numbers[2]
+            index = numbers[3]
         elif kind == STATE:
-            hard_state = (first, second)
-            committed = third
-        elif kind == SNAPSHOT and first > index:
-            index = first
-            term = second
+            own_term = numbers[1]
+            vote = numbers[2]
+            committed = numbers[3]
+        elif kind == SNAPSHOT and numbers[1] > index:
+            index = numbers[1]
+            term = numbers[2]
         crc = checksum
         end = after
-    return Log(Position(term, index, committed), end, crc, *hard_state, *ids)
+    position = Position(term, index, committed)
+    return Log(position, end, crc, own_term, vote, member_id, cluster_id)
 
 
 def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
@@ -120,7 +121,7 @@ def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
 
 def _parse_record(record: bytes) -> tuple[int, bytes, int]:
     numbers, strings = read_fields(record)
-    return numbers.get(1, 0), strings.get(3, b""), numbers.get(2, 0)
+    return numbers[1], strings[3], numbers[2]
 
 
 def encode_record(kind: int, content: bytes, checksum: int) -> bytes:

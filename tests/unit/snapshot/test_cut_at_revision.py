@@ -58,13 +58,11 @@ def test_every_branch_keeps_two_children(tmp_path: Path) -> None:
         with (tmp_path / "pages").open("w+b", buffering=0) as file:
             pages = _Pages(file.fileno(), SIZE, 1)
             level = [
-                (leaf[0], pages._write_leaf((key, b"x") for key in leaf))
+                pages._write_leaf([(key, b"x") for key in leaf])
                 for leaf in threes(keys)
             ]
             while len(level) > 1:
-                level = [
-                    (part[0][0], pages._write_branch(part)) for part in threes(level)
-                ]
+                level = [pages._write_branch(part) for part in threes(level)]
             file.seek(0)
             file.write(level[0][1].to_bytes(8, "little"))  # the header of the bucket
             pages.cut_bucket(0, left.to_bytes(8))
