@@ -5,10 +5,7 @@ from __future__ import annotations
 
 import re
 from datetime import datetime
-from functools import cache
 from pathlib import Path
-
-from jinja2 import Environment
 
 from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
@@ -158,26 +155,19 @@ def files(config: Config, renew_from: datetime | None = None) -> dict[str, bytes
         "runbook_url": config.monitoring.runbook_url,
         "renew_from": int(renew_from.timestamp()) if renew_from else None,
     }
-    texts = {
-        name: _templates().get_template(f"monitoring/{name}.j2").render(values).encode()
-        for name in TEMPLATES
-    }
-    return {
-        **texts,
-        "dashboard.json": (paths.TEMPLATES / "monitoring/dashboard.json").read_bytes(),
-    }
-
-
-@cache
-def _templates() -> Environment:
-    """Tags with [[ ]], because Prometheus has templates with {{ }} in the same
-    files."""
-    return templates().overlay(
+    # Tags with [[ ]], because Prometheus has templates with {{ }} in the same files.
+    jinja = templates().overlay(
         variable_start_string="[[",
         variable_end_string="]]",
         comment_start_string="[#",
         comment_end_string="#]",
     )
+    texts = {
+        file: jinja.get_template(f"monitoring/{file}.j2").render(values).encode()
+        for file in TEMPLATES
+    }
+    dashboard = paths.TEMPLATES / "monitoring/dashboard.json"
+    return {**texts, dashboard.name: dashboard.read_bytes()}
 
 
 def expires_soon(config: Config, now: datetime) -> str:

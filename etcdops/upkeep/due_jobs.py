@@ -63,6 +63,9 @@ class Look(Checkup):
     def cluster_id(self) -> str:
         return cluster_id_of(self.views)
 
+    def was_done(self, job: str, within: timedelta) -> bool:
+        return job in self.done and self.now - self.done[job] < within
+
 
 def take_look(run: Run, *, backups_on_hosts: bool = True) -> Look:
     """Look at everything.
@@ -80,13 +83,8 @@ def take_look(run: Run, *, backups_on_hosts: bool = True) -> Look:
     manifests = manifests_by_host(run) if backups_on_hosts else {}
     # By name, because two members may have made a backup in the same second. One of
     # them is enough.
-    by_name = {
-        manifest.name: manifest
-        for manifest in [
-            *chain.from_iterable(manifests.values()),
-            *look.stored.values(),
-        ]
-    }
+    by_name = {backup.name: backup for backup in chain(*manifests.values())}
+    by_name.update(look.stored)
     own = own_backups(run, [*by_name.values()], look.cluster_id, certain=True)
     return replace(look, backups=own, on_hosts=manifests)
 
@@ -122,10 +120,7 @@ def certificates_due(look: Look) -> str:
 def expiring_due(look: Look) -> str:
     """What no job can renew: a CA, or a certificate if the key of the CA is elsewhere.
     Once a week is enough."""
-    if (
-        not look.config.cluster.tls
-        or look.now - look.done.get("expiring", look.now - WEEK) < WEEK
-    ):
+    if not look.config.cluster.tls or look.was_done("expiring", within=WEEK):
         return ""
     # `certificates` has failed, and said why
     if any(item.action == "renew" for item in look.pki_items):
@@ -140,7 +135,7 @@ def expiring_due(look: Look) -> str:
 
 
 def clients_due(look: Look) -> str:
-    items = (item for items in look.client_items.values() for item in items)
+    items = chain(*look.client_items.values())
     return first([f"{item.path}: {item.why}" for item in items])
 
 
@@ -155,7 +150,7 @@ def space_due(look: Look) -> str:
     ``Unhealthy`` if the last try has shown that the keys themselves fill it, and since
     then nothing was freed, and the quota was not raised.
     """
-    was_tried = look.now - look.done.get("space", look.now - DAY) < DAY
+    was_tried = look.was_done("space", within=DAY)
     sizes = databases(look.hosts)
     kinds = {kind for host in look.hosts.values() for kind in host.view.alarm_kinds}
     if kinds:
@@ -217,12 +212,10 @@ def backup_due(look: Look) -> str:
     if look.store_error:
         raise look.store_error
     settings = look.config.upkeep
-    newest = next(
-        (backup for backup in look.backups if not is_ahead(backup, look.now)), None
-    )
-    if newest is None:
+    past = [backup for backup in look.backups if not is_ahead(backup, look.now)]
+    if not past:
         return "there is none yet"
-    age = look.now - newest.taken
+    age = look.now - past[0].taken
     limit = settings.backup - min(settings.every, settings.backup) / 2
     return f"the newest is {format_duration(age)} old" if age > limit else ""
 

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import http.client
-import queue
 import subprocess
-import threading
 import urllib.error
 import urllib.request
 from typing import Literal
 
 from etcdops.output import printable
 from etcdops.runs.run import Run
+from etcdops.ssh.background import in_background
 
 ANSWER_TIMEOUT = 10.0  # seconds for notify.url
 COMMAND_TIMEOUT = 20.0  # seconds for notify.command
@@ -28,23 +27,19 @@ def notify(
     settings = run.config.notify
     body = printable(text)[-LONGEST:].encode()
     if url := settings.urls("upkeep")[event]:
-        answers: queue.SimpleQueue[str] = queue.SimpleQueue()
         # The timeout of a request counts from the last byte, and does not count while a
         # name is looked up.
-        threading.Thread(
-            target=lambda: answers.put(_call(url, body)), daemon=True
-        ).start()
+        calling = in_background(lambda: _call(url, body))
         try:
-            failure = answers.get(timeout=ANSWER_TIMEOUT)
-        except queue.Empty:
+            failure = calling.result(ANSWER_TIMEOUT)
+        except TimeoutError:
             failure = f"no answer within {ANSWER_TIMEOUT:.0f} s"
         if failure:
             run.ui.warn(f"notify.url was not reached: {failure}")
     if settings.command and event == "fail":
-        argv = ["sh", "-c", settings.command]
         try:
             subprocess.run(
-                argv,
+                ["sh", "-c", settings.command],
                 input=body,
                 stdout=subprocess.DEVNULL,
                 check=True,

@@ -154,15 +154,12 @@ def cron_line(config: Config, command: Sequence[str]) -> str:
     There, an unescaped % ends the command.
     """
     text = f"{shlex.join(command)} >/dev/null".replace("%", r"\%")
-    matches = [
-        re.fullmatch(r"(\w* ?)\*-\*-\* (\S+):(\S+):00 UTC", entry)
-        for entry in _calendar(config)
-    ]
-    return "\n".join(
-        f"{match[3]} {match[2]} * * {match[1].strip() or '*'} {text}"
-        for match in matches
-        if match
-    )
+    lines = []
+    for entry in _calendar(config):
+        if match := re.fullmatch(r"(?:(\w+) )?\*-\*-\* (\S+):(\S+):00 UTC", entry):
+            day, hours, minute = match.groups("*")
+            lines.append(f"{minute} {hours} * * {day} {text}")
+    return "\n".join(lines)
 
 
 def _calendar(config: Config) -> list[str]:

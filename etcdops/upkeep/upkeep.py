@@ -60,15 +60,17 @@ def upkeep(run: Run) -> None:
         return
     try:
         _wait_for_lock(run)
-    except Refused:  # another run is at work, and the next upkeep does what is due
-        raise
-    # such as a password for etcd that is missing, which nobody would see in a journal
+    except Refused:
+        raise  # another run is at work, and the next upkeep does what is due
     except OpsError as error:
+        # such as a missing password for etcd, which nobody would see in a journal
         notify(run, "fail", f"{_title(run)}\n{error}")
         raise
     with _recorded(run) as results:
         look = take_look(run)
         _plan(run, look)
+        # Each job is asked again in its turn: one before it may have made it due, or
+        # needless.
         for job in JOBS:
             if result := _do_if_due(run, job, look):
                 results.append(result)
@@ -90,7 +92,8 @@ def _plan(run: Run, look: Look) -> None:
             why = job.due(look)
         except OpsError as error:
             why = f"cannot be done: {Reason(str(error), error.hint).text}"
-        lines += [f"{job.name}  {why}"] if why else []
+        if why:
+            lines.append(f"{job.name}  {why}")
     run.record_plan(lines)
 
 
@@ -121,15 +124,13 @@ def _recorded(run: Run) -> Iterator[list[JobResult]]:
     """
     began = datetime.now(UTC)
     results = list[JobResult]()
-    error = None
     notify(run, "start")
     try:
         yield results
-    except BaseException as caught:
-        error = caught
-        raise
-    finally:
+    except BaseException as error:
         _end_record(run, began, results, error)
+        raise
+    _end_record(run, began, results, None)
 
 
 def _end_record(
@@ -194,8 +195,8 @@ def _do_if_due(run: Run, job: Job, look: Look) -> JobResult | None:
         return JobResult(job.name, why, "done", job.left, code)
     except LockLost:
         raise
-    # OSError: a file of this machine that belongs to root, or its disk is full
     except (OpsError, OSError) as caught:
+        # OSError: a file of this machine belongs to root, or its disk is full
         error = caught if isinstance(caught, OpsError) else OpsError(str(caught))
         run.ui.error(error)
         # 3 would say that nothing was changed, but other jobs may have been done.
