@@ -177,13 +177,13 @@ def _targets(config: Config, member: Member) -> str:
 
     Names and addresses are safe in a shell: ``config`` has checked them.
     """
-    lines = [
+    lines = "\n".join(
         f"{other.name} {at.host} {at.port}"
         for other in config.members
         for at in (other.for_clients, other.for_peers)
         if other != member
-    ]
-    return f"PATIENCE={CONNECT_TIMEOUT} TARGETS='{chr(10).join(lines)}'"
+    )
+    return f"PATIENCE={CONNECT_TIMEOUT} TARGETS='{lines}'"
 
 
 def _connection(exit_code: int, output: str, exchange: str = "") -> Connection:
@@ -192,10 +192,8 @@ def _connection(exit_code: int, output: str, exchange: str = "") -> Connection:
     why = output.rpartition(": ")[2]
     if exit_code == 0:
         took, _, lost = exchange.partition(" ")
-        # 0: an old bash has no such clock
-        return Connection(
-            "lossy" if lost else "open", seconds=int(took or 0) / 1e6 or None
-        )
+        seconds = int(took or 0) / 1e6 or None  # 0: an old bash has no such clock
+        return Connection("lossy" if lost else "open", seconds=seconds)
     if exit_code == 124:
         return Connection("blocked", f"no answer within {CONNECT_TIMEOUT} s")
     return Connection(STATES.get(why, "blocked"), why)
@@ -238,18 +236,14 @@ def _served(
     own, certificate."""
     folder = config.resolve(config.pki.dir)
     stage = tls_stage.to_keep(facts, config.cluster.tls)
-    ports = {}
+    served = {}
     if HTTPS in stage.clients:
-        ports[paths.SERVER] = (member.for_clients, folder / "client")
+        context = client_context(folder / "client")
+        served[paths.SERVER] = try_connection(host, member.for_clients, context)
     if stage.peers == HTTPS:
-        ports[paths.PEER] = (
-            member.for_peers,
-            folder / MEMBERS / member.name / "peer",
-        )
-    return {
-        path: try_connection(host, at, client_context(pair))
-        for path, (at, pair) in ports.items()
-    }
+        context = client_context(folder / MEMBERS / member.name / "peer")
+        served[paths.PEER] = try_connection(host, member.for_peers, context)
+    return served
 
 
 @dataclass(frozen=True)
@@ -355,7 +349,7 @@ def collect(run: Run, *scripts: str) -> Checkup:
 def _with_pki(run: Run, state: Checkup) -> Checkup:
     """Add what pki.dir has, and what should be on the hosts."""
     older = refusals.member_list.hosts_of_older_cluster(state.hosts)
-    present = {name: fact for name, fact in state.hosts.items() if name not in older}
+    present = state.hosts.without(older)
     if not run.config.cluster.tls:
         return replace(state, desired=host_changes.desired_states(run, present))
     keystore = run.keystore
@@ -446,7 +440,8 @@ def slowest_in_hundred(buckets: Sequence[tuple[float, float]]) -> float | None:
     for upper, count in buckets:
         if count >= rank:
             break
-        before, limit = count, upper
+        before = count
+        limit = upper
     if upper == float("inf"):
         return limit
     return limit + (upper - limit) * (rank - before) / (count - before)

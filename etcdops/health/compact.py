@@ -8,7 +8,7 @@ import time
 from etcdops.cluster import health_gate
 from etcdops.errors import UsageError
 from etcdops.etcd import cluster_health, messages
-from etcdops.hosts.run_etcdctl import EtcdctlFailed, run_client
+from etcdops.hosts.run_etcdctl import GRACE, EtcdctlFailed, run_client
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -41,7 +41,7 @@ def compact(run: Run, keep: int) -> None:
     name = max(voters, key=lambda name: voters[name].revision)
     revision = voters[name].revision
     target = revision - keep
-    if target <= 1 or not _has_history(run, name, READ, target):
+    if target <= 1 or not _run_unless_compacted(run, name, READ, target):
         run.ui.result(
             f"nothing to compact: no history before revision {max(target, 1)}"
         )
@@ -49,12 +49,12 @@ def compact(run: Run, keep: int) -> None:
     if run.plan_only([f"{name}  etcdctl compact {target}, of {revision}"]):
         return
     # etcd may have done it by itself meanwhile
-    if _has_history(run, name, COMPACT, target):
+    if _run_unless_compacted(run, name, COMPACT, target):
         _wait_until_dropped(run, list(voters))
     run.ui.result(f"compacted to revision {target}, of {revision}")
 
 
-def _has_history(run: Run, name: str, script: str, target: int) -> bool:
+def _run_unless_compacted(run: Run, name: str, script: str, target: int) -> bool:
     """Run a script that needs the history before the revision ``target``; False if that
     is compacted already."""
 
@@ -62,7 +62,11 @@ def _has_history(run: Run, name: str, script: str, target: int) -> bool:
         failed = f"did not compact to revision {target}: "
         try:
             run_client(
-                host, script, str(target), timeout=COMPACT_TIMEOUT + 60, failed=failed
+                host,
+                script,
+                str(target),
+                timeout=COMPACT_TIMEOUT + GRACE,
+                failed=failed,
             )
         except EtcdctlFailed as error:
             if messages.IS_COMPACTED not in error.why:

@@ -59,16 +59,14 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
     health = check_health(run.config.names, views)
     if not health:
         lost = without_quorum(views)
-        ways = [
-            f"if {name} is lost: inv replace-member {name}, or inv remove-member"
-            f" {name}, first"
-            for name in lost
-        ]
-        hint = (
-            health.hint("inv start", *ways)
-            if len(lost) < quorum(len(views.names)) and lost
-            else "inv status"
-        )
+        hint = "inv status"
+        if 0 < len(lost) < quorum(len(views.names)):
+            ways = [
+                f"if {name} is lost: inv replace-member {name}, or inv remove-member"
+                f" {name}, first"
+                for name in lost
+            ]
+            hint = health.hint("inv start", *ways)
         raise Refused(f"the cluster is not healthy: {health}", hint=hint)
     return databases(facts)
 

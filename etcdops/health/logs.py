@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
+from operator import itemgetter
 
 from etcdops import paths
 from etcdops.backup import moment
@@ -55,28 +56,27 @@ def logs(
     """
     if lines < 1:
         raise UsageError("--lines must be at least 1")
+    names = members or run.names
     begin = "@0"
     if since:
-        begin = (
-            f"@{moment.parse_since(run, since, members or run.names).timestamp():.0f}"
-        )
-    names = members or run.names
+        time = moment.parse_since(run, since, names)
+        begin = f"@{time.timestamp():.0f}"
     if follow:
         which = f"--since={begin}" if since else f"--lines={lines}"
         with suppress(KeyboardInterrupt):
-            run.fleet.try_all(
-                partial(_follow, run, which, errors), names
-            ).raise_errors()
+            run.fleet.all(partial(_follow, run, which, errors), names)
         return
-    words = begin, USUAL if errors else NOTHING, str(ALL if since else lines)
+    left_out = USUAL if errors else NOTHING
+    most = ALL if since else lines
     answers = run.fleet.try_all(
-        lambda host: host.run(NEWEST, *words).stdout.splitlines(), names
+        lambda host: host.run(NEWEST, begin, left_out, str(most)), names
     )
-    entries = [
-        (line, name) for name, written in answers.items() for line in reversed(written)
-    ]
-    for line, name in sorted(entries, key=lambda entry: entry[0][:SECONDS]):
-        run.ui.data(readable(line, name))
+    entries = []
+    for name, done in answers.items():
+        for line in reversed(done.stdout.splitlines()):
+            entries.append((line[:SECONDS], readable(line, name)))
+    for _, text in sorted(entries, key=itemgetter(0)):
+        run.ui.data(text)
     answers.raise_errors()
 
 
@@ -85,16 +85,17 @@ def _follow(run: Run, which: str, errors: bool, host: Host) -> None:
         if not (errors and re.search(USUAL, line)):
             run.ui.data(readable(line, host.name))
 
-    relay = by_line(show), None
+    relay = by_line(show), None  # for standard output, and for standard error
     host.run(FOLLOW, which, stdin=endless_input(), relay=relay, timeout=DAY)
 
 
 def readable(line: str, name: str) -> str:
     """A line of the journal of the member ``name``, with etcd's JSON as words:
     '2026-12-22T05:17:38Z  etcd01  warn  slow fdatasync  took=1.2s'."""
-    text = line.partition(" ")[2]
+    _, _, text = line.partition(" ")  # without the time
     with suppress(ValueError, KeyError, TypeError, AttributeError):
-        fields = json.loads(text.partition(": ")[2])
+        _, _, said = text.partition(": ")  # without the name of the program
+        fields = json.loads(said)
         level = fields.pop("level")
         message = fields.pop("msg")
         details = [

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 from etcdops.cluster import health_gate
-from etcdops.etcd.cluster_health import (
-    check_health,
-    no_member,
-)
+from etcdops.etcd.cluster_health import check_health, no_member
 from etcdops.health.health import raise_errors
 from etcdops.runs.run import Run
 
@@ -17,24 +14,24 @@ def members(run: Run) -> None:
     if not lists:
         views.raise_errors()
         raise no_member("answers with a member list", views)
-    rows = [
-        {
-            "id": f"{member.id:x}",
-            "name": member.name,
-            "started": member.started,
-            "learner": member.learner,
-            "peer_urls": list(member.peer_urls),
-            "client_urls": list(member.client_urls),
-        }
-        for member in lists[0]
-    ]
-
+    rows = []
     cells = []
     for member in lists[0]:
+        id_ = f"{member.id:x}"
+        rows.append(
+            {
+                "id": id_,
+                "name": member.name,
+                "started": member.started,
+                "learner": member.learner,
+                "peer_urls": member.peer_urls,
+                "client_urls": member.client_urls,
+            }
+        )
         state = "voter" if member.started else "never started"
         cells.append(
             (
-                f"{member.id:x}",
+                id_,
                 member.name,
                 "learner" if member.learner else state,
                 " ".join(member.peer_urls),

@@ -52,7 +52,8 @@ class Client:
     folders: Counter[bytes] = field(default_factory=Counter)
 
     def count(self, number: int, member: str, folder: bytes) -> None:
-        self.members[member] += number
+        if member:  # else it is unknown
+            self.members[member] += number
         self.folders[folder] += number
 
 
@@ -64,10 +65,9 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     wanted = moment.parse_time(since, run.now(), "--since")
     reader, report = _sum_log(run, views, wanted, start)
     reached = script_report.values(report)["since"]
-    clients = [
-        *writing(report, run.config, member_names(views)),
-        *waiting(_slow_requests(run, wanted, start)),
-    ]
+    members = member_names(views)
+    slow = _slow_requests(run, wanted, start)
+    clients = [*writing(report, run.config, members), *waiting(slow)]
     clients.sort(key=attrgetter("writes", "slow"), reverse=True)
     document = {
         "member": reader,
@@ -80,10 +80,9 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
         if not clients:
             run.ui.result("nobody has written such a key since then")
             return
-        run.ui.table(
-            ("client", "writes", "size", "slow", "through", "mostly below"),
-            [_row(client, run.config, in_hex) for client in clients],
-        )
+        columns = ("client", "writes", "size", "slow", "through", "mostly below")
+        rows = [_row(client, run.config, in_hex) for client in clients]
+        run.ui.table(columns, rows)
 
     run.emit(document, show)
 
@@ -99,7 +98,8 @@ def _sum_log(
 
     def sum_log(host: Host) -> str:
         status = views[host.name].status
-        words = str(status.cluster_id if status else 0), time, prefix.hex()
+        assert status, "only members that have told their status are asked"
+        words = str(status.cluster_id), time, prefix.hex()
         report = host.run(script, *words, stdin=program, timeout=TIMEOUT).stdout
         if missing := script_report.values(report).get("missing"):
             raise HostError(f"its log has no entry {missing}", host=host.name)
@@ -137,14 +137,16 @@ def writing(
     ``members``: the names, as ``member_names`` gives them.
     """
     clients: dict[str, Client] = {}
-    written = script_report.of_kind(script_report.rows(report), "written")
-    for name_in_hex, member, folder, writes, size in written:
+    rows = script_report.rows(report)
+    written = script_report.of_kind(rows, "written")
+    for name_in_hex, member_id, folder_in_hex, writes, size in written:
         name = bytes.fromhex(name_in_hex).decode(errors="replace")
+        member = members.get(int(member_id), "")
+        folder = bytes.fromhex(folder_in_hex)
         client = clients.setdefault(name, Client(kind_of(name, config), name))
         client.writes += int(writes)
         client.size += int(size)
-        member = members.get(int(member), "")
-        client.count(int(writes), member, bytes.fromhex(folder))
+        client.count(int(writes), member, folder)
     return clients.values()
 
 
@@ -180,7 +182,7 @@ def _row(client: Client, config: Config, in_hex: bool) -> tuple[str, ...]:
     for folder, number in client.folders.most_common(FOLDERS):
         name = on_one_line(folder, in_hex) or "keys without a folder"
         folders.append(f"{name} ({number:,})")
-    members = [name for name, _ in client.members.most_common() if name]
+    members = [name for name, _ in client.members.most_common()]
     return (
         _name(client, config),
         f"{client.writes:,}" if client.writes else "",
@@ -194,8 +196,10 @@ def _row(client: Client, config: Config, in_hex: bool) -> tuple[str, ...]:
 def _name(client: Client, config: Config) -> str:
     if client.kind != "address":
         return str(Writer(client.kind, client.name, ""))
-    hosts = [member.name for member in config.members if member.address == client.name]
-    return f"{client.name} ({hosts[0]})" if hosts else client.name
+    for member in config.members:
+        if member.address == client.name:
+            return f"{client.name} ({member.name})"
+    return client.name
 
 
 def _fields(client: Client, in_hex: bool) -> dict[str, Any]:
@@ -205,7 +209,7 @@ def _fields(client: Client, in_hex: bool) -> dict[str, Any]:
         "writes": client.writes,
         "size": client.size,
         "slow": client.slow,
-        "members": {name: number for name, number in client.members.items() if name},
+        "members": client.members,
         "prefixes": [
             {"prefix": to_text(folder, in_hex), "count": number}
             for folder, number in client.folders.most_common()

@@ -130,9 +130,10 @@ def requests(cluster: Checkup) -> FindingsAndSummary:
     for host in cluster.hosts.values():
         for (address, _), number in host.slow.items():
             by_address[address] += number
-    slow = f"{by_address.total():,} requests took more than 300 ms in the last hour"
-    for address, number in by_address.most_common(1):
-        if by_address.total() >= MANY_SLOW and number * 2 > by_address.total():
+    total = by_address.total()
+    slow = f"{total:,} requests took more than 300 ms in the last hour"
+    for address, number in by_address.items():
+        if total >= MANY_SLOW and number > total / 2:
             yield Finding(
                 "note",
                 f"{slow}, {number:,} of them from {address}",

@@ -18,7 +18,8 @@ from etcdops.hosts import desired, refusals, tls_stage
 from etcdops.hosts.resources import Enabled, diff
 from etcdops.output import count
 
-MAX_ELECTIONS, PERIOD = 4, 900.0  # so many in so many seconds, as in etcd's own alert
+MAX_ELECTIONS = 4  # in a period, as in etcd's own alert
+PERIOD = 900.0  # seconds
 MAX_RESTARTS = 3  # by systemd, since somebody has started etcd
 
 
