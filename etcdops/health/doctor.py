@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from statistics import median_high
 from typing import Any
 
 from etcdops import paths
@@ -212,8 +213,8 @@ def _host_row(member: Member, cluster: Checkup) -> Row:
             for (name, port), connection in host.connections.items()
         ],
     }
-    if times := sorted(host.write_seconds):
-        row["sync_ms"] = _milliseconds(times[len(times) // 2])
+    if host.write_seconds:
+        row["sync_ms"] = _milliseconds(median_high(host.write_seconds))
     return row
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from statistics import median_high
 
 from etcdops import paths
 from etcdops.etcd.releases import minor
@@ -37,7 +38,7 @@ def disk_before_deploy(cluster: Checkup) -> FindingsAndSummary:
                 "check that it has 1 MiB free",
             )
             continue
-        median = times[len(times) // 2]
+        median = median_high(times)
         slowest = times[len(times) * 99 // 100]
         medians.append(median)
         text = (
