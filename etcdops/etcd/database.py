@@ -75,13 +75,14 @@ def quota_in_config(settings: Mapping[str, object]) -> int:
         return 0
 
 
-def too_full(databases: Mapping[str, DatabaseSize]) -> list[str]:
-    return [
-        f"{name} takes {format_size(database.size)} of its quota of"
+def too_full(databases: Mapping[str, DatabaseSize]) -> dict[str, str]:
+    """The members whose quota is nearly used up, each with the sizes in words."""
+    return {
+        name: f"takes {format_size(database.size)} of its quota of"
         f" {format_size(database.quota)}"
         for name, database in databases.items()
         if database.share > FULL
-    ]
+    }
 
 
 def filled_by_keys(databases: Mapping[str, DatabaseSize]) -> str:

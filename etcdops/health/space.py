@@ -79,8 +79,9 @@ def _end_alarm(run: Run) -> None:
     databases, raised = _look(run)
     if full := too_full(databases):
         stays = ", so the alarm NOSPACE stays" if raised else ""
+        sizes = "; ".join(f"{name} {text}" for name, text in full.items())
         raise Unhealthy(
-            f"{STILL_FULL}{stays}: {'; '.join(full)}",
+            f"{STILL_FULL}{stays}: {sizes}",
             hint=(
                 "inv snapshot.sizes latest shows which keys take it; delete some, then"
                 " inv space again: docs/space.md"

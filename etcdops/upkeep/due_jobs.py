@@ -18,7 +18,7 @@ from etcdops.backup.collect import collect
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.own_backups import own_backups
-from etcdops.backup.prune import expired, kept, prune
+from etcdops.backup.prune import expired, prune, reasons_to_keep
 from etcdops.backup.stores.encrypted import IDENTITY
 from etcdops.backup.verify import verify
 from etcdops.clients import certificate
@@ -196,7 +196,7 @@ def to_collect(look: Look) -> list[tuple[str, Manifest]]:
     keep = look.config.backup.keep
     if not keep.deletes:
         keep = KeepSection(last=1)
-    wanted = kept(look.backups, keep, look.now)
+    wanted = reasons_to_keep(look.config, look.backups, keep, look.now)
     return [
         (name, backup)
         for backup in look.backups

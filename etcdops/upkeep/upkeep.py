@@ -92,6 +92,8 @@ def _plan(run: Run, look: Look) -> None:
             why = job.due(look)
         except OpsError as error:
             why = f"cannot be done: {Reason(str(error), error.hint).text}"
+        except OSError as error:  # as in ``_do_if_due``
+            why = f"cannot be done: {error}"
         if why:
             lines.append(f"{job.name}  {why}")
     run.record_plan(lines)

@@ -57,8 +57,7 @@ def database(cluster: Checkup) -> FindingsAndSummary:
     """Databases that are nearly full, mostly empty, or too large for their disk."""
     yield from findings(refusals.release.never_compacts(cluster.config))
     by_member = databases(cluster.hosts)
-    for line in too_full(by_member):
-        name, _, text = line.partition(" ")
+    for name, text in too_full(by_member).items():
         yield Finding(
             "error",
             text,

@@ -159,7 +159,7 @@ def test_database_near_its_quota_is_too_full() -> None:
         "etcd02": DatabaseSize(96 * MIB, 0, quota, 0),
         "etcd03": DatabaseSize(1000 * MIB, 0, 0, 0),
     }
-    assert too_full(sizes) == ["etcd02 takes 96.0 MiB of its quota of 100.0 MiB"]
+    assert too_full(sizes) == {"etcd02": "takes 96.0 MiB of its quota of 100.0 MiB"}
 
 
 def test_alarm_that_several_members_report_is_shown_once() -> None:

@@ -12,6 +12,7 @@ import pytest
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.missing_writes import FellBehind, Reached
 from etcdops.cluster.rotate_ca import CaRotation
 from etcdops.errors import OpsError, Unhealthy
 from etcdops.health.checkup import Checkup
@@ -304,3 +305,17 @@ def test_nothing_is_backed_up_and_defragmented_again_while_the_keys_themselves_f
 )
 def test_space_is_made_if_that_may_help(state: Look) -> None:
     assert due_jobs.space_due(state) == "the alarm NOSPACE is raised"
+
+
+def test_the_backup_with_writes_that_are_missing_is_collected(tmp_path, monkeypatch):
+    """The host deletes it after a few more backups."""
+    monkeypatch.setattr(FellBehind, "path", lambda *_: tmp_path / "behind.json")
+    good = manifest(taken=NOW - 3 * HOUR, revision=200, cluster_id="c1")
+    later = manifest(taken=NOW - HOUR, revision=400, cluster_id="c1")
+    state = look(
+        backups=[later, good], stored=[later.name], on_hosts={"etcd02": [good]}
+    )
+    assert due_jobs.to_collect(state) == []
+    lost = Reached(0xC1, 200, "a backup", behind_since=NOW - 2 * HOUR, fell_to=100)
+    FellBehind(furthest=lost).write(state.config)
+    assert due_jobs.to_collect(state) == [("etcd02", good)]

@@ -94,6 +94,20 @@ def test_a_file_of_root_does_not_stop_the_other_jobs() -> None:
     )
 
 
+def test_a_file_of_root_does_not_stop_the_plan(monkeypatch):
+    jobs = [
+        Job("clients", lambda state: Path("/").read_text(), print),
+        Job("backup", lambda state: "there is none yet", print),
+    ]
+    monkeypatch.setattr(upkeep, "JOBS", jobs)
+    lines = []
+    upkeep._plan(SimpleNamespace(record_plan=lines.extend), look())
+    assert lines == [
+        "clients  cannot be done: [Errno 21] Is a directory: '/'",
+        "backup  there is none yet",
+    ]
+
+
 @pytest.mark.parametrize(
     ("error", "last_line"),
     [
