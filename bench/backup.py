@@ -27,7 +27,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "bench")]
 
 from deploy import Bench, seconds  # noqa: E402
 
-from etcdops.lab import demo  # noqa: E402
+from etcdops.lab import lab_tasks  # noqa: E402
 
 FLAGS = (
     "--cacert=/etc/etcd/ssl/ca.pem --cert=/etc/etcd/ssl/server.pem"
@@ -115,11 +115,13 @@ class Backups(Bench):
 
     def backup(self) -> None:
         """The same, proven."""
-        self._quiet([ROOT / "inv", "-f", demo.CONFIG, "backup"])
+        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "backup"])
 
     def restore(self) -> None:
         """From what the first backup holds."""
-        self._quiet([ROOT / "inv", "-f", demo.CONFIG, "restore", "latest", "--yes"])
+        self._quiet(
+            [ROOT / "inv", "-f", lab_tasks.CONFIG, "restore", "latest", "--yes"]
+        )
 
     def prepare_floor(self) -> None:
         """The restored data beside the old, on every host."""

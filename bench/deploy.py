@@ -30,7 +30,7 @@ from etcdops import paths as layout  # noqa: E402
 from etcdops.cluster import health_gate  # noqa: E402
 from etcdops.config.load import load_config  # noqa: E402
 from etcdops.config.settings import Config  # noqa: E402
-from etcdops.lab import demo  # noqa: E402
+from etcdops.lab import lab_tasks  # noqa: E402
 from etcdops.lab.lab import config_text  # noqa: E402
 from etcdops.runs.run import Run  # noqa: E402
 
@@ -49,15 +49,15 @@ class Bench:
     """One lab of ``hosts`` hosts, and what is measured on it."""
 
     def __init__(self, folder: Path, hosts: int) -> None:
-        self._run = Run(demo.CONFIG)
+        self._run = Run(lab_tasks.CONFIG)
         # hosts that are not measured would take their part of this machine
-        demo.open_lab(self._run).down()
-        demo.up(self._run, hosts, "", plain=True)
-        machines = demo.open_lab(self._run).status()
-        demo.CONFIG.write_text(config_text(machines, *self._release()))
-        self._run = Run(demo.CONFIG)
+        lab_tasks.open_lab(self._run).down()
+        lab_tasks.up(self._run, hosts, "", plain=True)
+        machines = lab_tasks.open_lab(self._run).status()
+        lab_tasks.CONFIG.write_text(config_text(machines, *self._release()))
+        self._run = Run(lab_tasks.CONFIG)
         self._folder = folder
-        self.config: Config = load_config(demo.CONFIG)
+        self.config: Config = load_config(lab_tasks.CONFIG)
         self._names = [member.name for member in self.config.members]
         self._ssh = folder / f"ssh_config.{hosts}"
         self._ssh.write_text(
@@ -97,11 +97,11 @@ class Bench:
 
     def deploy(self) -> None:
         """(b) on fresh hosts, (c) with nothing to do."""
-        self._quiet([ROOT / "inv", "-f", demo.CONFIG, "deploy"])
+        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "deploy"])
 
     def look(self) -> None:
         """(c) without lock and record."""
-        self._quiet([ROOT / "inv", "-f", demo.CONFIG, "deploy", "--dry-run"])
+        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "deploy", "--dry-run"])
 
     def gate(self) -> None:
         """(f)"""
@@ -109,7 +109,7 @@ class Bench:
 
     def health(self) -> None:
         """(d)"""
-        self._quiet([ROOT / "inv", "-f", demo.CONFIG, "health"])
+        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "health"])
 
     def plain_health(self) -> None:
         """The floor of (d): every member asked by ssh, side by side."""
@@ -127,7 +127,7 @@ class Bench:
         self._run.fleet.all(lambda host: host.run(RESET, check=False))
 
     def _release(self) -> tuple[str, Path]:
-        old = load_config(demo.CONFIG)
+        old = load_config(lab_tasks.CONFIG)
         return old.cluster.version, Path(old.release.archive)
 
     def _host_block(self, name: str, address: str) -> str:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdops.errors import OpsError
-from etcdops.lab import demo
+from etcdops.lab import lab_tasks
 from etcdops.paths import DATA_DIR, LAB, ROOT
 
 if TYPE_CHECKING:
@@ -84,9 +84,9 @@ def draw_all(run: Run) -> None:
 
     The hosts and the certificates are new, so the pictures show a first run.
     """
-    box = demo.open_lab(run)
+    box = lab_tasks.open_lab(run)
     box.down()
-    demo.up(run, 3, "", plain=True)
+    lab_tasks.up(run, 3, "", plain=True)
     try:
         with tempfile.TemporaryDirectory() as folder:
             # messages name the program as it was typed
@@ -99,7 +99,7 @@ def draw_all(run: Run) -> None:
 def _draw_in(run: Run, config: Path) -> None:
     from etcdops.runs.run import Run
 
-    text = demo.CONFIG.read_text(encoding="utf-8")
+    text = lab_tasks.CONFIG.read_text(encoding="utf-8")
     for name in ("id_ed25519", "known_hosts"):
         text = text.replace(f": {name}\n", f": {LAB / name}\n")
     config.write_text(text, encoding="utf-8")

@@ -98,7 +98,7 @@ HELPERS = {
     "client",
     "data-folder",
     "leave-kubeadm",
-    "log-files",
+    "wal-files",
     "wal-folder",
     "static-pods",
     "takeover",

@@ -1,5 +1,5 @@
 # What the etcd on this host says about itself and its cluster, through its own endpoint. If it does not serve, also what
-# is true of its service: etcdops/etcd/cause.py finds the reason in that.
+# is true of its service: etcdops/etcd/why_down.py finds the reason in that.
 #   QUERIES  any of: health status members, all asked at the same time; listens, which is read from the process;
 #            certificate, which is read from its file
 #   WAIT     seconds to wait for an answer

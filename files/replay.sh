@@ -40,7 +40,7 @@ while applied=$(ask endpoint status --write-out=json | number raftAppliedIndex) 
     [ $(($(date +%s) - began)) -lt "$seconds" ] || give_up "the temporary etcd has not repeated the log after $seconds s"
     sleep 0.2
 done
-hash() { ask endpoint hashkv --rev="$1" --write-out=json; } # as in send-log.sh
+hash() { ask endpoint hashkv --rev="$1" --write-out=json; } # as in send-wal.sh
 client snapshot save "$work/db" >"$work/said" 2>&1 || give_up "its data cannot be read: $(last_words "$work/said")"
 cat -- "$work/db" || exit 1
 {

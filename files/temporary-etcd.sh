@@ -1,7 +1,7 @@
 # Defines start_temporary_etcd(), which starts a temporary etcd of one member on 127.0.0.1, for a drill or to save a
 # stopped member.
 #   $programs  folder of etcd's programs   $work  a private folder   $seconds  that etcd may take to start
-# Standard input begins with its certificates (etcdops/backup/temporary_etcd.py). They name root, so that it does not matter
+# Standard input begins with its certificates (etcdops/backup/temporary_certificates.py). They name root, so that it does not matter
 # which users the data holds. When the script ends, this etcd is killed and $work deleted.
 set -u
 umask 077

@@ -12,7 +12,7 @@ from etcdops.backup import create, find, moment, replay
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.moment import MAX_GAP, Moment
-from etcdops.backup.own_backups import own_backups
+from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.writers import UNKNOWN, find_writers, one_for_each_client
 from etcdops.cluster import health_gate
 from etcdops.errors import OpsError, Refused
@@ -27,7 +27,7 @@ from etcdops.etcd.key_format import (
 from etcdops.program_name import with_typed_name
 from etcdops.runs.run import Run
 from etcdops.snapshot.change_groups import Group, group, worst
-from etcdops.snapshot.count_keys import read_changes
+from etcdops.snapshot.read_keys import read_changes
 
 ROWS = 20
 MOST_WRITERS = 2  # of a change that are shown by name

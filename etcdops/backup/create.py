@@ -11,13 +11,13 @@ from etcdops.backup import last_backup, missing_writes, moment
 from etcdops.backup.fetch_file import require_room
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.metrics import exporting, record
 from etcdops.backup.prune import prune_store
+from etcdops.backup.record_metrics import exporting, record
 from etcdops.backup.stores import folder
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.store import Store, part_of
 from etcdops.backup.take_snapshot import take
-from etcdops.cluster import health_gate, member_data
+from etcdops.cluster import compare_data, health_gate
 from etcdops.errors import (
     HostError,
     HostsFailed,
@@ -28,7 +28,7 @@ from etcdops.errors import (
 )
 from etcdops.etcd import cluster_health
 from etcdops.etcd.cluster_health import Views, quorum
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.output import format_size
 from etcdops.runs.run import Run
 from etcdops.snapshot.verify import verify_snapshot
@@ -250,13 +250,13 @@ def snapshot_member(
 def _undamaged_members(run: Run, views: Views) -> list[str]:
     """While CORRUPT is raised: the members to ask, of the majority with the same data.
     ``Unhealthy`` without one."""
-    revision, by_member = member_data.collect(run)
-    result = member_data.compare(by_member, revision)
+    revision, by_member = compare_data.collect(run)
+    result = compare_data.compare(by_member, revision)
     if len(result.good) < quorum(len(by_member.names)):
         raise Unhealthy(
             "no backup: the alarm CORRUPT is raised, and no majority has the same"
             f" data: {result.reason}",
-            hint=member_data.DIFFERS_HINT,
+            hint=compare_data.DIFFERS_HINT,
         )
     bad = f", not that of {', '.join(result.bad)}" if result.bad else ""
     run.ui.warn(

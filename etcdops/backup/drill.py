@@ -21,11 +21,11 @@ from etcdops.answers import Answers
 from etcdops.atomic_file import read_chunks
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest, check_restored_data
-from etcdops.backup.metrics import record
+from etcdops.backup.record_metrics import record
 from etcdops.backup.stores.folder import workspace_for
-from etcdops.backup.temporary_etcd import START_TIMEOUT, certificates
-from etcdops.cluster import health_gate, member_data
-from etcdops.cluster.member_data import MemberData
+from etcdops.backup.temporary_certificates import START_TIMEOUT, certificates
+from etcdops.cluster import compare_data, health_gate
+from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, OpsError, Unhealthy
 from etcdops.etcd.releases import architecture
 from etcdops.hosts.release_archives import ReleaseArchives
@@ -80,7 +80,7 @@ def drill(run: Run, snapshot: Snapshot) -> dict[str, Any]:
             output = _run_here(programs, snapshot.path, work, arguments)
     else:
         where, output = _run_on_member(run, snapshot, arguments)
-    restored = member_data.parse(output)
+    restored = compare_data.parse(output)
     is_same = check_restored_data(Answers({where: restored}), manifest, info.revision)
     result = {
         "on": where,
@@ -104,7 +104,9 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
             continue
         if f"{view.status.cluster_id:x}" != manifest.cluster_id:
             continue
-        live = run.fleet.on(name, lambda host: member_data.ask(host, manifest.revision))
+        live = run.fleet.on(
+            name, lambda host: compare_data.ask(host, manifest.revision)
+        )
         if (
             None in (live.hash, restored.hash)
             or live.compact_revision != restored.compact_revision

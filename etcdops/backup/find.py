@@ -13,7 +13,7 @@ from etcdops.atomic_file import read_chunks
 from etcdops.backup import backups_on_hosts
 from etcdops.backup.latest import latest_backup, warn_of_doubts
 from etcdops.backup.manifest import FILE_NAME, Manifest, NoManifest, manifest_path
-from etcdops.backup.own_backups import own_backups
+from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.encrypted import EncryptedStore
 from etcdops.backup.stores.folder import FolderStore, keep, workspace_for

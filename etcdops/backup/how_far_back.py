@@ -13,7 +13,7 @@ from operator import attrgetter
 
 from etcdops.backup import schedule_status
 from etcdops.backup.manifest import Manifest
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 
 
 def how_far_back(

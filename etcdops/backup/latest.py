@@ -14,7 +14,7 @@ from operator import attrgetter
 
 from etcdops.backup import last_backup
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.own_backups import (
+from etcdops.backup.of_this_cluster import (
     UNKNOWN,
     backups_of_others,
     describe_other,

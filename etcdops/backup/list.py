@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from etcdops.backup.how_far_back import describe_begin, how_far_back
 from etcdops.backup.latest import describe_age
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.own_backups import own_backups
+from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.stores.choose import open_store
 from etcdops.cluster.health_gate import ask
 from etcdops.errors import OpsError

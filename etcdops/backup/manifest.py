@@ -20,7 +20,7 @@ from pydantic import (
 
 from etcdops import file_encoding
 from etcdops.atomic_file import file_errors
-from etcdops.cluster.member_data import DataByMember, compare
+from etcdops.cluster.compare_data import DataByMember, compare
 from etcdops.config.types import Name
 from etcdops.errors import OpsError
 from etcdops.snapshot.verify import RecordedMember, SnapshotInfo

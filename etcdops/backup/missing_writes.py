@@ -23,7 +23,7 @@ from etcdops.cluster import health_gate
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.etcd.cluster_health import Views, has_quorum, statuses_of
-from etcdops.etcd.etcdctl import EndpointStatus, View
+from etcdops.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.hosts import script_report
 from etcdops.runs.local_record import LocalRecord
 from etcdops.runs.run import Run
@@ -101,7 +101,7 @@ def of_schedules(views: Mapping[str, View]) -> list[Reached]:
 
 
 def of_records(views: Mapping[str, View]) -> list[Reached]:
-    """What files/reached.sh says, such as '17215778106634974307 211' and perhaps the
+    """What files/highest-revision.sh says, such as '17215778106634974307 211' and perhaps the
     time since when the cluster is behind that."""
     records = []
     for name, view in views.items():
@@ -243,7 +243,7 @@ def refuse_to_set_aside(run: Run, name: str) -> None:
     """``Refused`` if the cluster lacks writes that the data of the member ``name`` may
     have."""
     views = run.fleet.try_all(
-        lambda host: health_gate.ask(host, "health status", "reached")
+        lambda host: health_gate.ask(host, "health status", "highest-revision")
     )
     view = views.get(name)
     if not view or (view.has_quorum and not of_members_ahead(views)):

@@ -9,7 +9,7 @@ from operator import attrgetter
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.missing_writes import backups_to_keep
-from etcdops.backup.own_backups import (
+from etcdops.backup.of_this_cluster import (
     UNKNOWN,
     backups_of_others,
     describe_other,

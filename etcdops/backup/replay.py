@@ -17,13 +17,13 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.atomic_file import read_chunks
-from etcdops.backup import create, moment, temporary_etcd
+from etcdops.backup import create, moment, temporary_certificates
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.take_snapshot import fetch, manifest_of
-from etcdops.cluster import health_gate, member_data
-from etcdops.cluster.member_data import MemberData
+from etcdops.cluster import compare_data, health_gate
+from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError, OpsError, Refused, Unhealthy, raise_local
 from etcdops.etcd.cluster_health import (
     Views,
@@ -93,7 +93,7 @@ def with_history(
 def _refuse_different_data(run: Run, views: Views) -> None:
     """The result is compared with one member only, so all must hold the same."""
     try:
-        member_data.check_same(run, views)
+        compare_data.check_same(run, views)
     except Unhealthy as error:
         raise Refused(
             f"{DROPPED}, and {error.message}", hint="inv check-data"
@@ -137,11 +137,11 @@ def _repeat_log(
     new_log = work / f"{host.name}.new"
     repeated = work / f"{host.name}.all"
     first = last_entry_in(backup.path) + 1
-    send_log = paths.parts("log-files", "replay-memory", "send-log")
+    send_wal = paths.parts("wal-files", "replay-memory", "send-wal")
     report = fetch_file(
-        host, partial(host.run_with_credentials, send_log, str(first)), log
+        host, partial(host.run_with_credentials, send_wal, str(first)), log
     )
-    member = member_data.from_fields(report)
+    member = compare_data.from_fields(report)
     revision = member.revision or 0
     try:
         with log.open("rb") as stream:
@@ -157,7 +157,7 @@ def _repeat_log(
         paths.script("temporary-etcd", "replay-memory", "replay"),
         *map(str, (START_TIMEOUT, *sizes, last, *compared)),
         stdin=chain(
-            (temporary_etcd.certificates(),),
+            (temporary_certificates.certificates(),),
             read_chunks(backup.path),
             read_chunks(new_log),
         ),
@@ -169,7 +169,7 @@ def _repeat_log(
             f"its log only leads to revision {info.revision}, and it is at {revision}",
             host=host.name,
         )
-    repeated_hash = member_data.from_fields(said).hash
+    repeated_hash = compare_data.from_fields(said).hash
     if member.hash is None or repeated_hash != member.hash:
         raise HostError(
             f"its log leads to other data than it has at revision {member.revision}:"

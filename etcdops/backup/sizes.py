@@ -10,7 +10,7 @@ from etcdops.errors import OpsError
 from etcdops.etcd.key_format import on_one_line, parse_key, that_begins_with, to_text
 from etcdops.output import format_size
 from etcdops.runs.run import Run
-from etcdops.snapshot.count_keys import Usage, usage
+from etcdops.snapshot.read_keys import Usage, usage
 
 ROWS = 20
 

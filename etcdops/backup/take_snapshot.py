@@ -11,13 +11,13 @@ from functools import partial
 from pathlib import Path
 
 from etcdops import __version__, paths
-from etcdops.backup import temporary_etcd
+from etcdops.backup import temporary_certificates
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.manifest import Manifest
-from etcdops.cluster import member_data
-from etcdops.cluster.member_data import MemberData
+from etcdops.cluster import compare_data
+from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, HostError, OpsError
-from etcdops.etcd.etcdctl import parse_view
+from etcdops.etcd.etcdctl_output import parse_view
 from etcdops.hosts import script_report
 from etcdops.snapshot import wal
 from etcdops.snapshot.verify import (
@@ -57,7 +57,7 @@ def take(
         )
     data = MemberData()
     with suppress(OpsError):  # without an answer the backup is still good
-        data = member_data.ask(host, info.revision)  # a drill compares that
+        data = compare_data.ask(host, info.revision)  # a drill compares that
     return manifest_of(host, cluster, report, info, data)
 
 
@@ -80,14 +80,14 @@ def save_stopped_member(
     record = "".join(f"\\{byte:03o}" for byte in log.commit_record())
     arguments = (
         paths.script("temporary-etcd", "save-stopped-member"),
-        str(temporary_etcd.START_TIMEOUT),
+        str(temporary_certificates.START_TIMEOUT),
         str(log_end),
         record,
     )
-    script = partial(host.run, *arguments, stdin=temporary_etcd.certificates())
+    script = partial(host.run, *arguments, stdin=temporary_certificates.certificates())
     report, info = fetch(host, script, target)
     data = (
-        member_data.from_fields(report)
+        compare_data.from_fields(report)
         if report["revision"] == str(info.revision)
         else MemberData()
     )

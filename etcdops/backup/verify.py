@@ -13,7 +13,7 @@ from etcdops.backup.latest import describe_age
 from etcdops.errors import OpsError
 from etcdops.output import count, format_size
 from etcdops.runs.run import Run
-from etcdops.snapshot.count_keys import count_keys
+from etcdops.snapshot.read_keys import count_keys
 
 
 def verify(run: Run, which: str, id_: str = "", *, with_drill: bool = False) -> None:

@@ -22,7 +22,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import HostError
 from etcdops.etcd.cluster_health import leader_last
 from etcdops.etcd.credentials import ROOT
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.runs.run import Run
 from etcdops.snapshot.log_entries import (
     Request,
@@ -168,10 +168,10 @@ def _read_log(
     """The requests in the log of the member on ``host``, from shortly before a revision
     to the entry ``last``; and the revision before the first of them.
 
-    ``words`` are those of files/log-since.sh. ``path`` is for the log, until it is
+    ``words`` are those of files/wal-since.sh. ``path`` is for the log, until it is
     read.
     """
-    script = paths.script("log-files", "log-since")
+    script = paths.script("wal-files", "wal-since")
     report = fetch_file(host, partial(host.run, script, *map(str, words)), path)
     revision, before = map(int, report["start"].split())
     requests = []

@@ -191,9 +191,9 @@ def may_harm(task: Task[Any]) -> bool:
 
 def _warn_of_restarts(run: Run) -> None:
     """Applications are not the subject of the packages that restart members."""
-    from etcdops.clients import patroni
+    from etcdops.clients import running_patroni
 
-    patroni.warn_of_restarts(run)
+    running_patroni.warn_of_restarts(run)
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
-from etcdops.clients import access, application, certificate
+from etcdops.clients import application, certificate, users_and_roles
 from etcdops.clients.application import Application
 from etcdops.cluster import certificates, deploy, host_changes
 from etcdops.errors import UsageError
@@ -44,15 +44,15 @@ def add(
         )
     folder = application.folder_of(keystore, name)
     request = _read_request(csr, folder) if csr else b""
-    member, present = access.read(run, [name])
+    member, present = users_and_roles.read(run, [name])
     _refuse_unfit_pki_folder(run, member)
     now = run.now()
     planned = certificate.plan(keystore, wanted, now, request)
     if not known:
-        refusals.refuse(access.reasons_against(wanted, present))
+        refusals.refuse(users_and_roles.reasons_against(wanted, present))
 
     password, is_new = _password(run, wanted, known)
-    commands = access.plan(wanted, present, known, new_password=is_new)
+    commands = users_and_roles.plan(wanted, present, known, new_password=is_new)
     contents = application.files(run.config, folder, wanted, password, present.on)
     if request:
         contents.append(NewFile(folder / certificate.REQUEST, request, 0o644))
@@ -62,7 +62,7 @@ def add(
     shown = application.shown_folder(run.config, name)
     lines = [f"{item.action}  {pki}/{item.path}  ({item.why})" for item in planned]
     lines += [f"write  {shown}/{file.path.name}" for file in files]
-    lines += [f"{member}  {access.describe(words)}" for words in commands]
+    lines += [f"{member}  {users_and_roles.describe(words)}" for words in commands]
     if wanted.prefix_warning:
         run.ui.warn(wanted.prefix_warning)
     if run.plan_only(lines):
@@ -71,7 +71,7 @@ def add(
     record = [file for file in files if known and file.path.name == application.RECORD]
     _write(run, [file for file in files if file not in record])
     certificate.issue(keystore, wanted, now)
-    access.change(run, member, commands, password)
+    users_and_roles.change(run, member, commands, password)
     _write(run, record)
 
     section = wanted.kind.section

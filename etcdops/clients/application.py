@@ -17,7 +17,7 @@ from etcdops.errors import UsageError
 from etcdops.etcd.credentials import PROMETHEUS, ROOT
 from etcdops.hosts.render import render
 from etcdops.pki.folder import CLIENTS
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 
 RECORD = "application.json"
 ENDPOINTS = "endpoints"

@@ -15,13 +15,13 @@ from pathlib import Path
 
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
-from etcdops.clients import access, application, auth_refusals
+from etcdops.clients import application, auth_refusals, users_and_roles
 from etcdops.cluster import auth_state
 from etcdops.errors import OpsError, Refused, Unhealthy
 from etcdops.etcd import credentials
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.credentials import ROOT, Credentials
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.hosts.run_etcdctl import etcdctl
@@ -58,7 +58,7 @@ def auth_enable(run: Run) -> None:
         f"{user.user} with its password" if user.user else f"{ROOT} with a certificate"
     )
     shown = f"etcdops logs in as {login}"
-    _, present = access.read(run)
+    _, present = users_and_roles.read(run)
     if any(state.on for state in states.values()):
         _test_access(run)
         if not run.dry_run:  # a killed run may have left the temporary user
@@ -80,7 +80,9 @@ def auth_enable(run: Run) -> None:
             )
     rescue = Credentials(RESCUE_USER, secrets.token_urlsafe(24))
     commands = plan(user, rescue, present.users)
-    if run.plan_only(f"{name}  {access.describe(command)}" for command in commands):
+    if run.plan_only(
+        f"{name}  {users_and_roles.describe(command)}" for command in commands
+    ):
         return
     credentials.confirm_password(user, password_prompt())
     question = (
@@ -98,7 +100,7 @@ def auth_enable(run: Run) -> None:
 
 
 def _turn_on(
-    run: Run, commands: Mapping[access.Command, bytes], rescue: Credentials
+    run: Run, commands: Mapping[users_and_roles.Command, bytes], rescue: Credentials
 ) -> None:
     """Run the ``commands`` of ``plan``. If the tasks then have no access, turn
     authentication off again."""
@@ -173,7 +175,7 @@ def auth_disable(run: Run) -> None:
 
 def plan(
     user: Credentials, rescue: Credentials, users: Collection[str]
-) -> dict[access.Command, bytes]:
+) -> dict[users_and_roles.Command, bytes]:
     """The commands with the passwords that they read, in order.
 
     The last but one turns authentication on, the last deletes the user ``rescue``.
@@ -186,7 +188,7 @@ def plan(
     if user.user:
         passwords[user.user] = user.password
     passwords[rescue.user] = rescue.password
-    commands: dict[access.Command, bytes] = {}
+    commands: dict[users_and_roles.Command, bytes] = {}
     for name, password in passwords.items():
         verb = "passwd" if name in users else "add"
         words = ("user", verb, name, "--interactive=false")

@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from etcdops import paths
-from etcdops.clients import application, patroni
-from etcdops.clients.access import Access, Permission
+from etcdops.clients import application, running_patroni
 from etcdops.clients.application import PROGRAMS, Application
-from etcdops.clients.patroni import Postgres
+from etcdops.clients.running_patroni import Postgres
+from etcdops.clients.users_and_roles import Access, Permission
 from etcdops.cluster.auth_state import AuthState
 from etcdops.errors import Refused
 from etcdops.etcd.credentials import PASSWORD, ROOT
@@ -102,13 +102,16 @@ def look(run: Run, facts: Facts) -> InUse:
         own |= fact.addresses
     connected = connected_clients.read(run.fleet)
     prefixes = [prefix for program in PROGRAMS.values() for prefix in program.prefixes]
-    of_patroni = [*PROGRAMS[patroni.PROGRAM].prefixes, *patroni.prefixes(run)]
+    of_patroni = [
+        *PROGRAMS[running_patroni.PROGRAM].prefixes,
+        *running_patroni.prefixes(run),
+    ]
     host = run.fleet[run.names[0]]
     keys = script_report.values(run_client(host, SCRIPT, *prefixes))
     return InUse(
         sorted(connected - own),
         [key for key in keys.values() if key],
-        patroni.parse(run_client(host, patroni.SCRIPT, *of_patroni)),
+        running_patroni.parse(run_client(host, running_patroni.SCRIPT, *of_patroni)),
         application.read_all(run.keystore) if run.config.cluster.tls else (),
     )
 

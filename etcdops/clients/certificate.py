@@ -15,9 +15,9 @@ from etcdops.cluster import certificates
 from etcdops.pki import revocation
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.folder import CLIENT_CA, CLIENTS
+from etcdops.pki.keystore import MISSING, FileAction, Keystore
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.pki.signing_requests import read_key
-from etcdops.pki.store import MISSING, FileAction, Keystore
 from etcdops.runs.run import Run
 
 REQUEST = "client.csr"

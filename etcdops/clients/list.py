@@ -5,11 +5,11 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Any
 
-from etcdops.clients import access, application, certificate
-from etcdops.clients.access import Access
+from etcdops.clients import application, certificate, users_and_roles
 from etcdops.clients.application import Application
+from etcdops.clients.users_and_roles import Access
 from etcdops.errors import OpsError
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from etcdops.runs.run import Run
 
 
@@ -23,7 +23,7 @@ def list_(run: Run) -> None:
     failed: OpsError | None = None
     if clients:
         try:
-            _, known = access.read(run, [client.name for client in clients])
+            _, known = users_and_roles.read(run, [client.name for client in clients])
         except OpsError as error:
             known = None
             failed = error
@@ -67,7 +67,7 @@ def _row(
         for item in certificate.plan(keystore, client, now)
         if item.action == "renew"
     ]
-    difference = access.difference(client, known) if known else ""
+    difference = users_and_roles.difference(client, known) if known else ""
     return {
         "name": client.name,
         "program": client.program,
@@ -88,5 +88,7 @@ def _agreement(client: Application, row: dict[str, Any], known: Access | None) -
     if known is None:
         return "unknown"
     # client.add helps only if something is missing: it takes no rights away.
-    advice = f"; inv client.add {client.name}" if access.plan(client, known) else ""
+    advice = (
+        f"; inv client.add {client.name}" if users_and_roles.plan(client, known) else ""
+    )
     return f"{row['difference']}{advice}" if row["difference"] else "agrees"

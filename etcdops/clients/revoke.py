@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from etcdops import paths
-from etcdops.clients import access, application
-from etcdops.cluster import certificates, deploy, ports, shut_out
+from etcdops.clients import application, users_and_roles
+from etcdops.cluster import certificates, deploy, port_checks, revoke_member
 from etcdops.errors import Refused
 from etcdops.etcd.credentials import PROMETHEUS
 from etcdops.hosts import refusals, revision_times
@@ -15,7 +15,7 @@ from etcdops.hosts.desired import CLIENTS_LIST, REVOCATION_SETTINGS
 from etcdops.hosts.resources import Reloaded
 from etcdops.pki import handshake, revocation
 from etcdops.pki.folder import REVOKED
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -34,15 +34,15 @@ def revoke(run: Run, name: str) -> None:
     if own:
         without_list = _without_list(plan, for_members=for_members)
         restarts |= dict.fromkeys(without_list, "revocation list")
-    refusals.refuse(ports.hosts_without_forwarding(run))
-    member, known_access = access.read(run, [name])
-    commands: list[access.Command] = []
+    refusals.refuse(port_checks.hosts_without_forwarding(run))
+    member, known_access = users_and_roles.read(run, [name])
+    commands: list[users_and_roles.Command] = []
     if name in known_access.users:
         commands.append(("user", "delete", name))
     if name in known_access.roles:
         commands.append(("role", "delete", name))
     lines = [
-        *(f"{member}  {access.describe(words)}" for words in commands),
+        *(f"{member}  {users_and_roles.describe(words)}" for words in commands),
         f"here  write {run.config.pki.dir}/{REVOKED}",
         *(f"{host}  {paths.REVOKED}" for host in run.names),
         *(f"{host}  systemctl restart etcd  ({why})" for host, why in restarts.items()),
@@ -53,11 +53,11 @@ def revoke(run: Run, name: str) -> None:
     if restarts:
         question += f"; {', '.join(restarts)} restart for that, one at a time"
     run.confirm(question)
-    access.change(run, member, commands)
+    users_and_roles.change(run, member, commands)
     revocation.add(keystore.folder, own, run.now(), for_members=for_members)
     deploy.deploy(run)
     tested = _test(run, name)
-    shut_out.set_aside(
+    revoke_member.set_aside(
         keystore.folder, application.folder_of(keystore, name), run.now()
     )
     run.ui.result(f"{name} has no access any more{tested}")
@@ -65,7 +65,7 @@ def revoke(run: Run, name: str) -> None:
         run.ui.result(
             f"if another copy of {run.config.pki.dir} has renewed its certificate, the"
             " new one still gives access: run the same command there, too; if that copy"
-            f" is lost, {shut_out.NEW_CAS}"
+            f" is lost, {revoke_member.NEW_CAS}"
         )
     if not restarts:
         run.ui.result(
@@ -112,7 +112,7 @@ def _reasons_against(
 
     ``resumes``: it was, to some of the members, by a run that was killed.
     """
-    if setting := shut_out.setting_of_own_list(run):
+    if setting := revoke_member.setting_of_own_list(run):
         yield Refused(
             f"cluster.settings has a {setting} of your own",
             hint=(
@@ -146,7 +146,7 @@ def _test(run: Run, name: str) -> str:
         if why := handshake.check_access(host, at, good).refusal:
             yield f"{host.name} refuses a good certificate, too: {why}"
 
-    ports.wait_until_correct(run, errors)
+    port_checks.wait_until_correct(run, errors)
     return (
         f": {', '.join(run.names)} refuse its certificate"
         if has_key

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from etcdops.cluster import shut_out
+from etcdops.cluster import revoke_member
 from etcdops.errors import UsageError
 from etcdops.hosts.facts import HostFacts
 from etcdops.output import MANY_CHANGES, count
 from etcdops.pki import signing_requests
 from etcdops.pki.folder import MEMBERS
-from etcdops.pki.store import MISSING, FileAction
+from etcdops.pki.keystore import MISSING, FileAction
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step
 
@@ -56,7 +56,7 @@ def _refuse_needless_requests(run: Run) -> None:
                 " key can stay where it is"
             ),
         )
-    if shut_out.can_issue(run):
+    if revoke_member.can_issue(run):
         raise UsageError(
             f"{run.config.pki.dir}: the key of the CA is here",
             hint="inv gen-server-cert signs with it",
@@ -108,8 +108,8 @@ def _show_results(run: Run, items: Sequence[FileAction]) -> None:
 def for_new_cluster(run: Run, facts: Iterable[HostFacts]) -> list[Step]:
     """Before a cluster is made anew on the hosts ``facts``: no other host gets into it,
     and each of them has certificates."""
-    lost = shut_out.lost_hosts(run, facts)
-    return [shut_out.revocation_of(run, lost), step(run, without=lost)]
+    lost = revoke_member.lost_hosts(run, facts)
+    return [revoke_member.revocation_of(run, lost), step(run, without=lost)]
 
 
 def step(
@@ -161,7 +161,7 @@ def issue(
     if not run.config.cluster.tls:
         return False
     items = update_all(run, is_new=is_new)
-    shut_out.note_other_copies(run, facts.values())
+    revoke_member.note_other_copies(run, facts.values())
     made = [item for item in items if item.action != "keep"]
     if made:
         run.ui.step(f"Issue certificates in {run.config.pki.dir}")

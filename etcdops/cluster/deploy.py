@@ -15,19 +15,19 @@ from dataclasses import dataclass, replace
 from etcdops import paths
 from etcdops.cluster import (
     certificates,
+    compare_data,
     health_gate,
     host_changes,
-    left_out,
-    member_data,
     rolling_restart,
+    without_hosts,
 )
 from etcdops.cluster.canary import running_canary
 from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import Rollback
 from etcdops.cluster.start_order import restart_hanging, start_members
 from etcdops.errors import Unhealthy
-from etcdops.etcd.cause import changed_unit
 from etcdops.etcd.cluster_health import check_health, hanging_members, leader_last
+from etcdops.etcd.why_down import changed_unit
 from etcdops.hosts import desired, refusals, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts, gather, views_of
 from etcdops.hosts.resources import (
@@ -55,7 +55,7 @@ def deploy(
     began = time.monotonic()
     facts = look_and_check(run, look, skip_empty=True)
     plan = decide(run, facts)
-    left_out.refuse_if_unsafe(run, facts, plan.restart)
+    without_hosts.refuse_if_unsafe(run, facts, plan.restart)
     plan = issue_certificates(run, plan)
     if plan_only(run, plan):
         return False
@@ -68,7 +68,7 @@ def deploy(
     restart_members(run, plan, rollbacks)
     check_cluster(run, plan)
     report(run, plan, began, is_checked=True)
-    left_out.remind(run)
+    without_hosts.remind(run)
     return not any(fact.has_data for fact in facts.values())
 
 
@@ -142,7 +142,7 @@ def look_and_check(
     run.announce_look()
     facts = run.fleet.try_all(look)
     if not (skip_silent and facts):
-        left_out.require_others(run, facts)
+        without_hosts.require_others(run, facts)
     if skip_empty and (empty := refusals.data.empty_hosts(run.config, facts)):
         run.ui.line(
             f"{', '.join(empty)}: no data here, so only the other members are started"
@@ -374,7 +374,7 @@ def check_cluster(run: Run, plan: Plan, *, keep_settings: bool = False) -> None:
         settle = health_gate.SETTLE_AFTER_FAILURE if has_failed else 0
         views = health_gate.wait_healthy(run, settle=settle)
     if plan.restart:
-        member_data.check_same(run, views)
+        compare_data.check_same(run, views)
     if plan.joining:
         host_changes.record_joined(
             run,

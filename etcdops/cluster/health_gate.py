@@ -12,14 +12,14 @@ from typing import TypeVar
 
 from etcdops import paths
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
-from etcdops.etcd import etcdctl
+from etcdops.etcd import etcdctl_output
 from etcdops.etcd.cluster_health import (
     Views,
     check_health,
     is_without_quorum,
     no_member,
 )
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import script_report
 from etcdops.hosts.facts import (
     parse_answers,
@@ -34,8 +34,8 @@ POLL = 0.2  # seconds between two looks at the members, if they answer quickly
 # hosts are asked less often.
 MAX_POLL = 1.0
 ALARM_HINTS = {
-    etcdctl.NOSPACE: "inv space frees space and clears the alarm",
-    etcdctl.CORRUPT: "inv check-data shows which member has different data",
+    etcdctl_output.NOSPACE: "inv space frees space and clears the alarm",
+    etcdctl_output.CORRUPT: "inv check-data shows which member has different data",
 }
 FIRST_MESSAGE = 2.0  # seconds of waiting before the operator is told why
 NEXT_MESSAGE = 5.0  # seconds between two such messages
@@ -162,7 +162,7 @@ def wait_healthy(
         if not verdict:
             healthy_since = None
             if check_health(run.config.names, views.map(View.without_nospace)):
-                raise Unhealthy(str(verdict), hint=ALARM_HINTS[etcdctl.NOSPACE])
+                raise Unhealthy(str(verdict), hint=ALARM_HINTS[etcdctl_output.NOSPACE])
             return verdict.reasons
         now = time.monotonic()
         healthy_since = healthy_since or now

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.messages import explain_failure
 from etcdops.etcd.releases import Archive, architecture
 from etcdops.hosts import apply, desired, tls_stage

@@ -30,7 +30,7 @@ from etcdops.errors import (
 )
 from etcdops.etcd import messages
 from etcdops.etcd.credentials import Credentials
-from etcdops.etcd.etcdctl import reason
+from etcdops.etcd.etcdctl_output import reason
 from etcdops.etcd.key_format import (
     KeyValue,
     as_argument,

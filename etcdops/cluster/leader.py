@@ -10,7 +10,7 @@ from etcdops.cluster import health_gate
 from etcdops.errors import Reason, Refused, Unhealthy
 from etcdops.etcd import cluster_health
 from etcdops.etcd.cluster_health import Views, check_health
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run
 

@@ -15,7 +15,7 @@ from functools import partial
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.cluster import health_gate, ports
+from etcdops.cluster import health_gate, port_checks
 from etcdops.cluster.deploy import deploy
 from etcdops.cluster.rolling_restart import Rollback
 from etcdops.config.settings import LOOPBACK
@@ -57,7 +57,7 @@ def leave_kubeadm(run: Run) -> None:
         if "api_port" in plane
     }
     if api_ports:
-        refusals.refuse(ports.hosts_without_forwarding(run))
+        refusals.refuse(port_checks.hosts_without_forwarding(run))
     if pods and not run.dry_run:
         # deploy would start a member that is down as a service, without a way back
         health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)

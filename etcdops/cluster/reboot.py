@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from etcdops.cluster import health_gate, left_out
+from etcdops.cluster import health_gate, without_hosts
 from etcdops.cluster.canary import running_canary
 from etcdops.cluster.rolling_restart import one_by_one, wait_until_safe
 from etcdops.errors import HostError, HostsFailed, Reason, Unhealthy, cause
@@ -47,7 +47,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     began = time.monotonic()
     chosen = run.config.chosen(members)
     facts = run.fleet.try_all(gather)
-    left_out.require_others(run, facts)
+    without_hosts.require_others(run, facts)
     refusals.refuse(refusals.between_hosts.same_machine(facts))
     names = chosen or run.names
     if if_needed and not before:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from etcdops import paths
-from etcdops.cluster import health_gate, host_changes, leader, member_data
+from etcdops.cluster import compare_data, health_gate, host_changes, leader
 from etcdops.cluster.host_changes import Changes
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy, cause
 from etcdops.etcd import cluster_health
@@ -52,7 +52,7 @@ def one_by_one(
     if not names:
         return
     views = health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
-    member_data.check_same(run, views)
+    compare_data.check_same(run, views)
     run.announce_restarts()
     order = cluster_health.leader_last(names, views)
     for at, name in enumerate(run.interrupts.one_by_one(order, done)):

@@ -14,11 +14,11 @@ from typing import Any
 from etcdops import paths
 from etcdops.cluster import (
     certificates,
+    compare_data,
     deploy,
     health_gate,
     host_changes,
-    member_data,
-    ports,
+    port_checks,
 )
 from etcdops.cluster.canary import running_canary
 from etcdops.cluster.host_changes import Changes
@@ -132,7 +132,7 @@ class Rotation:
         if not verdict:
             hint = "inv status; if certificates have expired: inv rotate-certs"
             raise Refused(f"nothing was changed: {verdict}", hint=hint)
-        refusals.refuse(ports.hosts_without_forwarding(run))
+        refusals.refuse(port_checks.hosts_without_forwarding(run))
 
     def _is_expired(self, facts: Facts) -> bool:
         """Whether the old CAs have expired while members still need them.
@@ -262,25 +262,25 @@ class Rotation:
         self._restart_with_new_files("new CAs")
         self.expired = False
         health_gate.wait_healthy(run)
-        ports.wait_for_certificates(run)
+        port_checks.wait_for_certificates(run)
         self.files.trust_only_new_cas()
 
     def _trust_both(self) -> None:
         certificates.show_progress(self.run, self.files.add_new_cas(self.run.now()))
         self._restart_with_new_files("both CAs")
         new = self.files.new_cas
-        ports.wait_until_correct(
-            self.run, lambda host: ports.new_ca_errors(self.run, host, new)
+        port_checks.wait_until_correct(
+            self.run, lambda host: port_checks.new_ca_errors(self.run, host, new)
         )
 
     def _trust_new_only(self) -> None:
         self._restart_with_new_files("only the new CAs")
-        ports.wait_for_certificates(self.run)
+        port_checks.wait_for_certificates(self.run)
         old = self.files.old_cas
-        ports.wait_until_correct(
-            self.run, lambda host: ports.old_ca_errors(self.run, host, old)
+        port_checks.wait_until_correct(
+            self.run, lambda host: port_checks.old_ca_errors(self.run, host, old)
         )
-        member_data.check_same(self.run, health_gate.wait_healthy(self.run))
+        compare_data.check_same(self.run, health_gate.wait_healthy(self.run))
 
     def _restart_with_new_files(self, what: str) -> None:
         """Send the CA files of pki.dir, then restart the members: etcd reads them only

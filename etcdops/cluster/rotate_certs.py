@@ -9,13 +9,13 @@ from etcdops.cluster import (
     deploy,
     health_gate,
     host_changes,
-    left_out,
-    ports,
+    port_checks,
+    without_hosts,
 )
 from etcdops.cluster.host_changes import Changes
 from etcdops.errors import Refused, Unhealthy
 from etcdops.etcd.cluster_health import check_health
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.facts import Facts, views_of
 from etcdops.output import count
@@ -36,14 +36,14 @@ def rotate_certs(run: Run) -> None:
     keystore = run.keystore.for_rotation(now)
     run.keystore = keystore
     plan = deploy.decide(run, facts, desired.distribute)
-    refusals.refuse(ports.hosts_without_forwarding(run))
+    refusals.refuse(port_checks.hosts_without_forwarding(run))
     if deploy.plan_only(run, plan):
         return
     keystore.begin_rotation(now)
     certificates.issue(run, facts)
     send_certificates(run, facts, deploy.decide(run, facts, desired.distribute).changes)
     keystore.end_rotation()
-    left_out.remind(run)
+    without_hosts.remind(run)
     seconds = time.monotonic() - began
     run.ui.result(
         f"done in {seconds:.1f} s: the certificates of the members and yours are new,"
@@ -95,4 +95,4 @@ def send_certificates(run: Run, facts: Facts, changes: Changes) -> None:
                 ),
             )
         health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
-        ports.wait_for_certificates(run, *names)
+        port_checks.wait_for_certificates(run, *names)

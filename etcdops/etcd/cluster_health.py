@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 
 from etcdops.answers import Answers
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
-from etcdops.etcd.cause import DEPLOY, START, ServiceFacts, find_cause, on_host
-from etcdops.etcd.etcdctl import Alarm, ClusterMember, EndpointStatus, View
+from etcdops.etcd.etcdctl_output import Alarm, ClusterMember, EndpointStatus, View
 from etcdops.etcd.releases import NEWEST, minor
+from etcdops.etcd.why_down import DEPLOY, START, ServiceFacts, find_cause, on_host
 
 LAG_LIMIT = 1000  # Raft entries that a follower may be behind
 

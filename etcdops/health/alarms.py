@@ -12,7 +12,7 @@ from etcdops.etcd.cluster_health import (
     raised_alarms,
     statuses_of,
 )
-from etcdops.etcd.etcdctl import Alarm
+from etcdops.etcd.etcdctl_output import Alarm
 from etcdops.runs.run import Run
 
 

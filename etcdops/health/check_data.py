@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from etcdops.cluster import member_data
-from etcdops.cluster.member_data import MemberData, compare
+from etcdops.cluster import compare_data
+from etcdops.cluster.compare_data import MemberData, compare
 from etcdops.errors import Unhealthy
 from etcdops.runs.run import Run
 
@@ -11,7 +11,7 @@ from etcdops.runs.run import Run
 def check_data(run: Run) -> None:
     """Show whether all members hold the same data; ``Unhealthy`` names those that do
     not."""
-    revision, answers = member_data.collect(run)
+    revision, answers = compare_data.collect(run)
     result = compare(answers, revision)
     rows = []
     cells = []
@@ -44,7 +44,7 @@ def check_data(run: Run) -> None:
     }
     run.emit(document, lambda: run.ui.table(columns, cells))
     if result.bad:
-        raise Unhealthy(result.reason, hint=member_data.DIFFERS_HINT)
+        raise Unhealthy(result.reason, hint=compare_data.DIFFERS_HINT)
     answers.raise_errors()
     if result.reason:
         raise Unhealthy(result.reason, hint="inv status")

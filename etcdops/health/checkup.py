@@ -22,7 +22,7 @@ from etcdops.backup import last_backup, missing_writes
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import MissingWrites
-from etcdops.backup.own_backups import of_our_name
+from etcdops.backup.of_this_cluster import of_our_name
 from etcdops.backup.stores.choose import open_store
 from etcdops.clients import certificate
 from etcdops.cluster import certificates, host_changes
@@ -32,7 +32,7 @@ from etcdops.config.types import HostPort
 from etcdops.errors import HostError, OpsError
 from etcdops.etcd.cluster_health import statuses_of
 from etcdops.etcd.credentials import Denied
-from etcdops.etcd.etcdctl import EndpointStatus, View
+from etcdops.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.etcd.releases import architecture
 from etcdops.health import slow_requests
 from etcdops.hosts import refusals, script_report, tls_stage
@@ -49,7 +49,7 @@ from etcdops.pki.handshake import (
     open_stream,
     try_connection,
 )
-from etcdops.pki.store import FileAction
+from etcdops.pki.keystore import FileAction
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.ssh import Host

@@ -20,8 +20,8 @@ from etcdops.etcd.cluster_health import (
     quorum,
     without_quorum,
 )
-from etcdops.etcd.database import MIB, DatabaseSize, quota
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quota_and_defrag import MIB, DatabaseSize, quota
 from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.hosts.run_etcdctl import EtcdctlFailed, etcdctl
 from etcdops.output import format_size

@@ -19,7 +19,7 @@ from etcdops.errors import Unhealthy, reason_lines
 from etcdops.health import checkup
 from etcdops.health.checkup import Checkup
 from etcdops.health.defrag import databases
-from etcdops.health.rules import (
+from etcdops.health.doctor_rules import (
     backups,
     certificates,
     disk_space,
@@ -28,7 +28,7 @@ from etcdops.health.rules import (
     members,
     releases,
 )
-from etcdops.health.rules.rule import LEVELS, Finding, Rule
+from etcdops.health.doctor_rules.rule import LEVELS, Finding, Rule
 from etcdops.output import count
 from etcdops.pki.handshake import Served
 from etcdops.runs.run import Run
@@ -88,7 +88,9 @@ OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 
 def doctor(run: Run) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
-    cluster = checkup.collect(run, "schedule-status", "reached", "slow-requests")
+    cluster = checkup.collect(
+        run, "schedule-status", "highest-revision", "slow-requests"
+    )
     cluster = checkup.with_newest_backup(run, cluster)
     skipped = OF_DEPLOY if cluster.is_managed else set()
     rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}

@@ -10,7 +10,7 @@ from etcdops.etcd.cluster_health import (
     Views,
     why_unhealthy,
 )
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.runs.run import Run
 
 YES_NO = {True: "yes", False: "no"}

@@ -10,13 +10,13 @@ from __future__ import annotations
 from etcdops.backup import create
 from etcdops.cluster import health_gate
 from etcdops.errors import HostError, Refused, Unhealthy
-from etcdops.etcd.database import (
+from etcdops.etcd.etcdctl_output import CORRUPT, Alarm
+from etcdops.etcd.quota_and_defrag import (
     NEARLY_FULL,
     DatabaseSize,
     filled_by_keys,
     too_full,
 )
-from etcdops.etcd.etcdctl import CORRUPT, Alarm
 from etcdops.health.alarms import find_alarms
 from etcdops.health.compact import compact
 from etcdops.health.defrag import read_databases, shrink

@@ -20,7 +20,7 @@ from etcdops.backup.schedule_status import ScheduleStatus
 from etcdops.cluster import health_gate
 from etcdops.config.settings import Member
 from etcdops.errors import Reason, UsageError
-from etcdops.etcd import database, restore_state
+from etcdops.etcd import quota_and_defrag, restore_state
 from etcdops.etcd.cluster_health import (
     OLDER,
     Views,
@@ -33,7 +33,7 @@ from etcdops.etcd.cluster_health import (
     unfinished_downgrade,
     why_unhealthy,
 )
-from etcdops.etcd.etcdctl import NOSPACE, View
+from etcdops.etcd.etcdctl_output import NOSPACE, View
 from etcdops.health.health import YES_NO, raise_errors
 from etcdops.hosts import refusals, tls_stage
 from etcdops.hosts.facts import read_facts
@@ -68,7 +68,7 @@ def status(run: Run) -> None:
             host,
             "health status members listens certificate",
             "schedule-status",
-            "reached",
+            "highest-revision",
             "how-far-back",
         ),
     )
@@ -113,7 +113,7 @@ def status(run: Run) -> None:
     }
 
     def show() -> None:
-        quota = database.quota_in_config(config.cluster.all_settings)
+        quota = quota_and_defrag.quota_in_config(config.cluster.all_settings)
         ages = [now - own.manifest.taken] if own else []
         if backup and backup.newest:
             ages.append(backup.age)

@@ -23,7 +23,7 @@ from etcdops.cluster import health_gate
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.etcd.cluster_health import no_member
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.key_format import on_one_line, parse_key, to_text
 from etcdops.health import slow_requests
 from etcdops.hosts import script_report
@@ -90,11 +90,11 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
 def _sum_log(
     run: Run, views: Answers[View], since: datetime, prefix: bytes
 ) -> tuple[str, str]:
-    """The first member whose log can be read, and what files/sum-log.sh reports
+    """The first member whose log can be read, and what files/who-writes.sh reports
     there."""
     time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
-    script = paths.script("log-files", "sum-log")
-    program = (paths.FILES / "sum-log.awk").read_bytes()
+    script = paths.script("wal-files", "who-writes")
+    program = (paths.FILES / "who-writes.awk").read_bytes()
 
     def sum_log(host: Host) -> str:
         status = views[host.name].status
@@ -132,7 +132,7 @@ def _slow_requests(
 def writing(
     report: str, config: Config, members: Mapping[int, str]
 ) -> Iterable[Client]:
-    """The clients that have written, in a report of files/sum-log.sh.
+    """The clients that have written, in a report of files/who-writes.sh.
 
     ``members``: the names, as ``member_names`` gives them.
     """

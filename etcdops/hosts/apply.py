@@ -15,7 +15,7 @@ from dataclasses import replace
 from etcdops import paths
 from etcdops.atomic_file import read_chunks
 from etcdops.errors import HostError, Reason
-from etcdops.etcd import cause
+from etcdops.etcd import why_down
 from etcdops.etcd.releases import Archive
 from etcdops.hosts import script_report
 from etcdops.hosts.resources import Change, DataFolder, File, Release, TakenOver
@@ -133,9 +133,9 @@ def _why_failed(host: Host, said: str) -> Reason:
     """Why etcd has not started or stopped; ``said``: what the script itself says."""
     script = f"QUERIES= WAIT=1\n{paths.script('etcd-status')}"
     report = host.run(script).stdout
-    service = cause.parse(script_report.rows(report)) or cause.ServiceFacts()
+    service = why_down.parse(script_report.rows(report)) or why_down.ServiceFacts()
     if said:
         last = f"; its last message: {service.failure}" if service.failure else ""
         return Reason(f"{said}{last}", "on the host: journalctl -u etcd -e")
     # systemd may have begun another try since, which says nothing yet
-    return cause.find_cause(replace(service, runs=False), host.name)
+    return why_down.find_cause(replace(service, runs=False), host.name)

@@ -45,7 +45,7 @@ from etcdops.hosts.resources import (
 from etcdops.hosts.tls_stage import TlsStage
 from etcdops.pki import revocation
 from etcdops.pki.ca import Pair
-from etcdops.pki.store import MemberPki
+from etcdops.pki.keystore import MemberPki
 
 # What names the revocation list in etcd.conf, for the port for clients and for that for
 # members.

@@ -21,8 +21,8 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.config.types import is_ip_address
 from etcdops.errors import ManagedElsewhere, Refused
-from etcdops.etcd import cause, restore_state
-from etcdops.etcd.etcdctl import View, parse_object, parse_view
+from etcdops.etcd import restore_state, why_down
+from etcdops.etcd.etcdctl_output import View, parse_object, parse_view
 from etcdops.hosts import script_report
 from etcdops.paths import METRICS_PORT, STATE_DIR
 from etcdops.ssh import Host, retry_if_lost
@@ -520,7 +520,7 @@ def parse_answers(text: str) -> View:
     view = parse_view(
         script_report.texts(rows, "answer"),
         script_report.texts(rows, "complaint"),
-        cause.parse(rows),
+        why_down.parse(rows),
     )
     return replace(
         view,

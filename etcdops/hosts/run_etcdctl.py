@@ -6,7 +6,7 @@ files/client.sh finds the endpoint and the certificates, and defines ``client``.
 from __future__ import annotations
 
 from etcdops.errors import HostError
-from etcdops.etcd.etcdctl import reason
+from etcdops.etcd.etcdctl_output import reason
 from etcdops.ssh import Host
 
 GRACE = 60  # seconds that a command gets on the host after etcdctl has given up

@@ -14,7 +14,7 @@ from enum import IntEnum
 from urllib.parse import urlsplit
 
 from etcdops.errors import Reason
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.facts import HostFacts, parse_conf
 
 HTTP = "http"

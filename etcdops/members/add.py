@@ -10,14 +10,14 @@ import re
 from collections.abc import Sequence
 from dataclasses import replace
 
-from etcdops.cluster import shut_out
+from etcdops.cluster import revoke_member
 from etcdops.config import edit_config
 from etcdops.config.edit_config import Edit
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Member
 from etcdops.errors import HostsFailed, Refused, UsageError
 from etcdops.etcd.cluster_health import check_health, without_quorum
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.members import member_list
 from etcdops.members.join import Join
 from etcdops.members.member_list import Survey
@@ -103,7 +103,7 @@ def _steps(join: Join) -> list[Step]:
     replaces_keys = join.has_keys_of_former_member
     revoking = []
     if replaces_keys:
-        revoking = shut_out.steps(join.run, join.name, join.other_hosts)
+        revoking = revoke_member.steps(join.run, join.name, join.other_hosts)
     return [
         *revoking,
         join.certificates(replaces_keys=replaces_keys),

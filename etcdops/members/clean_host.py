@@ -10,7 +10,7 @@ from dataclasses import replace
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed, cause
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, UnitFact
 from etcdops.runs.run import Run

@@ -16,19 +16,19 @@ from urllib.parse import urlsplit
 
 from etcdops import paths
 from etcdops.backup.schedule import schedule
-from etcdops.cluster import certificates, health_gate, host_changes, shut_out
+from etcdops.cluster import certificates, health_gate, host_changes, revoke_member
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member
 from etcdops.config.types import HostPort
 from etcdops.errors import HostError, OpsError, cause
 from etcdops.etcd import messages
-from etcdops.etcd.etcdctl import ClusterMember, EndpointStatus
+from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus
 from etcdops.etcd.releases import known_bugs
 from etcdops.hosts import apply, desired, refusals, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts, gather
 from etcdops.hosts.resources import Change, Enabled, diff
 from etcdops.members import clean_host, member_list
-from etcdops.members.entry import Entry, find_entry, runs_as
+from etcdops.members.join_state import Entry, find_entry, runs_as
 from etcdops.members.member_list import TEMPORARY, Members, Survey
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, do_all, lines_of
@@ -117,8 +117,8 @@ class Join:
         )
         return (
             (was_member or any(item.action == "renew" for item in items))
-            and shut_out.has_keys(self.run, self.name)
-            and shut_out.can_issue(self.run)
+            and revoke_member.has_keys(self.run, self.name)
+            and revoke_member.can_issue(self.run)
         )
 
     def changes(self) -> Sequence[Change]:

@@ -17,14 +17,14 @@ from urllib.parse import urlsplit
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.clients import application
-from etcdops.cluster import health_gate, host_changes, leader, member_data
+from etcdops.cluster import compare_data, health_gate, host_changes, leader
 from etcdops.cluster.host_changes import Changes
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Config, Member
 from etcdops.errors import HostError, Reason, Refused
 from etcdops.etcd import cluster_health, messages
 from etcdops.etcd.cluster_health import Views, check_health, quorum
-from etcdops.etcd.etcdctl import ClusterMember, View
+from etcdops.etcd.etcdctl_output import ClusterMember, View
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.facts import (
     Facts,
@@ -178,15 +178,15 @@ def listed(views: Views) -> Members:
 def _check_same_data(run: Run, changed: str) -> None:
     """``Refused`` unless a majority of the other members holds the same data: a new
     member copies it."""
-    revision, by_member = member_data.collect(run)
-    rest = member_data.compare(by_member.without([changed]), revision)
+    revision, by_member = compare_data.collect(run)
+    rest = compare_data.compare(by_member.without([changed]), revision)
     if rest.bad or len(rest.good) < quorum(len(run.names)):
         why = rest.reason or "too few gave a hash of their data"
         message = (
             f"the alarm CORRUPT is raised; of the members other than {changed}, {why}"
         )
-        raise Refused(message, hint=member_data.DIFFERS_HINT)
-    if changed in member_data.compare(by_member, revision).bad:
+        raise Refused(message, hint=compare_data.DIFFERS_HINT)
+    if changed in compare_data.compare(by_member, revision).bad:
         raise Refused(
             "the alarm CORRUPT is raised, and this member serves other data than"
             f" {', '.join(rest.good)}",

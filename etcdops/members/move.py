@@ -22,7 +22,7 @@ from etcdops.config.settings import Member
 from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
 from etcdops.etcd.cluster_health import quorum
-from etcdops.etcd.etcdctl import ClusterMember
+from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.hosts import desired, refusals, script_report
 from etcdops.hosts.facts import Facts, HostFacts, gather, views_of
 from etcdops.hosts.resources import Change, diff

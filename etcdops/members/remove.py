@@ -10,13 +10,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from etcdops.backup import missing_writes
-from etcdops.cluster import health_gate, host_changes, shut_out
+from etcdops.cluster import health_gate, host_changes, revoke_member
 from etcdops.config import edit_config
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Config
 from etcdops.errors import Refused, UsageError
 from etcdops.etcd.cluster_health import quorum
-from etcdops.etcd.etcdctl import ClusterMember
+from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.members import clean_host, member_list
 from etcdops.output import count
@@ -67,10 +67,10 @@ class Removal:
         if member:
             steps += leaving(run, run, self.survey, member, name, self.own)
         had_certificates = (
-            not member or member.started or shut_out.has_keys(run, name, self.own)
+            not member or member.started or revoke_member.has_keys(run, name, self.own)
         )
         if had_certificates:
-            steps += shut_out.steps(run, name, self.others, self.own)
+            steps += revoke_member.steps(run, name, self.others, self.own)
         if not self.why_not_clean:
             fact = self.survey.facts[name]
             lines = clean_host.lines(name, fact)
@@ -134,7 +134,7 @@ def remove_member(run: Run, name: str) -> None:
                 " command again"
             ),
         )
-    elif shut_out.has_keys(run, name):  # earlier releases did not revoke them
+    elif revoke_member.has_keys(run, name):  # earlier releases did not revoke them
         removal = Removal(
             run, name, member_list.look(run, name), None, "is unknown", None
         )
@@ -149,8 +149,8 @@ def remove_member(run: Run, name: str) -> None:
 
 def _remove(run: Run, removal: Removal) -> None:
     name = removal.name
-    shut_out.refuse_older_list(run, removal.others)
-    shut_out.warn_of_other_copy(run, name, removal.own, removal.others)
+    revoke_member.refuse_older_list(run, removal.others)
+    revoke_member.warn_of_other_copy(run, name, removal.own, removal.others)
     _warn(run, removal)
     cluster = run.config.cluster.name
     question = f"Remove member {name} from cluster {cluster} for good"
@@ -164,7 +164,7 @@ def _remove(run: Run, removal: Removal) -> None:
     run.ui.result(
         f"{name} is removed: {count(removal.voters_left, 'member')} {are} left{says}"
     )
-    shut_out.warn_of_old_members(run, name, removal.others)
+    revoke_member.warn_of_old_members(run, name, removal.others)
 
 
 def _nameless(config: Config, members: Sequence[ClusterMember]) -> ClusterMember | None:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from etcdops.backup import missing_writes
-from etcdops.cluster import shut_out
+from etcdops.cluster import revoke_member
 from etcdops.config import edit_config
 from etcdops.config.edit_config import Edit
 from etcdops.config.load import member_from_options
@@ -20,13 +20,13 @@ from etcdops.config.settings import Member
 from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
 from etcdops.etcd import cluster_health
-from etcdops.etcd.etcdctl import ClusterMember
+from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.etcd.releases import adds_members_only_if_all_run
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, gather
 from etcdops.members import add, clean_host, member_list
-from etcdops.members.entry import runs_with_quorum
 from etcdops.members.join import Join
+from etcdops.members.join_state import runs_with_quorum
 from etcdops.members.remove import leaving, require_removable
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
@@ -53,7 +53,7 @@ class Replacement:
         can issue others for it."""
         join = self.join
         return self.old.name == join.name and bool(
-            join.entry.listed or not shut_out.can_issue(join.run)
+            join.entry.listed or not revoke_member.can_issue(join.run)
         )
 
     def why_not_clean(self, fact: HostFacts) -> str:
@@ -87,14 +87,14 @@ class Replacement:
         steps = []
         if own and not keeps_keys:
             # before new ones are made: it says which ones are the old member's
-            steps.append(Step([], lambda: shut_out.note_other_copies(run, [own])))
+            steps.append(Step([], lambda: revoke_member.note_other_copies(run, [own])))
         if not replaces_keys:
             steps.append(join.certificates(replaces_keys=False))
         steps.append(join.download())
         if self.listed:
             steps += leaving(run, self.old_run, join.survey, self.listed, old.name, own)
         if not keeps_keys:
-            steps += shut_out.steps(run, old.name, join.other_hosts, own)
+            steps += revoke_member.steps(run, old.name, join.other_hosts, own)
         if replaces_keys:
             steps.append(join.certificates(replaces_keys=True))
         joining = join.steps(
@@ -293,11 +293,11 @@ def _replace(plan: Replacement) -> None:
         run.ui.warn(f"another member is not healthy: {reason}")
     member_list.warn_of_silent_hosts(run, join.survey.facts)
     if not plan.keeps_keys:
-        shut_out.warn_of_other_copy(run, old.name, plan.own, join.other_hosts)
+        revoke_member.warn_of_other_copy(run, old.name, plan.own, join.other_hosts)
     elif run.config.cluster.tls and not join.entry.listed:
         run.ui.warn(
             f"{old.name} keeps its keys, because the key of the CA is not here;"
-            f" {shut_out.NEW_CAS}"
+            f" {revoke_member.NEW_CAS}"
         )
     new = f"{join.name} at {join.member.address}"
     cluster = run.config.cluster.name
@@ -312,7 +312,7 @@ def _replace(plan: Replacement) -> None:
         return
     healthy = f"{len(join.others) + 1} of {len(run.names)} members are healthy"
     run.ui.result(f"{new} is a voter in the place of {old.name}: {healthy}")
-    shut_out.warn_of_old_members(run, old.name, join.other_hosts)
+    revoke_member.warn_of_old_members(run, old.name, join.other_hosts)
     if join.member.address != old.address:
         run.ui.warn(
             f"clients that use {old.address} need {join.member.address} instead"

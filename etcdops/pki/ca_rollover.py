@@ -27,9 +27,9 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.pki.ca import CA
 from etcdops.pki.folder import CLIENT_CA, NEXT, OLD, PEER_CA, PkiFolder
+from etcdops.pki.keystore import COMMON_NAMES, FileAction, Keystore
 from etcdops.pki.pem_file import readable
 from etcdops.pki.read_certificate import UNREADABLE, read_certificate, to_pem
-from etcdops.pki.store import COMMON_NAMES, FileAction, Keystore
 
 RolloverStage = Literal["", "trust", "leaves", "retire"]
 STAGES: tuple[RolloverStage, ...] = ("trust", "leaves", "retire")

@@ -22,6 +22,7 @@ from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
 from etcdops.pki import revocation
 from etcdops.pki.ca import LeafRequest, new_key_pem
+from etcdops.pki.keystore import FileAction, Keystore
 from etcdops.pki.pem_file import REQUEST, explain, fill, readable
 from etcdops.pki.read_certificate import (
     CURVES,
@@ -31,7 +32,6 @@ from etcdops.pki.read_certificate import (
     load_key,
 )
 from etcdops.pki.renewal import renew_from
-from etcdops.pki.store import FileAction, Keystore
 
 SMALLEST_RSA = 2048  # bits; Go refuses less than 1024
 

@@ -18,7 +18,6 @@ from etcdops.cluster import health_gate
 from etcdops.cluster.key_tasks import KeyClient, show_all, show_value
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd import messages
-from etcdops.etcd.database import MIB
 from etcdops.etcd.key_format import (
     KeyValue,
     as_argument,
@@ -26,10 +25,11 @@ from etcdops.etcd.key_format import (
     parse_key,
     range_end,
 )
+from etcdops.etcd.quota_and_defrag import MIB
 from etcdops.restore.find_moment import find_moment
 from etcdops.runs.run import Run
 from etcdops.snapshot.change_groups import group, worst
-from etcdops.snapshot.count_keys import read_changes
+from etcdops.snapshot.read_keys import read_changes
 
 MAX_SIZE = 256 * MIB  # bytes of keys and values, which this machine has in memory
 ELSEWHERE = (

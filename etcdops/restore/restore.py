@@ -33,8 +33,8 @@ from etcdops.restore.recover import restart_survivors, save_survivors
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, host_lines
-from etcdops.snapshot.count_keys import count_keys
 from etcdops.snapshot.cut_at_revision import cut
+from etcdops.snapshot.read_keys import count_keys
 from etcdops.snapshot.verify import verify_snapshot
 
 PUTTING_BACK = (

@@ -10,7 +10,7 @@ from etcdops.backup.manifest import Manifest
 from etcdops.cluster import host_changes
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
-from etcdops.etcd import database
+from etcdops.etcd import quota_and_defrag
 from etcdops.etcd.releases import parse_version
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts
@@ -83,10 +83,12 @@ def snapshot_does_not_fit(
 def exceeds_quota(config: Config, size: int) -> Iterator[Refused]:
     """A database of ``size`` bytes exceeds etcd's quota: the members would start, and
     refuse every write."""
-    limit = database.quota_in_config(config.cluster.all_settings)
+    limit = quota_and_defrag.quota_in_config(config.cluster.all_settings)
     if limit and size >= limit:
         # a quarter more, in GiB
-        enough = max(database.DEFAULT_QUOTA, -(-(size + size // 4) // GIB) * GIB)
+        enough = max(
+            quota_and_defrag.DEFAULT_QUOTA, -(-(size + size // 4) // GIB) * GIB
+        )
         yield Refused(
             f"the data has {format_size(size)}, and with a quota of"
             f" {format_size(limit)} etcd would refuse every write",

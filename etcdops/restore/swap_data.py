@@ -19,7 +19,7 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest, check_restored_data
-from etcdops.cluster import health_gate, host_changes, member_data
+from etcdops.cluster import compare_data, health_gate, host_changes
 from etcdops.cluster.start_order import start_members
 from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
 from etcdops.etcd.cluster_health import (
@@ -29,7 +29,7 @@ from etcdops.etcd.cluster_health import (
     without_quorum,
 )
 from etcdops.etcd.credentials import Denied
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import desired, tls_stage
 from etcdops.hosts.facts import Facts
 from etcdops.hosts.resources import (
@@ -285,7 +285,7 @@ class DataSwap:
                 f"the alarm {', '.join(sorted(alarms))} came with the snapshot, and"
                 " nobody can write until it is ended: inv alarms"
             )
-        by_member = run.fleet.all(lambda host: member_data.ask(host, self.revision))
+        by_member = run.fleet.all(lambda host: compare_data.ask(host, self.revision))
         check_restored_data(
             by_member, self.snapshot.manifest, self.revision, bumped=bool(self.bump)
         )

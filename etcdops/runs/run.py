@@ -28,7 +28,7 @@ from etcdops.runs.operation import Operation
 from etcdops.ssh import Clock, Fleet
 
 if TYPE_CHECKING:
-    from etcdops.pki.store import Keystore
+    from etcdops.pki.keystore import Keystore
 
 
 @dataclass
@@ -131,7 +131,7 @@ class Run:
     @cached_property
     def keystore(self) -> Keystore:
         # also loads `cryptography`: a seventh of the time of a task without hosts
-        from etcdops.pki.store import Keystore
+        from etcdops.pki.keystore import Keystore
 
         return Keystore(self.config.resolve(self.config.pki.dir), self.config.pki)
 

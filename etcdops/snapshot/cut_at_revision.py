@@ -37,8 +37,8 @@ from etcdops.snapshot.bbolt import (
     Page,
     parse_page,
 )
-from etcdops.snapshot.count_keys import read_changes
 from etcdops.snapshot.protobuf import message
+from etcdops.snapshot.read_keys import read_changes
 
 # that a lease lives which is added again, unless its application renews it
 LEASE_SECONDS = 30

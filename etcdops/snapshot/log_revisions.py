@@ -18,9 +18,9 @@ from itertools import groupby
 from operator import attrgetter
 from pathlib import Path
 
-from etcdops.snapshot.count_keys import read_changes
 from etcdops.snapshot.log_entries import Request
 from etcdops.snapshot.protobuf import all_fields
+from etcdops.snapshot.read_keys import read_changes
 
 MOST_COMPARED = 1000  # requests for one revision; more would take too long
 # The operations in a TxnRequest have these numbers.

@@ -27,12 +27,11 @@ from paramiko.ssh_exception import NoValidConnectionsError
 
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, Unreachable, UsageError
-from etcdops.ssh.connection import Link, close
 from etcdops.ssh.known_hosts import HostKey, KnownHosts, known_name
+from etcdops.ssh.link import Link, close
 from etcdops.ssh.login import KeyLogin, agent_socket
 from etcdops.ssh.openssh import Address, member_address, split_address
-from etcdops.ssh.transport import FastSocket, GreetedTransport
-from etcdops.ssh.user_config import (
+from etcdops.ssh.ssh_config import (
     UserConfig,
     expand,
     expand_path,
@@ -40,6 +39,7 @@ from etcdops.ssh.user_config import (
     tokens,
     without_wrapper,
 )
+from etcdops.ssh.transport import FastSocket, GreetedTransport
 
 KEEPALIVE = 15  # seconds without data until a keep-alive message is sent
 REKEY_AFTER = 32 << 30  # bytes: see Connector._transport

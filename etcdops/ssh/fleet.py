@@ -19,7 +19,7 @@ from etcdops.ssh.host import CommandHooks, Host
 
 if TYPE_CHECKING:
     from etcdops.ssh.connect import Connector
-    from etcdops.ssh.connection import Link
+    from etcdops.ssh.link import Link
 
 OF_ALL = (Denied, LockLost, ManagedElsewhere)  # errors that all hosts have, if one has
 

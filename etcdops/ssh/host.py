@@ -18,8 +18,8 @@ from etcdops.ssh.sudo import Session, become_root
 if TYPE_CHECKING:
     from etcdops.config.settings import Member
     from etcdops.etcd.credentials import Credentials
-    from etcdops.ssh.connection import Relay
     from etcdops.ssh.fleet import Fleet
+    from etcdops.ssh.link import Relay
 
 T = TypeVar("T")
 

@@ -33,7 +33,7 @@ from paramiko.message import Message
 from paramiko.pkey import PublicBlob
 
 from etcdops.errors import HostError
-from etcdops.ssh.user_config import expand_path
+from etcdops.ssh.ssh_config import expand_path
 
 # Seconds for the user of an agent to confirm a login, as 1Password, Secretive, `ssh-add
 # -c` and tokens want it. sshd closes the connection after 120.

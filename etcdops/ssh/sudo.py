@@ -11,7 +11,7 @@ from etcdops.errors import HostError
 from etcdops.ssh.completed import Completed, saying
 
 if TYPE_CHECKING:
-    from etcdops.ssh.connection import Link, Relay
+    from etcdops.ssh.link import Link, Relay
 
 # No other variable is passed on: a proxy variable would redirect etcdctl, and an ETCD_*
 # variable would change etcd.

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from etcdops.backup import create
-from etcdops.cluster import auth_state, health_gate, host_changes, member_data
+from etcdops.cluster import auth_state, compare_data, health_gate, host_changes
 from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import (
     Rollback,
@@ -21,14 +21,14 @@ from etcdops.cluster.rolling_restart import (
     restart_and_wait,
     restart_member,
 )
-from etcdops.cluster.service import require_running
+from etcdops.cluster.start_stop_restart import require_running
 from etcdops.config import edit_config
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, Reason, Refused
 from etcdops.etcd import cluster_health
 from etcdops.etcd.cluster_health import Views, check_health
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.flags import Translation, translate_flags
 from etcdops.etcd.releases import minor
 from etcdops.etcd.upgrade_path import VersionStep
@@ -365,7 +365,7 @@ class RollingUpgrade:
         version of the cluster."""
         run = self.run
         step = self.step
-        member_data.check_same(
+        compare_data.check_same(
             run, health_gate.wait_healthy(self.new, settle=health_gate.SETTLE)
         )
         if step.changes_minor:

@@ -12,9 +12,9 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from etcdops import paths
-from etcdops.cluster import health_gate, left_out, member_data
+from etcdops.cluster import compare_data, health_gate, without_hosts
 from etcdops.cluster.canary import running_canary
-from etcdops.cluster.service import require_running
+from etcdops.cluster.start_stop_restart import require_running
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
 from etcdops.errors import OpsError, Refused, UsageError
@@ -142,7 +142,7 @@ def _look(run: Run) -> Facts:
     release."""
     run.announce_look()
     facts = run.fleet.try_all(gather)
-    left_out.require_others(run, facts)
+    without_hosts.require_others(run, facts)
     refusals.refuse(refusals.for_upgrade(run.config, facts))
     refusals.refuse(
         fact.refused(f"{paths.CURRENT} is missing", "run inv deploy first")
@@ -176,7 +176,7 @@ def _change(
     if not steps:
         require_running(run, facts, target)
         views = health_gate.wait_healthy(run, settle=health_gate.SETTLE)
-        member_data.check_same(run, views)
+        compare_data.check_same(run, views)
         write_version(run, target)
     done: list[dict[str, Any]] = []
     with running_canary(run) as canary:

@@ -17,7 +17,7 @@ from etcdops.backup.backups_on_hosts import manifests_by_host
 from etcdops.backup.collect import collect
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.own_backups import own_backups
+from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.prune import expired, prune, reasons_to_keep
 from etcdops.backup.stores.encrypted import IDENTITY
 from etcdops.backup.verify import verify
@@ -26,15 +26,15 @@ from etcdops.cluster import deploy
 from etcdops.config.settings import KeepSection
 from etcdops.errors import Refused, Unhealthy
 from etcdops.etcd.cluster_health import cluster_id_of, is_corrupt
-from etcdops.etcd.database import NEARLY_FULL, too_full
+from etcdops.etcd.quota_and_defrag import NEARLY_FULL, too_full
 from etcdops.health import checkup
 from etcdops.health.checkup import Checkup
 from etcdops.health.defrag import databases, defrag
-from etcdops.health.rules.rule import first
+from etcdops.health.doctor_rules.rule import first
 from etcdops.health.space import STILL_FULL, space
 from etcdops.hosts import desired
 from etcdops.hosts.resources import diff
-from etcdops.monitoring.write import expires_soon, write_monitoring
+from etcdops.monitoring.prometheus_files import expires_soon, write_monitoring
 from etcdops.output import count, format_duration
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
@@ -72,7 +72,9 @@ def take_look(run: Run, *, backups_on_hosts: bool = True) -> Look:
 
     Without ``backups_on_hosts``, only those in the store count.
     """
-    cluster = checkup.collect(run, "schedule-status", "how-far-back", "reached")
+    cluster = checkup.collect(
+        run, "schedule-status", "how-far-back", "highest-revision"
+    )
     look = Look(
         **vars(checkup.with_store(run, cluster)),
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},

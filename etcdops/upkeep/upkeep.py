@@ -12,7 +12,7 @@ from datetime import UTC, datetime, timedelta
 
 from etcdops.backup import missing_writes, schedule_status
 from etcdops.backup.how_far_back import describe_begin, how_far_back
-from etcdops.backup.metrics import record
+from etcdops.backup.record_metrics import record
 from etcdops.errors import (
     Locked,
     LockLost,

@@ -11,7 +11,7 @@ import pytest
 from etcdops.clients import certificate
 from etcdops.config.load import load_config
 from etcdops.config.settings import PkiSection
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from tests.chaos import leftovers
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept

@@ -23,7 +23,7 @@ from paramiko import ProxyCommandFailure
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, Unreachable, UsageError
 from etcdops.ssh import Fleet
-from etcdops.ssh.user_config import ignore_ctrl_c, proxy_command, without_wrapper
+from etcdops.ssh.ssh_config import ignore_ctrl_c, proxy_command, without_wrapper
 from tests.macos import remove_what_is_missing
 
 if TYPE_CHECKING:

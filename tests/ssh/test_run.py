@@ -275,7 +275,7 @@ def test_output_of_a_background_process_is_read_to_its_end(
 
 
 def test_output_that_cannot_be_read_is_not_cut_short() -> None:
-    from etcdops.ssh.connection import OutputReader
+    from etcdops.ssh.link import OutputReader
 
     def broken(size: int) -> bytes:
         raise EOFError

@@ -9,7 +9,7 @@ import pytest
 
 from etcdops.errors import UsageError
 from etcdops.ssh.openssh import ask_ssh, split_address
-from etcdops.ssh.user_config import FileConfig, UserConfig, read_user_config
+from etcdops.ssh.ssh_config import FileConfig, UserConfig, read_user_config
 
 
 def write(folder: Path, files: dict[str, str]) -> tuple[Path, Path]:

@@ -133,7 +133,7 @@ def start(run: Run, member: str = "") -> None:
 
     Starts all members that do not run, then waits until the cluster is healthy.
     """
-    from etcdops.cluster.service import start
+    from etcdops.cluster.start_stop_restart import start
 
     start(run, run.config.chosen(member))
 
@@ -152,7 +152,7 @@ def stop(run: Run, member: str = "") -> None:
     Without a name, the cluster is down then. One member is stopped only if the others
     have a quorum without it.
     """
-    from etcdops.cluster.service import stop
+    from etcdops.cluster.start_stop_restart import stop
 
     stop(run, run.config.chosen(member))
 
@@ -171,7 +171,7 @@ def restart(run: Run, member: str = "") -> None:
     A member is restarted only if the others have a quorum without it. Before the
     leader is restarted, another member becomes the leader.
     """
-    from etcdops.cluster.service import restart
+    from etcdops.cluster.start_stop_restart import restart
 
     restart(run, member)
 

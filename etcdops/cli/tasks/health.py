@@ -61,7 +61,7 @@ def ssh(run: Run) -> None:
     With the user, the key and the jump host of config.yaml. With all, the command runs
     on all hosts at once, as root.
     """
-    from etcdops.cluster.log_in import log_in
+    from etcdops.cluster.ssh_task import log_in
 
     end(log_in(run))
 
@@ -156,7 +156,7 @@ def monitoring(run: Run, dir: str = "") -> None:
     gets a client certificate of its own. Run it again after a change of members.
     No host is touched.
     """
-    from etcdops.monitoring.write import write_monitoring
+    from etcdops.monitoring.prometheus_files import write_monitoring
 
     write_monitoring(run, dir)
 
@@ -197,7 +197,7 @@ def verify(run: Run) -> None:
     pytest-testinfra, and gives it the words after --. Needs sudo without a
     password unless the user is root.
     """
-    from etcdops.health.run_checks import verify
+    from etcdops.health.start_verify import verify
 
     run.config  # noqa: B018 - a mistake in it is said before anything is installed
     if not paths.IS_INSTALLED:

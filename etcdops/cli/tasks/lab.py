@@ -27,7 +27,7 @@ def up(run: Run, hosts: int = 3, release: str = "", plain: bool = False) -> None
     inv -f lab/config.yaml deploy. The hosts differ, as those of real users do:
     one plain, one hardened, one that has been in use for years.
     """
-    from etcdops.lab.demo import up
+    from etcdops.lab.lab_tasks import up
 
     up(run, hosts, release, plain=plain)
 
@@ -35,7 +35,7 @@ def up(run: Run, hosts: int = 3, release: str = "", plain: bool = False) -> None
 @task()
 def down(run: Run) -> None:
     """Delete the lab's hosts and everything on them."""
-    from etcdops.lab.demo import down
+    from etcdops.lab.lab_tasks import down
 
     down(run)
 
@@ -43,7 +43,7 @@ def down(run: Run) -> None:
 @task("json")
 def status(run: Run) -> None:
     """Show which lab hosts are on, off or without network."""
-    from etcdops.lab.demo import status
+    from etcdops.lab.lab_tasks import status
 
     status(run)
 
@@ -51,7 +51,7 @@ def status(run: Run) -> None:
 @task()
 def demo(run: Run) -> None:
     """Try everything: lab hosts, a cluster, keys, a backup."""
-    from etcdops.lab.demo import demo
+    from etcdops.lab.lab_tasks import demo
 
     demo(run)
 
@@ -59,7 +59,7 @@ def demo(run: Run) -> None:
 @task(help={"name": "The host, such as etcd02"})
 def off(run: Run, name: str) -> None:
     """Cut the power of a lab host."""
-    from etcdops.lab.demo import off
+    from etcdops.lab.lab_tasks import off
 
     off(run, name)
 
@@ -67,7 +67,7 @@ def off(run: Run, name: str) -> None:
 @task(help={"name": "The host, such as etcd02"})
 def on(run: Run, name: str) -> None:
     """Power on a lab host."""
-    from etcdops.lab.demo import on
+    from etcdops.lab.lab_tasks import on
 
     on(run, name)
 
@@ -75,7 +75,7 @@ def on(run: Run, name: str) -> None:
 @task(help={"name": "The host, such as etcd02"})
 def cut(run: Run, name: str) -> None:
     """Disconnect a lab host from the network."""
-    from etcdops.lab.demo import cut
+    from etcdops.lab.lab_tasks import cut
 
     cut(run, name)
 
@@ -83,6 +83,6 @@ def cut(run: Run, name: str) -> None:
 @task(help={"name": "The host, such as etcd02"})
 def heal(run: Run, name: str) -> None:
     """Connect a lab host to the network again."""
-    from etcdops.lab.demo import heal
+    from etcdops.lab.lab_tasks import heal
 
     heal(run, name)

@@ -18,7 +18,7 @@ from etcdops import paths
 from etcdops.cluster.adopt import effective_settings
 from etcdops.cluster.adopt.effective_settings import EffectiveSettings
 from etcdops.config.types import ANY, HostPort
-from etcdops.etcd.etcdctl import ClusterMember, View, parse_view
+from etcdops.etcd.etcdctl_output import ClusterMember, View, parse_view
 from etcdops.hosts import script_report
 from etcdops.hosts.script_report import Row
 from etcdops.pki.folder import CLIENT_CA, PEER_CA

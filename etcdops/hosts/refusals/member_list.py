@@ -14,7 +14,7 @@ from etcdops.etcd.cluster_health import (
     quorum,
     way_to_finish,
 )
-from etcdops.etcd.etcdctl import ClusterMember, address_in
+from etcdops.etcd.etcdctl_output import ClusterMember, address_in
 from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.hosts.refusals.host import (
     or_start_anew,

@@ -11,7 +11,7 @@ from etcdops.hosts.facts import HostFacts, fingerprints
 from etcdops.hosts.refusals import tls
 from etcdops.hosts.refusals.host import or_start_anew
 from etcdops.pki.ca_rollover import made_after
-from etcdops.pki.store import MemberPki
+from etcdops.pki.keystore import MemberPki
 
 NEWEST_COPY = (
     "use the newest copy of this cluster's pki folder; if it is lost:"

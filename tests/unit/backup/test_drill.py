@@ -16,10 +16,10 @@ import pytest
 from etcdops.backup import drill
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest
-from etcdops.cluster import member_data
-from etcdops.cluster.member_data import MemberData
+from etcdops.cluster import compare_data
+from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import OpsError
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.runs.run import Run
 from etcdops.snapshot.verify import verify_snapshot
 from tests.unit import build, snapshots
@@ -46,7 +46,7 @@ def drilled(
 ) -> dict[str, Any]:
     monkeypatch.setattr(drill, "_local_programs", lambda run: folder)
     monkeypatch.setattr(drill, "_run_here", lambda *arguments: said)
-    monkeypatch.setattr(member_data, "ask", lambda host, revision: live)
+    monkeypatch.setattr(compare_data, "ask", lambda host, revision: live)
     fleet = Answering(views or {})
     monkeypatch.setattr(fleet, "on", lambda name, work: work(name))
     run = Run(folder / "config.yaml", _fleet=fleet)

@@ -12,7 +12,7 @@ import pytest
 from etcdops import paths
 from etcdops.backup.how_far_back import how_far_back
 from etcdops.backup.manifest import Manifest
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.facts import parse_answers
 from tests.unit.snapshots import manifest
 

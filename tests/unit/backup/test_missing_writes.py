@@ -21,7 +21,7 @@ from etcdops.backup.prune import expired
 from etcdops.cluster import health_gate
 from etcdops.config.settings import KeepSection
 from etcdops.errors import Refused
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.runs.run import Run
 from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
 from tests.unit.fleet import Answering, FakeFleet

@@ -13,7 +13,7 @@ import pytest
 from etcdops import paths
 from etcdops.backup import replay
 from etcdops.backup.replay import last_before
-from etcdops.cluster.member_data import MemberData
+from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError
 from tests.unit import snapshots
 
@@ -63,7 +63,7 @@ def test_a_result_that_is_not_the_member_s_data_is_not_used(
     }.items():
         monkeypatch.setattr(replay, name, value)
     answers = iter([MemberData(revision=7, hash=1), MemberData(hash=2)])
-    monkeypatch.setattr(replay.member_data, "from_fields", lambda _: next(answers))
+    monkeypatch.setattr(replay.compare_data, "from_fields", lambda _: next(answers))
     host: Any = SimpleNamespace(name="etcd02", run=print, run_with_credentials=print)
     backup: Any = SimpleNamespace(path=tmp_path / "db", info=info)
     backup.path.touch()
@@ -96,7 +96,7 @@ def send(
             (member / path / name).write_text(f"{path}/{name} ")
     (folder / "etcdctl").write_text(ETCDCTL)
     (folder / "etcdctl").chmod(0o755)
-    script = paths.script("client", "log-files", "replay-memory", "send-log")
+    script = paths.script("client", "wal-files", "replay-memory", "send-wal")
     script = script.replace("/proc/meminfo", str(folder / "meminfo"))
     return subprocess.run(
         [

@@ -16,7 +16,7 @@ from etcdops.answers import Answers
 from etcdops.backup import schedule_status
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import Unreachable
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.health.status import backup_line
 from tests.unit.backup.test_backup_script import EVERY_S, Member
 

@@ -11,7 +11,7 @@ import pytest
 from etcdops.backup.sizes import sizes
 from etcdops.errors import OpsError
 from etcdops.runs.run import Run
-from etcdops.snapshot.count_keys import Usage, count_keys, usage
+from etcdops.snapshot.read_keys import Usage, count_keys, usage
 from tests.unit import snapshots
 
 

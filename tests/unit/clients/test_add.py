@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.clients import access
-from etcdops.clients.access import Access, Command, needed_by
+from etcdops.clients import users_and_roles
 from etcdops.clients.add import add
 from etcdops.clients.application import Application
+from etcdops.clients.users_and_roles import Access, Command, needed_by
 from etcdops.errors import HostError, Refused, UsageError
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from etcdops.ssh import Clock
 from tests.unit.build import config, serving
 from tests.unit.keystore import make_ca
@@ -43,8 +43,10 @@ class Cluster:
             plan_only=lambda lines: False,
         )
         known = Access(users={"app": ["app"]}, roles={"app": needed_by(OLD)})
-        monkeypatch.setattr(access, "read", lambda run, names: ("etcd01", known))
-        monkeypatch.setattr(access, "change", self.change)
+        monkeypatch.setattr(
+            users_and_roles, "read", lambda run, names: ("etcd01", known)
+        )
+        monkeypatch.setattr(users_and_roles, "change", self.change)
 
     def change(
         self, run: Any, member: str, commands: list[Command], password: str

@@ -12,7 +12,7 @@ from etcdops.clients import application
 from etcdops.clients.application import PROGRAMS, Application
 from etcdops.config.settings import PkiSection
 from etcdops.errors import UsageError
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from tests.unit.build import config
 
 URLS = [f"https://192.0.2.{number}:2379" for number in (11, 12, 13)]

@@ -17,7 +17,7 @@ from etcdops import paths
 from etcdops.cluster import auth_state
 from etcdops.errors import HostsFailed, Refused
 from etcdops.etcd.credentials import Credentials
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.runs.run import Run
 from etcdops.ssh import Completed

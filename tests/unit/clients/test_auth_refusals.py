@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from etcdops.clients import auth_refusals
-from etcdops.clients.access import Access, Permission
 from etcdops.clients.application import Application
 from etcdops.clients.auth_refusals import InUse
-from etcdops.clients.patroni import Postgres
-from etcdops.pki.store import Keystore
+from etcdops.clients.running_patroni import Postgres
+from etcdops.clients.users_and_roles import Access, Permission
+from etcdops.pki.keystore import Keystore
 from etcdops.ssh import Clock, Completed
 from tests.unit.build import config
 

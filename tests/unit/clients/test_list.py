@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from etcdops.clients import access
-from etcdops.clients.access import Access, needed_by
+from etcdops.clients import users_and_roles
 from etcdops.clients.application import Application
 from etcdops.clients.list import list_
-from etcdops.pki.store import Keystore
+from etcdops.clients.users_and_roles import Access, needed_by
+from etcdops.pki.keystore import Keystore
 from etcdops.ssh import Clock
 from tests.unit.build import config
 
@@ -55,7 +55,7 @@ def test_an_application_that_has_missed_a_new_ca(
 
 
 def listed(folder: Path, monkeypatch: pytest.MonkeyPatch, known: Access) -> str:
-    monkeypatch.setattr(access, "read", lambda run, names: ("etcd01", known))
+    monkeypatch.setattr(users_and_roles, "read", lambda run, names: ("etcd01", known))
     shown: list[tuple[str, ...]] = []
     ui = SimpleNamespace(table=lambda header, lines: shown.extend(lines))
     run: Any = SimpleNamespace(

@@ -12,16 +12,16 @@ from typing import Any
 
 import pytest
 
-from etcdops.clients import access, certificate, revoke
-from etcdops.clients.access import Access
+from etcdops.clients import certificate, revoke, users_and_roles
 from etcdops.clients.application import Application
-from etcdops.cluster import deploy, ports
+from etcdops.clients.users_and_roles import Access
+from etcdops.cluster import deploy, port_checks
 from etcdops.cluster.deploy import Plan
 from etcdops.errors import Refused, UsageError
 from etcdops.hosts import revision_times
 from etcdops.hosts.resources import Change, File, Reloaded, Resource
 from etcdops.pki import revocation
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from etcdops.ssh import Clock
 from tests.unit.build import NAMES, config, fresh
 from tests.unit.keystore import make_ca
@@ -71,8 +71,10 @@ def planned(
         for member in NAMES
     }
     start = dict.fromkeys(stopped, "start")
-    monkeypatch.setattr(access, "read", lambda run, names: ("etcd01", Access()))
-    monkeypatch.setattr(ports, "hosts_without_forwarding", lambda run: [])
+    monkeypatch.setattr(
+        users_and_roles, "read", lambda run, names: ("etcd01", Access())
+    )
+    monkeypatch.setattr(port_checks, "hosts_without_forwarding", lambda run: [])
     monkeypatch.setattr(deploy, "look_and_check", lambda run: {})
     monkeypatch.setattr(
         deploy,

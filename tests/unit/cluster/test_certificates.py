@@ -11,7 +11,7 @@ import pytest
 
 from etcdops.cluster import certificates
 from etcdops.errors import UsageError
-from etcdops.pki.store import MISSING, FileAction, Keystore
+from etcdops.pki.keystore import MISSING, FileAction, Keystore
 from etcdops.runs.run import Run
 from etcdops.ssh import Clock
 from tests.unit.build import config

@@ -12,15 +12,15 @@ import pytest
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.cluster import deploy, host_changes, service, start_order
+from etcdops.cluster import deploy, host_changes, start_order, start_stop_restart
 from etcdops.config.settings import PkiSection
 from etcdops.errors import HostsFailed, OpsError, Refused, Unhealthy, Unreachable
 from etcdops.etcd import messages
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import desired
 from etcdops.hosts.facts import HostFacts, UnitFact
 from etcdops.hosts.resources import Change, File
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from etcdops.runs.run import Run
 from tests.unit.build import (
     NAMES,
@@ -104,7 +104,7 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
         lambda run, **known: Answers({name: view(name) for name in NAMES}),
     )
     monkeypatch.setattr(
-        deploy.member_data,
+        deploy.compare_data,
         "check_same",
         lambda run, views: done.append(("compare", "")),
     )
@@ -259,14 +259,16 @@ def test_start_leaves_out_a_member_that_has_lost_its_data(
     log: Log, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        service, "start_others", lambda run, away: log.append(("start all but", away))
+        start_stop_restart,
+        "start_others",
+        lambda run, away: log.append(("start all but", away)),
     )
     down = {
         name: cut_short(name, identity=identity(name)) for name in ("etcd02", "etcd03")
     }
     facts = {"etcd01": serving(), **down, "etcd03": replace(down["etcd03"], data="")}
     with pytest.raises(HostsFailed) as caught:
-        service.start(run_with(facts))
+        start_stop_restart.start(run_with(facts))
     assert log == [("start all but", {"etcd03"})]
     assert "inv replace-member etcd03" in caught.value.reasons[0].hint
 
@@ -288,7 +290,7 @@ def test_only_what_sends_certificates_needs_the_newest_ones(tmp_path: Path) -> N
 
 def test_start_is_refused_on_a_host_without_etcd(log: Log) -> None:
     with pytest.raises(Refused):
-        service.start(run_with(three(fresh)))
+        start_stop_restart.start(run_with(three(fresh)))
     assert log == []
 
 

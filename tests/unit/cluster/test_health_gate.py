@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.cluster import health_gate, member_data
-from etcdops.cluster.member_data import MemberData
+from etcdops.cluster import compare_data, health_gate
+from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError, OpsError, Reason, Unhealthy, join_reasons
 from etcdops.etcd import cluster_health
 from etcdops.etcd.cluster_health import (
@@ -24,7 +24,7 @@ from etcdops.etcd.cluster_health import (
     why_unhealthy,
 )
 from etcdops.etcd.credentials import Credentials
-from etcdops.etcd.etcdctl import ClusterMember, View
+from etcdops.etcd.etcdctl_output import ClusterMember, View
 from etcdops.ssh import Completed
 from tests.unit.build import NAMES, config, member, silent, status, unstarted, view
 
@@ -658,11 +658,11 @@ def test_check_same_names_the_member_that_differs() -> None:
             "etcd03 holds other data than etcd01, etcd02, the majority, at revision 41"
         ),
     ):
-        member_data.check_same(run, views())
+        compare_data.check_same(run, views())
     # another release hashes in another way
-    member_data.check_same(run, views(etcd03=says("etcd03", version="3.5.30")))
+    compare_data.check_same(run, views(etcd03=says("etcd03", version="3.5.30")))
     answering(run, SAME, SAME, SAME)
-    member_data.check_same(run, views())
+    compare_data.check_same(run, views())
 
 
 def test_collect_waits_for_a_compaction_but_not_for_a_missing_hash(
@@ -671,15 +671,15 @@ def test_collect_waits_for_a_compaction_but_not_for_a_missing_hash(
     clock = Clock(monkeypatch)
     run = make_run(views())
     answering(run, SAME, SAME, MemberData())
-    assert member_data.collect(run)[0] == 41
+    assert compare_data.collect(run)[0] == 41
     assert clock.now >= 1060
     before = clock.now
     # one that cannot be asked is compacted to no revision
     run.fleet.looks[0] = views(etcd03=DOWN)
     answering(run, SAME, SAME)
-    assert member_data.collect(run)[1]["etcd03"] == MemberData()
+    assert compare_data.collect(run)[1]["etcd03"] == MemberData()
     assert clock.now == before
     run.fleet.looks[0] = views()
     answering(run, SAME, SAME, replace(SAME, compact_revision=9))
     with pytest.raises(Unhealthy, match="compacted to different revisions"):
-        member_data.collect(run)
+        compare_data.collect(run)

@@ -10,7 +10,7 @@ import pytest
 from etcdops.answers import Answers
 from etcdops.cluster import health_gate, leader
 from etcdops.errors import HostsFailed, Unreachable
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from tests.unit.build import NAMES, number, status, view
 from tests.unit.fleet import FakeFleet, ended, run_of
 

@@ -19,7 +19,7 @@ from etcdops.hosts.facts import CA_VARIABLES, HostFacts, fingerprints
 from etcdops.hosts.resources import Directory, File, Symlink
 from etcdops.pki.ca import Pair
 from etcdops.pki.ca_rollover import RolloverStage
-from etcdops.pki.store import Keystore, MemberPki
+from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.runs.run import Run
 from etcdops.runs.steps import do_all
 from tests.unit.build import NAMES, TOKEN, config, path, serving, view
@@ -287,7 +287,7 @@ class Hosts:
         )
         monkeypatch.setattr(rotate_ca.health_gate, "wait_healthy", lambda run: {})
         monkeypatch.setattr(
-            rotate_ca.member_data, "check_same", lambda run, views: None
+            rotate_ca.compare_data, "check_same", lambda run, views: None
         )
         monkeypatch.setattr(
             rotate_ca.ports,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.cluster import deploy, ports, rotate_certs
+from etcdops.cluster import deploy, port_checks, rotate_certs
 from etcdops.config.settings import PkiSection
 from etcdops.errors import Refused
 from etcdops.runs.run import Run
@@ -44,7 +44,7 @@ def test_a_dry_run_names_every_certificate(
     monkeypatch.setattr(
         deploy, "refuse_unfit_pki_folder", lambda wanted, restarts, is_sent: None
     )
-    monkeypatch.setattr(ports, "hosts_without_forwarding", lambda run: [])
+    monkeypatch.setattr(port_checks, "hosts_without_forwarding", lambda run: [])
     rotate_certs.rotate_certs(run)
     renewed = [
         line

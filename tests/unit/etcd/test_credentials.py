@@ -17,10 +17,10 @@ from typing import Any, cast
 import pytest
 
 from etcdops import paths
-from etcdops.backup import temporary_etcd
+from etcdops.backup import temporary_certificates
 from etcdops.clients import auth
-from etcdops.clients.access import describe
 from etcdops.clients.application import Application
+from etcdops.clients.users_and_roles import describe
 from etcdops.cluster import auth_state, health_gate
 from etcdops.config.load import parse_config
 from etcdops.errors import HostError, OpsError, UsageError
@@ -449,10 +449,12 @@ def test_certificates_of_a_throw_away_etcd(tmp_path: Path) -> None:
     )
     done = subprocess.run(
         ["/bin/sh", "-c", body],
-        input=temporary_etcd.certificates(),
+        input=temporary_certificates.certificates(),
         capture_output=True,
         env={"PATH": os.defpath},
     )
     pem = done.stdout.decode()
     assert (pem.count("BEGIN CERTIFICATE"), pem.count("PRIVATE KEY-----\n")) == (2, 2)
-    assert temporary_etcd.certificates() != temporary_etcd.certificates()
+    assert (
+        temporary_certificates.certificates() != temporary_certificates.certificates()
+    )

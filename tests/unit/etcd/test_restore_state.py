@@ -2,8 +2,8 @@
 
 import pytest
 
-from etcdops.etcd.cause import ServiceFacts, find_cause
 from etcdops.etcd.restore_state import RestoreState
+from etcdops.etcd.why_down import ServiceFacts, find_cause
 from etcdops.hosts.facts import parse_answers
 
 

@@ -15,16 +15,16 @@ import pytest
 from etcdops.answers import Answers
 from etcdops.backup import create
 from etcdops.backup.find import Backups
-from etcdops.cluster import health_gate, host_changes, member_data
-from etcdops.cluster.member_data import MemberData
+from etcdops.cluster import compare_data, health_gate, host_changes
+from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError, OpsError, Refused, Unhealthy, Unreachable
-from etcdops.etcd import etcdctl, messages
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd import etcdctl_output, messages
+from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.health import defrag
 from etcdops.hosts.facts import HostFacts
 from etcdops.members import add, member_list, move
-from etcdops.members.entry import Entry
+from etcdops.members.join_state import Entry
 from etcdops.members.member_list import Survey
 from etcdops.restore import recover, restore
 from etcdops.restore.hosts_with_old_data import OldCluster
@@ -54,15 +54,15 @@ def alarmed(name: str, *kinds: str, old: bool = False) -> View:
 
 
 def full(name: str) -> View:
-    return alarmed(name, etcdctl.NOSPACE)
+    return alarmed(name, etcdctl_output.NOSPACE)
 
 
 def corrupt(name: str) -> View:
-    return alarmed(name, etcdctl.CORRUPT)
+    return alarmed(name, etcdctl_output.CORRUPT)
 
 
 def old_corrupt(name: str) -> View:
-    return alarmed(name, etcdctl.CORRUPT, old=True)
+    return alarmed(name, etcdctl_output.CORRUPT, old=True)
 
 
 class Fleet(Answering):
@@ -112,7 +112,7 @@ def holding(monkeypatch: pytest.MonkeyPatch, **hashes: int | None) -> None:
         f"etcd0{name[1:]}": MemberData(41, 3, hash_, 5)
         for name, hash_ in hashes.items()
     }
-    monkeypatch.setattr(member_data, "collect", lambda run: (41, Answers(by_member)))
+    monkeypatch.setattr(compare_data, "collect", lambda run: (41, Answers(by_member)))
 
 
 SEEN = {
@@ -121,7 +121,11 @@ SEEN = {
     "no etcd": (View(), False, False),
     "the quota is full": (full("etcd01"), True, False),
     "data differs": (corrupt("etcd01"), True, True),
-    "both": (alarmed("etcd01", etcdctl.NOSPACE, etcdctl.CORRUPT), True, True),
+    "both": (
+        alarmed("etcd01", etcdctl_output.NOSPACE, etcdctl_output.CORRUPT),
+        True,
+        True,
+    ),
     "data differs, on 3.4": (old_corrupt("etcd01"), True, True),
     "an old status, and no quorum": (
         view(healthy=False, status=old_corrupt("etcd01").status),

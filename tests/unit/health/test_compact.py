@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.health import compact
 from tests.unit.build import NAMES
 from tests.unit.fleet import Answering

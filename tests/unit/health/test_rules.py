@@ -19,7 +19,7 @@ from etcdops.backup.missing_writes import MissingWrites, Reached
 from etcdops.config.settings import Config, NotifySection
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.etcd.credentials import Denied
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.health.checkup import (
     Checkup,
     Connection,
@@ -28,15 +28,15 @@ from etcdops.health.checkup import (
     slowest_in_hundred,
 )
 from etcdops.health.doctor import CHECK, DOCTOR, apply
-from etcdops.health.rules.rule import Finding, Rule
+from etcdops.health.doctor_rules.rule import Finding, Rule
 from etcdops.hosts import backup_units
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import WAYS_ELSEWHERE, HostFacts, UnitFact
 from etcdops.hosts.tls_stage import TlsStage
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.handshake import Served
+from etcdops.pki.keystore import FileAction, MemberPki
 from etcdops.pki.read_certificate import inspect
-from etcdops.pki.store import FileAction, MemberPki
 from etcdops.runs.upkeep_record import LastRun
 from tests.unit import snapshots
 from tests.unit.build import (

@@ -10,8 +10,8 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.errors import HostError, OpsError
-from etcdops.etcd import database
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd import quota_and_defrag
+from etcdops.etcd.etcdctl_output import View
 from etcdops.health import status
 from etcdops.pki import ca_rollover
 from etcdops.pki.ca import CA
@@ -91,7 +91,7 @@ def test_size_of_the_database_and_its_share_of_the_quota(
 )
 def test_quota_in_config(value: object, quota: int) -> None:
     assert (
-        database.quota_in_config(
+        quota_and_defrag.quota_in_config(
             {} if value is None else {"quota-backend-bytes": value}
         )
         == quota

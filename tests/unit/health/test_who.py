@@ -39,8 +39,8 @@ def sum_log(folder: Path, name: str, prefix: str = "") -> str:
     wal = folder / "member" / "wal"
     wal.mkdir(parents=True)
     (wal / "0-0.wal").write_bytes(log(name) + ZEROS)
-    script = paths.script("log-files", "sum-log")
-    program = (paths.FILES / "sum-log.awk").read_text()
+    script = paths.script("wal-files", "who-writes")
+    program = (paths.FILES / "who-writes.awk").read_text()
     return run(folder, script, "1", SINCE, prefix.encode().hex(), stdin=program)
 
 
@@ -51,7 +51,7 @@ def sums(folder: Path, name: str, prefix: str = "") -> dict[str, Client]:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_the_host_counts_as_the_reader_here_does(name: str, tmp_path: Path) -> None:
-    """files/sum-log.awk and log_entries.py read the same format."""
+    """files/who-writes.awk and log_entries.py read the same format."""
     counted = Counter[tuple[str, int, str]]()
     for row in script_report.rows(sum_log(tmp_path, name)):
         if row[0] == "written":
@@ -129,7 +129,7 @@ def test_where_to_begin(
     (tmp_path / "times.applied").write_text(RECORDS)
     (tmp_path / "times.cluster").write_text("7\n")
     first, second = run(
-        tmp_path, f"{paths.script('log-files')}\n{BEGIN}", *words
+        tmp_path, f"{paths.script('wal-files')}\n{BEGIN}", *words
     ).splitlines()
     assert first.split()[2] == str(entry)
     assert second == files
@@ -141,7 +141,7 @@ def test_records_of_the_cluster_before_a_restore_do_not_count(tmp_path: Path) ->
     (wal / "0-0.wal").touch()
     (tmp_path / "times.applied").write_text(RECORDS)
     (tmp_path / "times.cluster").write_text("6\n")
-    script = f"{paths.script('log-files')}\n{BEGIN}"
+    script = f"{paths.script('wal-files')}\n{BEGIN}"
     assert run(tmp_path, script, "7", "2", "39", "0", "9").split() == ["0-0.wal"]
 
 
@@ -154,7 +154,7 @@ def test_a_log_is_sent_if_a_record_is_from_before_the_backup(
     (wal / "0-a.wal").touch()
     (tmp_path / "times.applied").write_text("2026-12-20T14:30:00Z 20 15\n")
     (tmp_path / "times.cluster").write_text("7\n")
-    script = f"({paths.script('log-files', 'log-since')}); echo $?"
+    script = f"({paths.script('wal-files', 'wal-since')}); echo $?"
     assert run(tmp_path, script, "7", "2", "1", newest) == f"{code}\n"
 
 

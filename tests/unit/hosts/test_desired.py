@@ -39,7 +39,7 @@ from etcdops.hosts.resources import (
 from etcdops.hosts.tls_stage import TlsStage
 from etcdops.pki import revocation
 from etcdops.pki.ca import Pair
-from etcdops.pki.store import MemberPki
+from etcdops.pki.keystore import MemberPki
 from tests.unit import golden
 from tests.unit.build import (
     CLUSTER_ID,

@@ -11,7 +11,7 @@ import pytest
 from etcdops import paths as layout
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import (
     CA_VARIABLES,
@@ -20,7 +20,7 @@ from etcdops.hosts.facts import (
     UnitFact,
     fingerprints,
 )
-from etcdops.pki.store import MemberPki
+from etcdops.pki.keystore import MemberPki
 from tests.unit.build import (
     ACTIVE,
     NAMES,

@@ -31,7 +31,7 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.etcd.releases import NEWEST, Archive, architecture
 from etcdops.hosts import release_archives
 from etcdops.hosts.release_archives import ReleaseArchives, official_sums
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from tests.unit.keystore import make_ca, make_leaves
 
 # a release whose SHA-256 we do not have, as it does not exist

@@ -13,7 +13,7 @@ from typing import NoReturn
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.lab import demo
+from etcdops.lab import lab_tasks
 from etcdops.lab.lab import allow_inotify
 from etcdops.runs.run import Run
 from tests.unit.build import config
@@ -40,20 +40,20 @@ class Lab:
 @pytest.fixture
 def lab(monkeypatch: pytest.MonkeyPatch) -> Lab:
     lab = Lab()
-    monkeypatch.setattr(demo, "open_lab", lambda run: lab)
+    monkeypatch.setattr(lab_tasks, "open_lab", lambda run: lab)
     return lab
 
 
 @pytest.mark.parametrize(
     ("act", "says"),
     [
-        (demo.off, "etcd02 is off; inv lab.on etcd02 starts it again"),
-        (demo.on, "etcd02 is on and answers"),
+        (lab_tasks.off, "etcd02 is off; inv lab.on etcd02 starts it again"),
+        (lab_tasks.on, "etcd02 is on and answers"),
         (
-            demo.cut,
+            lab_tasks.cut,
             "etcd02 runs without a network; inv lab.heal etcd02 connects it again",
         ),
-        (demo.heal, "etcd02 is connected to the network again"),
+        (lab_tasks.heal, "etcd02 is connected to the network again"),
     ],
 )
 def test_power_and_cables(
@@ -67,13 +67,13 @@ def test_power_and_cables(
 @pytest.mark.parametrize(
     "act",
     [
-        lambda run: demo.up(run, 3, "", plain=False),
-        demo.down,
-        demo.status,
-        demo.demo,
+        lambda run: lab_tasks.up(run, 3, "", plain=False),
+        lab_tasks.down,
+        lab_tasks.status,
+        lab_tasks.demo,
         *(
             lambda run, act=act: act(run, "etcd02")
-            for act in (demo.off, demo.on, demo.cut, demo.heal)
+            for act in (lab_tasks.off, lab_tasks.on, lab_tasks.cut, lab_tasks.heal)
         ),
     ],
 )
@@ -90,7 +90,7 @@ def test_elsewhere_each_task_says_first_that_the_lab_needs_debian(
     monkeypatch.setattr(platform, "freedesktop_os_release", no_such_file)
     monkeypatch.setattr(platform, "system", lambda: "Darwin")
     monkeypatch.setattr(os, "geteuid", lambda: user)
-    monkeypatch.setattr(demo, "HOSTS", tmp_path / "hosts")
+    monkeypatch.setattr(lab_tasks, "HOSTS", tmp_path / "hosts")
     # without the refusal, root would change this machine
     for name in ("network", "ControlGroup"):
         monkeypatch.setattr(f"etcdops.lab.lab.{name}", None)
@@ -105,7 +105,7 @@ def test_elsewhere_each_task_says_first_that_the_lab_needs_debian(
 def test_a_lab_that_is_down(
     lab: Lab, as_json: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    demo.status(Run(Path("config.yaml"), json=as_json))
+    lab_tasks.status(Run(Path("config.yaml"), json=as_json))
     out = capsys.readouterr().out
     assert (
         (json.loads(out) == [])
@@ -115,7 +115,7 @@ def test_a_lab_that_is_down(
 
 
 def test_down(lab: Lab, capsys: pytest.CaptureFixture[str]) -> None:
-    demo.down(Run(Path("config.yaml")))
+    lab_tasks.down(Run(Path("config.yaml")))
     assert lab.done == [("down",)]
     assert (
         capsys.readouterr().out
@@ -129,7 +129,7 @@ def test_a_demo_leaves_the_lab_of_another_project_alone(lab: Lab) -> None:
         Refused,
         match="the lab on this machine, and the cluster on it, belong to /there/lab",
     ) as caught:
-        demo.demo(Run(Path("config.yaml")))
+        lab_tasks.demo(Run(Path("config.yaml")))
     assert "inv lab.down" in caught.value.hint
     assert lab.done == []
 
@@ -149,15 +149,17 @@ def test_releases_are_parted_by_commas(
     releases: str,
     given: list[str],
 ) -> None:
-    monkeypatch.setattr(demo, "_write_config", lambda run, machines: None)
-    monkeypatch.setattr(demo, "load_config", lambda path: config(members=["etcd02"]))
+    monkeypatch.setattr(lab_tasks, "_write_config", lambda run, machines: None)
+    monkeypatch.setattr(
+        lab_tasks, "load_config", lambda path: config(members=["etcd02"])
+    )
     monkeypatch.setattr(
         Lab,
         "up",
         lambda lab, *words, plain: lab.done.append((*words, plain)) or [HOST],
         raising=False,
     )
-    demo.up(Run(Path("config.yaml")), 2, releases)
+    lab_tasks.up(Run(Path("config.yaml")), 2, releases)
     assert lab.done == [(2, given, False)]
     said = capsys.readouterr().out
     assert "to log in to etcd01: " in said

@@ -16,11 +16,11 @@ from etcdops.answers import Answers
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Config, Member, PkiSection
 from etcdops.errors import OpsError, Refused, Unreachable
-from etcdops.etcd.etcdctl import ClusterMember, View
+from etcdops.etcd.etcdctl_output import ClusterMember, View
 from etcdops.hosts.facts import HostFacts
 from etcdops.members import add
-from etcdops.members.entry import Entry
 from etcdops.members.join import Join, Learner
+from etcdops.members.join_state import Entry
 from etcdops.members.member_list import Survey
 from etcdops.members.move import Move
 from etcdops.members.replace import Replacement, _replace, replace_member

@@ -21,7 +21,7 @@ from etcdops.hosts.facts import HostFacts, parse_conf
 from etcdops.hosts.resources import File
 from etcdops.members import member_list
 from etcdops.pki import revocation
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from tests.unit.build import (
     NAMES,
     TOKEN,

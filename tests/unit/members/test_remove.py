@@ -11,7 +11,7 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.errors import Refused, Unreachable
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.members.member_list import Survey
 from etcdops.members.remove import (
     _why_not_clean,

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from etcdops.errors import Refused, UsageError
-from etcdops.etcd.etcdctl import ClusterMember
+from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.etcd.releases import adds_members_only_if_all_run
 from etcdops.hosts.facts import HostFacts
 from etcdops.members import add, replace

@@ -19,7 +19,7 @@ from etcdops.hosts.facts import HostFacts
 from etcdops.hosts.refusals.tls import revocation_list_lost
 from etcdops.hosts.resources import File
 from etcdops.pki import revocation
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from tests.unit.build import TOKEN, config, fresh, serving
 from tests.unit.keystore import make_ca, make_leaves
 

@@ -15,8 +15,8 @@ from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
 from etcdops.pki import signing_requests
 from etcdops.pki.ca import CA, LeafRequest
+from etcdops.pki.keystore import Keystore
 from etcdops.pki.signing_requests import read_key
-from etcdops.pki.store import Keystore
 from tests.unit.keystore import make_ca, make_leaves, plan_leaves
 
 NOW = datetime.now(UTC).replace(microsecond=0)

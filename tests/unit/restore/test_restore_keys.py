@@ -23,7 +23,7 @@ from etcdops.restore.restore_keys import (
     compare,
 )
 from etcdops.runs.run import Run
-from etcdops.snapshot.count_keys import count_keys, read_changes
+from etcdops.snapshot.read_keys import count_keys, read_changes
 from etcdops.snapshot.verify import verify_snapshot
 from tests.unit import snapshots
 from tests.unit.build import view

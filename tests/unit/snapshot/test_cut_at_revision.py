@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from etcdops.snapshot.count_keys import read_changes
 from etcdops.snapshot.cut_at_revision import _Pages, cut
+from etcdops.snapshot.read_keys import read_changes
 from etcdops.snapshot.verify import verify_snapshot
 from tests.unit import snapshots
 

@@ -25,7 +25,7 @@ from hypothesis import strategies as st
 from etcdops.errors import OpsError
 from etcdops.snapshot import verify
 from etcdops.snapshot.bbolt import BRANCH, LEAF, fnv64a
-from etcdops.snapshot.count_keys import count_keys
+from etcdops.snapshot.read_keys import count_keys
 from etcdops.snapshot.verify import verify_snapshot
 from tests.unit import snapshots
 from tests.unit.snapshots import NAMES, put

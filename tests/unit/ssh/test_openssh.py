@@ -11,7 +11,7 @@ import pytest
 
 from etcdops.ssh.login import KeyAgent, KeyLogin
 from etcdops.ssh.openssh import parse
-from etcdops.ssh.user_config import expand_path, tokens
+from etcdops.ssh.ssh_config import expand_path, tokens
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ import pytest
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.cluster import health_gate, member_data, rolling_restart
+from etcdops.cluster import compare_data, health_gate, rolling_restart
 from etcdops.errors import HostError, HostsFailed
 from etcdops.hosts import apply
 from etcdops.ssh.host import Completed
@@ -113,7 +113,7 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
             lambda run, **_: Answers({name: view(name) for name in NAMES}),
         )
         monkeypatch.setattr(
-            member_data,
+            compare_data,
             "check_same",
             lambda run, views: hosts.compared.append(len(hosts.done)),
         )

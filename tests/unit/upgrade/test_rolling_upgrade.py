@@ -23,7 +23,7 @@ from etcdops.errors import (
     Unhealthy,
 )
 from etcdops.etcd.cluster_health import ClusterHealth
-from etcdops.etcd.etcdctl import NOSPACE, View
+from etcdops.etcd.etcdctl_output import NOSPACE, View
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts import apply
 from etcdops.hosts.facts import HostFacts, UnitFact

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.cluster import health_gate, member_data
+from etcdops.cluster import compare_data, health_gate
 from etcdops.errors import OpsError, Refused, Unhealthy
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts.facts import HostFacts, UnitFact, gather
 from etcdops.runs.run import Run
@@ -57,7 +57,7 @@ def again(monkeypatch: pytest.MonkeyPatch) -> Any:
             health_gate, "time", SimpleNamespace(monotonic=lambda: now[0], sleep=sleep)
         )
         monkeypatch.setattr(
-            member_data, "check_same", lambda run, views: done.append("compared")
+            compare_data, "check_same", lambda run, views: done.append("compared")
         )
         monkeypatch.setattr(
             upgrade,

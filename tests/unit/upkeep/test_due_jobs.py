@@ -18,7 +18,7 @@ from etcdops.errors import OpsError, Unhealthy
 from etcdops.health.checkup import Checkup
 from etcdops.health.space import STILL_FULL
 from etcdops.pki.ca import CA
-from etcdops.pki.store import FileAction
+from etcdops.pki.keystore import FileAction
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.upkeep import due_jobs
 from etcdops.upkeep.due_jobs import JOBS, Look

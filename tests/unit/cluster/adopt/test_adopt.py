@@ -50,10 +50,10 @@ from etcdops.config.load import parse_config
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Refused, UsageError
 from etcdops.etcd.credentials import Credentials
-from etcdops.etcd.etcdctl import View
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.facts import parse_conf
 from etcdops.pki.ca import CA, LeafRequest
-from etcdops.pki.store import Keystore
+from etcdops.pki.keystore import Keystore
 from etcdops.runs.run import Run
 from tests.unit.build import NAMES, address, member, number, status, view
 from tests.unit.keystore import plan_leaves

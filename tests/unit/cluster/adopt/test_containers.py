@@ -12,7 +12,7 @@ from etcdops.cluster.adopt.adopt import adopted_conf
 from etcdops.cluster.adopt.running_etcd import EtcdHost, parse_host
 from etcdops.config.load import parse_config
 from etcdops.errors import ManagedElsewhere
-from etcdops.etcd.cause import ServiceFacts, find_cause
+from etcdops.etcd.why_down import ServiceFacts, find_cause
 from etcdops.hosts import facts
 from etcdops.hosts.facts import parse_conf
 from etcdops.hosts.refusals.host import data_of_container

@@ -1,0 +1,31 @@
+"""What a new lab keeps of an earlier one."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.lab import lab_tasks
+from etcdops.runs.run import Run
+from etcdops.runs.upkeep_record import LastRun
+from tests.unit import snapshots
+
+
+@pytest.mark.parametrize("old_hosts", [[], ["etcd01"]])
+def test_new_hosts_have_no_upkeep_yet(
+    tmp_path: Path, monkeypatch: Any, old_hosts: list[str]
+) -> None:
+    config = snapshots.config(tmp_path)
+    now = datetime.now(UTC)
+    last = LastRun(began=now, ended=now, exit_code=5, failed={"backup": "refused"})
+    last.write(config)
+    lab = SimpleNamespace(status=lambda: old_hosts, up=lambda *_, **__: [])
+    monkeypatch.setattr(lab_tasks, "open_lab", lambda run: lab)
+    monkeypatch.setattr(lab_tasks, "_write_config", lambda *_: None)
+    monkeypatch.setattr(lab_tasks, "load_config", lambda path: config)
+    lab_tasks._up(Run(tmp_path / "config.yaml"), 3)
+    assert bool(LastRun.read(config)) == bool(old_hosts)

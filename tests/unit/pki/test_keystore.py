@@ -1,0 +1,950 @@
+"""The pki folder: what is made, what is kept, what is refused; kills, full disks and
+hostile umasks."""
+
+from __future__ import annotations
+
+import errno
+import os
+import ssl
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    load_pem_private_key,
+)
+from cryptography.x509.oid import NameOID
+
+from etcdops import atomic_file
+from etcdops.config.settings import Member, PkiSection
+from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.pki import revocation
+from etcdops.pki.ca import CA, LeafRequest, Pair
+from etcdops.pki.keystore import FileAction, Keystore
+from etcdops.pki.read_certificate import inspect, read_certificate
+from tests.unit.keystore import make_ca, make_leaves, plan_ca, plan_leaves
+
+NOW = datetime.now(UTC).replace(microsecond=0)
+DAY = timedelta(days=1)
+YEAR = 365 * DAY
+ROLES = ("server", "peer", "client")  # of what a member has
+ONE = [Member(name="etcd01", address="198.18.40.11")]
+THREE = [
+    *ONE,
+    Member(name="etcd02", address="198.18.40.12"),
+    Member(name="etcd03", address="2001:db8::13"),
+]
+CAS = {"ca.pem", "ca-key.pem", "peer-ca.pem", "peer-ca-key.pem"}
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> Keystore:
+    """An empty folder, not yet made."""
+    return Keystore(tmp_path / "pki", PkiSection())
+
+
+@pytest.fixture
+def full(store: Keystore) -> Keystore:
+    """A folder with everything that one member needs."""
+    make_ca(store, NOW)
+    make_leaves(store, ONE, NOW)
+    return store
+
+
+@pytest.fixture(params=[0o000, 0o777], ids=["umask 0", "umask 777"])
+def hostile_umask(request: pytest.FixtureRequest) -> Iterator[None]:
+    before = os.umask(request.param)
+    yield
+    os.umask(before)
+
+
+def files(store: Keystore) -> dict[str, bytes]:
+    paths = sorted(path for path in store.folder.rglob("[!.]*") if path.is_file())
+    return {str(path.relative_to(store.folder)): path.read_bytes() for path in paths}
+
+
+def stamps(store: Keystore) -> dict[str, tuple[int, int]]:
+    """What would change if a file were written again, even with the same content."""
+    states = {path: path.stat() for path in store.folder.rglob("[!.]*")}
+    return {
+        str(path): (state.st_ino, state.st_mtime_ns) for path, state in states.items()
+    }
+
+
+def actions(items: list[FileAction]) -> dict[str, str]:
+    return {item.path: item.action for item in items}
+
+
+def put(store: Keystore, **contents: bytes) -> None:
+    """Files that the user brought: ``ca`` becomes ca.pem, ``ca_key`` ca-key.pem."""
+    store.folder.mkdir(exist_ok=True)
+    for name, data in contents.items():
+        path = store.folder / f"{name.replace('_', '-')}.pem"
+        path.write_bytes(data)
+        path.chmod(0o600)
+
+
+def issuer_of(pair: Pair) -> str:
+    return read_certificate(pair.certificate_pem).issuer.rfc4514_string()
+
+
+def own_ca(lifetime: timedelta = 10 * YEAR, now: datetime = NOW) -> CA:
+    return CA.create("brought", "ecdsa-p256", lifetime, now)
+
+
+def bring_ca(store: Keystore, ca: CA) -> None:
+    put(store, ca=ca.certificate_pem, ca_key=ca.key_pem or b"")
+
+
+# Making and keeping
+
+
+def test_files_of_gen_ca_and_gen_server_cert(store: Keystore) -> None:
+    assert actions(plan_ca(store, NOW)) == {"ca.pem": "make", "peer-ca.pem": "make"}
+    planned = plan_leaves(store, THREE, NOW)
+    assert not store.folder.exists()  # a plan reads
+    make_ca(store, NOW)
+    assert files(store).keys() == CAS
+    assert make_leaves(store, THREE, NOW) == planned
+    members = {
+        f"members/{m.name}/{role}{key}.pem"
+        for m in THREE
+        for role in ROLES
+        for key in ("", "-key")
+    }
+    assert files(store).keys() == CAS | members | {"client.pem", "client-key.pem"}
+    names = [item.path for item in planned]
+    assert names[:3] == [f"members/etcd01/{role}.pem" for role in ROLES]
+    assert names[-1] == "client.pem" and {item.action for item in planned} == {"make"}
+    for name in ("client.pem", "members/etcd02/client.pem"):
+        assert inspect(files(store)[name]).common_name == "root"
+    cas = [inspect(files(store)[name]) for name in ("ca.pem", "peer-ca.pem")]
+    assert len({ca.common_name for ca in cas}) == len({ca.serial for ca in cas}) == 2
+    assert {ca.not_after for ca in cas} == {NOW + timedelta(hours=87600)}
+
+
+def test_second_run_writes_nothing(full: Keystore) -> None:
+    before, stamped = files(full), stamps(full)
+    for items in (
+        make_ca(full, NOW),
+        make_leaves(full, ONE, NOW),
+        plan_ca(full, NOW),
+        plan_leaves(full, ONE, NOW),
+    ):
+        assert {item.action for item in items} == {"keep"}
+        assert all(item.why.startswith("valid until ") for item in items)
+    assert (files(full), stamps(full)) == (before, stamped)
+
+
+def with_names(
+    store: Keystore,
+    own: list[str] | None,
+    shared: list[str] | None,
+    member: Member = ONE[0],
+) -> Any:
+    """What happens to the member's certificates with these names in config.yaml, and
+    which of them they then have."""
+    changed = Keystore(store.folder, PkiSection(names=shared))
+    done = actions(
+        make_leaves(changed, [member.model_copy(update={"names": own})], NOW)
+    )
+    outcomes = set()
+    for path in ("members/etcd01/server.pem", "members/etcd01/peer.pem"):
+        names = set(inspect(files(store)[path]).sans) - {
+            "etcd01",
+            "localhost",
+            "127.0.0.1",
+            "::1",
+        }
+        outcomes.add((done[path], *sorted(names)))
+    assert len(outcomes) == 1
+    return outcomes.pop()
+
+
+def lose_keys(store: Keystore) -> None:
+    for path in (store.folder / "members/etcd01").glob("*-key.pem"):
+        path.unlink()
+
+
+def test_names_of_config_yaml_are_in_the_certificates(full: Keystore) -> None:
+    address, own, shared = "198.18.40.11", "etcd1.example.net", "lb.example.net"
+    assert with_names(full, None, None) == ("keep", address)
+    assert with_names(full, [own], [shared, "192.0.2.9"]) == (
+        "renew",
+        "192.0.2.9",
+        address,
+        own,
+        shared,
+    )
+    assert with_names(full, [own], [shared]) == ("renew", address, own, shared)
+    assert with_names(full, [own], [shared]) == ("keep", address, own, shared)
+    assert with_names(full, None, None) == ("keep", address, own, shared)
+    assert with_names(full, [], None) == ("renew", address)
+
+
+def test_a_new_certificate_has_the_names_of_the_old_one(full: Keystore) -> None:
+    with_names(full, ["etcd1.example.net", "192.0.2.9"], None)
+    lose_keys(full)
+    assert with_names(full, None, None) == (
+        "renew",
+        "192.0.2.9",
+        "198.18.40.11",
+        "etcd1.example.net",
+    )
+    lose_keys(full)
+    moved = ONE[0].model_copy(update={"address": "198.18.40.12"})
+    assert with_names(full, None, None, moved) == (
+        "renew",
+        "198.18.40.12",
+        "etcd1.example.net",
+    )
+
+
+@pytest.mark.parametrize(
+    "change", [{"address": "etcd1.example.net"}, {"listen": ["10.1.0.11"]}]
+)
+def test_a_member_that_has_not_moved_keeps_the_addresses_of_its_certificates(
+    full: Keystore, change: dict[str, Any]
+) -> None:
+    with_names(full, ["192.0.2.9"], None)
+    (new,) = change.values()
+    names = {"192.0.2.9", "198.18.40.11", *([new] if isinstance(new, str) else new)}
+    assert with_names(full, None, None, ONE[0].model_copy(update=change)) == (
+        "renew",
+        *sorted(names),
+    )
+
+
+def test_new_settings_keep_valid_certificates(full: Keystore) -> None:
+    other = PkiSection.model_validate(
+        {"key": "rsa-2048", "ca_lifetime": "48h", "leaf_lifetime": "1d"}
+    )
+    changed = Keystore(full.folder, other)
+    assert {
+        item.action for item in make_ca(changed, NOW) + make_leaves(changed, ONE, NOW)
+    } == {"keep"}
+    added = make_leaves(changed, THREE[:2], NOW)
+    assert [item.path for item in added if item.action == "make"] == [
+        "members/etcd02/server.pem",
+        "members/etcd02/peer.pem",
+        "members/etcd02/client.pem",
+    ]
+    made = files(full)
+    assert inspect(made["members/etcd02/server.pem"]).not_after == NOW + DAY
+    key = load_pem_private_key(made["members/etcd02/server-key.pem"], None)
+    assert isinstance(key, rsa.RSAPrivateKey)
+
+
+def test_each_role_is_signed_by_its_ca(full: Keystore) -> None:
+    got = full.member_files(ONE[0], NOW)
+    made = files(full)
+    assert (got.client_ca, got.peer_ca) == (made["ca.pem"], made["peer-ca.pem"])
+    request = LeafRequest("server", "etcd01")
+    clients, peers = CA.load(got.client_ca, None), CA.load(got.peer_ca, None)
+    assert (
+        clients.why_unusable(got.server, request, NOW)
+        == peers.why_unusable(got.peer, request, NOW)
+        == ""
+    )
+    client = Pair(made["client.pem"], made["client-key.pem"])
+    operator = LeafRequest("client", "root")
+    assert clients.why_unusable(client, operator, NOW) == ""
+    assert (
+        peers.why_unusable(client, operator, NOW)
+        == peers.why_unusable(got.server, request, NOW)
+        == "this CA did not sign it"
+    )
+
+
+def test_certificate_and_key_of_a_role_are_one_file(
+    full: Keystore, tmp_path: Path
+) -> None:
+    leaf = full.folder / "members/etcd01/server.pem"
+    leaf.write_bytes(leaf.read_bytes().rstrip())  # as an editor may leave it
+    got = full.member_files(ONE[0], NOW)
+    for pem in (got.server.pem, got.peer.pem):
+        file = tmp_path / "one.pem"
+        file.write_bytes(pem)
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(file, file)
+    assert b"PRIVATE" not in got.client_ca + got.peer_ca
+    assert "PRIVATE" not in repr(got)
+
+
+def test_modes_under_any_umask(
+    store: Keystore, hostile_umask: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    born = []
+    fchmod = os.fchmod
+
+    def look(handle: int, mode: int) -> None:
+        born.append(os.fstat(handle).st_mode & 0o777)
+        fchmod(handle, mode)
+
+    monkeypatch.setattr(os, "fchmod", look)
+    make_ca(store, NOW)
+    make_leaves(store, ONE, NOW)
+    assert len(born) == 13 and not any(mode & 0o077 for mode in born)
+    for path in [store.folder, *store.folder.rglob("*")]:
+        wanted = (
+            0o700
+            if path.is_dir()
+            else 0o600
+            if path.name.endswith("-key.pem")
+            else 0o644
+        )
+        assert path.stat().st_mode & 0o777 == wanted, path
+
+
+# Renewing
+
+
+def lose(name: str) -> Callable[[Keystore], object]:
+    return lambda store: (store.folder / name).unlink()
+
+
+def overwrite(name: str, data: bytes) -> Callable[[Keystore], object]:
+    return lambda store: (store.folder / name).write_bytes(data)
+
+
+def copy(source: str, target: str) -> Callable[[Keystore], object]:
+    return lambda store: (store.folder / target).write_bytes(
+        (store.folder / source).read_bytes()
+    )
+
+
+SERVER, SERVER_KEY = "members/etcd01/server.pem", "members/etcd01/server-key.pem"
+
+
+@pytest.mark.parametrize(
+    ("damage", "item"),
+    [
+        (lose(SERVER), FileAction(SERVER, "make", "there is none yet")),
+        (lose(SERVER_KEY), FileAction(SERVER, "renew", "its key is missing")),
+        (
+            overwrite(SERVER, b"x"),
+            FileAction(SERVER, "renew", "it cannot be read as a certificate"),
+        ),
+        (
+            overwrite(SERVER_KEY, b"x"),
+            FileAction(SERVER, "renew", "its key is not a PEM private key"),
+        ),
+        (
+            copy("members/etcd01/peer-key.pem", SERVER_KEY),
+            FileAction(SERVER, "renew", "its key belongs to another certificate"),
+        ),
+    ],
+)
+def test_only_the_damaged_certificate_is_replaced(
+    full: Keystore, damage: Callable[[Keystore], object], item: FileAction
+) -> None:
+    damage(full)
+    before = files(full)
+    got = full.member_files(ONE[0], NOW)
+    assert got.server is None and got.peer and got.client_ca
+    assert plan_leaves(full, ONE, NOW)[0] == item
+    assert files(full) == before
+    assert make_leaves(full, ONE, NOW)[0] == item
+    after = files(full)
+    noted = {"members/etcd01/serials"} if item.action == "renew" else set()
+    assert {name for name in after if after[name] != before.get(name)} == {
+        SERVER,
+        SERVER_KEY,
+        *noted,
+    }
+    assert {entry.action for entry in plan_leaves(full, ONE, NOW)} == {"keep"}
+    full.member_files(ONE[0], NOW)
+
+
+def test_new_address_needs_new_certificates(full: Keystore) -> None:
+    moved = [Member(name="etcd01", address="198.18.40.99")]
+    server, peer, client, operators = make_leaves(full, moved, NOW)
+    assert (server.action, server.why) == ("renew", "it is not valid for 198.18.40.99")
+    assert (peer.action, client.action, operators.action) == ("renew", "keep", "keep")
+    got = full.member_files(ONE[0], NOW)
+    assert (got.server, got.peer) == (None, None)
+
+
+def test_new_ca_replaces_all_certificates(full: Keystore) -> None:
+    for name in ("ca", "ca-key"):
+        lose(f"{name}.pem")(full)
+    # Before it is made: everything is to be renewed, and nothing can be handed out.
+    assert actions(plan_leaves(full, ONE, NOW)) == {
+        SERVER: "renew",
+        "members/etcd01/peer.pem": "keep",
+        "members/etcd01/client.pem": "renew",
+        "client.pem": "renew",
+    }
+    got = full.member_files(ONE[0], NOW)
+    assert (got.client_ca, got.server) == (None, None) and got.peer_ca and got.peer
+    with pytest.raises(UsageError, match="there is no CA yet") as caught:
+        make_leaves(full, ONE, NOW)
+    assert "gen-ca" in caught.value.hint
+    assert actions(make_ca(full, NOW)) == {"ca.pem": "make", "peer-ca.pem": "keep"}
+    reasons = {
+        item.path: item.why
+        for item in make_leaves(full, ONE, NOW)
+        if item.action != "keep"
+    }
+    assert reasons == dict.fromkeys(
+        (SERVER, "members/etcd01/client.pem", "client.pem"), "this CA did not sign it"
+    )
+
+
+@pytest.mark.parametrize(
+    ("later", "action", "why"),
+    [
+        (300 * DAY, "keep", "valid until"),
+        (329 * DAY, "renew", "only valid until"),
+        (366 * DAY, "renew", "it expired on"),
+    ],
+)
+def test_renewal_before_and_after_expiry(
+    full: Keystore, later: timedelta, action: str, why: str
+) -> None:
+    now = NOW + later
+    for item in make_leaves(full, ONE, now):
+        assert item.action == action and item.why.startswith(why)
+    assert inspect(files(full)[SERVER]).not_after == NOW + YEAR + (
+        later if action == "renew" else 0 * DAY
+    )
+    assert {item.action for item in make_leaves(full, ONE, now)} == {"keep"}
+
+
+def test_a_revoked_certificate_is_replaced(full: Keystore) -> None:
+    """As after the list of a host was copied into an older copy of the folder."""
+    (serial,) = revocation.serials_of(files(full)[SERVER])
+    revocation.add(full.folder, {serial}, NOW, for_members=True)
+    assert full.member_files(ONE[0], NOW).server is None
+    items = {item.path: item for item in make_leaves(full, ONE, NOW)}
+    assert (items[SERVER].action, items[SERVER].why) == ("renew", "it was revoked")
+    assert [item.action for item in items.values()].count("renew") == 1
+    assert full.member_files(ONE[0], NOW).server
+
+
+def test_no_renewal_without_a_longer_validity(store: Keystore) -> None:
+    bring_ca(store, own_ca(lifetime=100 * DAY))
+    make_leaves(store, ONE, NOW)
+    almost = NOW + 99 * DAY
+    assert {item.action for item in plan_leaves(store, ONE, almost)} == {"keep"}
+
+
+# Every leaf anew
+
+
+def rotate(store: Keystore, now: datetime) -> list[str]:
+    """Begin to replace every leaf, or go on with it; what was issued for that."""
+    rotating = store.for_rotation(now)
+    plan_leaves(rotating, ONE, now)  # raises errors first, as rotate-certs does
+    rotating.begin_rotation(now)
+    return [item.path for item in make_leaves(store, ONE, now) if item.action != "keep"]
+
+
+def test_rotation_replaces_each_certificate_once(full: Keystore) -> None:
+    later = NOW + timedelta(hours=1)
+    before = files(full)
+    assert {
+        item.action for item in plan_leaves(full.for_rotation(later), ONE, later)
+    } == {"renew"}
+    assert files(full) == before
+    assert len(rotate(full, later)) == 4
+    after = files(full)
+    assert {name for name in before if before[name] == after[name]} == CAS
+    assert full.rotating_since(later) == later
+    again = later + timedelta(days=3)
+    assert rotate(full, again) == []  # it was cut short: what was issued for it will do
+    assert full.rotating_since(again) == later
+    full.for_rotation(again).end_rotation()
+    assert files(full) == {
+        name: data for name, data in after.items() if name != "rotating"
+    }
+    assert full.rotating_since(again) is None
+    assert len(rotate(full, again)) == 4  # another one
+
+
+def test_a_rotation_that_began_in_the_future_is_continued_now(full: Keystore) -> None:
+    """The clock was two hours ahead. What is issued since then must stay."""
+    rotate(full, NOW + timedelta(hours=2))
+    for now in (NOW, NOW + timedelta(seconds=3)):
+        make_leaves(full, ONE, now)
+        assert full.member_files(ONE[0], now + timedelta(seconds=1)).server
+    assert full.rotating_since(NOW + timedelta(hours=3)) == NOW
+    assert rotate(full, NOW + timedelta(minutes=1)) == []
+
+
+def test_any_run_continues_a_rotation(full: Keystore) -> None:
+    later = NOW + timedelta(hours=1)
+    full.for_rotation(later).begin_rotation(later)
+    assert full.member_files(ONE[0], later).server is None
+    server, *_ = make_leaves(full, ONE, later)
+    assert (server.action, server.why) == (
+        "renew",
+        f"from before the rotation of {later:%Y-%m-%d %H:%M} UTC",
+    )
+    assert full.member_files(ONE[0], later).server is not None
+
+
+def test_rotation_that_began_in_the_future(full: Keystore) -> None:
+    # the clock of this machine was wrong
+    full.for_rotation(NOW + YEAR).begin_rotation(NOW + YEAR)
+    assert len(rotate(full, NOW + DAY)) == 4
+    assert rotate(full, NOW + DAY) == []
+
+
+def test_rotation_needs_the_key_of_the_ca(full: Keystore) -> None:
+    (full.folder / "ca-key.pem").unlink()
+    before = files(full)
+    with pytest.raises(
+        UsageError,
+        match=r"the CA's key is missing, but members/etcd01/server\.pem is needed",
+    ):
+        rotate(full, NOW + DAY)
+    assert files(full) == before
+
+
+def test_invalid_start_of_a_rotation(full: Keystore) -> None:
+    (full.folder / "rotating").write_text("soon")
+    with pytest.raises(UsageError, match="rotating: does not contain a date and time"):
+        plan_leaves(full, ONE, NOW)
+
+
+# A CA that the user brought
+
+
+def openssl_ca(folder: Path) -> None:
+    """The guide's `cfssl gencert -initca`, by openssl: RSA 2048 in PKCS#1, the guide's
+    names."""
+    key, certificate = folder / "ca-key.pem", folder / "ca.pem"
+    made = rsa.generate_private_key(65537, 2048)
+    key.write_bytes(
+        made.private_bytes(
+            Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption()
+        )
+    )
+    key.chmod(0o600)
+    subject = ["-subj", "/C=CN/ST=Changsha/L=Hunan/CN=etcd ca", "-days", "1826"]
+    extensions = ["-addext", "keyUsage=critical,keyCertSign,cRLSign"]
+    command = [
+        "openssl",
+        "req",
+        "-x509",
+        "-new",
+        "-key",
+        str(key),
+        "-out",
+        str(certificate),
+        *subject,
+        *extensions,
+    ]
+    subprocess.run(command, check=True, capture_output=True)
+
+
+def test_ca_of_the_guide_signs_for_both_roles(store: Keystore) -> None:
+    store.folder.mkdir()
+    openssl_ca(store.folder)
+    before, now = files(store), datetime.now(UTC) + timedelta(minutes=1)
+    (item,) = make_ca(store, now)
+    assert (item.path, item.action) == ("ca.pem", "keep")
+    assert item.why.startswith("valid until ") and item.why.endswith(
+        ", signs for clients and peers"
+    )
+    make_leaves(store, ONE, now)
+    after = files(store)
+    assert after.items() >= before.items() and not after.keys() & {
+        "peer-ca.pem",
+        "peer-ca-key.pem",
+    }
+    got = store.member_files(ONE[0], now)
+    assert got.client_ca == got.peer_ca == before["ca.pem"]
+    assert {issuer_of(pair) for pair in (got.server, got.peer)} == {
+        "CN=etcd ca,L=Hunan,ST=Changsha,C=CN"
+    }
+
+
+def test_members_of_a_new_cluster_get_a_ca_of_their_own(store: Keystore) -> None:
+    """One that the user has brought may have signed for anybody."""
+    bring_ca(store, own_ca())
+    made = {"ca.pem": "keep", "peer-ca.pem": "make"}
+    assert actions(plan_ca(store, NOW, is_new=True)) == made
+    assert actions(make_ca(store, NOW, is_new=True)) == made
+    make_leaves(store, ONE, NOW)
+    got = store.member_files(ONE[0], NOW)
+    assert got.server and issuer_of(got.server) == "CN=brought"
+    assert got.peer and issuer_of(got.peer) == "CN=etcd peer CA"
+
+
+def test_one_ca_that_has_signed_for_members_stays(store: Keystore) -> None:
+    bring_ca(store, own_ca())
+    make_leaves(store, ONE, NOW)
+    assert actions(make_ca(store, NOW, is_new=True)) == {"ca.pem": "keep"}
+
+
+def test_two_cas_of_the_user(store: Keystore) -> None:
+    bring_ca(store, own_ca())
+    peers = own_ca()
+    put(store, peer_ca=peers.certificate_pem, peer_ca_key=peers.key_pem or b"")
+    assert set(actions(make_ca(store, NOW)).values()) == {"keep"}
+    make_leaves(store, ONE, NOW)
+    assert store.member_files(ONE[0], NOW).peer_ca == peers.certificate_pem
+
+
+def test_members_get_the_whole_bundle(store: Keystore) -> None:
+    old, new = own_ca(), own_ca()
+    bundle = (
+        b"# the old one\n"
+        + old.certificate_pem
+        + b"# the new one\n"
+        + new.certificate_pem
+    )
+    put(store, ca=bundle, ca_key=old.key_pem or b"")
+    make_leaves(store, ONE, NOW)
+    assert store.member_files(ONE[0], NOW).client_ca == bundle
+    put(store, ca_key=new.key_pem or b"")  # the second half of a rotation
+    assert {item.why for item in make_leaves(store, ONE, NOW)} == {
+        "this CA did not sign it"
+    }
+
+
+def test_permissions_of_keys_are_corrected(full: Keystore) -> None:
+    for name in ("ca-key.pem", SERVER_KEY):
+        (full.folder / name).chmod(0o644)
+    ca = FileAction(
+        "ca-key.pem", "tighten", "others can read it: mode 0644 becomes 0600"
+    )
+    leaf = FileAction(
+        SERVER_KEY, "tighten", "others can read it: mode 0644 becomes 0600"
+    )
+    before = files(full)
+    assert ca in plan_ca(full, NOW) and leaf in plan_leaves(full, ONE, NOW)
+    assert (full.folder / "ca-key.pem").stat().st_mode & 0o777 == 0o644
+    assert ca in make_ca(full, NOW) and leaf in make_leaves(full, ONE, NOW)
+    for name in ("ca-key.pem", SERVER_KEY):
+        assert (full.folder / name).stat().st_mode & 0o777 == 0o600
+    assert files(full) == before
+    assert {
+        item.action for item in make_ca(full, NOW) + make_leaves(full, ONE, NOW)
+    } == {"keep"}
+
+
+# With the CA's key offline
+
+
+def test_missing_ca_key_with_valid_certificates(full: Keystore) -> None:
+    lose("ca-key.pem")(full)
+    lose("peer-ca-key.pem")(full)
+    later = NOW + 329 * DAY  # time to renew, but not too late
+    items = (
+        make_ca(full, NOW) + make_leaves(full, ONE, NOW) + make_leaves(full, ONE, later)
+    )
+    assert {item.action for item in items} == {"keep"}
+    full.member_files(ONE[0], NOW)
+
+
+@pytest.mark.parametrize(
+    ("stem", "name"),
+    [
+        ("ca", "client"),
+        ("ca", "members/etcd01/server"),
+        ("peer-ca", "members/etcd01/peer"),
+    ],
+)
+def test_missing_ca_key_that_is_needed(full: Keystore, stem: str, name: str) -> None:
+    for path in (f"{name}.pem", f"{stem}-key.pem"):
+        lose(path)(full)
+    before = files(full)
+    for act in (plan_leaves, make_leaves):
+        with pytest.raises(UsageError) as caught:
+            act(full, ONE, NOW)
+        assert (
+            str(caught.value)
+            == f"{full.folder / stem}-key.pem: the CA's key is missing, but {name}.pem"
+            " is needed: there is none yet"
+        )
+        assert caught.value.hint
+    assert files(full) == before
+
+
+# What is wrong in the folder
+
+
+@pytest.mark.parametrize(
+    ("damage", "file", "message"),
+    [
+        (lose("ca.pem"), "ca-key.pem", "its certificate ca.pem is missing"),
+        (
+            lose("peer-ca.pem"),
+            "peer-ca-key.pem",
+            "its certificate peer-ca.pem is missing",
+        ),
+        (
+            copy("peer-ca-key.pem", "ca-key.pem"),
+            "ca-key.pem",
+            "does not belong to the certificate",
+        ),
+        (
+            copy("client.pem", "ca.pem"),
+            "ca-key.pem",
+            "does not belong to the certificate",
+        ),
+        (overwrite("ca.pem", b"garbage"), "ca.pem", "is not a PEM certificate"),
+        (overwrite("ca.pem", b""), "ca.pem", "is not a PEM certificate"),
+        (
+            overwrite("peer-ca-key.pem", b""),
+            "peer-ca-key.pem",
+            "is not a PEM private key",
+        ),
+    ],
+)
+def test_error_names_the_wrong_file(
+    full: Keystore, damage: Callable[[Keystore], object], file: str, message: str
+) -> None:
+    damage(full)
+    before = files(full)
+    attempts: list[Callable[[], object]] = [
+        lambda: plan_ca(full, NOW),
+        lambda: make_ca(full, NOW),
+        lambda: plan_leaves(full, ONE, NOW),
+        lambda: make_leaves(full, ONE, NOW),
+        lambda: full.member_files(ONE[0], NOW),
+    ]
+    for act in attempts:
+        with pytest.raises(UsageError) as caught:
+            act()
+        assert str(caught.value).startswith(f"{full.folder / file}: {message}")
+        assert (
+            caught.value.exit_code == 2
+            and caught.value.hint
+            and "\n" not in str(caught.value)
+        )
+    assert files(full) == before
+
+
+def test_server_certificate_as_ca(store: Keystore) -> None:
+    leaf = own_ca().issue(LeafRequest("client", "root"), "ecdsa-p256", YEAR, NOW)
+    put(store, ca=leaf.certificate_pem, ca_key=leaf.key_pem)
+    with pytest.raises(UsageError, match=r"ca\.pem: is not the certificate of a CA"):
+        make_ca(store, NOW)
+
+
+@pytest.mark.parametrize("stem", ["ca", "peer-ca"])
+def test_ca_with_the_names_of_kubeadm(store: Keystore, stem: str) -> None:
+    ca = own_ca()
+    store.folder.mkdir()
+    (store.folder / f"{stem}.crt").write_bytes(ca.certificate_pem)
+    (store.folder / f"{stem}.key").write_bytes(ca.key_pem or b"")
+    before = files(store)
+    for act in (plan_ca, make_ca, lambda store, now: make_leaves(store, ONE, now)):
+        names = (
+            rf"/{stem}\.crt: the CA must be called {stem}\.pem, and its key"
+            rf" {stem}-key\.pem"
+        )
+        with pytest.raises(UsageError, match=names):
+            act(store, NOW)
+        assert files(store) == before
+    (store.folder / f"{stem}.crt").rename(store.folder / f"{stem}.pem")
+    (store.folder / f"{stem}.key").rename(store.folder / f"{stem}-key.pem")
+    assert files(store) == {
+        f"{stem}.pem": ca.certificate_pem,
+        f"{stem}-key.pem": ca.key_pem,
+    }
+    assert actions(make_ca(store, NOW))[f"{stem}.pem"] == "keep"
+
+
+def test_ca_that_forbids_the_names_of_members(store: Keystore) -> None:
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "company CA")])
+
+    def bring(*domains: str) -> None:
+        builder = x509.CertificateBuilder(
+            name, name, key.public_key(), 1, NOW - DAY, NOW + YEAR
+        )
+        builder = builder.add_extension(
+            x509.BasicConstraints(True, None), critical=True
+        )
+        limits = x509.NameConstraints(
+            [x509.DNSName(domain) for domain in domains], None
+        )
+        certificate = builder.add_extension(limits, critical=True).sign(
+            key, hashes.SHA256()
+        )
+        pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+        put(store, ca=certificate.public_bytes(Encoding.PEM), ca_key=pem)
+
+    bring("example.org")
+    with pytest.raises(
+        UsageError, match=r"/ca\.pem: the CA's name constraints forbid localhost, which"
+    ) as caught:
+        make_ca(store, NOW)
+    assert "gen-ca" in caught.value.hint
+    bring("localhost", "etcd01")
+    make_ca(store, NOW)
+    make_leaves(store, ONE, NOW)
+    before = files(store)
+    with pytest.raises(
+        UsageError, match=r"/ca\.pem: the CA's name constraints forbid etcd02, which"
+    ):
+        make_leaves(store, THREE, NOW)
+    assert files(store) == before
+
+
+def test_expired_ca_is_not_replaced(full: Keystore) -> None:
+    later, before = NOW + 11 * YEAR, files(full)
+    attempts: list[Callable[[], object]] = [
+        lambda: make_ca(full, later),
+        lambda: plan_leaves(full, ONE, later),
+        lambda: make_leaves(full, ONE, later),
+        lambda: full.member_files(ONE[0], later),
+    ]
+    for act in attempts:
+        with pytest.raises(UsageError, match=r"/ca\.pem: the CA expired on "):
+            act()
+    assert files(full) == before
+
+
+@pytest.mark.parametrize("name", ["ca.pem", "members/etcd01/server-key.pem"])
+def test_unreadable_file(full: Keystore, name: str) -> None:
+    path = full.folder / name
+    path.unlink()
+    path.mkdir()
+    with pytest.raises(UsageError) as caught:
+        plan_leaves(full, ONE, NOW)
+    assert str(caught.value) == f"{path}: Is a directory" and caught.value.hint
+
+
+def test_file_instead_of_the_folder(tmp_path: Path) -> None:
+    (tmp_path / "pki").write_text("")
+    store = Keystore(tmp_path / "pki", PkiSection())
+    for act in (plan_ca, make_ca):
+        with pytest.raises(UsageError, match="Not a directory"):
+            act(store, NOW)
+
+
+# Kills, failing disks, two runs at once
+
+
+def killed(at: int, act: Callable[[], object], *names: str) -> bool:
+    """Run ``act`` in a process of its own, which dies at the ``at``-th step that
+    reaches the disk: one of ``names`` of the system's calls, else any."""
+    child = os.fork()
+    if child == 0:
+        steps = 0
+
+        def dying(function: Callable[..., object]) -> Callable[..., object]:
+            def step(*args: object, **options: object) -> object:
+                nonlocal steps
+                steps += 1
+                if steps == at:
+                    os._exit(9)
+                return function(*args, **options)
+
+            return step
+
+        status = 1
+        try:
+            for name in names or ("replace", "fsync", "mkdir"):
+                setattr(os, name, dying(getattr(os, name)))
+            act()
+            status = 0
+        finally:
+            os._exit(status)
+    status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    assert status in (0, 9)
+    return status == 9
+
+
+def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
+    def make(store: Keystore) -> None:
+        make_ca(store, NOW)
+        make_leaves(store, ONE, NOW)
+
+    for at in range(1, 150):
+        store = Keystore(tmp_path / str(at), PkiSection())
+        if not killed(at, lambda store=store: make(store)):  # type: ignore[misc]
+            break
+        cas = {name: data for name, data in files(store).items() if name in CAS}
+        done = actions(plan_ca(store, NOW)) if store.folder.exists() else {}
+        made = make_ca(store, NOW)
+        if done:
+            assert actions(made) == done  # the plan said what would be done
+        for name, data in cas.items():
+            assert files(store)[name] == data, (
+                "a key or CA that was in place is never lost"
+            )
+        make_leaves(store, ONE, NOW)
+        members = {
+            f"members/etcd01/{role}{key}.pem" for role in ROLES for key in ("", "-key")
+        }
+        assert files(store).keys() == CAS | members | {"client.pem", "client-key.pem"}
+        got = store.member_files(ONE[0], NOW)
+        assert got.client_ca != got.peer_ca
+        assert {
+            item.action for item in make_ca(store, NOW) + make_leaves(store, ONE, NOW)
+        } == {"keep"}
+    assert 30 < at < 149  # every step has had its turn
+
+
+def test_full_disk_changes_nothing(
+    full: Keystore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fsync = os.fsync
+    make_leaves(full, THREE[:2], NOW)
+    before = files(full)
+    new = {f"members/etcd03/{role}{key}.pem" for role in ROLES for key in ("", "-key")}
+    for good in range(8):
+        left = good
+
+        def failing(handle: int) -> None:
+            nonlocal left
+            left -= 1
+            if left < 0:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            fsync(handle)
+
+        with monkeypatch.context() as patched:
+            patched.setattr(os, "fsync", failing)
+            with pytest.raises(
+                OpsError, match=r"cannot be written: No space left on device"
+            ) as caught:
+                make_leaves(full, THREE, NOW)
+        assert caught.value.exit_code == 1 and caught.value.hint
+        # Six files and their folder; what fails after that finds everything in place.
+        assert files(full).items() >= before.items()
+        assert files(full).keys() - before.keys() == (new if good == 7 else set())
+    assert {item.action for item in make_leaves(full, THREE, NOW)} == {"keep"}
+
+
+def test_long_run_waits_for_one_that_writes_at_the_same_moment(
+    full: Keystore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """client.renew by cron must not stop rotate-ca between two members."""
+    with ExitStack() as other:
+        other.enter_context(atomic_file.locked(full.folder))
+        monkeypatch.setattr(
+            "etcdops.atomic_file.time.sleep", lambda seconds: other.close()
+        )
+        assert make_leaves(full, ONE, NOW)
+
+
+def test_second_run_at_the_same_time_is_refused(
+    full: Keystore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(atomic_file, "LOCK_TIMEOUT", 0)
+    with atomic_file.locked(full.folder):
+        attempts: list[Callable[[], object]] = [
+            lambda: make_ca(full, NOW),
+            lambda: make_leaves(full, ONE, NOW),
+        ]
+        for act in attempts:
+            with pytest.raises(Refused, match="another run is writing here"):
+                act()
+        assert {item.action for item in plan_ca(full, NOW)} == {"keep"}
+    make_ca(full, NOW)
