@@ -102,6 +102,7 @@ HELPERS = {
     "wal-folder",
     "static-pods",
     "takeover",
+    "wants-reboot",
 }
 PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 

@@ -1,2 +1,1 @@
-"""Backups: taking, keeping and verifying snapshots of a cluster, and restoring it from
-one."""
+"""Backups: taking, keeping and verifying snapshots of a cluster."""

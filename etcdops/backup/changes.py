@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
-from etcdops.backup import create, find, moment, replay
+from etcdops.backup import create, find, moment, replay, typed_times
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.moment import MAX_GAP, Moment
@@ -16,7 +16,6 @@ from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.writers import UNKNOWN, find_writers, one_for_each_client
 from etcdops.cluster import health_gate
 from etcdops.errors import OpsError, Refused
-from etcdops.etcd.cluster_health import statuses_of
 from etcdops.etcd.key_format import (
     as_argument,
     on_one_line,
@@ -24,6 +23,7 @@ from etcdops.etcd.key_format import (
     that_begins_with,
     to_text,
 )
+from etcdops.etcd.quorum_and_leader import statuses_of
 from etcdops.program_name import with_typed_name
 from etcdops.runs.run import Run
 from etcdops.snapshot.change_groups import Group, group, worst
@@ -47,7 +47,7 @@ def changes(
     if since.isdecimal():
         wanted = int(since)
     elif since:
-        wanted = moment.parse_since(run, since)
+        wanted = typed_times.parse_since(run, since)
     with find.open_backups(run) as backups:
         manifests = backups.manifests
         snapshot = backups.find_for_restore(named) if named else _newest(backups)
@@ -63,7 +63,7 @@ def changes(
             after = max(oldest, wanted - 1)
         elif wanted:
             # 21:50 means yesterday until it is 21:50 today
-            run.ui.line(f"since {moment.show(wanted)}")
+            run.ui.line(f"since {typed_times.show(wanted)}")
             before = [record.revision for record in known if record.time <= wanted]
             after = max([oldest, *before])
             begin = moment.time_of(oldest, known)
@@ -134,7 +134,7 @@ def where_older(begin: datetime, manifests: Sequence[Manifest]) -> str:
     """That the history begins later than somebody wants to see, as after a restore, and
     which backup has what was before."""
     older = [manifest for manifest in manifests if manifest.taken < begin]
-    text = f"this history begins at {moment.show(begin)}"
+    text = f"this history begins at {typed_times.show(begin)}"
     if older:
         text += f"; older changes: inv snapshot.changes {max(older, key=by_age).name}"
     return text

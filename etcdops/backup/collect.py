@@ -5,9 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from etcdops.backup import backups_on_hosts, last_backup
+from etcdops.backup import backups_on_hosts, last_backup, workspace
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.stores import folder
 from etcdops.backup.stores.choose import open_store
 from etcdops.errors import HostsFailed, OpsError, raise_local
 from etcdops.runs.run import Run
@@ -23,7 +22,7 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
     with open_store(run.config) as store, run.ui.transfer("store") as progress:
         last_backup.refuse_other_store(run.config, store)
         for name, manifest in wanted:
-            with folder.workspace_for(run.config) as work:
+            with workspace.workspace_for(run.config) as work:
                 try:
                     path, _ = backups_on_hosts.copy(run, name, manifest, work)
                 except HostsFailed as error:

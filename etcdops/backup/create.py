@@ -7,13 +7,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, read_chunks
-from etcdops.backup import last_backup, missing_writes, moment
+from etcdops.backup import last_backup, missing_writes, moment, workspace
 from etcdops.backup.fetch_file import require_room
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.prune import prune_store
 from etcdops.backup.record_metrics import exporting, record
-from etcdops.backup.stores import folder
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.store import Store, part_of
 from etcdops.backup.take_snapshot import take
@@ -26,9 +25,9 @@ from etcdops.errors import (
     UsageError,
     raise_local,
 )
-from etcdops.etcd import cluster_health
-from etcdops.etcd.cluster_health import Views, quorum
+from etcdops.etcd import cluster_health, quorum_and_leader
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import Views, quorum
 from etcdops.output import format_size
 from etcdops.runs.run import Run
 from etcdops.snapshot.verify import verify_snapshot
@@ -63,7 +62,7 @@ def backup(run: Run, file: str = "", *, new_store: bool = False) -> None:
         manifest = _store_snapshot(run, views, store, copy)
         deleted: list[str] = []
         prune_error = None
-        if cluster_health.is_corrupt(views):
+        if quorum_and_leader.is_corrupt(views):
             run.ui.warn(
                 "no old backup was deleted: one from before the alarm CORRUPT may be"
                 " needed"
@@ -143,7 +142,7 @@ def _copy(content: Iterable[bytes], target: Path) -> None:
 def _store_snapshot(
     run: Run, views: Views, store: Store, copy: Path | None = None
 ) -> Manifest:
-    with folder.workspace_for(run.config) as work:
+    with workspace.workspace_for(run.config) as work:
         run.ui.step(f"Back up {run.config.cluster.name} to {store.where}")
         path = work / "snapshot.db"
         manifest = snapshot_cluster(run, views, path)
@@ -172,7 +171,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
         )
     names = (
         _undamaged_members(run, views)
-        if cluster_health.is_corrupt(views)
+        if quorum_and_leader.is_corrupt(views)
         else _members_with_quorum(views)
     )
     if not views:
@@ -277,7 +276,7 @@ def _members_with_quorum(views: Mapping[str, View]) -> list[str]:
 
     The leader comes last, because it has more to do than the others.
     """
-    voters = cluster_health.voters(views)
+    voters = quorum_and_leader.voters(views)
     return sorted(
         voters, key=lambda name: (voters[name].is_leader, -voters[name].applied)
     )

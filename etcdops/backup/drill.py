@@ -22,8 +22,8 @@ from etcdops.atomic_file import read_chunks
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest, check_restored_data
 from etcdops.backup.record_metrics import record
-from etcdops.backup.stores.folder import workspace_for
 from etcdops.backup.temporary_certificates import START_TIMEOUT, certificates
+from etcdops.backup.workspace import workspace_for
 from etcdops.cluster import compare_data, health_gate
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, OpsError, Unhealthy

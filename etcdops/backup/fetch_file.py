@@ -9,8 +9,8 @@ from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, sync_file
 from etcdops.errors import HostError, OpsError
-from etcdops.etcd.quota_and_defrag import MIB
 from etcdops.hosts import script_report
+from etcdops.output import MIB
 from etcdops.ssh import Completed, Host
 from etcdops.ssh.background import in_background
 

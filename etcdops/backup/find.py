@@ -16,8 +16,9 @@ from etcdops.backup.manifest import FILE_NAME, Manifest, NoManifest, manifest_pa
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.encrypted import EncryptedStore
-from etcdops.backup.stores.folder import FolderStore, keep, workspace_for
+from etcdops.backup.stores.folder import FolderStore, keep
 from etcdops.backup.stores.store import Store
+from etcdops.backup.workspace import workspace_for
 from etcdops.errors import OpsError, UsageError
 from etcdops.runs.run import Run
 from etcdops.snapshot.verify import AGE, SnapshotInfo, verify_snapshot

@@ -12,7 +12,7 @@ from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.stores.choose import open_store
 from etcdops.cluster.health_gate import ask
 from etcdops.errors import OpsError
-from etcdops.etcd.cluster_health import cluster_id_of
+from etcdops.etcd.quorum_and_leader import cluster_id_of
 from etcdops.output import format_duration, format_size
 from etcdops.runs.run import Run
 

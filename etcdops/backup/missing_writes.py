@@ -22,8 +22,8 @@ from etcdops.backup.manifest import Manifest
 from etcdops.cluster import health_gate
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason, Refused
-from etcdops.etcd.cluster_health import Views, has_quorum, statuses_of
 from etcdops.etcd.etcdctl_output import EndpointStatus, View
+from etcdops.etcd.quorum_and_leader import Views, has_quorum, statuses_of
 from etcdops.hosts import script_report
 from etcdops.runs.local_record import LocalRecord
 from etcdops.runs.run import Run

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Literal
 
 from etcdops import paths
-from etcdops.etcd.cluster_health import Views
+from etcdops.etcd.quorum_and_leader import Views
 from etcdops.runs.run import Run
 
 

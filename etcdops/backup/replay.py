@@ -25,10 +25,10 @@ from etcdops.backup.take_snapshot import fetch, manifest_of
 from etcdops.cluster import compare_data, health_gate
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError, OpsError, Refused, Unhealthy, raise_local
-from etcdops.etcd.cluster_health import (
+from etcdops.etcd.cluster_health import different_clusters
+from etcdops.etcd.quorum_and_leader import (
     Views,
     cluster_id_of,
-    different_clusters,
     leader_last,
     statuses_of,
 )

@@ -12,8 +12,8 @@ from typing import Any
 
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import OpsError, Reason
-from etcdops.etcd.cluster_health import Views
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import Views
 from etcdops.output import format_duration
 
 # by which a backup may be late: as long as making it may take

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
+from pathlib import Path
 
 from etcdops.backup import find
 from etcdops.errors import OpsError
-from etcdops.etcd.key_format import on_one_line, parse_key, that_begins_with, to_text
+from etcdops.etcd.key_format import (
+    on_one_line,
+    parse_key,
+    that_begins_with,
+    to_text,
+)
 from etcdops.output import format_size
 from etcdops.runs.run import Run
-from etcdops.snapshot.read_keys import Usage, usage
+from etcdops.snapshot.read_keys import sized_revisions
 
 ROWS = 20
 
@@ -55,3 +61,29 @@ def _row(title: str, parts: Sequence[Usage]) -> tuple[str, ...]:
     keys = sum(part.keys for part in parts)
     revisions = sum(part.revisions for part in parts)
     return format_size(size), str(keys), str(revisions), title
+
+
+@dataclass(slots=True)
+class Usage:
+    """What some keys take in the database, their history included."""
+
+    keys: int = 0  # that exist now
+    revisions: int = 0
+    size: int = 0  # bytes
+
+
+def usage(path: Path, prefix: bytes) -> dict[bytes, Usage]:
+    """What the keys that begin with ``prefix`` take, by the next part of their names,
+    which ends with a slash."""
+    by_prefix: dict[bytes, Usage] = {}
+    for key, created, size in sized_revisions(path):
+        if not key.startswith(prefix):
+            continue
+        slash = key.find(b"/", len(prefix))
+        name = key if slash < 0 else key[: slash + 1]
+        used = by_prefix.setdefault(name, Usage())
+        used.keys += created
+        used.size += size
+        if size:
+            used.revisions += 1
+    return by_prefix

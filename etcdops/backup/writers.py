@@ -20,9 +20,9 @@ from etcdops.backup.find import Snapshot
 from etcdops.cluster import health_gate
 from etcdops.config.settings import Config
 from etcdops.errors import HostError
-from etcdops.etcd.cluster_health import leader_last
 from etcdops.etcd.credentials import ROOT
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.runs.run import Run
 from etcdops.snapshot.log_entries import (
     Request,

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from etcdops.answers import Answers
 from etcdops.cluster import health_gate
 from etcdops.errors import Reason, Unhealthy
-from etcdops.etcd.cluster_health import Views, quorum, statuses_of
 from etcdops.etcd.etcdctl_output import parse_hashkv
+from etcdops.etcd.quorum_and_leader import Views, quorum, statuses_of
 from etcdops.hosts import script_report
 from etcdops.hosts.run_etcdctl import run_client
 from etcdops.runs.run import Run

@@ -1,5 +1,5 @@
 """deploy; and its parts install, distribute and configure, which are tasks of their
-own. service.py has start.
+own. start_stop_restart.py has start.
 
 ``deploy`` lists the phases, and they follow in that order. What is done depends only on
 what the hosts report. So a run that was killed can be repeated, and ends in the same
@@ -26,8 +26,10 @@ from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import Rollback
 from etcdops.cluster.start_order import restart_hanging, start_members
 from etcdops.errors import Unhealthy
-from etcdops.etcd.cluster_health import check_health, hanging_members, leader_last
+from etcdops.etcd.cluster_health import check_health
+from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.etcd.why_down import changed_unit
+from etcdops.etcd.why_unhealthy import hanging_members
 from etcdops.hosts import desired, refusals, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts, gather, views_of
 from etcdops.hosts.resources import (

@@ -13,13 +13,10 @@ from typing import TypeVar
 from etcdops import paths
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
 from etcdops.etcd import etcdctl_output
-from etcdops.etcd.cluster_health import (
-    Views,
-    check_health,
-    is_without_quorum,
-    no_member,
-)
+from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import Views, is_without_quorum
+from etcdops.etcd.why_unhealthy import no_member
 from etcdops.hosts import script_report
 from etcdops.hosts.facts import (
     parse_answers,

@@ -8,9 +8,10 @@ from collections.abc import Collection, Mapping, Sequence
 
 from etcdops.cluster import health_gate
 from etcdops.errors import Reason, Refused, Unhealthy
-from etcdops.etcd import cluster_health
-from etcdops.etcd.cluster_health import Views, check_health
+from etcdops.etcd import cluster_health, quorum_and_leader, why_unhealthy
+from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import Views
 from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run
 
@@ -22,7 +23,7 @@ def move_leader(run: Run, to: str) -> None:
     if to:
         run.config.member(to)
     views = run.fleet.try_all(health_gate.ask)
-    leader = cluster_health.find_leader(views)
+    leader = quorum_and_leader.find_leader(views)
     if not leader:
         health = check_health(run.config.names, views)
         raise Unhealthy(
@@ -32,8 +33,8 @@ def move_leader(run: Run, to: str) -> None:
         run.ui.result(f"{leader} leads already")
         return
     target = to or successor(views, leader)
-    if target not in cluster_health.voters(views):
-        reason = cluster_health.why_unhealthy(target, views)
+    if target not in quorum_and_leader.voters(views):
+        reason = why_unhealthy.why_unhealthy(target, views)
         why = reason.message if reason else "it is still a learner"
         raise Refused(f"{target} cannot lead: {why}", hint="inv status")
     if run.plan_only([f"{leader}  etcdctl move-leader: {target} leads"]):
@@ -47,14 +48,14 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> float:
 
     Returns the seconds until every member that answers follows it.
     """
-    leader = cluster_health.find_leader(views)
+    leader = quorum_and_leader.find_leader(views)
     target = target or successor(views, leader)
-    id_ = cluster_health.voters(views)[target].member_id
+    id_ = quorum_and_leader.voters(views)[target].member_id
     began = time.monotonic()
     _request(run, views, leader, target, f"{id_:x}")
 
     def missing(now: Views) -> Sequence[Reason]:
-        statuses = cluster_health.statuses_of(now).values()
+        statuses = quorum_and_leader.statuses_of(now).values()
         waits = Reason(f"{target} is to lead, and not every member follows it")
         return [] if {status.leader for status in statuses} == {id_} else [waits]
 
@@ -85,7 +86,7 @@ def _request(
         now = health_gate.wait_until(
             run, lambda: run.fleet.try_all(health_gate.ask, names), _missing_leader
         )
-        leader = cluster_health.find_leader(now)
+        leader = quorum_and_leader.find_leader(now)
         if leader == target:
             return
         # without one here, a host that cannot be reached may lead
@@ -101,7 +102,7 @@ def _missing_leader(views: Views) -> Sequence[Reason]:
     """
     if reasons := list(cluster_health.without_one_leader(views)):
         return reasons
-    if views.errors or cluster_health.find_leader(views):
+    if views.errors or quorum_and_leader.find_leader(views):
         return []
     return [Reason("no member that can be reached leads")]
 
@@ -111,7 +112,7 @@ def successor(views: Mapping[str, View], leader: str) -> str:
     most entries."""
     applied = {
         name: status.applied
-        for name, status in cluster_health.voters(views).items()
+        for name, status in quorum_and_leader.voters(views).items()
         if name != leader
     }
     if not applied:

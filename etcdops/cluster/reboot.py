@@ -15,7 +15,8 @@ from etcdops.cluster import health_gate, without_hosts
 from etcdops.cluster.canary import running_canary
 from etcdops.cluster.rolling_restart import one_by_one, wait_until_safe
 from etcdops.errors import HostError, HostsFailed, Reason, Unhealthy, cause
-from etcdops.etcd.cluster_health import check_health, leader_last
+from etcdops.etcd.cluster_health import check_health
+from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.output import count

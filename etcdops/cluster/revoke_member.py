@@ -16,7 +16,7 @@ from pathlib import Path
 from etcdops import atomic_file, paths
 from etcdops.cluster import host_changes
 from etcdops.cluster.host_changes import Changes
-from etcdops.etcd.releases import ACCEPTS_REVOKED, known_bugs
+from etcdops.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
 from etcdops.hosts import refusals
 from etcdops.hosts.desired import REVOCATION_SETTINGS
 from etcdops.hosts.facts import Facts, HostFacts

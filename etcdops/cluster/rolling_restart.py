@@ -15,7 +15,7 @@ from etcdops import paths
 from etcdops.cluster import compare_data, health_gate, host_changes, leader
 from etcdops.cluster.host_changes import Changes
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy, cause
-from etcdops.etcd import cluster_health
+from etcdops.etcd import quorum_and_leader
 from etcdops.hosts import apply
 from etcdops.runs.run import Run
 
@@ -54,7 +54,7 @@ def one_by_one(
     views = health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
     compare_data.check_same(run, views)
     run.announce_restarts()
-    order = cluster_health.leader_last(names, views)
+    order = quorum_and_leader.leader_last(names, views)
     for at, name in enumerate(run.interrupts.one_by_one(order, done)):
         yield name, order[at + 1 :]
 
@@ -163,7 +163,7 @@ def wait_until_safe(run: Run, name: str) -> None:
     prevent a restart, because the restart may bring a larger one.
     """
     views = health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
-    unsafe = cluster_health.quorum_lost_without(run.config.names, views, name)
+    unsafe = quorum_and_leader.quorum_lost_without(run.config.names, views, name)
     if unsafe:  # all members are healthy here, so this is a cluster of two
         task = run.command.split()
         then = "the same command again"

@@ -26,7 +26,8 @@ from etcdops.cluster.rolling_restart import restart_all
 from etcdops.cluster.rotate_certs import look_at_cluster, send_certificates
 from etcdops.cluster.start_order import start_members
 from etcdops.errors import HostError, Refused
-from etcdops.etcd.cluster_health import check_health, leader_last
+from etcdops.etcd.cluster_health import check_health
+from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.facts import Facts, fingerprints, gather, views_of
 from etcdops.hosts.resources import File, diff

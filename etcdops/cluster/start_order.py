@@ -8,8 +8,8 @@ from collections.abc import Collection, Mapping
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed
-from etcdops.etcd.cluster_health import quorum
 from etcdops.etcd.messages import is_damage
+from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.hosts import apply
 from etcdops.runs.run import Run
 

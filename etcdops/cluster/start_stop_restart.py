@@ -23,14 +23,10 @@ from etcdops.cluster.start_order import (
     start_members,
 )
 from etcdops.errors import HostsFailed, Refused, Unhealthy
-from etcdops.etcd.cluster_health import (
-    Views,
-    check_health,
-    hanging_members,
-    leader_last,
-    quorum,
-)
+from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import Views, leader_last, quorum
+from etcdops.etcd.why_unhealthy import hanging_members
 from etcdops.hosts import apply, desired, refusals
 from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.output import count

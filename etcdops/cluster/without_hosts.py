@@ -11,7 +11,7 @@ from typing import Any
 
 from etcdops.answers import Answers
 from etcdops.errors import Refused, Unreachable
-from etcdops.etcd.cluster_health import may_stop_one, quorum
+from etcdops.etcd.quorum_and_leader import may_stop_one, quorum
 from etcdops.hosts.facts import Facts
 from etcdops.runs.run import Run
 

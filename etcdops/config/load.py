@@ -34,7 +34,7 @@ from etcdops.config.settings import (
 )
 from etcdops.config.types import certificate_name
 from etcdops.errors import UsageError
-from etcdops.etcd import flags
+from etcdops.etcd import flag_values, flags
 
 Location = tuple[int | str, ...]  # of a value in the file
 MISSING = "is missing"
@@ -416,7 +416,11 @@ def _wrong_setting(cluster: dict[str, Any], key: str, value: Any) -> str:
         if known and key not in known:
             meant = _suggest(key, known, "etcd --help lists all settings")
             return f"etcd {version} has no such setting; {meant}"
-    return flags.wrong_value(key, value) if isinstance(value, str | int | float) else ""
+    return (
+        flag_values.wrong_value(key, value)
+        if isinstance(value, str | int | float)
+        else ""
+    )
 
 
 def _mapping(node: dict[str, Any], key: str) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from etcdops import paths
 from etcdops.config import types
 from etcdops.errors import UsageError
 from etcdops.etcd.default_settings import default_settings
-from etcdops.etcd.flags import with_unit
+from etcdops.etcd.flag_values import with_unit
 from etcdops.etcd.releases import minor
 
 LOOPBACK = "127.0.0.1"

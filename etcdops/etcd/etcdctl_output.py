@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from etcdops.etcd import messages
-from etcdops.etcd.flags import milliseconds
+from etcdops.etcd.flag_values import milliseconds
 from etcdops.etcd.restore_state import NO_RESTORE, RestoreState
 from etcdops.etcd.why_down import ServiceFacts
 

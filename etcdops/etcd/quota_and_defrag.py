@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from etcdops.output import format_size
+from etcdops.output import MIB, format_size
 
-MIB = 1 << 20
 # for less, a defragmentation is not worth the time in which the member does not answer
 LEAST_GAIN = 100 * MIB
 RESERVE = 64 * MIB  # must stay free on the host's disk

@@ -11,13 +11,8 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from etcdops.errors import Refused, UsageError
-from etcdops.etcd.releases import (
-    NEWEST,
-    SUPPORTED_MINORS,
-    data_loss_bug,
-    minor,
-    parse_version,
-)
+from etcdops.etcd.known_bugs import data_loss_bug
+from etcdops.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
 
 # The oldest patch release from which a rolling upgrade to this minor release works.
 # From older ones to 3.6, removed members come back and voters become learners. From

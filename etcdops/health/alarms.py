@@ -6,13 +6,9 @@ from dataclasses import asdict
 
 from etcdops.cluster import health_gate
 from etcdops.errors import Unhealthy
-from etcdops.etcd.cluster_health import (
-    Views,
-    no_member,
-    raised_alarms,
-    statuses_of,
-)
 from etcdops.etcd.etcdctl_output import Alarm
+from etcdops.etcd.quorum_and_leader import Views, raised_alarms, statuses_of
+from etcdops.etcd.why_unhealthy import no_member
 from etcdops.runs.run import Run
 
 

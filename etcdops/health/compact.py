@@ -7,7 +7,7 @@ import time
 
 from etcdops.cluster import health_gate
 from etcdops.errors import UsageError
-from etcdops.etcd import cluster_health, messages
+from etcdops.etcd import messages, quorum_and_leader, why_unhealthy
 from etcdops.hosts.run_etcdctl import GRACE, EtcdctlFailed, run_client
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
@@ -33,11 +33,11 @@ def compact(run: Run, keep: int) -> None:
     if keep < 0:
         raise UsageError("--keep is a number of revisions, 0 or more")
     views = run.fleet.try_all(health_gate.ask_ignoring_nospace)
-    voters = cluster_health.voters(views)
+    voters = quorum_and_leader.voters(views)
     if not voters:
         if not views:
             views.raise_errors()
-        raise cluster_health.no_member("can commit", views)
+        raise why_unhealthy.no_member("can commit", views)
     name = max(voters, key=lambda name: voters[name].revision)
     revision = voters[name].revision
     target = revision - keep
@@ -89,7 +89,7 @@ def _wait_until_dropped(run: Run, names: list[str]) -> None:
             views = run.fleet.try_all(health_gate.ask, names)
             used = {
                 name: status.db_in_use
-                for name, status in cluster_health.statuses_of(views).items()
+                for name, status in quorum_and_leader.statuses_of(views).items()
             }
             if last is not None and all(
                 used[name] >= last.get(name, 0) - NOISE for name in used

@@ -14,17 +14,13 @@ from etcdops import paths
 from etcdops.cluster import health_gate, leader
 from etcdops.errors import OpsError, Refused
 from etcdops.etcd import messages
-from etcdops.etcd.cluster_health import (
-    check_health,
-    leader_last,
-    quorum,
-    without_quorum,
-)
+from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
-from etcdops.etcd.quota_and_defrag import MIB, DatabaseSize, quota
+from etcdops.etcd.quorum_and_leader import leader_last, quorum, without_quorum
+from etcdops.etcd.quota_and_defrag import DatabaseSize, quota
 from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.hosts.run_etcdctl import EtcdctlFailed, etcdctl
-from etcdops.output import format_size
+from etcdops.output import MIB, format_size
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 

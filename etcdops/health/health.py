@@ -6,11 +6,9 @@ from collections.abc import Sequence
 
 from etcdops.cluster import health_gate
 from etcdops.errors import Reason, Unhealthy, join_reasons
-from etcdops.etcd.cluster_health import (
-    Views,
-    why_unhealthy,
-)
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import Views
+from etcdops.etcd.why_unhealthy import why_unhealthy
 from etcdops.runs.run import Run
 
 YES_NO = {True: "yes", False: "no"}

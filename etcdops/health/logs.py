@@ -10,7 +10,7 @@ from functools import partial
 from operator import itemgetter
 
 from etcdops import paths
-from etcdops.backup import moment
+from etcdops.backup import typed_times
 from etcdops.errors import UsageError
 from etcdops.runs.run import Run
 from etcdops.ssh import Host, by_line, endless_input
@@ -59,7 +59,7 @@ def logs(
     names = members or run.names
     begin = "@0"
     if since:
-        time = moment.parse_since(run, since, names)
+        time = typed_times.parse_since(run, since, names)
         begin = f"@{time.timestamp():.0f}"
     if follow:
         which = f"--since={begin}" if since else f"--lines={lines}"

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from etcdops.cluster import health_gate
-from etcdops.etcd.cluster_health import check_health, no_member
+from etcdops.etcd.cluster_health import check_health
+from etcdops.etcd.why_unhealthy import no_member
 from etcdops.health.health import raise_errors
 from etcdops.runs.run import Run
 

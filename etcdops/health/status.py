@@ -22,18 +22,18 @@ from etcdops.config.settings import Member
 from etcdops.errors import Reason, UsageError
 from etcdops.etcd import quota_and_defrag, restore_state
 from etcdops.etcd.cluster_health import (
-    OLDER,
-    Views,
     check_health,
     different_clusters,
-    has_quorum,
-    is_no_member,
-    is_without_quorum,
-    statuses_of,
     unfinished_downgrade,
-    why_unhealthy,
 )
 from etcdops.etcd.etcdctl_output import NOSPACE, View
+from etcdops.etcd.quorum_and_leader import (
+    Views,
+    has_quorum,
+    is_without_quorum,
+    statuses_of,
+)
+from etcdops.etcd.why_unhealthy import OLDER, is_no_member, why_unhealthy
 from etcdops.health.health import YES_NO, raise_errors
 from etcdops.hosts import refusals, tls_stage
 from etcdops.hosts.facts import read_facts

@@ -17,14 +17,14 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.backup import moment
+from etcdops.backup import moment, typed_times
 from etcdops.backup.writers import Writer, followers_first, kind_of, member_names
 from etcdops.cluster import health_gate
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, OpsError
-from etcdops.etcd.cluster_health import no_member
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.key_format import on_one_line, parse_key, to_text
+from etcdops.etcd.why_unhealthy import no_member
 from etcdops.health import slow_requests
 from etcdops.hosts import script_report
 from etcdops.output import format_size
@@ -62,7 +62,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     had to wait."""
     start = parse_key(prefix, in_hex)
     views = run.fleet.try_all(health_gate.ask)
-    wanted = moment.parse_time(since, run.now(), "--since")
+    wanted = typed_times.parse_time(since, run.now(), "--since")
     reader, report = _sum_log(run, views, wanted, start)
     reached = script_report.values(report)["since"]
     members = member_names(views)
@@ -171,7 +171,7 @@ def _how_far(reader: str, reached: str, wanted: datetime) -> str:
             " was; inv deploy lets it do so, for a container inv snapshot.schedule"
         )
     begin = datetime.fromisoformat(reached)
-    shown = f"since {moment.show(begin)}"
+    shown = f"since {typed_times.show(begin)}"
     if begin - wanted > moment.MAX_GAP:
         return f"{shown}: the log of {reader} or its newest gigabyte begins there"
     return shown

@@ -402,13 +402,14 @@ def query(
         f"NAMES='{' '.join(host.dns_names)}' FOLDER='{member.data_folder}' "
         f"LOG='{member.log_folder}' {head}"
     )
+    scripts = paths.parts("data-folder", "wants-reboot", "host-facts", *also)
     script = partial(
         host.run_with_credentials,
         status_script("health status members"),
         paths.DATA_DIR,
         *MANAGED_PATHS,
         *more,
-        before=f"{variables}\n{paths.parts('data-folder', 'host-facts', *also)}",
+        before=f"{variables}\n{scripts}",
     )
     # connect first, so that this time does not count as a difference of the clocks
     host.open()

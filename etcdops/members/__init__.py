@@ -1,1 +1,1 @@
-"""Add, remove, replace and move members, and turn etcd's authentication on and off."""
+"""Add, remove, replace and move members."""

@@ -16,8 +16,9 @@ from etcdops.config.edit_config import Edit
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Member
 from etcdops.errors import HostsFailed, Refused, UsageError
-from etcdops.etcd.cluster_health import check_health, without_quorum
+from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import without_quorum
 from etcdops.members import member_list
 from etcdops.members.join import Join
 from etcdops.members.member_list import Survey

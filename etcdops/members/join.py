@@ -23,7 +23,7 @@ from etcdops.config.types import HostPort
 from etcdops.errors import HostError, OpsError, cause
 from etcdops.etcd import messages
 from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus
-from etcdops.etcd.releases import known_bugs
+from etcdops.etcd.known_bugs import known_bugs
 from etcdops.hosts import apply, desired, refusals, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts, gather
 from etcdops.hosts.resources import Change, Enabled, diff

@@ -22,9 +22,10 @@ from etcdops.cluster.host_changes import Changes
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Config, Member
 from etcdops.errors import HostError, Reason, Refused
-from etcdops.etcd import cluster_health, messages
-from etcdops.etcd.cluster_health import Views, check_health, quorum
+from etcdops.etcd import cluster_health, messages, quorum_and_leader, why_unhealthy
+from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import ClusterMember, View
+from etcdops.etcd.quorum_and_leader import Views, quorum
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.facts import (
     Facts,
@@ -159,7 +160,7 @@ def look(run: Run, changed: str) -> Survey:
             f"no other member can commit, so the membership cannot change: {health}",
             hint="inv status; if most members are lost for good: inv recover",
         )
-    if cluster_health.is_corrupt(views):
+    if quorum_and_leader.is_corrupt(views):
         _check_same_data(run, changed)
     return survey
 
@@ -283,7 +284,7 @@ def wait_until_known(
 
     def missing(views: Views) -> Sequence[Reason]:
         reasons = [
-            *cluster_health.unhealthy_members(views),
+            *why_unhealthy.unhealthy_members(views),
             *cluster_health.without_one_leader(views),
         ]
         known = [is_done(view.members or ()) for view in views.values()]
@@ -311,7 +312,7 @@ def handover(run: Run, name: str, *, leads: bool) -> Step:
 
     def hand_over() -> None:
         views = run.fleet.try_all(health_gate.ask)
-        if cluster_health.find_leader(views) == name:
+        if quorum_and_leader.find_leader(views) == name:
             successor = leader.successor(views, name)
             run.ui.step(f"Hand the lead to {successor}")
             leader.hand_over(run, views, successor)

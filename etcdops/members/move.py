@@ -21,8 +21,8 @@ from etcdops.config.load import member_from_options
 from etcdops.config.settings import Member
 from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
-from etcdops.etcd.cluster_health import quorum
 from etcdops.etcd.etcdctl_output import ClusterMember
+from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.hosts import desired, refusals, script_report
 from etcdops.hosts.facts import Facts, HostFacts, gather, views_of
 from etcdops.hosts.resources import Change, diff

@@ -15,8 +15,8 @@ from etcdops.config import edit_config
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Config
 from etcdops.errors import Refused, UsageError
-from etcdops.etcd.cluster_health import quorum
 from etcdops.etcd.etcdctl_output import ClusterMember
+from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.members import clean_host, member_list
 from etcdops.output import count

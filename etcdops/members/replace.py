@@ -19,7 +19,7 @@ from etcdops.config.load import member_from_options
 from etcdops.config.settings import Member
 from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
-from etcdops.etcd import cluster_health
+from etcdops.etcd import why_unhealthy
 from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.etcd.releases import adds_members_only_if_all_run
 from etcdops.hosts import refusals
@@ -289,7 +289,7 @@ def _replace(plan: Replacement) -> None:
         )
         return
     others = join.survey.views.without([join.name])
-    for reason in cluster_health.unhealthy_members(others):
+    for reason in why_unhealthy.unhealthy_members(others):
         run.ui.warn(f"another member is not healthy: {reason}")
     member_list.warn_of_silent_hosts(run, join.survey.facts)
     if not plan.keeps_keys:

@@ -9,7 +9,8 @@ from etcdops.backup import create, moment, replay
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.latest import newer_on_hosts
 from etcdops.errors import Refused
-from etcdops.etcd.cluster_health import RAISED, Views, statuses_of
+from etcdops.etcd.cluster_health import RAISED
+from etcdops.etcd.quorum_and_leader import Views, statuses_of
 
 
 def find_moment(

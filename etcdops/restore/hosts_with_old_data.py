@@ -10,8 +10,8 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed, Refused, Unreachable
-from etcdops.etcd.cluster_health import leader_last, quorum, statuses_of
 from etcdops.etcd.etcdctl_output import EndpointStatus
+from etcdops.etcd.quorum_and_leader import leader_last, quorum, statuses_of
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, gather, read_facts, views_of

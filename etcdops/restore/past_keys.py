@@ -11,7 +11,7 @@ from itertools import takewhile
 from pathlib import Path
 
 from etcdops.atomic_file import file_errors
-from etcdops.backup import find, moment
+from etcdops.backup import find, typed_times
 from etcdops.backup.changes import ROWS, ways_back
 from etcdops.backup.find import Snapshot
 from etcdops.cluster import health_gate
@@ -25,7 +25,7 @@ from etcdops.etcd.key_format import (
     parse_key,
     range_end,
 )
-from etcdops.etcd.quota_and_defrag import MIB
+from etcdops.output import MIB
 from etcdops.restore.find_moment import find_moment
 from etcdops.runs.run import Run
 from etcdops.snapshot.change_groups import group, worst
@@ -45,7 +45,7 @@ def get_at(
     began with ``key``. ``revision`` must be 0: it excludes a time."""
     name = parse_key(key, in_hex)
     run.fleet.try_all(health_gate.ask)  # they tell the time
-    wanted = moment.parse(at, str(revision) if revision else None, run.now())
+    wanted = typed_times.parse(at, str(revision) if revision else None, run.now())
     id_ = KeyClient(run).cluster_id()
     source, keys, _ = read_backup(run, id_, "", wanted, name)
     if prefix:

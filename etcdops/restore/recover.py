@@ -31,7 +31,7 @@ from etcdops.errors import (
     Unreachable,
     raise_local,
 )
-from etcdops.etcd.cluster_health import quorum
+from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import gather
 from etcdops.restore import hosts_with_old_data, on_host, swap_data

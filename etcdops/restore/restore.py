@@ -12,12 +12,12 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.backup import backups_on_hosts, create, find, moment
+from etcdops.backup import backups_on_hosts, create, find, typed_times
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.latest import describe_age
 from etcdops.cluster import auth_state, certificates
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
-from etcdops.etcd import cluster_health
+from etcdops.etcd import quorum_and_leader
 from etcdops.hosts import connected_clients, refusals
 from etcdops.hosts.facts import read_facts, views_of
 from etcdops.output import count, format_size
@@ -68,13 +68,13 @@ def restore(
     history of a snapshot. Then ``which`` may be None.
     """
     which = find.named(which)
-    if at is None and moment.is_time(which) and not Path(which).exists():
+    if at is None and typed_times.is_time(which) and not Path(which).exists():
         which, at = "", which
     # a mistake in it is said before the hosts are asked for their time
-    moment.parse(at, revision, None)
+    typed_times.parse(at, revision, None)
     old = hosts_with_old_data.read(run)
     _refuse_other_time(old, at)
-    wanted = moment.parse(at, revision, run.now())
+    wanted = typed_times.parse(at, revision, run.now())
     finished = _finish_interrupted(run, old)
     if finished and run.dry_run:
         return
@@ -109,7 +109,7 @@ def restore(
 def _refuse_other_time(old: OldCluster, at: str | None) -> None:
     """``UsageError`` if the same command means another moment than it did when it was
     cut short."""
-    if old.unfinished_swap and at and moment.AGO.fullmatch(at.strip()):
+    if old.unfinished_swap and at and typed_times.AGO.fullmatch(at.strip()):
         raise UsageError(
             f"restore {old.unfinished_swap} was cut short, and --at={at} means a later"
             " time now than it did then",
@@ -285,7 +285,7 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
         # stop the restore.
         healthy = any(
             view.can_commit for view in views.values()
-        ) and not cluster_health.is_corrupt(views)
+        ) and not quorum_and_leader.is_corrupt(views)
         try:
             if healthy:
                 manifest = create.snapshot_cluster(run, views, path)

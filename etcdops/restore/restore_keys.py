@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from etcdops.backup import find, moment
+from etcdops.backup import find, typed_times
 from etcdops.cluster import health_gate
 from etcdops.cluster.key_tasks import KeyClient
 from etcdops.errors import HostsFailed, OpsError, UsageError, extended
@@ -97,7 +97,7 @@ def restore_keys(
     target = parse_key(to, in_hex) if to else start
     if at:
         run.fleet.try_all(health_gate.ask)  # they tell the time
-    wanted = moment.parse(at, revision, run.now())
+    wanted = typed_times.parse(at, revision, run.now())
     client = KeyClient(run)
     old, elsewhere = None, ELSEWHERE
     if isinstance(wanted, int) and not snapshot:

@@ -22,14 +22,10 @@ from etcdops.backup.manifest import Manifest, check_restored_data
 from etcdops.cluster import compare_data, health_gate, host_changes
 from etcdops.cluster.start_order import start_members
 from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
-from etcdops.etcd.cluster_health import (
-    Views,
-    statuses_of,
-    why_unhealthy,
-    without_quorum,
-)
 from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import Views, statuses_of, without_quorum
+from etcdops.etcd.why_unhealthy import why_unhealthy
 from etcdops.hosts import desired, tls_stage
 from etcdops.hosts.facts import Facts
 from etcdops.hosts.resources import (

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.etcd.key_format import KeyValue
@@ -58,41 +57,15 @@ def parse(revision: int, data: bytes) -> KeyValue:
     return KeyValue(key, value, revision, lease, version)
 
 
-@dataclass(slots=True)
-class Usage:
-    """What some keys take in the database, their history included."""
-
-    keys: int = 0  # that exist now
-    revisions: int = 0
-    size: int = 0  # bytes
-
-
 def count_keys(path: Path) -> int:
     """The number of live keys in a verified snapshot.
 
     Takes about 2 s for a million revisions.
     """
-    return sum(created for _, created, _ in _revisions(path))
+    return sum(created for _, created, _ in sized_revisions(path))
 
 
-def usage(path: Path, prefix: bytes) -> dict[bytes, Usage]:
-    """What the keys that begin with ``prefix`` take, by the next part of their names,
-    which ends with a slash."""
-    by_prefix: dict[bytes, Usage] = {}
-    for key, created, size in _revisions(path):
-        if not key.startswith(prefix):
-            continue
-        slash = key.find(b"/", len(prefix))
-        name = key if slash < 0 else key[: slash + 1]
-        used = by_prefix.setdefault(name, Usage())
-        used.keys += created
-        used.size += size
-        if size:
-            used.revisions += 1
-    return by_prefix
-
-
-def _revisions(path: Path) -> Iterator[tuple[bytes, int, int]]:
+def sized_revisions(path: Path) -> Iterator[tuple[bytes, int, int]]:
     """For each revision: its key, whether it creates (1) or deletes (-1) the key, and
     its size in bytes."""
     with Database(path) as db:

@@ -26,11 +26,12 @@ from etcdops.config import edit_config
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, Reason, Refused
-from etcdops.etcd import cluster_health
-from etcdops.etcd.cluster_health import Views, check_health
+from etcdops.etcd import quorum_and_leader
+from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
-from etcdops.etcd.flags import Translation, translate_flags
+from etcdops.etcd.quorum_and_leader import Views
 from etcdops.etcd.releases import minor
+from etcdops.etcd.translate_settings import Translation, translate_flags
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts import apply, desired, refusals
 from etcdops.hosts.facts import Facts, gather
@@ -213,7 +214,7 @@ class RollingUpgrade:
         run = self.run
         step = self.step
         if due and (
-            unsafe := cluster_health.quorum_lost_without(
+            unsafe := quorum_and_leader.quorum_lost_without(
                 run.config.names, views, due[0]
             )
         ):
@@ -236,7 +237,9 @@ class RollingUpgrade:
         if minor(step.end) == "3.6":
             refusals.refuse(raft_log.members_with_v2_data(run))
         if minor(step.end) in {"3.6", "3.7"}:
-            ids = {status.member_id for status in cluster_health.voters(views).values()}
+            ids = {
+                status.member_id for status in quorum_and_leader.voters(views).values()
+            }
             refusals.refuse(raft_log.members_noted_as_removed(run, ids))
 
     def _enable_downgrade(self) -> None:
@@ -244,7 +247,7 @@ class RollingUpgrade:
         run = self.run
         old = minor(self.step.start)
         new = minor(self.step.end)
-        statuses = cluster_health.voters(run.fleet.try_all(health_gate.ask))
+        statuses = quorum_and_leader.voters(run.fleet.try_all(health_gate.ask))
         if any(minor(status.version) == new for status in statuses.values()):
             return  # some members have the older release already
         if not any(status.downgrade for status in statuses.values()):
@@ -258,7 +261,7 @@ class RollingUpgrade:
         def missing(views: Views) -> Sequence[Reason]:
             return [
                 Reason(f"storage version is still {status.storage}", host=name)
-                for name, status in cluster_health.voters(views).items()
+                for name, status in quorum_and_leader.voters(views).items()
                 if status.storage != wanted
             ]
 
@@ -380,7 +383,7 @@ class RollingUpgrade:
 
 
 def _pending_downgrades(views: Views) -> Sequence[Reason]:
-    statuses = cluster_health.voters(views).items()
+    statuses = quorum_and_leader.voters(views).items()
     return [
         Reason(f"the downgrade to {status.downgrade} is not finished", host=name)
         for name, status in statuses

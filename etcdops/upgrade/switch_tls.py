@@ -32,7 +32,8 @@ from etcdops.cluster.rolling_restart import (
 )
 from etcdops.config import edit_config
 from etcdops.errors import Refused
-from etcdops.etcd.cluster_health import check_health, leader_last
+from etcdops.etcd.cluster_health import check_health
+from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.hosts import desired, refusals, tls_stage
 from etcdops.hosts.facts import HostFacts, gather, views_of
 from etcdops.hosts.resources import Change, diff

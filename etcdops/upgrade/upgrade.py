@@ -18,14 +18,9 @@ from etcdops.cluster.start_stop_restart import require_running
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.etcd import cluster_health
-from etcdops.etcd.releases import (
-    NEWEST,
-    SUPPORTED_MINORS,
-    known_bugs,
-    minor,
-    parse_version,
-)
+from etcdops.etcd import quorum_and_leader
+from etcdops.etcd.known_bugs import known_bugs
+from etcdops.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
 from etcdops.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, gather, views_of
@@ -284,10 +279,10 @@ def _document(config: Config, step: VersionStep) -> dict[str, Any]:
     }
 
 
-def _downgrade_to_cancel(views: cluster_health.Views, target: str) -> str:
+def _downgrade_to_cancel(views: quorum_and_leader.Views, target: str) -> str:
     """An enabled downgrade to another minor than ``target``: until it is cancelled, the
     cluster keeps its version."""
-    voters = cluster_health.voters(views).values()
+    voters = quorum_and_leader.voters(views).values()
     enabled = {status.downgrade for status in voters if status.downgrade}
     if minor(target) in map(minor, enabled):
         return ""
@@ -300,7 +295,7 @@ def _cancel_downgrade(run: Run, target: str) -> str:
     enabled = _downgrade_to_cancel(views, target)
     if enabled:
         run.ui.step(f"Cancel the downgrade to {enabled}")
-        statuses = cluster_health.voters(views)
+        statuses = quorum_and_leader.voters(views)
         # etcd before 3.6 cannot do it
         newest = max(statuses, key=lambda name: parse_version(statuses[name].version))
         run_downgrade(run, newest, "cancel")

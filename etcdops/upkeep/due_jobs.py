@@ -25,7 +25,7 @@ from etcdops.clients import certificate
 from etcdops.cluster import deploy
 from etcdops.config.settings import KeepSection
 from etcdops.errors import Refused, Unhealthy
-from etcdops.etcd.cluster_health import cluster_id_of, is_corrupt
+from etcdops.etcd.quorum_and_leader import cluster_id_of, is_corrupt
 from etcdops.etcd.quota_and_defrag import NEARLY_FULL, too_full
 from etcdops.health import checkup
 from etcdops.health.checkup import Checkup

@@ -19,7 +19,8 @@ import pytest
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.backup import fetch_file
-from etcdops.backup.stores.folder import FolderStore, workspace
+from etcdops.backup.stores.folder import FolderStore
+from etcdops.backup.workspace import workspace
 from etcdops.errors import OpsError
 from etcdops.runs.history import past_run
 from etcdops.runs.record import RunRecord

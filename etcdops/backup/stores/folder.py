@@ -1,5 +1,4 @@
-"""A store in a folder of this machine, and the private folder in which each run
-prepares its files."""
+"""A store in a folder of this machine."""
 
 from __future__ import annotations
 
@@ -7,21 +6,18 @@ import errno
 import os
 import shutil
 import sys
-import tempfile
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from etcdops import atomic_file
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup.manifest import FILE_NAME, Manifest
 from etcdops.backup.stores.store import Store, checked, part_of, sha256
-from etcdops.config.settings import Config
+from etcdops.backup.workspace import LOCK_TIMEOUT
 from etcdops.errors import OpsError
 from etcdops.output import Progress
 
-WORKSPACE = ".work-"
-LOCK_TIMEOUT = 60.0  # seconds; another run may be copying its backup to this disk
 # vfat; CIFS; exFAT on macOS, where this is another number; sshfs; one mount in another
 NO_HARD_LINKS = (
     errno.EPERM,
@@ -30,63 +26,6 @@ NO_HARD_LINKS = (
     errno.ENOSYS,
     errno.EXDEV,
 )
-
-
-def workspace_for(config: Config) -> AbstractContextManager[Path]:
-    """The workspace of a run: on the disk of the backups, because it may need as much
-    room as they do.
-
-    If backups are encrypted, others may read that disk, or it is a synced folder. Then
-    it is beside config.yaml.
-    """
-    folder = config.resolve(config.backup.dir)
-    if config.backup.age:
-        # a plain snapshot of a run that was killed before backup.age was set
-        _delete_unused(folder)
-        folder = config.resolve(".etcdops/work")
-    return workspace(folder)
-
-
-@contextmanager
-def workspace(folder: Path) -> Iterator[Path]:
-    """A private folder in ``folder`` for one run, deleted afterwards.
-
-    Those of killed runs are deleted now.
-    """
-    atomic_file.secret_folder(folder)
-    _delete_unused(folder)
-    with ExitStack() as lock:
-        own = _new_folder(folder, lock)
-        try:
-            yield own
-        finally:
-            shutil.rmtree(own, ignore_errors=True)
-
-
-def _delete_unused(folder: Path) -> None:
-    for old in folder.glob(f"{WORKSPACE}*"):
-        # a run that is alive holds the lock
-        with suppress(OpsError), atomic_file.locked(old, 0):
-            shutil.rmtree(old, ignore_errors=True)
-
-
-def _new_folder(folder: Path, lock: ExitStack) -> Path:
-    """A new private folder in ``folder``, locked until ``lock`` is closed.
-
-    Until it is locked, another run may take it for one of a killed run and delete it.
-    Then the next one is tried.
-    """
-    while True:
-        with file_errors(folder):
-            own = Path(tempfile.mkdtemp(prefix=WORKSPACE, dir=folder))
-        try:
-            lock.enter_context(atomic_file.locked(own, LOCK_TIMEOUT))
-        except OpsError:
-            if own.exists():
-                own.rmdir()
-                raise
-        if own.exists():
-            return own
 
 
 def keep(path: Path, store: Path, work: Path) -> Path:

@@ -15,13 +15,17 @@ from invoke.tasks import Task
 from etcdops.cli.tasks import (
     access,
     backup,
+    certificates,
     client,
     cluster,
     health,
     keys,
     lab,
     members,
+    monitoring,
+    restore,
     snapshot,
+    space,
     upgrade,
     upkeep,
 )
@@ -69,7 +73,19 @@ class Tasks(Collection):
         return super().task_with_config(name)
 
 
-MODULES = (cluster, health, members, access, keys, backup, upgrade)
+MODULES = (
+    cluster,
+    health,
+    members,
+    access,
+    certificates,
+    keys,
+    backup,
+    restore,
+    space,
+    monitoring,
+    upgrade,
+)
 ns = Tasks(
     *(
         task

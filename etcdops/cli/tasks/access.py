@@ -5,18 +5,6 @@ from __future__ import annotations
 from etcdops.cli.task import Run, task
 
 
-@task("json", help={"days": "Only those that end within so many days [all]"})
-def certs(run: Run, days: int = 0) -> None:
-    """Show until when each certificate is valid.
-
-    Those in pki.dir: of the CAs, the members, the applications and yours. inv doctor
-    also looks at those on the hosts.
-    """
-    from etcdops.health.certs import certs
-
-    certs(run, days)
-
-
 @task("dry_run", "yes")
 def auth_enable(run: Run) -> None:
     """Turn on etcd's authentication (users and roles).

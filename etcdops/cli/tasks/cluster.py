@@ -1,5 +1,4 @@
-"""The guide's own steps, from a certificate authority to a cluster that runs; and new
-certificates while it serves."""
+"""Describe a cluster, deploy it, and start and stop its members."""
 
 from __future__ import annotations
 
@@ -48,38 +47,6 @@ def config(run: Run, key: str, value: str, dry_run: bool = False) -> None:
     following = change_as_typed(run.config, key, value, only_check=dry_run)
     state = "would be" if dry_run else "is now"
     run.ui.result(f"{key} {state} {value}{following}")
-
-
-@task("dry_run")
-def gen_ca(run: Run) -> None:
-    """Create the certificate authorities (CAs).
-
-    One signs the certificates of servers and clients (ca.pem), one those that
-    members show each other (peer-ca.pem). Both are in pki.dir. Existing ones are
-    kept. To use a CA of your own, put its ca.pem and ca-key.pem there first. No
-    host is touched.
-    """
-    from etcdops.cluster.certificates import gen_ca
-
-    gen_ca(run)
-
-
-@task(
-    "dry_run",
-    help={
-        "requests": "Write signing requests instead, for a CA whose key is not here."
-    },
-)
-def gen_server_cert(run: Run, requests: bool = False) -> None:
-    """Create the certificates of the members.
-
-    In pki.dir: certificates for each member, and a client certificate for you.
-    Valid ones are kept, and those that expire soon are renewed. No host is
-    touched.
-    """
-    from etcdops.cluster.certificates import gen_server_cert
-
-    gen_server_cert(run, only_requests=requests)
 
 
 @task("dry_run", "without")
@@ -261,34 +228,3 @@ def adopt(run: Run, hosts: str = "", name: str = "") -> None:
     from etcdops.cluster.adopt.adopt import adopt
 
     adopt(run, hosts, name)
-
-
-@task("dry_run", "without")
-def rotate_certs(run: Run) -> None:
-    """Replace the certificates of all members, without a restart.
-
-    Every member gets new certificates, and so do you, even if the old ones have
-    expired. Applications have inv client.renew. Then it checks on both ports of
-    every member that the new ones are in use. If a run was killed, run the same
-    command again.
-    """
-    from etcdops.cluster.rotate_certs import rotate_certs
-
-    rotate_certs(run)
-
-
-@task("dry_run", "json", "yes", canary=True)
-def rotate_ca(run: Run) -> None:
-    """Replace the CAs while clients go on writing.
-
-    1. Every member trusts the old and the new CAs.
-    2. Every member gets certificates of the new CAs.
-    3. Every member trusts only the new CAs.
-
-    Members restart one at a time. The command asks before a step that locks out
-    clients without a new CA or certificate. If a run was killed, run the same
-    command again; inv status shows the stage that it has reached.
-    """
-    from etcdops.cluster.rotate_ca import rotate_ca
-
-    rotate_ca(run)

@@ -1,4 +1,4 @@
-"""How the cluster is, what watches it, and the space that its databases take."""
+"""How the cluster is, and what has happened to it."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def check(run: Run) -> None:
     half a megabyte on each host and deletes it again. The exit code is 5 if
     something needs care.
     """
-    from etcdops.health.doctor import check
+    from etcdops.health.check_hosts import check
 
     check(run)
 
@@ -145,36 +145,6 @@ def alarms(run: Run) -> None:
     from etcdops.health.alarms import alarms
 
     alarms(run)
-
-
-@task(help={"dir": "The folder to write [monitoring]"})
-def monitoring(run: Run, dir: str = "") -> None:
-    """Write alerts and a dashboard for Prometheus.
-
-    The folder has the members as targets, alert rules with their tests, a
-    dashboard, and a README that says where each file goes. With TLS, Prometheus
-    gets a client certificate of its own. Run it again after a change of members.
-    No host is touched.
-    """
-    from etcdops.monitoring.prometheus_files import write_monitoring
-
-    write_monitoring(run, dir)
-
-
-@task("dry_run", help={"remove": "Remove it from every host again."})
-def export_metrics(run: Run, remove: bool = False) -> None:
-    """Let the members export what etcd does not know.
-
-    A timer on each host writes a file for node-exporter every minute: when
-    certificates expire, backups, alarms, and whether etcd can start. The alerts of
-    inv monitoring use it. Needs node-exporter on the hosts.
-    """
-    from etcdops.monitoring import export_metrics
-
-    if remove:
-        export_metrics.remove(run)
-    else:
-        export_metrics.install(run)
 
 
 @task("json")
@@ -226,57 +196,8 @@ def history(
 
     Reads the records in .etcdops/runs beside config.yaml, and asks no host.
     """
-    from etcdops.backup import moment
+    from etcdops.backup import typed_times
     from etcdops.runs.history import history
 
-    begin = moment.parse_time(since, run.now(), "--since") if since else None
+    begin = typed_times.parse_time(since, run.now(), "--since") if since else None
     history(run, which, limit, begin, calls=calls)
-
-
-@task(
-    "dry_run",
-    help={
-        "member": "Only this member [all]",
-        "force": "Do it even if there is little to free.",
-    },
-)
-def defrag(run: Run, member: str = "", force: bool = False) -> None:
-    """Make the database files smaller, one member at a time.
-
-    A member does not answer while its file is rewritten, so this is only done if
-    less than half of the file is in use and more than 100 MiB can be freed, or if
-    the quota is nearly full. The leader comes last, after another member has taken
-    the lead.
-    """
-    from etcdops.health.defrag import defrag
-
-    defrag(run, run.config.name_of(member), force=force)
-
-
-@task(
-    "dry_run",
-    help={"keep": "How many of the newest revisions to keep [1000]"},
-)
-def compact(run: Run, keep: int = 1000) -> None:
-    """Delete old revisions of the keys; current values stay.
-
-    A watcher that is further behind has to read everything again. The database
-    files do not get smaller: run inv defrag for that.
-    """
-    from etcdops.health.compact import compact
-
-    compact(run, keep)
-
-
-@task("dry_run")
-def space(run: Run) -> None:
-    """Show database sizes; if the quota is full, make room.
-
-    If more than 80 % of the quota is used, or the alarm NOSPACE is raised, it makes
-    a backup, deletes all old revisions (current values stay), and defragments every
-    member, without a question. If there is enough space then, it ends the alarm and
-    tests that every member accepts writes.
-    """
-    from etcdops.health.space import space
-
-    space(run)

@@ -22,9 +22,9 @@ from etcdops.cluster.adopt.running_etcd import (
 )
 from etcdops.config.settings import MANAGED_SETTINGS, Config, Member
 from etcdops.config.types import ANY, HostPort
-from etcdops.etcd import flags
+from etcdops.etcd import flag_values
 from etcdops.etcd.default_settings import default_settings
-from etcdops.etcd.releases import data_loss_bug
+from etcdops.etcd.known_bugs import data_loss_bug
 
 # Settings of a unit that the unit of etcdops has, too, with its own value. What is in
 # Environment is compared by itself.
@@ -108,7 +108,7 @@ def _settings(
     for name, value in member.settings.values.items():
         common = most_common(members, name)
         configured = config.cluster.settings.get(name, common)
-        wanted = as_flag(flags.with_unit(name, configured))
+        wanted = as_flag(flag_values.with_unit(name, configured))
         why = why_dropped(name, value, member.version)
         if not why and value != wanted and not MANAGED_SETTINGS.fullmatch(name):
             why = f"config.yaml has {wanted}"

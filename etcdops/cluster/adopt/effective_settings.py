@@ -19,7 +19,8 @@ from ruamel.yaml.error import YAMLError
 from etcdops.config.load import new_reader
 from etcdops.config.settings import MANAGED_SETTINGS
 from etcdops.etcd import flags
-from etcdops.etcd.flags import duration_from_file, shown
+from etcdops.etcd.flag_values import duration_from_file
+from etcdops.etcd.flags import shown
 
 NOT_SETTINGS = {"ETCD_UNSUPPORTED_ARCH"}  # a variable that etcd reads, without a flag
 # What a configuration file calls otherwise than the flags do: the beginning of a key,

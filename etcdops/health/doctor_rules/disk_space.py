@@ -4,12 +4,12 @@ on them."""
 from __future__ import annotations
 
 from etcdops import paths
-from etcdops.etcd.quota_and_defrag import MIB, too_full
+from etcdops.etcd.quota_and_defrag import too_full
 from etcdops.health.checkup import Checkup
 from etcdops.health.defrag import databases
 from etcdops.health.doctor_rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.hosts import refusals
-from etcdops.output import format_size
+from etcdops.output import MIB, format_size
 
 # etcd writes files of 64 MB, and makes the next one before the last is full
 SPACE_FOR_LOG = 256 * MIB

@@ -1,14 +1,12 @@
-"""Rules about the hosts on which etcd runs, and the network between them."""
+"""Rules about the hosts on which etcd runs."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from datetime import timedelta
 
 from etcdops import paths
 from etcdops.backup.latest import CLOCK_SKEW
-from etcdops.health.checkup import Checkup, HostCheckup
-from etcdops.health.doctor_rules import certificates, network
+from etcdops.health.checkup import Checkup
 from etcdops.health.doctor_rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.hosts import refusals
 from etcdops.output import format_duration
@@ -102,67 +100,6 @@ def clock(cluster: Checkup) -> FindingsAndSummary:
         )
     if len(offsets) > 1:
         yield f"about {1000 * (max(offsets) - min(offsets)):.0f} ms apart"
-
-
-def reach(cluster: Checkup) -> FindingsAndSummary:
-    """Ports that another member cannot reach because of a firewall.
-
-    Whether etcd runs there does not matter.
-    """
-    settings = cluster.config.cluster
-    ports = f"{settings.client_port} and {settings.peer_port}"
-    for name, host in cluster.hosts.items():
-        for (other, port), connection in host.connections.items():
-            # the rule "hosts" reports the others
-            if connection.state == "blocked" and other in cluster.hosts:
-                is_peer = port == cluster.config.member(other).for_peers.port
-                yield Finding(
-                    "error" if is_peer else "warning",
-                    f"cannot reach {other} on port {port}: {connection.why}",
-                    name,
-                    f"open port {port} of {other} to the other members in every"
-                    " firewall between them"
-                    f"{network.until_then(cluster, network.bad_links(cluster))}",
-                )
-        yield from _unnamed_sources(cluster, host)
-        if len(cluster.hosts.names) > 1 and all(
-            connection.state == "unseen" for connection in host.connections.values()
-        ):
-            yield Finding(
-                "note",
-                "its connections to the other hosts could not be tested: it does not"
-                " find them by name, or has no bash with /dev/tcp",
-                name,
-                f"test ports {ports} of the others from this host by hand",
-            )
-    yield from network.lost_packets(cluster)
-    if len(cluster.hosts) > 1:
-        yield f"all hosts reach each other on ports {ports}"
-
-
-def _unnamed_sources(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
-    """Addresses from which it connects to other members, and which its certificate will
-    not name: they reject it."""
-    config = cluster.config
-    member = config.member(host.name)
-    if not config.cluster.tls:
-        return
-    own = certificates.read(host.certificates.get(paths.PEER, ""))
-    known = {*config.pki.names_for(member), *(own.sans if own else ())}
-    # etcd also accepts an address for which a DNS name stands
-    for fact in cluster.hosts.values():
-        for dns_name in member.dns_names:
-            known.update(fact.resolved.get(dns_name, ()))
-    sources = {
-        other: source
-        for (other, port), source in host.sources.items()
-        if port == config.member(other).for_peers.port
-    }
-    yield from findings(
-        refusals.tls.connects_from_unnamed_address(
-            host.name, sources, known, "inv deploy"
-        )
-    )
 
 
 def data(cluster: Checkup) -> FindingsAndSummary:

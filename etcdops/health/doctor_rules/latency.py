@@ -8,9 +8,10 @@ from statistics import median_high
 
 from etcdops import paths
 from etcdops.etcd.releases import minor
-from etcdops.health.checkup import ENOUGH, Checkup
+from etcdops.health.checkup import Checkup
 from etcdops.health.doctor_rules import network
 from etcdops.health.doctor_rules.rule import Finding, FindingsAndSummary
+from etcdops.health.etcd_metrics import ENOUGH
 
 # Seconds in which 99 of 100 events should end, and from which on etcd's own alerts
 # begin.

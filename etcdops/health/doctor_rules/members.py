@@ -4,7 +4,7 @@ says."""
 from __future__ import annotations
 
 from etcdops.cluster import health_gate
-from etcdops.etcd import cluster_health
+from etcdops.etcd import cluster_health, quorum_and_leader, why_unhealthy
 from etcdops.etcd.why_down import changed_unit
 from etcdops.health.checkup import Checkup
 from etcdops.health.doctor_rules.rule import (
@@ -27,7 +27,7 @@ def service(cluster: Checkup) -> FindingsAndSummary:
     """Members that do not run, or are not healthy."""
     denied = [name for name, host in cluster.hosts.items() if host.denied]
     views = cluster.views.without([*denied, *cluster.hosts.errors])
-    reasons = cluster_health.unhealthy_members(views)
+    reasons = why_unhealthy.unhealthy_members(views)
     yield from findings(reasons, "journalctl -u etcd on the host says why; inv start")
     for name, host in cluster.hosts.items():
         if host.denied:
@@ -125,7 +125,7 @@ def lag(cluster: Checkup) -> FindingsAndSummary:
 
 
 def alarms(cluster: Checkup) -> FindingsAndSummary:
-    for alarm in cluster_health.raised_alarms(cluster.answers):
+    for alarm in quorum_and_leader.raised_alarms(cluster.answers):
         by = f" by {alarm.member}" if alarm.member else ""
         yield Finding(
             "error",

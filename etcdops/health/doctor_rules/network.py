@@ -10,9 +10,12 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import chain
 
-from etcdops.etcd import cluster_health
-from etcdops.health.checkup import Checkup, Connection
-from etcdops.health.doctor_rules.rule import Finding
+from etcdops import paths
+from etcdops.etcd import quorum_and_leader
+from etcdops.health.checkup import Checkup, Connection, HostCheckup
+from etcdops.health.doctor_rules import certificates
+from etcdops.health.doctor_rules.rule import Finding, FindingsAndSummary, findings
+from etcdops.hosts import refusals
 
 Link = tuple[str, str]  # two members, in the order of their names
 
@@ -68,8 +71,8 @@ def until_then(cluster: Checkup, trouble: Iterable[Iterable[str]]) -> str:
     ``trouble``. Each trouble is the names of the members that have it."""
     count = Counter(chain.from_iterable(trouble))
     views = cluster.views
-    leader = cluster_health.find_leader(views)
-    best = min(cluster_health.voters(views), key=count.__getitem__, default=leader)
+    leader = quorum_and_leader.find_leader(views)
+    best = min(quorum_and_leader.voters(views), key=count.__getitem__, default=leader)
     return (
         f"; until then: inv move-leader {best}" if count[leader] > count[best] else ""
     )
@@ -81,3 +84,64 @@ def _connections(cluster: Checkup) -> Iterator[tuple[str, str, Connection]]:
         for (other, _), connection in host.connections.items():
             if other in cluster.hosts:
                 yield name, other, connection
+
+
+def reach(cluster: Checkup) -> FindingsAndSummary:
+    """Ports that another member cannot reach because of a firewall.
+
+    Whether etcd runs there does not matter.
+    """
+    settings = cluster.config.cluster
+    ports = f"{settings.client_port} and {settings.peer_port}"
+    for name, host in cluster.hosts.items():
+        for (other, port), connection in host.connections.items():
+            # the rule "hosts" reports the others
+            if connection.state == "blocked" and other in cluster.hosts:
+                is_peer = port == cluster.config.member(other).for_peers.port
+                yield Finding(
+                    "error" if is_peer else "warning",
+                    f"cannot reach {other} on port {port}: {connection.why}",
+                    name,
+                    f"open port {port} of {other} to the other members in every"
+                    " firewall between them"
+                    f"{until_then(cluster, bad_links(cluster))}",
+                )
+        yield from _unnamed_sources(cluster, host)
+        if len(cluster.hosts.names) > 1 and all(
+            connection.state == "unseen" for connection in host.connections.values()
+        ):
+            yield Finding(
+                "note",
+                "its connections to the other hosts could not be tested: it does not"
+                " find them by name, or has no bash with /dev/tcp",
+                name,
+                f"test ports {ports} of the others from this host by hand",
+            )
+    yield from lost_packets(cluster)
+    if len(cluster.hosts) > 1:
+        yield f"all hosts reach each other on ports {ports}"
+
+
+def _unnamed_sources(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
+    """Addresses from which it connects to other members, and which its certificate will
+    not name: they reject it."""
+    config = cluster.config
+    member = config.member(host.name)
+    if not config.cluster.tls:
+        return
+    own = certificates.read(host.certificates.get(paths.PEER, ""))
+    known = {*config.pki.names_for(member), *(own.sans if own else ())}
+    # etcd also accepts an address for which a DNS name stands
+    for fact in cluster.hosts.values():
+        for dns_name in member.dns_names:
+            known.update(fact.resolved.get(dns_name, ()))
+    sources = {
+        other: source
+        for (other, port), source in host.sources.items()
+        if port == config.member(other).for_peers.port
+    }
+    yield from findings(
+        refusals.tls.connects_from_unnamed_address(
+            host.name, sources, known, "inv deploy"
+        )
+    )

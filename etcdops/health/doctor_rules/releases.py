@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from etcdops import paths
 from etcdops.etcd import cluster_health
-from etcdops.etcd.releases import ENDED, data_loss_bug, known_bugs, minor, parse_version
+from etcdops.etcd.known_bugs import ENDED, data_loss_bug, known_bugs
+from etcdops.etcd.releases import minor, parse_version
 from etcdops.health.checkup import Checkup
 from etcdops.health.doctor_rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.hosts import refusals

@@ -7,11 +7,10 @@ from collections.abc import Iterator
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
-from etcdops.etcd.cluster_health import (
+from etcdops.etcd.cluster_health import different_clusters
+from etcdops.etcd.quorum_and_leader import has_quorum, quorum
+from etcdops.etcd.why_unhealthy import (
     OLDER,
-    different_clusters,
-    has_quorum,
-    quorum,
     too_many_lack_data,
     way_without_majority,
     why_unhealthy,

@@ -9,12 +9,9 @@ from urllib.parse import urlsplit
 from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
 from etcdops.errors import Refused
-from etcdops.etcd.cluster_health import (
-    RAISED,
-    quorum,
-    way_to_finish,
-)
+from etcdops.etcd.cluster_health import RAISED, way_to_finish
 from etcdops.etcd.etcdctl_output import ClusterMember, address_in
+from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.hosts.refusals.host import (
     or_start_anew,

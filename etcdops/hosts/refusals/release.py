@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
-from etcdops.etcd.releases import data_loss_bug
+from etcdops.etcd.known_bugs import data_loss_bug
 from etcdops.hosts.facts import Facts
 
 

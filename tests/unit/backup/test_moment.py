@@ -13,11 +13,11 @@ from etcdops.backup.moment import (
     describe,
     first_after,
     is_compacted,
-    parse,
     recorded,
     recorded_by_members,
     time_of,
 )
+from etcdops.backup.typed_times import parse
 from etcdops.errors import OpsError, Refused, UsageError
 from tests.unit.snapshots import manifest
 

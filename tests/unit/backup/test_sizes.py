@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from etcdops.backup.sizes import sizes
+from etcdops.backup.sizes import Usage, sizes, usage
 from etcdops.errors import OpsError
 from etcdops.runs.run import Run
-from etcdops.snapshot.read_keys import Usage, count_keys, usage
+from etcdops.snapshot.read_keys import count_keys
 from tests.unit import snapshots
 
 

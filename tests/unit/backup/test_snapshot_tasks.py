@@ -17,8 +17,9 @@ from etcdops.backup.list import list_
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.prune import prune, prune_store
 from etcdops.backup.stores.choose import open_store
-from etcdops.backup.stores.folder import FolderStore, workspace
+from etcdops.backup.stores.folder import FolderStore
 from etcdops.backup.verify import verify
+from etcdops.backup.workspace import workspace
 from etcdops.errors import OpsError, UsageError
 from etcdops.runs.run import Run
 from etcdops.snapshot.verify import RecordedMember, verify_snapshot

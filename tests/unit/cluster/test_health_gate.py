@@ -14,17 +14,12 @@ from etcdops.answers import Answers
 from etcdops.cluster import compare_data, health_gate
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError, OpsError, Reason, Unhealthy, join_reasons
-from etcdops.etcd import cluster_health
-from etcdops.etcd.cluster_health import (
-    LAG_LIMIT,
-    Views,
-    check_health,
-    quorum_lost_without,
-    unhealthy_members,
-    why_unhealthy,
-)
+from etcdops.etcd import quorum_and_leader
+from etcdops.etcd.cluster_health import LAG_LIMIT, check_health
 from etcdops.etcd.credentials import Credentials
 from etcdops.etcd.etcdctl_output import ClusterMember, View
+from etcdops.etcd.quorum_and_leader import Views, quorum_lost_without
+from etcdops.etcd.why_unhealthy import unhealthy_members, why_unhealthy
 from etcdops.ssh import Completed
 from tests.unit.build import NAMES, config, member, silent, status, unstarted, view
 
@@ -449,12 +444,16 @@ def test_wait_until_accepts_enough_when_the_time_is_up(
 def test_voters_can_commit() -> None:
     full = view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE")
     corrupt = view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE CORRUPT")
-    assert list(cluster_health.voters(views(etcd02=full, etcd03=UNREACHABLE))) == [
+    assert list(quorum_and_leader.voters(views(etcd02=full, etcd03=UNREACHABLE))) == [
         "etcd01",
         "etcd02",
     ]
-    assert list(cluster_health.voters(views(etcd02=corrupt, etcd03=DOWN))) == ["etcd01"]
-    assert list(cluster_health.voters(views(etcd02=says("etcd02", learner=True)))) == [
+    assert list(quorum_and_leader.voters(views(etcd02=corrupt, etcd03=DOWN))) == [
+        "etcd01"
+    ]
+    assert list(
+        quorum_and_leader.voters(views(etcd02=says("etcd02", learner=True)))
+    ) == [
         "etcd01",
         "etcd03",
     ]
@@ -512,7 +511,7 @@ def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
     ],
 )
 def test_a_lost_quorum_is_certain(answers: Views, is_lost: bool) -> None:
-    assert cluster_health.is_without_quorum(answers) == is_lost
+    assert quorum_and_leader.is_without_quorum(answers) == is_lost
 
 
 def test_hint_does_not_repeat_what_a_reason_says() -> None:
@@ -620,8 +619,8 @@ def test_a_start_that_fails_for_another_reason_names_it() -> None:
 
 
 def test_leader() -> None:
-    assert cluster_health.find_leader(views()) == "etcd01"
-    assert cluster_health.find_leader(views(etcd01=UNREACHABLE)) == ""
+    assert quorum_and_leader.find_leader(views()) == "etcd01"
+    assert quorum_and_leader.find_leader(views(etcd01=UNREACHABLE)) == ""
 
 
 @pytest.mark.parametrize("fraction", ["250000000", "%N"])

@@ -66,7 +66,7 @@ def test_two_members_must_stop_together(
     run.command = command
     run.config = config()
     monkeypatch.setattr(
-        rolling_restart.cluster_health,
+        rolling_restart.quorum_and_leader,
         "quorum_lost_without",
         lambda names, views, name: "without it the cluster would stop",
     )

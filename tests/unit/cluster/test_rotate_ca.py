@@ -290,7 +290,7 @@ class Hosts:
             rotate_ca.compare_data, "check_same", lambda run, views: None
         )
         monkeypatch.setattr(
-            rotate_ca.ports,
+            rotate_ca.port_checks,
             "wait_until_correct",
             lambda run, find_errors: self.log.append("test"),
         )

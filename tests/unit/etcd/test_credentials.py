@@ -351,9 +351,12 @@ def permit(
     monkeypatch.setattr(auth.auth_refusals, "tasks_cut_off", lambda *known: [])
     monkeypatch.setattr(auth.auth_refusals, "look", lambda run, facts: used)
     monkeypatch.setattr(
-        auth.access,
+        auth.users_and_roles,
         "read",
-        lambda run: ("etcd01", auth.access.Access(users=dict.fromkeys(etcd.users, ()))),
+        lambda run: (
+            "etcd01",
+            auth.users_and_roles.Access(users=dict.fromkeys(etcd.users, ())),
+        ),
     )
 
 

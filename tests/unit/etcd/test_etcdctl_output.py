@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from etcdops.etcd.cluster_health import may_stop_one, quorum
 from etcdops.etcd.default_settings import default_settings
 from etcdops.etcd.etcdctl_output import (
     CORRUPT,
@@ -19,7 +18,9 @@ from etcdops.etcd.etcdctl_output import (
     parse_view,
     reason,
 )
-from etcdops.etcd.releases import data_loss_bug, parse_version
+from etcdops.etcd.known_bugs import data_loss_bug
+from etcdops.etcd.quorum_and_leader import may_stop_one, quorum
+from etcdops.etcd.releases import parse_version
 from tests.unit.build import status
 from tests.unit.golden import GOLDEN
 

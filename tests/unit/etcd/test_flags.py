@@ -10,10 +10,11 @@ import pytest
 
 from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import MANAGED_SETTINGS
-from etcdops.etcd import flags, releases
+from etcdops.etcd import flag_values, flags, releases
 from etcdops.etcd.default_settings import default_settings
-from etcdops.etcd.flags import DURATIONS, translate_flags, wrong_value
+from etcdops.etcd.flag_values import DURATIONS, wrong_value
 from etcdops.etcd.releases import SUPPORTED_MINORS
+from etcdops.etcd.translate_settings import translate_flags
 from tests.unit.golden import GOLDEN
 
 # Flags that `etcd --help` leaves out: etcdmain/config.go of 3.4.23 and 3.5.14 has them,
@@ -382,4 +383,4 @@ def test_translation_is_described() -> None:
 def test_a_size_or_a_time_may_have_a_unit(
     name: str, written: object, number: object
 ) -> None:
-    assert flags.with_unit(name, written) == number
+    assert flag_values.with_unit(name, written) == number

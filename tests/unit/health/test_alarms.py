@@ -413,7 +413,7 @@ def test_with_corrupt_raised_no_old_backup_is_deleted(
     monkeypatch.setattr(create.last_backup, "remember", lambda *_: None)
     monkeypatch.setattr(create, "open_store", lambda config: nullcontext(store))
     monkeypatch.setattr(
-        create.folder, "workspace", lambda folder: nullcontext(tmp_path)
+        create.workspace, "workspace", lambda folder: nullcontext(tmp_path)
     )
     monkeypatch.setattr(create, "snapshot_cluster", lambda run, views, path: manifest)
     monkeypatch.setattr(create, "prune_store", lambda run, store, id_: iter(["old"]))

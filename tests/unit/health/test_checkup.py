@@ -11,9 +11,10 @@ import pytest
 
 from etcdops import paths
 from etcdops.errors import OpsError, Unhealthy
-from etcdops.etcd.releases import ACCEPTS_REVOKED, known_bugs
-from etcdops.health import checkup, doctor
-from etcdops.health.checkup import ENOUGH, Connection, HostCheckup, parse
+from etcdops.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
+from etcdops.health import check_hosts, checkup, doctor, etcd_metrics
+from etcdops.health.checkup import Connection, HostCheckup, parse
+from etcdops.health.etcd_metrics import ENOUGH
 from etcdops.pki.handshake import Served
 from etcdops.ssh import Clock
 from tests.unit.build import NAMES, config, examined, fresh, serving
@@ -131,14 +132,15 @@ process_start_time_seconds 1.7953e+09
 
 
 def test_metrics_are_parsed() -> None:
-    metrics = checkup.parse_metrics(TEXT, 1_795_300_060.0)
+    metrics = etcd_metrics.parse_metrics(TEXT, 1_795_300_060.0)
     # those to both peers are enough to tell
     assert metrics.p99 == {"wal fsync": 0.002, "round trip to its peers": 0.0001}
     assert (metrics.leader_changes, metrics.uptime) == (3, 60)
     assert (metrics.open_files, metrics.most_files) == (25, 65536)
-    assert checkup.parse_metrics("", 0) == checkup.Metrics()
+    assert etcd_metrics.parse_metrics("", 0) == etcd_metrics.Metrics()
     assert (
-        checkup.parse_metrics("<html>\nnot metrics {at} all\n", 0) == checkup.Metrics()
+        etcd_metrics.parse_metrics("<html>\nnot metrics {at} all\n", 0)
+        == etcd_metrics.Metrics()
     )
 
 
@@ -154,7 +156,7 @@ def test_metrics_are_parsed() -> None:
 )
 def test_p99_of_a_histogram(buckets: Any, value: float | None) -> None:
     expected = value if value is None else pytest.approx(value)
-    assert checkup.slowest_in_hundred(buckets) == expected
+    assert etcd_metrics.slowest_in_hundred(buckets) == expected
 
 
 @pytest.mark.parametrize(
@@ -201,7 +203,9 @@ def documented(section: str) -> str:
     return JSON.read_text().partition(f"## `{section}`\n")[2].partition("\n## ")[0]
 
 
-@pytest.mark.parametrize("step", [doctor.doctor, doctor.check], ids=["doctor", "check"])
+@pytest.mark.parametrize(
+    "step", [doctor.doctor, check_hosts.check], ids=["doctor", "check"]
+)
 def test_every_key_of_json_is_documented(
     step: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -237,7 +241,7 @@ def test_every_key_of_json_is_documented(
         for key in row
     }
     text = documented("doctor") + documented("check")
-    assert "served_days_left_2379" in names or step is doctor.check
+    assert "served_days_left_2379" in names or step is check_hosts.check
     assert [name for name in sorted(names) if f"`{name}`" not in text] == []
 
 

@@ -20,15 +20,12 @@ from etcdops.config.settings import Config, NotifySection
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import View
-from etcdops.health.checkup import (
-    Checkup,
-    Connection,
-    HostCheckup,
-    Metrics,
-    slowest_in_hundred,
-)
-from etcdops.health.doctor import CHECK, DOCTOR, apply
+from etcdops.health.check_hosts import CHECK
+from etcdops.health.checkup import Checkup, Connection, HostCheckup
+from etcdops.health.doctor import DOCTOR
 from etcdops.health.doctor_rules.rule import Finding, Rule
+from etcdops.health.etcd_metrics import Metrics, slowest_in_hundred
+from etcdops.health.findings_table import apply
 from etcdops.hosts import backup_units
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import WAYS_ELSEWHERE, HostFacts, UnitFact

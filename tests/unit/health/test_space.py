@@ -12,10 +12,11 @@ from etcdops.answers import Answers
 from etcdops.cluster.compare_data import Comparison, DataByMember, MemberData, compare
 from etcdops.errors import HostError, OpsError
 from etcdops.etcd.etcdctl_output import CORRUPT, NOSPACE, Alarm
-from etcdops.etcd.quota_and_defrag import MIB, DatabaseSize, filled_by_keys, too_full
+from etcdops.etcd.quota_and_defrag import DatabaseSize, filled_by_keys, too_full
 from etcdops.health.alarms import find_alarms
 from etcdops.health.defrag import databases
 from etcdops.health.space import _disarm_nospace
+from etcdops.output import MIB
 from etcdops.ssh import Completed
 from tests.unit.build import serving, status, view
 

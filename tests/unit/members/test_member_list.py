@@ -15,7 +15,7 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.cluster import health_gate, host_changes
 from etcdops.errors import HostError
-from etcdops.etcd.cluster_health import Views
+from etcdops.etcd.quorum_and_leader import Views
 from etcdops.hosts import desired
 from etcdops.hosts.facts import HostFacts, parse_conf
 from etcdops.hosts.resources import File

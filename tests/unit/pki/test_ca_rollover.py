@@ -8,7 +8,6 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
-from tests.unit.pki.test_store import NOW, ONE, YEAR, actions, files, killed
 
 from etcdops.config.settings import PkiSection
 from etcdops.hosts.facts import fingerprints
@@ -17,6 +16,7 @@ from etcdops.pki.ca_rollover import CA_STEMS, CaRollover
 from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.pki.read_certificate import inspect
 from tests.unit.keystore import make_ca, make_leaves, plan_ca, plan_leaves
+from tests.unit.pki.test_keystore import NOW, ONE, YEAR, actions, files, killed
 
 LATER = NOW + timedelta(days=3)
 RETIRED = f"retired-{LATER:%Y%m%dT%H%M%SZ}"

@@ -18,7 +18,6 @@ from cryptography.hazmat.primitives.serialization import (
     pkcs7,
     pkcs12,
 )
-from tests.unit.pki.test_store import NOW, ONE
 
 from etcdops.config.settings import PkiSection
 from etcdops.errors import UsageError
@@ -28,6 +27,7 @@ from etcdops.pki.keystore import Keystore
 from etcdops.pki.pem_file import readable
 from etcdops.pki.read_certificate import load_key, read_certificate
 from tests.unit.keystore import make_ca, make_leaves, plan_ca
+from tests.unit.pki.test_keystore import NOW, ONE
 
 OWN = CA.create("Our CA", "ecdsa-p256", timedelta(days=9999), NOW)
 CERT, KEY = OWN.certificate_pem, OWN.key_pem or b""

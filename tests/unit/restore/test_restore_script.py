@@ -12,9 +12,9 @@ import pytest
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.etcd.cluster_health import why_unhealthy
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.restore_state import RestoreState
+from etcdops.etcd.why_unhealthy import why_unhealthy
 from etcdops.hosts.facts import parse_answers
 from etcdops.restore import set_aside
 

@@ -182,9 +182,11 @@ def test_ports_may_need_as_long_as_a_start(monkeypatch: pytest.MonkeyPatch) -> N
     sleep = lambda seconds: now.__setitem__(0, now[0] + seconds)  # noqa: E731
     clock = SimpleNamespace(monotonic=lambda: now[0], sleep=sleep)
     monkeypatch.setattr(switch_tls.health_gate, "time", clock)
-    monkeypatch.setattr(switch_tls.ports, "hosts_without_forwarding", lambda run: [])
     monkeypatch.setattr(
-        switch_tls.ports,
+        switch_tls.port_checks, "hosts_without_forwarding", lambda run: []
+    )
+    monkeypatch.setattr(
+        switch_tls.port_checks,
         "access_errors",
         lambda *_: ["no answer"] if now[0] < 60 else [],
     )

@@ -20,7 +20,8 @@ from etcdops import atomic_file
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stores import folder as stores
 from etcdops.backup.stores.choose import open_store
-from etcdops.backup.stores.folder import FolderStore, workspace
+from etcdops.backup.stores.folder import FolderStore
+from etcdops.backup.workspace import workspace, workspace_for
 from etcdops.errors import OpsError, Refused
 from tests.unit.snapshots import config, manifest, no_progress, put
 
@@ -397,7 +398,7 @@ def test_a_plain_snapshot_is_never_where_encrypted_ones_belong(tmp_path: Path) -
     killed = tmp_path / "share/.work-killed"
     for settings, place in (({}, "share"), ({"age": age}, ".etcdops/work")):
         killed.mkdir(parents=True, exist_ok=True)
-        with stores.workspace_for(config(tmp_path, dir="share", **settings)) as work:
+        with workspace_for(config(tmp_path, dir="share", **settings)) as work:
             assert work.parent == tmp_path / place
             assert not killed.exists()
 

@@ -1,0 +1,80 @@
+"""Make, show and replace the certificates of a cluster."""
+
+from __future__ import annotations
+
+from etcdops.cli.task import Run, task
+
+
+@task("dry_run")
+def gen_ca(run: Run) -> None:
+    """Create the certificate authorities (CAs).
+
+    One signs the certificates of servers and clients (ca.pem), one those that
+    members show each other (peer-ca.pem). Both are in pki.dir. Existing ones are
+    kept. To use a CA of your own, put its ca.pem and ca-key.pem there first. No
+    host is touched.
+    """
+    from etcdops.cluster.certificates import gen_ca
+
+    gen_ca(run)
+
+
+@task(
+    "dry_run",
+    help={
+        "requests": "Write signing requests instead, for a CA whose key is not here."
+    },
+)
+def gen_server_cert(run: Run, requests: bool = False) -> None:
+    """Create the certificates of the members.
+
+    In pki.dir: certificates for each member, and a client certificate for you.
+    Valid ones are kept, and those that expire soon are renewed. No host is
+    touched.
+    """
+    from etcdops.cluster.certificates import gen_server_cert
+
+    gen_server_cert(run, only_requests=requests)
+
+
+@task("dry_run", "without")
+def rotate_certs(run: Run) -> None:
+    """Replace the certificates of all members, without a restart.
+
+    Every member gets new certificates, and so do you, even if the old ones have
+    expired. Applications have inv client.renew. Then it checks on both ports of
+    every member that the new ones are in use. If a run was killed, run the same
+    command again.
+    """
+    from etcdops.cluster.rotate_certs import rotate_certs
+
+    rotate_certs(run)
+
+
+@task("dry_run", "json", "yes", canary=True)
+def rotate_ca(run: Run) -> None:
+    """Replace the CAs while clients go on writing.
+
+    1. Every member trusts the old and the new CAs.
+    2. Every member gets certificates of the new CAs.
+    3. Every member trusts only the new CAs.
+
+    Members restart one at a time. The command asks before a step that locks out
+    clients without a new CA or certificate. If a run was killed, run the same
+    command again; inv status shows the stage that it has reached.
+    """
+    from etcdops.cluster.rotate_ca import rotate_ca
+
+    rotate_ca(run)
+
+
+@task("json", help={"days": "Only those that end within so many days [all]"})
+def certs(run: Run, days: int = 0) -> None:
+    """Show until when each certificate is valid.
+
+    Those in pki.dir: of the CAs, the members, the applications and yours. inv doctor
+    also looks at those on the hosts.
+    """
+    from etcdops.health.certs import certs
+
+    certs(run, days)

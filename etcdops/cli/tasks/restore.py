@@ -1,0 +1,149 @@
+"""Bring data back: a whole cluster, single keys, or what survives on its hosts."""
+
+from __future__ import annotations
+
+from etcdops.cli.task import Run, task
+from etcdops.errors import UsageError
+
+
+@task(
+    "dry_run",
+    "yes",
+    positional="snapshot",
+    help={
+        "snapshot": (
+            "A file, the name of a backup, latest, or a time such as 14:31; with --at"
+            " or --revision it may be left out"
+        ),
+        "at": (
+            "As the cluster was at this time: 14:31, '2026-12-20 14:31 UTC', or 10m for"
+            " ten minutes ago"
+        ),
+        "revision": "As the cluster was right after this revision",
+        "raw": (
+            "The file is member/snap/db from the disk of a dead member, not a backup."
+        ),
+        "of_cluster": (
+            "The name of the cluster that the backup is from, if it is not this one"
+        ),
+    },
+)
+def restore(
+    run: Run,
+    snapshot: str | None = None,
+    at: str | None = None,
+    revision: str | None = None,
+    raw: bool = False,
+    of_cluster: str = "",
+) -> None:
+    """Restore a backup, or the cluster at any earlier moment.
+
+        inv restore latest
+        inv restore --at=14:31
+
+    Everything that was written since the backup is lost. Verifies the backup, asks
+    you, and saves the present data before it stops the cluster. If anything fails,
+    the old cluster is started again with its old data. Works on new hosts, too. If
+    a run was killed, run the same command again, or inv restore-undo.
+    """
+    if {snapshot, at, revision} == {None}:
+        raise UsageError(
+            "missing: 'snapshot'",
+            hint="such as latest, or a time such as --at=14:31; inv restore --help",
+        )
+    from etcdops.restore.restore import restore
+
+    restore(
+        run,
+        snapshot,
+        at=at,
+        revision=revision,
+        raw=raw,
+        of_cluster=of_cluster,
+    )
+
+
+@task(
+    "dry_run",
+    "yes",
+    help={
+        "prefix": "How the names of the keys begin, such as /school/",
+        "snapshot": (
+            "A file, the name of a backup, or latest; or FILE.json, which inv get"
+            " PREFIX --prefix --json has written [latest]"
+        ),
+        "at": (
+            "As they were at this time: 14:31, '2026-12-20 14:31 UTC', or 10m for ten"
+            " minutes ago"
+        ),
+        "revision": (
+            "As they were right after this revision; without --snapshot, from the"
+            " cluster's own history"
+        ),
+        "to": (
+            "Write them beside the present ones, with this instead of the prefix, such"
+            " as /old/"
+        ),
+        "exact": "Only the key with this name, and none that begins so",
+        "overwrite": "Also restore keys that exist, but have another value now.",
+        "hex": "Read and print keys in hexadecimal.",
+    },
+)
+def restore_keys(
+    run: Run,
+    prefix: str,
+    snapshot: str | None = None,
+    at: str | None = None,
+    revision: str | None = None,
+    to: str | None = None,
+    exact: bool = False,
+    overwrite: bool = False,
+    hex: bool = False,
+) -> None:
+    """Bring back deleted keys, while the cluster serves.
+
+        inv restore-keys /school/
+        inv restore-keys /school/ --at=14:31 --to=/old/
+
+    Takes the keys with this prefix from the newest backup, and writes those that
+    are missing now. All other keys stay as they are. Shows how many there are, and
+    asks you first.
+    """
+    from etcdops.restore.restore_keys import restore_keys
+
+    restore_keys(
+        run,
+        prefix,
+        snapshot,
+        at=at,
+        revision=revision,
+        to=to,
+        exact=exact,
+        overwrite=overwrite,
+        in_hex=hex,
+    )
+
+
+@task("dry_run", "yes")
+def restore_undo(run: Run) -> None:
+    """Put the old data back after a restore was cut short.
+
+    Does this on every host, and starts the members. To undo a restore that has
+    succeeded, restore the backup whose name ends in -rescue.
+    """
+    from etcdops.restore.restore import undo
+
+    undo(run)
+
+
+@task("dry_run", "yes")
+def recover(run: Run) -> None:
+    """Make a new cluster if most members are lost for good.
+
+    Only if the lost hosts will never come back with their data. Needs no backup:
+    it saves the data of the members that are left, and makes a new cluster from
+    the newest. Refuses if there is a quorum, or if starting etcd would be enough.
+    """
+    from etcdops.restore.recover import recover
+
+    recover(run)

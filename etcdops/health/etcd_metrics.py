@@ -1,0 +1,82 @@
+"""What doctor reads from etcd's metrics, such as how long its disk and peers take."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+SAMPLE = re.compile(r"(?m)^(\w+)(?:\{([^}]*)\})? (\S+)$")
+# How long etcd takes for what doctor judges
+HISTOGRAMS = {
+    "wal fsync": "etcd_disk_wal_fsync_duration_seconds",
+    "backend commit": "etcd_disk_backend_commit_duration_seconds",
+    "round trip to its peers": "etcd_network_peer_round_trip_time_seconds",
+}
+ENOUGH = 100  # events; with fewer there is no slowest in a hundred
+
+
+def slowest_in_hundred(buckets: Sequence[tuple[float, float]]) -> float | None:
+    """The seconds in which 99 of 100 events ended; None if there were too few.
+
+    ``buckets``: how many events took at most so many seconds, in rising order; the last
+    one counts all events. As Prometheus does, assume that the events are spread evenly
+    within a bucket. Above the last limit, return that limit.
+    """
+    total = buckets[-1][1] if buckets else 0
+    if total < ENOUGH:
+        return None
+    rank = 0.99 * total
+    before = limit = 0.0
+    for upper, count in buckets:
+        if count >= rank:
+            break
+        before = count
+        limit = upper
+    if upper == float("inf"):
+        return limit
+    return limit + (upper - limit) * (rank - before) / (count - before)
+
+
+@dataclass(frozen=True)
+class Metrics:
+    """Of one etcd process since its start.
+
+    ``p99``: the seconds in which 99 of 100 events ended, by the names in
+    ``HISTOGRAMS``, without those of which there were too few.
+    """
+
+    p99: Mapping[str, float] = field(default_factory=dict)
+    leader_changes: int = 0
+    uptime: float = 0.0  # seconds; 0 if unknown
+    open_files: int = 0
+    most_files: int = 0
+
+
+def parse_metrics(text: str, now: float) -> Metrics:
+    """Read /metrics, which is in Prometheus' text format.
+
+    ``now`` is the host's clock, in seconds since 1970.
+    """
+    # samples that differ only in their labels are added up
+    values: dict[str, float] = defaultdict(float)
+    buckets: dict[str, dict[float, float]] = defaultdict(lambda: defaultdict(float))
+    for name, labels, value in SAMPLE.findall(text):
+        if limit := re.search(r'\ble="([^"]*)"', labels):
+            buckets[name][float(limit[1])] += float(value)
+        else:
+            values[name] += float(value)
+
+    p99 = {
+        what: slowest_in_hundred(sorted(buckets[f"{name}_bucket"].items()))
+        for what, name in HISTOGRAMS.items()
+    }
+    started = values["process_start_time_seconds"]
+    return Metrics(
+        p99={what: seconds for what, seconds in p99.items() if seconds is not None},
+        leader_changes=int(values["etcd_server_leader_changes_seen_total"]),
+        uptime=max(0.0, now - started) if started else 0.0,
+        open_files=int(values["process_open_fds"]),
+        most_files=int(values["process_max_fds"]),
+    )
