@@ -457,7 +457,8 @@ class Project:
         record = max((self.folder / ".etcdops/runs").glob("*.jsonl"))
         events = [json.loads(line) for line in record.read_text().splitlines()]
         decided = [event for event in events if event["event"] == "decided"]
-        assert [event["lines"] for event in decided] == [planned]
+        plans = [event["lines"] or ["nothing to do"] for event in decided]
+        assert plans == [planned], (plans, planned)
         named = {line.split()[0] for line in planned}
         changed = {
             event["host"]

@@ -101,8 +101,8 @@ def of_schedules(views: Mapping[str, View]) -> list[Reached]:
 
 
 def of_records(views: Mapping[str, View]) -> list[Reached]:
-    """What files/highest-revision.sh says, such as '17215778106634974307 211' and perhaps the
-    time since when the cluster is behind that."""
+    """What files/highest-revision.sh says, such as '17215778106634974307 211' and
+    perhaps the time since when the cluster is behind that."""
     records = []
     for name, view in views.items():
         cluster, revision, since, *_ = [*view.reached.split(), "", "", ""]

@@ -49,7 +49,7 @@ def unhealthy_members(views: Views) -> list[Reason]:
 
 
 def why_unhealthy(name: str, views: Views) -> Reason | None:
-    """What is wrong with a member, and the command that helps; None if it is healthy."""
+    """What is wrong with a member, and what helps; None if it is healthy."""
     if error := views.errors.get(name):
         return Reason(error.message, host=name)
     view = views[name]

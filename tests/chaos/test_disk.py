@@ -70,7 +70,9 @@ def test_disk_is_full_on_one_member(project: NewProject, hosts: Hosts) -> None:
             writer.goes_on()
             new.inv("health").failed(5, "error: etcd02: ")
             new.inv("start").failed(
-                4, "error: etcd02: etcd did not start: ", "no space left on device"
+                4,
+                "error: etcd02: etcd did not start: ",
+                "/var/lib/etcd has only 0 MB left",
             )
             new.inv("restart").failed(3, "nothing was restarted: etcd02: ")
             new.inv("defrag", "--force").failed(

@@ -115,6 +115,7 @@ def test_the_first_revocation_gives_its_members_a_list(old_cluster: Project) -> 
     process = "systemctl show -P MainPID etcd"
     old_cluster.inv("client.add", "shop", "--prefix=/shop/").ok()
     before = old_cluster.hosts.each(process)
+    old_cluster.inv("deploy").ok()  # it brings the timers of this release
     settled(old_cluster)
     assert old_cluster.hosts.each(process) == before
     done = old_cluster.inv("client.revoke", "shop", "--yes").ok()

@@ -336,7 +336,11 @@ def test_a_member_is_lost_while_clients_move(plain: Project, hosts: Hosts) -> No
         "systemctl kill -s KILL etcd; systemctl stop etcd; rm -rf"
         " /var/lib/etcd/default.etcd",
     )
-    plain.inv("replace-member", name, "--yes").ok()
+    replaced = plain.inv("replace-member", name, "--yes").ok()
+    assert doors(plain) == (OPEN, set())
+    # The others began with plain http, so they were started without a revocation list.
+    assert "inv deploy" in replaced.stderr
+    plain.inv("deploy").ok()
     assert doors(plain) == (OPEN, set())
     assert json.loads(
         plain.inv("enable-tls", "--close-http", "--json", "--yes").ok().stdout

@@ -139,6 +139,7 @@ def test_what_cannot_be_is_said_before_anything_is_done(
         f"nothing to do: {VERSION}"
         in cluster.inv("upgrade", f"--to={VERSION}", "--no-canary").ok().stdout
     )
+    hosts.each(f"rm -rf /opt/etcd/{NEW}")  # another test may have left it
     with cluster.changed("release", **archives(hosts, VERSION, NEW)):
         (hop,) = (
             cluster.inv("upgrade", f"--to={NEW}", "--plan", "--json")
@@ -273,7 +274,7 @@ def test_a_release_that_loses_data_is_left(project: NewProject, hosts: Hosts) ->
     new = project(version="3.5.16", release=archives(hosts, "3.5.16", "3.5.30"))
     new.inv("deploy").ok()
     for name in NAMES:
-        hosts.sh(name, "mkdir /opt/etcd/3.5.1")
+        hosts.sh(name, "mkdir -p /opt/etcd/3.5.1")
         enter = ["nsenter", "--target", str(hosts.pid(name)), "--mount"]
         tar = [
             "tar",

@@ -1,5 +1,5 @@
-"""Connections to etcd's ports; the tests of cluster/port_checks.py and those on real hosts
-make them."""
+"""Connections to etcd's ports; the tests of cluster/port_checks.py and those on real
+hosts make them."""
 
 from __future__ import annotations
 
