@@ -92,7 +92,7 @@ RECOVERY = "recover"  # its content while `inv recover` saves the data of a memb
 RELEASES = "/opt/etcd"  # one folder per version
 CURRENT = f"{RELEASES}/current"  # a symlink, which an upgrade changes
 BIN_DIR = "/usr/local/bin"
-# scripts that only define functions
+# small scripts that serve another one: ``script_name`` leaves them out
 HELPERS = {
     "common",
     "client",

@@ -1,5 +1,5 @@
 # Everything about a host that a decision needs. It only reads, and starts few processes, because a deploy that has
-# nothing to do takes little more time than this. data-folder.sh and wants-reboot.sh come before it.
+# nothing to do takes little more time than this. data-folder.sh comes before it.
 #   LISTEN  the addresses and ports at which etcd should listen      NAMES  the DNS names of members
 #   FOLDER, LOG  where its data and its write-ahead log should be; LOG is empty if that is beside the data
 #   $1 the data directory; the rest: the paths that this project manages
@@ -14,7 +14,6 @@ report boot_id "$boot_id"
 version=$(systemctl --version 2>/dev/null) # systemd 252 (252.39-1~deb12u1) ...
 version=${version#systemd }
 report systemd "${version%%[!0-9]*}"
-report_updates
 home=~etcd # it stays as it is if there is no such user
 case $home in "~"*) report user '' ;; *) report user etcd ;; esac
 

@@ -9,7 +9,9 @@ from datetime import UTC, datetime, time, timedelta, timezone, tzinfo
 from zoneinfo import ZoneInfo
 
 from etcdops.errors import UsageError
+from etcdops.hosts import facts
 from etcdops.runs.run import Run
+from etcdops.ssh import Host
 
 UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 # such as '10m' or '2 hours ago'
@@ -77,9 +79,18 @@ def parse_time(text: str, now: datetime | None, flag: str = "--at") -> datetime:
 def parse_since(run: Run, text: str, names: Sequence[str] | None = None) -> datetime:
     """The time of ``--since`` by the clocks of these hosts, or of all."""
     parse_time(text, None, "--since")  # a mistake is said before any host is asked
-    # Every answer has the time of its host, which `run.now` then goes by.
-    run.fleet.try_all(lambda host: host.run(":"), names)
-    return parse_time(text, run.now(), "--since")
+    return parse_time(text, time_of_hosts(run, names), "--since")
+
+
+def time_of_hosts(run: Run, names: Sequence[str] | None = None) -> datetime:
+    """``run.now`` in a run that has not asked any host yet."""
+    run.fleet.try_all(_ask_for_time, names)
+    return run.now()
+
+
+def _ask_for_time(host: Host) -> None:
+    seconds = facts.parse_time(host.run("date +%s.%N").stdout.strip())
+    host.record_time(seconds - datetime.now(UTC).timestamp())
 
 
 def _read_clock(text: str, now: datetime) -> datetime:

@@ -17,6 +17,7 @@ from etcdops.hosts import refusals
 from etcdops.hosts.facts import read_facts
 from etcdops.pki.signing_requests import read_key
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 
 
 def add(
@@ -58,21 +59,25 @@ def add(
         contents.append(NewFile(folder / certificate.REQUEST, request, 0o644))
     files = atomic_file.outdated(contents)
 
+    record = [file for file in files if known and file.path.name == application.RECORD]
+
+    def write_files() -> None:
+        _write(run, [file for file in files if file not in record])
+        certificate.issue(keystore, wanted, now)
+
     pki = run.config.shown(run.config.pki.dir)
     shown = application.shown_folder(run.config, name)
     lines = [f"{item.action}  {pki}/{item.path}  ({item.why})" for item in planned]
     lines += [f"write  {shown}/{file.path.name}" for file in files]
-    lines += [f"{member}  {users_and_roles.describe(words)}" for words in commands]
+    steps = [
+        Step(lines, write_files),
+        users_and_roles.step(run, member, commands, password),
+        Step([], lambda: _write(run, record)),
+    ]
     if wanted.prefix_warning:
         run.ui.warn(wanted.prefix_warning)
-    if run.plan_only(lines):
+    if carry_out(run, steps) is None:
         return
-
-    record = [file for file in files if known and file.path.name == application.RECORD]
-    _write(run, [file for file in files if file not in record])
-    certificate.issue(keystore, wanted, now)
-    users_and_roles.change(run, member, commands, password)
-    _write(run, record)
 
     section = wanted.kind.section
     what = f"; {section} says where to copy them" if section else ""

@@ -4,6 +4,7 @@ on every member."""
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 from etcdops import paths
 from etcdops.clients import application, users_and_roles
@@ -17,6 +18,7 @@ from etcdops.pki import handshake, revocation
 from etcdops.pki.folder import REVOKED
 from etcdops.pki.keystore import Keystore
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
 
 
@@ -41,21 +43,25 @@ def revoke(run: Run, name: str) -> None:
         commands.append(("user", "delete", name))
     if name in known_access.roles:
         commands.append(("role", "delete", name))
-    lines = [
-        *(f"{member}  {users_and_roles.describe(words)}" for words in commands),
-        f"here  write {run.config.pki.dir}/{REVOKED}",
-        *(f"{host}  {paths.REVOKED}" for host in run.names),
-        *(f"{host}  systemctl restart etcd  ({why})" for host, why in restarts.items()),
+    on_hosts = [f"{host}  {paths.REVOKED}" for host in run.names]
+    for host, why in restarts.items():
+        on_hosts.append(f"{host}  systemctl restart etcd  ({why})")
+    steps = [
+        users_and_roles.step(run, member, commands),
+        Step(
+            [f"here  write {run.config.pki.dir}/{REVOKED}"],
+            lambda: revocation.add(
+                keystore.folder, own, run.now(), for_members=for_members
+            ),
+        ),
+        Step(on_hosts, lambda: deploy.deploy(run)),
     ]
-    if run.plan_only(lines, restarts=bool(restarts)):
-        return
     question = f"{name} loses its access to cluster {run.config.cluster.name} for good"
     if restarts:
         question += f"; {', '.join(restarts)} restart for that, one at a time"
-    run.confirm(question)
-    users_and_roles.change(run, member, commands)
-    revocation.add(keystore.folder, own, run.now(), for_members=for_members)
-    deploy.deploy(run)
+    ask = partial(run.confirm, question)
+    if carry_out(run, steps, ask, restarts=bool(restarts)) is None:
+        return
     tested = _test(run, name)
     revoke_member.set_aside(
         keystore.folder, application.folder_of(keystore, name), run.now()

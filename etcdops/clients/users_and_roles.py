@@ -16,6 +16,7 @@ from etcdops.etcd.key_format import range_end
 from etcdops.hosts import script_report
 from etcdops.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step
 
 SCRIPT = r"""
 ask() { client --command-timeout=10s "$@"; }
@@ -200,6 +201,14 @@ def difference(wanted: Application, access: Access) -> str:
     if _has_other_rights(wanted, access):
         more.append("other keys")
     return f"gives it more: {', '.join(more)}" if more else ""
+
+
+def step(
+    run: Run, member: str, commands: Sequence[Command], password: str = ""
+) -> Step:
+    """``change`` as a step of a plan."""
+    lines = [f"{member}  {describe(words)}" for words in commands]
+    return Step(lines, lambda: change(run, member, commands, password))
 
 
 def change(

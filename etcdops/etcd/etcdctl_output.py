@@ -74,9 +74,9 @@ class EndpointStatus:
     def role(self) -> str:
         if self.learner:
             return "learner"
-        return (
-            "leader" if self.is_leader else "follower" if self.leader else "no leader"
-        )
+        if self.is_leader:
+            return "leader"
+        return "follower" if self.leader else "no leader"
 
 
 @dataclass(frozen=True)
@@ -341,9 +341,12 @@ def _named(error: str, known: tuple[ClusterMember, ...] | None) -> str:
     if not alarm:
         return error.strip()
     number, kind = alarm.groups()
-    names = {f"{member.id}": member.name for member in known or ()}
-    where = f" on {names.get(number) or f'{int(number):x}'}" if number else ""
-    return f"alarm {kind}{where}"
+    if not number:
+        return f"alarm {kind}"
+    id_ = int(number)
+    names = {member.id: member.name for member in known or ()}
+    where = names.get(id_) or f"{id_:x}"
+    return f"alarm {kind} on {where}"
 
 
 def _cause(text: str) -> str:

@@ -32,7 +32,9 @@ def range_end(prefix: bytes) -> bytes:
     For etcd a NUL as the end means: all that follow.
     """
     stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\0"
+    if not stem:
+        return b"\0"
+    return stem[:-1] + bytes([stem[-1] + 1])
 
 
 def request(command: str, *operands: bytes) -> str:

@@ -127,7 +127,8 @@ def find_hint(why: str, name: str) -> str:
 
 
 # What systemd says of each start. Other lines of its own say why one has failed.
-STARTS, IS_UP = "Starting ", "Started "
+STARTS = "Starting "
+IS_UP = "Started "
 OF_SYSTEMD = re.compile(
     rf"{IS_UP}|Stopp(ing|ed) |Failed to start |\S+\.service: (?!Failed (at|to) )"
 )

@@ -84,21 +84,29 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
 
 
 def find_cause(
-    service: ServiceFacts, name: str, restore: RestoreState = NO_RESTORE
+    service: ServiceFacts,
+    name: str,
+    restore: RestoreState = NO_RESTORE,
+    *,
+    before_failure: str = "etcd does not start: ",
 ) -> Reason:
     """Why etcd does not serve on the host of the member ``name``.
 
     What is wrong on the host now comes before what etcd has said: it may have been
-    corrected since.
+    corrected since. ``before_failure``: the words before what etcd has said.
     """
-    message, hint = next(_causes(service, name, restore), ("etcd does not run", START))
-    return Reason(message, hint, name)
+    for message, hint in _causes(service, name, restore):
+        return Reason(message, hint, name)
+    if service.failure:
+        message, hint = _failed(service, name)
+        return Reason(before_failure + message, hint, name)
+    return Reason("etcd does not run", START, name)
 
 
 def _causes(
     service: ServiceFacts, name: str, restore: RestoreState
 ) -> Iterator[tuple[str, str]]:
-    """What is wrong, and what helps."""
+    """What is wrong on the host, and what helps."""
     if restore.blocked_by == paths.RECOVERY:
         yield "inv recover was cut short, so etcd does not start", "inv recover again"
     # the kubelet starts a pod whose manifest is back, however far the restore is
@@ -153,8 +161,6 @@ def _causes(
             f"etcd was ended by signal {service.exit_status}",
             on_host("journalctl -u etcd -e", START),
         )
-    if service.failure:
-        yield _failed(service, name)
 
 
 def on_host(command: str, then: str) -> str:
@@ -194,7 +200,7 @@ def _hanging(service: ServiceFacts, name: str) -> tuple[str, str]:
 
 
 def _failed(service: ServiceFacts, name: str) -> tuple[str, str]:
-    what = f"etcd does not start: {service.failure}"
+    what = service.failure
     hint = messages.find_hint(service.failure, name)
     is_setting = re.search(messages.WRONG_SETTING, service.failure)
     if service.drop_ins and (is_setting or not hint):

@@ -12,6 +12,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
+from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup import missing_writes, schedule_status
 from etcdops.backup.how_far_back import describe_begin, how_far_back
@@ -208,9 +209,13 @@ def backup_line(backup: ScheduleStatus) -> str:
 def _unfinished_restores(views: Views) -> Iterator[Reason]:
     """On the hosts where etcd serves; elsewhere that is the reason why it does not."""
     for name, view in views.items():
-        if view.restore.unfinished and view.service is None:
-            message = f"restore {view.restore.unfinished} was cut short"
-            yield Reason(message, restore_state.WAY_TO_END, name)
+        id_ = view.restore.unfinished
+        if not id_ or view.service:
+            continue
+        if id_ == paths.RECOVERY:
+            yield Reason("inv recover was cut short", "inv recover again", name)
+        else:
+            yield Reason(f"restore {id_} was cut short", restore_state.WAY_TO_END, name)
 
 
 def _expired_certificates(run: Run, rows: Sequence[dict[str, Any]]) -> Iterator[Reason]:

@@ -65,12 +65,14 @@ def _tar_stream(
     tar = tarfile.open(fileobj=buffer, mode="w", format=tarfile.USTAR_FORMAT)  # noqa: SIM115
     for name, content in _files(changes, archive, version).items():
         entry = tarfile.TarInfo(name)
-        entry.size, entry.mode = len(content), 0o600
+        entry.size = len(content)
+        entry.mode = 0o600
         tar.addfile(entry, io.BytesIO(content))
     yield buffer.getvalue()
     if archive and any(isinstance(change.resource, Release) for change in changes):
         entry = tarfile.TarInfo("release")
-        entry.size, entry.mode = archive.size, 0o600
+        entry.size = archive.size
+        entry.mode = 0o600
         yield entry.tobuf(tarfile.USTAR_FORMAT)
         sent = 0
         for chunk in read_chunks(archive.path, CHUNK):
@@ -124,8 +126,9 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
     if done.rc != 0:
         verb = {"restart": "come back", "begin": "start"}.get(action, action)
         reason = _why_failed(host, done.stdout.strip() or done.stderr.strip())
-        why = reason.message.removeprefix("etcd does not start: ")
-        raise HostError(f"etcd did not {verb}: {why}", host=host.name, hint=reason.hint)
+        raise HostError(
+            f"etcd did not {verb}: {reason.message}", host=host.name, hint=reason.hint
+        )
     return done.stdout.strip() == "notify"
 
 
@@ -138,4 +141,6 @@ def _why_failed(host: Host, said: str) -> Reason:
         last = f"; its last message: {service.failure}" if service.failure else ""
         return Reason(f"{said}{last}", "on the host: journalctl -u etcd -e")
     # systemd may have begun another try since, which says nothing yet
-    return why_down.find_cause(replace(service, runs=False), host.name)
+    return why_down.find_cause(
+        replace(service, runs=False), host.name, before_failure=""
+    )

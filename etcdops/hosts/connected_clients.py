@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 
 from etcdops.ssh import Fleet, Host
 
@@ -32,6 +33,6 @@ def parse(text: str) -> set[str]:
 def _address(text: str) -> str:
     """Decode an address of /proc/net/tcp: words of four bytes, little-endian on amd64
     and arm64."""
-    words = [bytes.fromhex(text[at : at + 8])[::-1] for at in range(0, len(text), 8)]
+    words = [bytes.fromhex(word)[::-1] for word in re.findall(".{8}", text)]
     address = ipaddress.ip_address(b"".join(words))
     return str(getattr(address, "ipv4_mapped", None) or address)

@@ -334,7 +334,8 @@ def changes_since(before: Answers[HostFacts], now: Answers[HostFacts]) -> Iterat
             if type(error) is not type(before.errors.get(name)):
                 yield str(error)
             continue
-        fact, old = now[name], before.get(name)
+        fact = now[name]
+        old = before.get(name)
         if old is None:
             yield f"{name} can be reached again"
         elif fact.view.has_quorum and not old.view.has_quorum:
@@ -397,12 +398,13 @@ def query(
         member.peer_listener("http"),
         f"http://127.0.0.1:{METRICS_PORT}",
     )
+    listen = " ".join(listeners).replace("http://", "")
+    names = " ".join(host.dns_names)
     variables = (
-        f"LISTEN='{' '.join(url.removeprefix('http://') for url in listeners)}' "
-        f"NAMES='{' '.join(host.dns_names)}' FOLDER='{member.data_folder}' "
-        f"LOG='{member.log_folder}' {head}"
+        f"LISTEN='{listen}' NAMES='{names}'"
+        f" FOLDER='{member.data_folder}' LOG='{member.log_folder}' {head}"
     )
-    scripts = paths.parts("data-folder", "wants-reboot", "host-facts", *also)
+    scripts = paths.parts("data-folder", "host-facts", "wants-reboot", *also)
     script = partial(
         host.run_with_credentials,
         status_script("health status members"),
@@ -574,4 +576,5 @@ def _addresses(fib_trie: str, if_inet6: str) -> Iterator[str]:
         elif line.strip() == "/32 host LOCAL":
             yield leaf
     for line in if_inet6.splitlines():
-        yield str(ipaddress.ip_address(int(line.split()[0], 16).to_bytes(16, "big")))
+        packed = bytes.fromhex(line.split()[0])
+        yield str(ipaddress.ip_address(packed))

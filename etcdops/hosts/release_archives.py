@@ -217,10 +217,10 @@ def _line_for(name: str, text: str, sums: str) -> str:
     exact = rf"^([0-9a-f]{{64}}) [ *](?:\./)?{re.escape(name)}\s*$"
     # with a path, or as BSD has it
     other = rf"^(?=.*(?<![\w.-]){re.escape(name)}(?![\w.-])).*\b([0-9a-f]{{64}})\b"
-    match = re.search(exact, text, re.M | re.I) or re.search(other, text, re.M | re.I)
-    if match is None:
-        raise OpsError(f"{sums}: has no line for {name}", hint=_GIVE_SUM)
-    return match[1].lower()
+    for pattern in (exact, other):
+        if match := re.search(pattern, text, re.MULTILINE | re.IGNORECASE):
+            return match[1].lower()
+    raise OpsError(f"{sums}: has no line for {name}", hint=_GIVE_SUM)
 
 
 def _file_name(url: str) -> str:

@@ -299,4 +299,6 @@ def _setting_difference(name: str, old: str | None, new: str | None) -> str:
     flag = flag_of(name)
     if new is None:
         return f"{flag} removed"
-    return f"{flag} {new}" if old is None else f"{flag} {old} -> {new}"
+    if old is None:
+        return f"{flag} {new}"
+    return f"{flag} {old} -> {new}"

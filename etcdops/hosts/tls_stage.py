@@ -181,14 +181,13 @@ def previous(fallen: HostFacts, others: Iterable[HostFacts]) -> TlsStage | None:
     """The stage to which a member must return if it fails at the new one; None if it is
     down for another reason."""
     there = from_settings(fallen.conf)
-    return next(
-        (
-            at
-            for other in others
-            if there is not None and (at := of_host(other)) not in {None, there}
-        ),
-        None,
-    )
+    if there is None:
+        return None
+    for other in others:
+        stage = of_host(other)
+        if stage not in {None, there}:
+            return stage
+    return None
 
 
 @dataclass(frozen=True)

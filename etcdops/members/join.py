@@ -295,7 +295,7 @@ class Join:
                 if not learner.fact.is_running:
                     ends += 1
                     self._require_start(RESTART_SECONDS if ends < MAX_STARTS else 1)
-                # Only more than ever before counts: a copy may begin again and again.
+                # It comes further as long as its log or its database grows.
                 if learner.applied > copied[0] or learner.size > copied[1]:
                     copied = (learner.applied, learner.size)
                     advanced = now

@@ -154,6 +154,7 @@ class Keystore(PkiFolder):
         if dry_run:
             return [*self._ca_actions(cas, now), *_actions(self._leaves(leaves, now))]
         if cas:
+            self.update(now, cas=cas, dry_run=True)  # raises before anything is written
             atomic_file.secret_folder(self.folder)
         elif not all(ca for _, ca in self.cas()):
             raise UsageError(
@@ -162,11 +163,7 @@ class Keystore(PkiFolder):
         if leaves:
             self._correct_rotation(now)
         with atomic_file.locked(self.folder):
-            items = [*self._make_cas(cas, now), *self._make_leaves(leaves, now)]
-            for item in items:
-                if item.action == "tighten":
-                    atomic_file.make_private(self.folder / item.path)
-        return items
+            return [*self._make_cas(cas, now), *self._make_leaves(leaves, now)]
 
     def ca_stems(self, *, is_new: bool = False) -> list[str]:
         """The CAs that there should be.
@@ -207,8 +204,7 @@ class Keystore(PkiFolder):
                 name = COMMON_NAMES[stem] + self.mark
                 ca = CA.create(name, self.settings.key, self.settings.ca_lifetime, now)
                 files += self.pair(stem, ca.certificate_pem, ca.key_pem)
-        atomic_file.write(files)
-        return items
+        return self._write(files, items)
 
     def _make_leaves(
         self, requests: Mapping[str, LeafRequest], now: datetime
@@ -229,8 +225,17 @@ class Keystore(PkiFolder):
                     leaf.request, self.settings.key, self.settings.leaf_lifetime, now
                 )
                 files += self.pair(leaf.stem, pair.certificate_pem, pair.key_pem)
+        return self._write(files, _actions(leaves))
+
+    def _write(
+        self, files: Sequence[NewFile], items: list[FileAction]
+    ) -> list[FileAction]:
+        """Write ``files``, and make open keys private; returns ``items``."""
         atomic_file.write(files)
-        return _actions(leaves)
+        for item in items:
+            if item.action == "tighten":
+                atomic_file.make_private(self.folder / item.path)
+        return items
 
     def member_files(self, member: Member, now: datetime) -> MemberPki:
         """The files for the member's host, without those that must be made or renewed

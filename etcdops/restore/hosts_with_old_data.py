@@ -78,10 +78,11 @@ class OldCluster:
         """The members that a new cluster on these hosts will not have, with their
         addresses if config.yaml does not have them."""
         others = refusals.member_list.members_not_in_config(config, self.facts)
-        return [
-            *self.facts.errors,
-            *(f"{name} ({', '.join(it.peer_urls)})" for name, it in others.items()),
-        ]
+        names = [*self.facts.errors]
+        for name, member in others.items():
+            urls = ", ".join(member.peer_urls)
+            names.append(f"{name} ({urls})")
+        return names
 
     @property
     def unfinished(self) -> str:

@@ -44,8 +44,8 @@ def get_at(
     """Print the value that a key had at a time; with ``prefix`` those of all keys that
     began with ``key``. ``revision`` must be 0: it excludes a time."""
     name = parse_key(key, in_hex)
-    run.fleet.try_all(health_gate.ask)  # they tell the time
-    wanted = typed_times.parse(at, str(revision) if revision else None, run.now())
+    now = typed_times.time_of_hosts(run)
+    wanted = typed_times.parse(at, str(revision) if revision else None, now)
     id_ = KeyClient(run).cluster_id()
     source, keys, _ = read_backup(run, id_, "", wanted, name)
     if prefix:
@@ -131,7 +131,8 @@ def read_backup(
             )
         if wanted is None:
             snapshot = backups.find_for_restore(which or "latest")
-            name, revision = snapshot.name, snapshot.info.revision
+            name = snapshot.name
+            revision = snapshot.info.revision
             elsewhere = _before_backup(snapshot, which or name, prefix)
         else:
             views = run.fleet.try_all(health_gate.ask)

@@ -114,7 +114,8 @@ class Recovery:
     result: str = ""  # what the user has after it
 
     def ask(self) -> None:
-        run, hosts = self.run, self.hosts
+        run = self.run
+        hosts = self.hosts
         damaged = [f"the data of {name}" for name in hosts.damaged]
         lost = [*hosts.given_up(run.config), *damaged]
         make = f"Give up {', '.join(lost)} and make" if lost else "Make"
@@ -159,7 +160,9 @@ class Recovery:
         self.result = swap.result
 
     def _start_new_cluster(self, new_keys: Sequence[Step]) -> DataSwap:
-        run, part, hosts = self.run, self.part, self.hosts
+        run = self.run
+        part = self.part
+        hosts = self.hosts
         with open_backups(run) as backups:
             snapshot = save_survivors(part, hosts.survivors, backups)
             refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
@@ -320,14 +323,12 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
             f"{', '.join(hosts.with_quorum)} can commit: the cluster has its quorum",
             hint="inv status",
         )
-        yield from list(refusals.data.members_in_different_clusters(hosts.facts)) or [
-            has
-        ]
+        split = list(refusals.data.members_in_different_clusters(hosts.facts))
+        yield from split or [has]
         return
     total = refusals.member_list.members_at_start(run.config, hosts.facts)
-    if len(hosts.survivors) < quorum(total) or refusals.member_list.too_many_have_moved(
-        run.config, hosts.facts
-    ):
+    have_moved = refusals.member_list.too_many_have_moved(run.config, hosts.facts)
+    if len(hosts.survivors) < quorum(total) or have_moved:
         return
     names = ", ".join(hosts.survivors)
     failures = [

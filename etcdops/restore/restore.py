@@ -69,7 +69,8 @@ def restore(
     """
     which = find.named(which)
     if at is None and typed_times.is_time(which) and not Path(which).exists():
-        which, at = "", which
+        at = which
+        which = ""
     # a mistake in it is said before the hosts are asked for their time
     typed_times.parse(at, revision, None)
     old = hosts_with_old_data.read(run)
@@ -79,31 +80,51 @@ def restore(
     if finished and run.dry_run:
         return
     with find.open_backups(run, old.recorded_id, raw=raw) as backups:
-        # a file of this name is a snapshot
-        if not wanted and which in run.names and not Path(which).is_file():
-            if run.plan_only([f"{which}  save its data, and restore that everywhere"]):
-                return
-            snapshot = _data_of_member(backups, old, which)
-        elif wanted:
-            snapshot = snapshot_at(backups, old, which, wanted)
-        else:
-            snapshot = backups.find_for_restore(which)
-        if which == "latest" and snapshot.manifest and not wanted:
-            backups_on_hosts.warn_of_newer(run, snapshot.manifest)
-        if finished:
+        snapshot = _choose_snapshot(backups, old, which, wanted)
+        if snapshot and finished:
             # Clients may have written to the restored cluster for hours: its data is
             # not replaced before the user knows of it.
             _check_is_restored(run, finished, snapshot)
-            return
-        restore_refusals.check(run, old, snapshot, of_cluster)
-        _show(run, old, snapshot)
-        restoration = Restoration(backups, old, snapshot)
-        seconds = carry_out(run, restoration.steps(), restoration.ask)
-    if seconds is not None:
-        run.ui.result(f"restored in {seconds:.1f} s: {restoration.result}")
-        if old.is_kubeadm:
-            run.ui.warn(RESTART_KUBELETS)
-        hosts_with_old_data.warn_of_given_up(run, old)
+        elif snapshot:
+            _replace_data(backups, old, snapshot, of_cluster)
+
+
+def _choose_snapshot(
+    backups: Backups, old: OldCluster, which: str, wanted: datetime | int | None
+) -> Snapshot | None:
+    """What the user wants back: an earlier moment, the data of a member, or a backup.
+
+    None in a dry run for a member, whose etcd might have to stop for a snapshot.
+    """
+    run = backups.run
+    if wanted:
+        return snapshot_at(backups, old, which, wanted)
+    # a file of this name is a snapshot
+    if which in run.names and not Path(which).is_file():
+        if run.plan_only([f"{which}  save its data, and restore that everywhere"]):
+            return None
+        return _data_of_member(backups, old, which)
+    snapshot = backups.find_for_restore(which)
+    if which == "latest" and snapshot.manifest:
+        backups_on_hosts.warn_of_newer(run, snapshot.manifest)
+    return snapshot
+
+
+def _replace_data(
+    backups: Backups, old: OldCluster, snapshot: Snapshot, of_cluster: str
+) -> None:
+    """Refuse, show what is lost, ask, and restore ``snapshot`` on all hosts."""
+    run = backups.run
+    restore_refusals.check(run, old, snapshot, of_cluster)
+    _show(run, old, snapshot)
+    restoration = Restoration(backups, old, snapshot)
+    seconds = carry_out(run, restoration.steps(), restoration.ask)
+    if seconds is None:
+        return
+    run.ui.result(f"restored in {seconds:.1f} s: {restoration.result}")
+    if old.is_kubeadm:
+        run.ui.warn(RESTART_KUBELETS)
+    hosts_with_old_data.warn_of_given_up(run, old)
 
 
 def _refuse_other_time(old: OldCluster, at: str | None) -> None:
@@ -127,7 +148,8 @@ class Restoration:
     result: str = ""  # what the user has after it
 
     def ask(self) -> None:
-        run, old = self.backups.run, self.old
+        run = self.backups.run
+        old = self.old
         given_up = old.given_up(run.config)
         leave_out = f"Give up {', '.join(given_up)}, and replace" if given_up else ""
         run.confirm(
@@ -140,7 +162,8 @@ class Restoration:
         refusals.refuse(restore_refusals.data_cannot_be_replaced(run, old))
 
     def steps(self) -> list[Step]:
-        run, old = self.backups.run, self.old
+        run = self.backups.run
+        old = self.old
         steps = []
         if old.unfinished:
             undo = list(_undo_changes(old))
@@ -152,7 +175,8 @@ class Restoration:
         return [*steps, Step(_changes(run, old, self.snapshot), self._swap_data)]
 
     def _swap_data(self) -> None:
-        run, old = self.backups.run, self.old
+        run = self.backups.run
+        old = self.old
         if old.unfinished:  # it is undone now
             old = hosts_with_old_data.read(run)
         seen = swap_data.newest_revision(
@@ -283,9 +307,8 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
         run.ui.step("Take a last snapshot of the cluster as it is")
         # If the members' data differs, nobody can tell which is right: that must not
         # stop the restore.
-        healthy = any(
-            view.can_commit for view in views.values()
-        ) and not quorum_and_leader.is_corrupt(views)
+        can_commit = any(view.can_commit for view in views.values())
+        healthy = can_commit and not quorum_and_leader.is_corrupt(views)
         try:
             if healthy:
                 manifest = create.snapshot_cluster(run, views, path)
@@ -417,7 +440,8 @@ def _wait(run: Run, hint: str) -> None:
 
 def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
     """Show what is restored and what is lost, for the user who has to confirm it."""
-    info, manifest = snapshot.info, snapshot.manifest
+    info = snapshot.info
+    manifest = snapshot.manifest
     head = f"{snapshot.name}: revision {info.revision}, {format_size(info.size)}"
     if manifest:
         keys = f", {count(manifest.keys, 'key')}" if manifest.keys is not None else ""
@@ -494,10 +518,12 @@ def _changes(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
     ]
     if old.statuses:
         lines.append(f"here  {SAVE_LAST}")
-    stop, start = "systemctl stop etcd", "systemctl start etcd"
+    stop = "systemctl stop etcd"
+    start = "systemctl start etcd"
     if old.is_kubeadm:
         pods = "the manifests of etcd and the API server"
-        stop, start = f"move {pods} away", f"move {pods} back"
+        stop = f"move {pods} away"
+        start = f"move {pods} back"
     for name, changes in swap.changes.items():
         aside = "set the old data aside and " if old.facts[name].data else ""
         steps = [

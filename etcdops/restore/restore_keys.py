@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.backup import find, typed_times
-from etcdops.cluster import health_gate
 from etcdops.cluster.key_tasks import KeyClient
 from etcdops.errors import HostsFailed, OpsError, UsageError, extended
 from etcdops.etcd.key_format import (
@@ -30,8 +29,8 @@ from etcdops.restore.past_keys import (
 )
 from etcdops.runs.run import Run
 
-# keys and bytes in one transaction; etcd allows 128 and 1.5 MiB
-BATCH, BATCH_SIZE = 100, 512 << 10
+BATCH = 100  # keys in one transaction; etcd allows 128
+BATCH_SIZE = 512 << 10  # their bytes; etcd allows 1.5 MiB
 SHOWN = 100  # keys in the plan
 
 
@@ -95,11 +94,11 @@ def restore_keys(
             hint="to write the keys under their own names, leave it out",
         )
     target = parse_key(to, in_hex) if to else start
-    if at:
-        run.fleet.try_all(health_gate.ask)  # they tell the time
-    wanted = typed_times.parse(at, revision, run.now())
+    now = typed_times.time_of_hosts(run) if at else None
+    wanted = typed_times.parse(at, revision, now)
     client = KeyClient(run)
-    old, elsewhere = None, ELSEWHERE
+    old = None
+    elsewhere = ELSEWHERE
     if isinstance(wanted, int) and not snapshot:
         source = f"revision {wanted}"
         run.ui.step(f"Read the keys at {source}")
@@ -110,7 +109,8 @@ def restore_keys(
                 f"{snapshot} has the keys of one moment only",
                 hint="leave out --at and --revision, or name a backup",
             )
-        source, old = snapshot, read_document(Path(snapshot), in_hex)
+        source = snapshot
+        old = read_document(Path(snapshot), in_hex)
         old = {key: entry for key, entry in old.items() if key.startswith(start)}
     if old is None:
         source, old, elsewhere = read_backup(
@@ -144,7 +144,8 @@ def _look(
     elsewhere: str,
 ) -> KeyDifferences:
     """Compare the ``old`` keys with the present ones, and say how they differ."""
-    start, target = selection.start, selection.target
+    start = selection.start
+    target = selection.target
     if selection.exact:
         old = {key: entry for key, entry in old.items() if key == start}
     if not old:
@@ -265,7 +266,8 @@ def batches(keys: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
     for key in keys:
         if batch and (len(batch) == BATCH or size + key.size > BATCH_SIZE):
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
         batch.append(key)
         size += key.size
     if batch:

@@ -59,10 +59,12 @@ def snapshot_does_not_fit(
             ),
         )
     yield from exceeds_quota(config, info.size)
-    snapshot_version, wanted = etcd_version(info, manifest), config.cluster.version
+    snapshot_version = etcd_version(info, manifest)
+    wanted = config.cluster.version
     if not snapshot_version:
         return
-    theirs, ours = (parse_version(version)[1] for version in (snapshot_version, wanted))
+    theirs = parse_version(snapshot_version)[1]
+    ours = parse_version(wanted)[1]
     if theirs > ours:
         yield Refused(
             f"the snapshot is of etcd {snapshot_version}, newer than {wanted}, which"

@@ -71,7 +71,8 @@ class DataSwap:
         ``seen``: the newest revision that clients may have seen although no running
         member has it.
         """
-        config, info = run.config, snapshot.info
+        config = run.config
+        info = snapshot.info
         token = host_changes.new_token(config, old.facts)
         id_ = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{info.sha256[:8]}"
         seen = max(old.revision, seen, info.revision)
@@ -196,7 +197,8 @@ class DataSwap:
     def start_new_cluster(self) -> None:
         """Stop the old cluster, swap the data, start the new cluster and check it: only
         meanwhile nobody is served."""
-        run, id_ = self.run, self.id
+        run = self.run
+        id_ = self.id
         late = {
             name: [change for change in of_host if not is_early(change)]
             for name, of_host in self.changes.items()
@@ -254,7 +256,8 @@ class DataSwap:
 
         Hosts where no etcd runs are kept from starting one, too.
         """
-        run, running = self.run, self.old.running
+        run = self.run
+        running = self.old.running
         run.ui.step(
             f"Stop {', '.join(running)}"
             if running
@@ -297,7 +300,8 @@ class DataSwap:
 
         Returns the outcome in words.
         """
-        run, old = self.run, self.old
+        run = self.run
+        old = self.old
         run.reconnect()  # Ctrl-C has closed every connection
         run.ui.step("Put the old data back")
         undone = put_old_data_back(run, self.id)

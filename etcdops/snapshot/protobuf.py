@@ -60,13 +60,15 @@ def all_fields(message: bytes) -> Iterator[tuple[int, Any]]:
             return
 
 
-def read_fields(message: bytes) -> tuple[dict[int, int], dict[int, bytes]]:
+def read_fields(
+    message: bytes,
+) -> tuple[defaultdict[int, int], defaultdict[int, bytes]]:
     """The integers and the byte strings of a message, by field number.
 
     As in protobuf, a field that is not there is 0 or b''.
     """
-    numbers: dict[int, int] = defaultdict(int)
-    strings: dict[int, bytes] = defaultdict(bytes)
+    numbers: defaultdict[int, int] = defaultdict(int)
+    strings: defaultdict[int, bytes] = defaultdict(bytes)
     for field, value in all_fields(message):
         if isinstance(value, int):
             numbers[field] = value

@@ -89,7 +89,8 @@ def split_address(address: str) -> Address:
     elif place.count(":") == 1:
         host, _, port = place.partition(":")
     else:
-        host, port = place, ""
+        host = place
+        port = ""
     return Address(user, host, int(port or 0))
 
 

@@ -160,7 +160,8 @@ def test_member_that_the_others_cannot_call(cluster: Project, hosts: Hosts) -> N
     with Writer(cluster) as writer:
         hosts.firewall(first, f"ip saddr {{ {others} }} tcp dport 2380 drop")
         try:
-            writer.goes_on(100)
+            # The member goes on writing into its old connections until TCP gives up.
+            hosts.eventually(lambda: len(writer.acknowledged) >= 100, 180)
             findings = cluster.inv("doctor", "--json").failed(5).json()["findings"]
             told = {
                 finding["member"]

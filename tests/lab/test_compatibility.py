@@ -113,9 +113,9 @@ def test_its_backup_is_restored(old_cluster: Project) -> None:
 def test_the_first_revocation_gives_its_members_a_list(old_cluster: Project) -> None:
     """They have none, so this restarts them."""
     process = "systemctl show -P MainPID etcd"
+    old_cluster.inv("deploy").ok()  # if no test before has brought the new timers
     old_cluster.inv("client.add", "shop", "--prefix=/shop/").ok()
     before = old_cluster.hosts.each(process)
-    old_cluster.inv("deploy").ok()  # it brings the timers of this release
     settled(old_cluster)
     assert old_cluster.hosts.each(process) == before
     done = old_cluster.inv("client.revoke", "shop", "--yes").ok()

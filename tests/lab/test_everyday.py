@@ -411,6 +411,11 @@ def test_deleting_all_keys_with_a_prefix(cluster: Project) -> None:
     assert cluster.inv("keys", "/m").ok().lines == ["/more"]
 
 
+def test_since_goes_by_the_clocks_of_the_hosts(cluster: Project) -> None:
+    with cluster.wrong_clock(10 * 86400):
+        assert "  etcd01  " in cluster.inv("logs", "etcd01", "--since=5d").ok().stdout
+
+
 def test_what_goes_on_until_ctrl_c_leaves_nothing_behind(
     cluster: Project, hosts: Hosts
 ) -> None:

@@ -154,12 +154,12 @@ def test_what_cannot_be_is_said_before_anything_is_done(
         listed = cluster.inv("upgrade", f"--to={NEW}", "--dry-run").ok().lines
         assert f"etcd02  /opt/etcd/{NEW}/  (new)" in listed
         assert f"etcd02  systemctl restart etcd  (etcd {VERSION} -> {NEW})" in listed
-        with cluster.changed("cluster", settings={"heartbeat-interval": "soon"}):
+        with cluster.changed("cluster", settings={"listen-metrics-urls": "soon"}):
             done = cluster.inv("upgrade", f"--to={NEW}", "--no-canary")
             done.failed(
                 3,
                 f"etcd {NEW} does not accept the configuration",
-                'invalid value "soon" for ETCD_HEARTBEAT',
+                'invalid value "soon" for ETCD_LISTEN_METRICS_URLS',
             )
     assert hosts.each(PROCESS) == before
     cluster.healthy()
@@ -286,6 +286,7 @@ def test_a_release_that_loses_data_is_left(project: NewProject, hosts: Hosts) ->
         ]
         with hosts.archive("3.5.1").open("rb") as archive:
             subprocess.run([*enter, *tar], stdin=archive, check=True, timeout=60)
+        hosts.sh(name, "sed -i /COMPACT_HASH/d /etc/etcd/etcd.conf")  # from 3.5.5 on
         hosts.sh(name, "ln -sfn 3.5.1 /opt/etcd/current && systemctl restart etcd")
     hosts.eventually(lambda: new.inv("health").code == 0)
     assert on(hosts) == {"3.5.1"}

@@ -30,3 +30,16 @@ def test_variables_say_what_they_hold() -> None:
             if isinstance(node, ast.Name)
         }
         assert not names & EMPTY, source
+
+
+def test_one_assignment_on_a_line() -> None:
+    """No ``a, b = x, y``."""
+    places = [
+        f"{source}:{node.lineno}"
+        for source in SOURCES
+        for node in ast.walk(ast.parse(source.read_text()))
+        if isinstance(node, ast.Assign)
+        and isinstance(node.targets[0], ast.Tuple)
+        and isinstance(node.value, ast.Tuple)
+    ]
+    assert places == []

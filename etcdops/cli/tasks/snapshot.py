@@ -166,7 +166,8 @@ def schedule(run: Run, at: str = "", every: str = "", keep: int = 0) -> None:
     from etcdops.backup.schedule import schedule
 
     if at and ":" not in at:  # such as 6h or daily
-        at, every = "", INTERVALS.get(at, at)
+        every = INTERVALS.get(at, at)
+        at = ""
     schedule(run, {"at": at, "every": every or ("1d" if at else ""), "keep": keep})
 
 

@@ -287,6 +287,7 @@ def _ask_host(host: Host) -> RunningMember:
         f" CLIENT='{client}'"
     )
     script = "\n".join((head, paths.script("inspect-etcd", "etcd-status")))
+    # Without files/client.sh, which only knows the etcd that is deployed or adopted.
     done = host.run(
         script,
         *process.folders_to_look_at,

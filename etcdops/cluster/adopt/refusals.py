@@ -14,7 +14,7 @@ from etcdops.cluster.adopt.running_etcd import (
     RunningMember,
 )
 from etcdops.config.types import HostPort
-from etcdops.errors import Refused
+from etcdops.errors import Reason, Refused
 from etcdops.etcd.cluster_health import different_clusters, member_list_differences
 from etcdops.etcd.releases import SUPPORTED_MINORS, minor
 from etcdops.pki.ca import CA
@@ -31,21 +31,21 @@ OTHER_TOOLS = {
     "/rke2/": "rke2 etcd-snapshot save; to restore: rke2 server --cluster-reset",
     "/k0s/": "k0s backup; to restore: k0s restore",
 }
-Reason = tuple[str, str]  # what is wrong, and what to do about it
 
 
 def of_host(host: EtcdHost) -> list[Refused]:
     """Why the etcd on a host cannot be asked about itself."""
     return [
-        Refused(message, host=host.address, hint=hint) for message, hint in _host(host)
+        Refused(reason.message, host=host.address, hint=reason.hint)
+        for reason in _host(host)
     ]
 
 
 def of_member(member: RunningMember) -> list[Refused]:
     """Why deploy could not continue with a member."""
     return [
-        Refused(message, host=member.name, hint=hint)
-        for message, hint in _member(member)
+        Refused(reason.message, host=member.name, hint=reason.hint)
+        for reason in _member(member)
     ]
 
 
@@ -57,7 +57,7 @@ def _of_other_tool(host: EtcdHost) -> Iterator[Reason]:
     for path, commands in OTHER_TOOLS.items():
         if path in signs:
             tool = path.strip("/")
-            yield (
+            yield Reason(
                 f"{tool} runs an etcd of its own here, which only {tool} can manage",
                 f"to back it up: {commands}",
             )
@@ -68,7 +68,7 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
         yield from reasons
         return
     if not host.processes:
-        yield (
+        yield Reason(
             "no etcd runs here",
             "adopt needs a running cluster: start it, or correct --hosts",
         )
@@ -78,14 +78,14 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
             f"pid {process.pid} ({process.service or 'no service'})"
             for process in host.processes
         )
-        yield (
+        yield Reason(
             f"{len(host.processes)} etcd processes run here: {shown}",
             "each host has one member: move the others",
         )
         return
     (etcd,) = host.processes
     if not etcd.has_lasting_data:
-        yield (
+        yield Reason(
             f"its data, {etcd.data_dir}, is in its container, and is lost with that",
             (
                 "etcdctl snapshot save FILE; then restore that into a folder of the"
@@ -96,7 +96,7 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
     elif etcd.manager:
         pass
     elif not etcd.service:
-        yield (
+        yield Reason(
             f"its etcd (pid {etcd.pid}) does not run as a systemd service",
             (
                 "adopt cannot take over an etcd that was started by hand; to move its"
@@ -105,7 +105,7 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
             ),
         )
     elif etcd.unit.get("MainPID") != str(etcd.pid):
-        yield (
+        yield Reason(
             (
                 f"etcd (pid {etcd.pid}) is not the main process of {etcd.service}, but"
                 " a child of it"
@@ -116,7 +116,7 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
             ),
         )
     if why := etcd.settings.unreadable:
-        yield (
+        yield Reason(
             f"its configuration file cannot be read: {why}",
             "correct it, then restart etcd",
         )
@@ -130,7 +130,7 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
         host.etcdctl,
     ]
     if unsafe := [text for text in values if not SAFE_IN_SHELL.fullmatch(text)]:
-        yield (
+        yield Reason(
             (
                 f"{unsafe[0]!r}: adopt does not accept spaces or special characters in"
                 " a path or URL"
@@ -138,7 +138,7 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
             "change it",
         )
     if not host.etcdctl:
-        yield (
+        yield Reason(
             "there is no etcdctl",
             f"install the etcdctl of the same release beside {etcd.executable}",
         )
@@ -148,17 +148,20 @@ def _member(member: RunningMember) -> Iterator[Reason]:
     view = member.view
     if not view.healthy or view.status is None or member.listed is None:
         why = view.error or "it does not report its status and members"
-        yield f"is not healthy: {why}", "adopt needs a healthy cluster: repair it first"
+        yield Reason(
+            f"is not healthy: {why}",
+            "adopt needs a healthy cluster: repair it first",
+        )
         return
     if minor(member.version) not in SUPPORTED_MINORS:
-        yield (
+        yield Reason(
             f"runs etcd {member.version}",
             f"only {', '.join(SUPPORTED_MINORS)} are supported",
         )
     if member.manager:  # deploy will not touch it
         return
     if member.settings.is_true("force-new-cluster"):
-        yield (
+        yield Reason(
             (
                 "was started with force-new-cluster: its next start would remove the"
                 " other members"
@@ -167,7 +170,7 @@ def _member(member: RunningMember) -> Iterator[Reason]:
         )
     for name in member.settings.values:
         if "cert-allowed-" in name:
-            yield (
+            yield Reason(
                 (
                     f"{name} is set, but the certificates that deploy makes have other"
                     " names"
@@ -190,7 +193,7 @@ def _urls(member: RunningMember) -> Iterator[Reason]:
     assert listed is not None
     scheme = "https" if member.uses_tls else "http"
     if len({urlsplit(url).scheme for url in (*listed.peer_urls, client_url)}) > 1:
-        yield (
+        yield Reason(
             (
                 f"peers use {urlsplit(listed.peer_urls[0]).scheme}, but clients use"
                 f" {scheme}"
@@ -202,7 +205,7 @@ def _urls(member: RunningMember) -> Iterator[Reason]:
         )
         return
     if len(listed.peer_urls) != 1:
-        yield (
+        yield Reason(
             f"its peer URL is {', '.join(listed.peer_urls)}, but must be one",
             (
                 f"etcdctl member update {listed.id:x}"
@@ -213,7 +216,7 @@ def _urls(member: RunningMember) -> Iterator[Reason]:
     urls = member.settings.urls("listen-client-urls")
     listens = [HostPort.of(url).port for url in urls]
     if listens and port not in listens:
-        yield (
+        yield Reason(
             (
                 f"advertises port {port} to clients, but listens on"
                 f" {', '.join(map(str, listens))}"
@@ -230,7 +233,7 @@ def _certificates(member: RunningMember) -> Iterator[Reason]:
         if settings.is_true(f"{prefix}auto-tls") or (
             prefix and not settings.get("peer-cert-file")
         ):
-            yield (
+            yield Reason(
                 f"{prefix}auto-tls: no CA has signed its certificates",
                 (
                     "give it certificates of a CA, one member at a time; then run inv"
@@ -238,7 +241,7 @@ def _certificates(member: RunningMember) -> Iterator[Reason]:
                 ),
             )
         elif not settings.get(f"{prefix}trusted-ca-file"):
-            yield (
+            yield Reason(
                 (
                     f"accepts {who} without a certificate, but would reject them after"
                     " a deploy"
@@ -259,7 +262,7 @@ def _certificate_files(member: RunningMember, prefix: str) -> Iterator[Reason]:
     places = {name: member.file(name) for name in (trusted, certificate, key)}
     missing = [name for name, path in places.items() if path not in member.files]
     for name in missing:
-        yield f"{places[name]} ({name}) is missing", "put it back"
+        yield Reason(f"{places[name]} ({name}) is missing", "put it back")
     if missing:
         return
     ca_path = places[trusted]
@@ -267,10 +270,10 @@ def _certificate_files(member: RunningMember, prefix: str) -> Iterator[Reason]:
     try:
         ca = CA.load(member.files[ca_path], None)
     except PemError as error:
-        yield f"{ca_path} {error.message}", error.hint
+        yield Reason(f"{ca_path} {error.message}", error.hint)
         return
     if not ca.has_signed(member.files[cert_path]):
-        yield (
+        yield Reason(
             f"{cert_path} was not signed by the CA in {ca_path}",
             "add the CA that has signed it to that file, and restart etcd",
         )
@@ -283,7 +286,7 @@ def _data(member: RunningMember) -> Iterator[Reason]:
     here = member.data_folders[old]
     there = member.data_folders[new]
     if not here.has_data:
-        yield (
+        yield Reason(
             f"{old} has no member's data",
             "check data-dir: it may have changed since etcd was started",
         )
@@ -293,22 +296,24 @@ def _data(member: RunningMember) -> Iterator[Reason]:
     folders = (new, f"{old}/member", f"{old}/member/wal", f"{old}/member/snap")
     links = {path: member.links[path] for path in folders if path in member.links}
     for path, target in links.items():
-        yield (
+        yield Reason(
             f"{path} is a symlink to {target}",
-            SYMLINK_HINT.format(old=target, new=path),
+            (SYMLINK_HINT.format(old=target, new=path)),
         )
     if links:
         return
     log = member.wal_dir
     # deploy would not find it after the rename
     if member.has_log_elsewhere and log.startswith(f"{old}/member/"):
-        yield (
+        yield Reason(
             f"its write-ahead log is in {log}, inside of {old}/member",
             f"stop this member; mv {log} {old}/wal; set wal-dir to {old}/wal; start it",
         )
     # two paths with the same inode are one folder
     if there.has_data and here.inode != there.inode:
-        yield f"its data is in {old}, but {new} has data, too", f"mv {new} {new}.old"
+        yield Reason(
+            f"its data is in {old}, but {new} has data, too", f"mv {new} {new}.old"
+        )
 
 
 def _drop_ins(member: RunningMember) -> Iterator[Reason]:
@@ -317,7 +322,7 @@ def _drop_ins(member: RunningMember) -> Iterator[Reason]:
         if f"/{paths.SERVICE}.d/" in path and not path.startswith(
             ("/etc/systemd/system/", "/run/systemd/system/")
         ):
-            yield (
+            yield Reason(
                 f"{path} would also change the unit that deploy writes",
                 (
                     "ln -s /dev/null"

@@ -124,14 +124,10 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
     """
     live = live_members(config, facts)
     joined = [fact.name for fact in hosts_of_cluster(config, facts) if fact.identity]
-    most_are_here = sum(fact.has_data for fact in facts.values()) >= quorum(
-        len(config.members)
-    )
-    way = (
-        "otherwise start the others first: systemctl start etcd"
-        if most_are_here
-        else "if most are lost: inv recover"
-    )
+    with_data = sum(fact.has_data for fact in facts.values())
+    way = "if most are lost: inv recover"
+    if with_data >= quorum(len(config.members)):
+        way = "otherwise start the others first: systemctl start etcd"
     for name, fact in facts.items():
         if fact.has_data or fact.identity or fact.is_running:
             continue

@@ -152,10 +152,10 @@ def too_many_have_moved(config: Config, facts: Facts) -> bool:
     A member that starts at a new address still finds those that have not moved. With
     them it must be a quorum.
     """
+    if not any(fact.has_moved for fact in facts.values()):
+        return False
     stayed = sum(fact.has_data and not fact.has_moved for fact in facts.values())
-    return any(fact.has_moved for fact in facts.values()) and stayed + 1 < quorum(
-        members_at_start(config, facts)
-    )
+    return stayed + 1 < quorum(members_at_start(config, facts))
 
 
 def way_to_new_addresses(config: Config, facts: Facts) -> str:

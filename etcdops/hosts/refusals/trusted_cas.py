@@ -48,11 +48,12 @@ def _trust(facts: HostFacts, pki: MemberPki) -> Iterator[_Trust]:
         (paths.PEER_CA, pki.peer_issuer, pki.peer_ca),
     ):
         if facts.has_data and (bundle := facts.ca_files.get(path)):
-            signing, all_here = (
-                fingerprints((pem or b"").decode()) for pem in (issuer, sent)
-            )
             yield _Trust(
-                path, signing, all_here, fingerprints(bundle), facts.loaded_cas(path)
+                path,
+                issuer=fingerprints((issuer or b"").decode()),
+                sent=fingerprints((sent or b"").decode()),
+                on_host=fingerprints(bundle),
+                loaded=facts.loaded_cas(path),
             )
 
 
@@ -97,9 +98,8 @@ def older_copy(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
     Either the member trusts a new CA that is nowhere in this folder, or no longer
     trusts one that this folder replaces.
     """
-    known, replaced = (
-        fingerprints(pem.decode()) for pem in (pki.known_cas, pki.replaced_cas)
-    )
+    known = fingerprints(pki.known_cas.decode())
+    replaced = fingerprints(pki.replaced_cas.decode())
     for trust in _trust(facts, pki):
         is_replaced = (
             trust.sent & replaced

@@ -40,7 +40,7 @@ class Cluster:
             keystore=keystore,
             ui=ui,
             fleet=fleet,
-            plan_only=lambda lines: False,
+            plan_only=lambda lines, restarts: False,
         )
         known = Access(users={"app": ["app"]}, roles={"app": needed_by(OLD)})
         monkeypatch.setattr(

@@ -93,6 +93,7 @@ def planned(
         keystore=store,
         names=NAMES,
         plan_only=plan_only,
+        confirm=pytest.fail,
     )
     revoke.revoke(run, name)
     restarted = [line.split()[0] for line in lines if "systemctl restart" in line]

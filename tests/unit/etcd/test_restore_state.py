@@ -4,7 +4,9 @@ import pytest
 
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.why_down import ServiceFacts, find_cause
+from etcdops.health import status
 from etcdops.hosts.facts import parse_answers
+from tests.unit.build import view
 
 
 def parse(*facts: str) -> RestoreState:
@@ -54,3 +56,18 @@ def test_restore_is_the_cause_unless_the_kubelet_has_the_pod_again(
     service: ServiceFacts, cause: str
 ) -> None:
     assert find_cause(service, "etcd01", parse("swapped A")).message.startswith(cause)
+
+
+@pytest.mark.parametrize(
+    ("fact", "said"),
+    [
+        ("blocks recover", "inv recover was cut short; inv recover again"),
+        ("swapped A", "restore A was cut short; run the same inv restore again"),
+    ],
+)
+def test_status_names_what_was_cut_short_where_etcd_serves(
+    fact: str, said: str
+) -> None:
+    views = {"etcd01": view(restore=parse(fact)), "etcd02": view("etcd02")}
+    (reason,) = status._unfinished_restores(views)
+    assert str(reason).startswith(f"etcd01: {said}")

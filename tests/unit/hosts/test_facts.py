@@ -170,7 +170,7 @@ def test_scripts_on_this_machine(tmp_path: Path) -> None:
     data = tmp_path / "default.etcd"
     (data / "member" / "wal").mkdir(parents=True)
     head = f"{HEAD} QUERIES='health status members' WAIT=1"
-    script = f"{head}\n{paths.script('data-folder', 'wants-reboot', 'host-facts', 'etcd-status')}"
+    script = f"{head}\n{paths.script('data-folder', 'host-facts', 'wants-reboot', 'etcd-status')}"
     names = ("file", "link", "broken", "missing", "default.etcd")
     before = time.time()
     done = subprocess.run(
@@ -244,7 +244,7 @@ def test_content_of_the_data_directory(
             with path.open("wb") as file:
                 # without blocks of its own, as a file system may have it
                 file.truncate(int(size))
-    script = f"{HEAD}\n{paths.script('data-folder', 'wants-reboot', 'host-facts')}"
+    script = f"{HEAD}\n{paths.script('data-folder', 'host-facts')}"
     done = subprocess.run(
         ["sh", "-s", "--", str(tmp_path)],
         input=script,
@@ -265,7 +265,7 @@ def test_content_of_the_data_directory(
 @pytest.mark.parametrize("mounted", [False, True])
 def test_data_directory_as_mount_point(tmp_path: Path, mounted: bool) -> None:
     where = Path("/proc") if mounted else tmp_path
-    script = f"{HEAD}\n{paths.script('data-folder', 'wants-reboot', 'host-facts')}"
+    script = f"{HEAD}\n{paths.script('data-folder', 'host-facts')}"
     done = subprocess.run(
         ["sh", "-s", "--", str(where)],
         input=script,

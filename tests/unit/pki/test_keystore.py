@@ -948,3 +948,18 @@ def test_second_run_at_the_same_time_is_refused(
                 act()
         assert {item.action for item in plan_ca(full, NOW)} == {"keep"}
     make_ca(full, NOW)
+
+
+def test_key_of_the_ca_is_made_private_also_if_a_certificate_fails(full):
+    (full.folder / "ca-key.pem").chmod(0o644)
+    (full.folder / "peer-ca-key.pem").unlink()
+    with pytest.raises(UsageError, match="the CA's key is missing"):
+        full.update(NOW, full.requests(THREE), cas=full.ca_stems())
+    assert (full.folder / "ca-key.pem").stat().st_mode & 0o777 == 0o600
+
+
+def test_nothing_is_written_beside_a_ca_that_has_expired(store):
+    bring_ca(store, own_ca(DAY, NOW - 2 * DAY))
+    with pytest.raises(UsageError, match="the CA expired"):
+        make_ca(store, NOW)
+    assert {path.name for path in store.folder.iterdir()} == {"ca.pem", "ca-key.pem"}

@@ -240,7 +240,7 @@ def test_ten_minutes_ago_is_a_time_of_the_hosts(
     wanted: list[Any] = []
     run = run_of(Fleet(ended("")))
     monkeypatch.setattr(
-        run.fleet, "try_all", lambda work: run._clock.compare("etcd01", 7200)
+        run.fleet, "try_all", lambda *_: run._clock.compare("etcd01", 7200)
     )
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
     monkeypatch.setattr(
