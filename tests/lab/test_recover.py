@@ -400,7 +400,7 @@ def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
     refuses(ours, "refused: this must be confirmed", "add --yes", task=("recover",))
     before = hosts.sh(
         SURVIVOR,
-        "systemctl show etcd --property=MainPID,ActiveState; ls -la /var/lib/etcd",
+        "systemctl show etcd --property=MainPID,ActiveState; ls -lA /var/lib/etcd",
     )
     listed = ours.inv("recover", "--dry-run").ok()
     assert {line.split()[0] for line in listed.lines} == {"here", "etcd02"}
@@ -422,7 +422,7 @@ def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
     assert (
         hosts.sh(
             SURVIVOR,
-            "systemctl show etcd --property=MainPID,ActiveState; ls -la /var/lib/etcd",
+            "systemctl show etcd --property=MainPID,ActiveState; ls -lA /var/lib/etcd",
         )
         == before
     )
