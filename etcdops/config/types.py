@@ -220,7 +220,8 @@ def _endpoint(value: str) -> str:
 
 
 def _prefix(value: str) -> str:
-    if value and any(part in {"", ".", ".."} for part in value.rstrip("/").split("/")):
+    parts = value.rstrip("/").split("/")
+    if value and {"", ".", ".."}.intersection(parts):
         raise ValueError(
             "write a path such as backups/prod, without '/' at the beginning, '//', '.'"
             " or '..'"

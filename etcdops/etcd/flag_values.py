@@ -90,5 +90,7 @@ def duration_from_file(name: str, value: object) -> object:
 def milliseconds(text: str) -> float:
     """A duration as Go writes it, such as 3.2ms, 871.5µs or 1m1.01s; 0 if ``text`` has
     none."""
-    parts = re.findall(PART, text)
-    return sum(float(f"0{number}") * NANOSECONDS[unit] for number, unit in parts) / 1e6
+    nanoseconds = 0.0
+    for number, unit in re.findall(PART, text):
+        nanoseconds += float(number) * NANOSECONDS[unit]
+    return nanoseconds / NANOSECONDS["ms"]

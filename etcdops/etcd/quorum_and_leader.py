@@ -23,13 +23,18 @@ def statuses_of(views: Mapping[str, View]) -> dict[str, EndpointStatus]:
 
 def cluster_id_of(views: Mapping[str, View]) -> str:
     """The id of the cluster, '' if no member tells it."""
-    ids = (f"{status.cluster_id:x}" for status in statuses_of(views).values())
-    return next(ids, "")
+    for view in views.values():
+        if view.status:
+            return f"{view.status.cluster_id:x}"
+    return ""
 
 
 def member_list(views: Mapping[str, View]) -> tuple[ClusterMember, ...]:
     """The member list of the first member that tells it; empty if none does."""
-    return next((view.members for view in views.values() if view.members), ())
+    for view in views.values():
+        if view.members:
+            return view.members
+    return ()
 
 
 def voters(views: Mapping[str, View]) -> Mapping[str, EndpointStatus]:
@@ -43,9 +48,8 @@ def voters(views: Mapping[str, View]) -> Mapping[str, EndpointStatus]:
 
 def without_quorum(views: Views) -> list[str]:
     """The members that do not reach a quorum, or whose hosts do not answer."""
-    return [
-        name for name in views.names if name not in views or not views[name].has_quorum
-    ]
+    serving = [name for name, view in views.items() if view.has_quorum]
+    return [name for name in views.names if name not in serving]
 
 
 def is_without_quorum(views: Views) -> bool:
@@ -68,7 +72,10 @@ def raised_alarms(views: Mapping[str, View]) -> list[Alarm]:
 
 def find_leader(views: Mapping[str, View]) -> str:
     """The name of the leader, '' if no member says that it leads."""
-    return next((name for name, view in views.items() if view.is_leader), "")
+    for name, view in views.items():
+        if view.is_leader:
+            return name
+    return ""
 
 
 def leader_last(names: Iterable[str], views: Mapping[str, View]) -> list[str]:

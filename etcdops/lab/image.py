@@ -135,7 +135,8 @@ def ensure(say: Callable[[str], None], codename: str) -> Path:
         packages += _RUST_PACKAGES
         customize += _RUST_CUSTOMIZE
     recipe = "\n".join([codename, platform.machine(), packages, _EXCLUDE, customize])
-    base = IMAGES / f"{codename}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}"
+    digest = hashlib.sha256(recipe.encode()).hexdigest()
+    base = IMAGES / f"{codename}-{digest[:12]}"
 
     def build(work: Path) -> Path:
         say(f"building the base image ({codename}; once)")

@@ -64,10 +64,11 @@ class CaRollover:
         more."""
         # the one for clients is copied last
         is_copied = self._old.certificate(CLIENT_CA).exists()
-        return any(
-            ca and all(issuer.not_valid_after_utc <= now for issuer in ca.issuers)
-            for _, ca in (self._old if is_copied else self._files).cas()
-        )
+        folder = self._old if is_copied else self._files
+        for _, ca in folder.cas():
+            if ca and all(issuer.not_valid_after_utc <= now for issuer in ca.issuers):
+                return True
+        return False
 
     def add_new_cas(self, now: datetime) -> list[FileAction]:
         """Make the new CAs, and put old and new ones into ca.pem and peer-ca.pem.

@@ -68,12 +68,11 @@ def drop(run: Run, name: str) -> None:
 def newest(run: Run) -> dict[str, datetime]:
     """The old data on all hosts that answer: its names, and when a host has set it
     aside last."""
-    times = [
-        (name, time)
-        for folders in _read(run).values()
-        for name, (_, time) in folders.items()
-    ]
-    return dict(sorted(times, key=lambda pair: pair[1]))
+    times = []
+    for folders in _read(run).values():
+        for name, (_, time) in folders.items():
+            times.append((time, name))
+    return {name: time for time, name in sorted(times)}
 
 
 def _read(run: Run) -> Answers[dict[str, tuple[int, datetime]]]:

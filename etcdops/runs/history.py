@@ -215,7 +215,10 @@ def _describe_calls(what: str, calls: Sequence[Event]) -> str:
 
 
 def _describe_call(event: Event) -> str:
-    call = f"{event.get('host')}  {event.get('what')} {event.get('args', '')}".rstrip()
+    host = event.get("host")
+    script = event.get("what")
+    words = event.get("args", "")
+    call = f"{host}  {script} {words}".rstrip()
     if "took" not in event:
         return f"{call}, and it is not known whether this finished"
     rc = event.get("rc")

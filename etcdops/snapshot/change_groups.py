@@ -50,7 +50,8 @@ class Group:
     @property
     def is_single(self) -> bool:
         """Whether ``prefix`` is a key, not a folder."""
-        return self.count == 1 or len(self.changed) == 1 or self.prefix[-1:] not in b"/"
+        is_folder = self.prefix[-1:] in (b"/", b"")
+        return self.count == 1 or len(self.changed) == 1 or not is_folder
 
     def add(self, other: Group) -> None:
         """Add changes that came later."""

@@ -347,7 +347,10 @@ def explain(
     if isinstance(error, NoValidConnectionsError):
         error = next(iter(error.errors.values()))
     reason = _reason(error, seconds, limit)
-    return Unreachable(f"{where}: {reason[0]}", hint=reason[1]) if reason else None
+    if not reason:
+        return None
+    message, hint = reason
+    return Unreachable(f"{where}: {message}", hint=hint)
 
 
 def _reason(

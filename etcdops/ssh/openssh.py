@@ -116,7 +116,8 @@ def local_user() -> str:
 
 def _has_usual_home() -> bool:
     try:
-        return Path(pwd.getpwuid(os.getuid()).pw_dir).resolve() == Path.home().resolve()
+        usual = Path(pwd.getpwuid(os.getuid()).pw_dir)
+        return usual.resolve() == Path.home().resolve()
     except (KeyError, RuntimeError):
         return False
 

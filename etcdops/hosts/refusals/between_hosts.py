@@ -74,7 +74,9 @@ def clocks_differ(facts: Facts) -> Iterator[Refused]:
     """
 
     def seconds_apart(one: HostFacts, two: HostFacts) -> float:
-        return max(one.clock[0] - two.clock[1], two.clock[0] - one.clock[1])
+        ahead = one.clock[0] - two.clock[1]
+        behind = two.clock[0] - one.clock[1]
+        return max(ahead, behind)
 
     def count_agreeing(one: HostFacts) -> int:
         return sum(seconds_apart(one, two) <= CLOCK_LIMIT for two in facts.values())

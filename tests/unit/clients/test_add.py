@@ -131,6 +131,9 @@ def test_a_prefix_that_covers_other_keys_is_named(
 ) -> None:
     cluster, said = Cluster(tmp_path, monkeypatch), []
     make_ca(cluster.run.keystore, datetime.now(UTC))
-    cluster.run.ui.warn, cluster.run.plan_only = said.append, lambda lines, restarts: True
+    cluster.run.ui.warn, cluster.run.plan_only = (
+        said.append,
+        lambda lines, restarts: True,
+    )
     add(cluster.run, "shop", *wanted)
     assert said == warnings
