@@ -21,6 +21,7 @@ from tests.lab.members import address, reread
 from tests.lab.test_adopt import skeleton
 from tests.lab.test_move import CHANGE
 from tests.lab.test_restore import killed
+from tests.lab.test_rolling import leader
 from tests.lab.test_space import fill
 from tests.lab.test_upgrade import archives
 
@@ -54,6 +55,11 @@ def old_data(project: Project) -> str:
     return project.inv("snapshot.list", "--set-aside", "--json").json()[0]["name"]
 
 
+def follower(project: Project) -> str:
+    """Which one has applied most may change between two runs."""
+    return min(set(NAMES) - {leader(project)})
+
+
 def lose_two_hosts(project: Project) -> None:
     for name in NAMES[1:]:
         project.hosts.lab.off(name)
@@ -84,7 +90,7 @@ LIFE = [
     Case("start etcd02"),
     Case("restart"),
     Case("reboot etcd02"),
-    Case("move-leader"),
+    Case("move-leader", follower),
     Case("compact --keep=1", write_keys),
     Case("defrag etcd02 --force"),
     Case("upkeep"),

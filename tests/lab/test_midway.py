@@ -79,7 +79,7 @@ FAULTS = {
     "it does not come back": Fault(
         *UNREADABLE,
         4,
-        ("{first}: ", "permission denied", "{second}, {led} not changed"),
+        ("{first}: ", f"{MEMBER} is not its file", "{second}, {led} not changed"),
     ),
     "its link is cut": Fault(*CUT, 4, ("{first}: ", "{second}, {led} not changed")),
     "another loses power": Fault(*OFF, 5, ("{second}: ", "not changed")),
@@ -177,7 +177,7 @@ CRASH = "/opt/etcd/{end}/etcd"
 
 
 def crash(end: str) -> Fault:
-    """The new program has answered for its configuration, and does not start."""
+    """The new program has answered for its configuration, and is overwritten."""
     program = CRASH.format(end=end)
     return Fault(
         on_first(BREAK.format(program)),
@@ -185,7 +185,7 @@ def crash(end: str) -> Fault:
         4,
         (
             "{first}: did not come back with etcd " + end,
-            "broken by hand",
+            f"the program of etcd {end} is missing",
             "it is back to etcd ",
             "{second}, {led} not changed",
         ),
