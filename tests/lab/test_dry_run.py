@@ -164,6 +164,13 @@ def state(project: Project) -> dict[str, object]:
     return found
 
 
+def changed_lines(before: object, now: object) -> set[object]:
+    """Those in the listing of a host; of a folder here, the files."""
+    if isinstance(now, str):
+        return {*before.splitlines()} ^ {*now.splitlines()}
+    return {file for file, _ in before.items() ^ now.items()}
+
+
 def first_decision(project: Project) -> list[str]:
     """The plan in the record of the last run. A task may call others, which add
     theirs."""
@@ -178,7 +185,11 @@ def differences(project: Project, words: list[str]) -> list[str]:
     """Run a task after its dry run: in what they differ."""
     before = state(project)
     planned = project.inv(*words, "--dry-run").ok().lines
-    wrong = ["the dry run has changed something"] if state(project) != before else []
+    wrong = [
+        f"the dry run has changed {place}: {changed_lines(before[place], now)}"
+        for place, now in state(project).items()
+        if now != before[place]
+    ]
     printed = project.inv(*words, "--yes").ok().lines
     task = words[0]
     if task in PRINT_CHANGES:

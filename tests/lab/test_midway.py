@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.hosts import NAMES, NEW, VERSION, Hosts, Project
+from tests.hosts import NAMES, NEW, PATCH, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
 from tests.lab.test_deploy import settled
 from tests.lab.test_rolling import PROCESS, leader
@@ -244,9 +244,9 @@ def test_killed_at_the_last_member_of_a_stop_in_between(
 ) -> None:
     """config.yaml says the release from before still, so that `inv start` would
     refuse."""
-    new = project(version="3.5.30", release=archives(hosts, "3.5.30", VERSION, NEW))
+    new = project(version="3.5.30", release=archives(hosts, "3.5.30", PATCH, NEW))
     new.inv("deploy").ok()
-    led, program = leader(new), CRASH.format(end=VERSION)
+    led, program = leader(new), CRASH.format(end=PATCH)
     with Writer(new) as writer:
         held = hosts.hold(led, "timeout", when=AT_RESTART)
         run = new.start("upgrade", f"--to={NEW}")
@@ -259,7 +259,7 @@ def test_killed_at_the_last_member_of_a_stop_in_between(
             lambda: hosts.sh(led, "systemctl show etcd -P ActiveState") == "activating"
         )
         done = new.inv("upgrade", f"--to={NEW}").failed(
-            5, f"{led} is down, with etcd {VERSION} installed"
+            5, f"{led} is down, with etcd {PATCH} installed"
         )
         assert "on that host: systemctl start etcd" in done.stderr
         hosts.sh(led, f"{MEND.format(program)}; systemctl start etcd")
