@@ -60,6 +60,12 @@ def follower(project: Project) -> str:
     return min(set(NAMES) - {leader(project)})
 
 
+def lose_data(project: Project) -> None:
+    lose_a_disk(project)
+    # or systemd tries to start it again, while the dry run is watched
+    project.hosts.sh("etcd02", "systemctl stop etcd")
+
+
 def lose_two_hosts(project: Project) -> None:
     for name in NAMES[1:]:
         project.hosts.lab.off(name)
@@ -117,7 +123,7 @@ LIFE = [
     Case("rotate-ca"),
     Case(f"add-member etcd04 {address('etcd04')}"),
     Case("remove-member etcd04"),
-    Case("replace-member etcd02", lose_a_disk),
+    Case("replace-member etcd02", lose_data),
     Case(f"move-member etcd02 {MOVED}", change_address(address("etcd02"), MOVED)),
     Case(
         f"move-member etcd02 {address('etcd02')}",

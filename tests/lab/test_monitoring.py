@@ -71,6 +71,8 @@ def test_prometheus_reads_what_the_members_say_and_export(
 ) -> None:
     start_exporter(hosts)
     cluster.inv("export-metrics").ok()
+    # so that a drill is due, also after another test's upkeep
+    (cluster.folder / ".etcdops/upkeep-test.json").unlink(missing_ok=True)
     cluster.inv("upkeep").ok()
     hosts.each("systemctl start etcdops-metrics.service")
 

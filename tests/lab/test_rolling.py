@@ -164,12 +164,12 @@ def test_what_a_stop_takes_is_no_time_of_the_start(
             " /var/lib/etcd/default.etcd/member",
             "chown etcd /var/lib/etcd/default.etcd/member; chmod 700"
             " /var/lib/etcd/default.etcd/member",
-            "permission denied",
+            "/var/lib/etcd/default.etcd/member is not its file",
         ),
         (
             f"systemctl stop etcd; {THIEF}",
             "systemctl stop test-thief",
-            "address already in use",
+            "port 2380, which etcd needs, is taken by test-thief.service",
         ),
     ],
     ids=["unreadable data", "stolen port"],

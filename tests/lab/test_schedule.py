@@ -21,7 +21,7 @@ from tests.lab.test_rolling import leader
 
 DIR = "/var/backups/etcd"
 UNIT = "etcdops-backup.service"
-START = f"systemctl start {UNIT} 2>&1; systemctl show -P Result {UNIT}"
+START = f"systemctl start {UNIT} 2>/dev/null; systemctl show -P Result {UNIT}"
 TRACES = (
     "ls -d /usr/local/lib/etcdops/backup /etc/systemd/system/etcdops-backup.*"
     " /etc/systemd/system/*/etcdops-backup.* 2>/dev/null; true"

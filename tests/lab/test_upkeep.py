@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from etcdops.clients import certificate
+from etcdops.clients.application import Application
 from etcdops.config.load import load_config
 from etcdops.config.settings import PkiSection
 from etcdops.pki.keystore import Keystore
@@ -88,7 +89,7 @@ def test_certificates_that_live_two_hours(project: NewProject, hosts: Hosts) -> 
         middle - timedelta(minutes=57, seconds=30),
     )
     make_leaves(keystore, members, issued)
-    certificate.issue(keystore, "shop", issued)
+    certificate.issue(keystore, Application(name="shop", prefix="/shop/"), issued)
     new.inv("deploy").ok()
     new.inv("client.add", "shop", "--prefix=/shop/").ok()
     new.inv("backup").ok()
