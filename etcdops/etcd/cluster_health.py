@@ -127,7 +127,7 @@ def unfinished_members(
         id_ = f"{member.id:x}"
         if member.learner:
             yield Reason(
-                f"{member.name or id_} is still a learner",
+                f"{member.name_or_id} is still a learner",
                 way_to_finish(names, member),
             )
         elif not member.started and not missing:

@@ -103,6 +103,11 @@ class ClusterMember:
         return bool(self.client_urls)
 
     @property
+    def name_or_id(self) -> str:
+        """What a command calls it: one that has never started may have no name."""
+        return self.name or f"{self.id:x}"
+
+    @property
     def is_voter(self) -> bool:
         """Whether the member has started, and counts for the quorum."""
         return self.started and not self.learner

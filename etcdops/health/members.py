@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from etcdops.cluster import health_gate
 from etcdops.etcd.cluster_health import check_health
+from etcdops.etcd.quorum_and_leader import member_list
 from etcdops.etcd.why_unhealthy import no_member
 from etcdops.health.health import raise_errors
 from etcdops.runs.run import Run
@@ -11,13 +12,13 @@ from etcdops.runs.run import Run
 
 def members(run: Run) -> None:
     views = run.fleet.try_all(health_gate.ask)
-    lists = [view.members for view in views.values() if view.members]
-    if not lists:
+    listed = member_list(views)
+    if not listed:
         views.raise_errors()
         raise no_member("answers with a member list", views)
     rows = []
     cells = []
-    for member in lists[0]:
+    for member in listed:
         id_ = f"{member.id:x}"
         rows.append(
             {

@@ -15,7 +15,7 @@ from etcdops.errors import Refused
 from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.hosts.facts import HostFacts
 from etcdops.members.clean_host import leftovers
-from etcdops.members.member_list import addresses, name_of, peer_url
+from etcdops.members.member_list import addresses, peer_url
 
 
 @dataclass(frozen=True)
@@ -72,7 +72,7 @@ def find_entry(
 def _unfinished(other: ClusterMember) -> Refused:
     """etcd adds one member at a time."""
     kind = "a learner" if other.learner else "a member that has never started"
-    who = name_of(other)
+    who = other.name_or_id
     return Refused(
         f"{who} at {', '.join(other.peer_urls)} is {kind}, and etcd adds one member at"
         " a time",

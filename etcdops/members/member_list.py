@@ -105,11 +105,6 @@ def addresses(member: ClusterMember) -> set[str]:
     return {urlsplit(url).hostname or "" for url in member.peer_urls}
 
 
-def name_of(member: ClusterMember) -> str:
-    """Its name; its id if it has none, because it has never started."""
-    return member.name or f"{member.id:x}"
-
-
 def named(members: Sequence[ClusterMember], name: str, url: str) -> list[ClusterMember]:
     """The members with this name, and those at this URL that have no name because they
     have never started."""

@@ -275,7 +275,7 @@ def _find_listed(
         # else its host has another address by now, too
         stays = other.name not in facts or facts[other.name].has_address(address)
         if other != listed and url in other.peer_urls and stays:
-            taken = f"{address} is the address of member {member_list.name_of(other)}"
+            taken = f"{address} is the address of member {other.name_or_id}"
             raise Refused(taken, host=name, hint="inv members")
     voters = sum(not entry.learner for entry in members) or len(run.names)
     serving = sum(

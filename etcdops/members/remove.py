@@ -199,7 +199,7 @@ def _plan_unknown(run: Run, member: ClusterMember) -> Removal:
     was interrupted."""
     config = run.config
     address = next(iter(member_list.addresses(member)))
-    name = member_list.name_of(member)
+    name = member.name_or_id
     same = [other.name for other in config.members if other.for_peers.host == address]
     if not same:
         new = member_from_options(config.cluster, name, address)

@@ -265,7 +265,7 @@ def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> 
         return
     for listed in members:
         if not listed.learner and listed.id not in join.survey.healthy_ids:
-            name = member_list.name_of(listed)
+            name = listed.name_or_id
             address = next(iter(member_list.addresses(listed)))
             raise Refused(
                 f"etcd {version} accepts no new member while another one is down:"

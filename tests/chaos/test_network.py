@@ -161,7 +161,7 @@ def test_member_that_the_others_cannot_call(cluster: Project, hosts: Hosts) -> N
         hosts.firewall(first, f"ip saddr {{ {others} }} tcp dport 2380 drop")
         try:
             # The member goes on writing into its old connections until TCP gives up.
-            hosts.eventually(lambda: len(writer.acknowledged) >= 100, 180)
+            writer.goes_on(100, seconds=180)
             findings = cluster.inv("doctor", "--json").failed(5).json()["findings"]
             told = {
                 finding["member"]

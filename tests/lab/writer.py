@@ -16,7 +16,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from tests.hosts import Project
+from tests.hosts import WAIT, Project
 
 PREFIX = "/written/"
 
@@ -86,10 +86,10 @@ class Writer(Client):
         self._ports = {address: list(ports) for address in self._addresses}
         self.acknowledged: list[str] = []
 
-    def goes_on(self, writes: int = 5) -> None:
+    def goes_on(self, writes: int = 5, seconds: float = WAIT) -> None:
         """Wait until so many more have been acknowledged: the cluster serves."""
         seen = len(self.acknowledged)
-        self._hosts.eventually(lambda: len(self.acknowledged) >= seen + writes)
+        self._hosts.eventually(lambda: len(self.acknowledged) >= seen + writes, seconds)
 
     def lost(self, *, without: Collection[str] = ()) -> dict[str, set[str]]:
         """For each member but those at the addresses ``without``, the acknowledged

@@ -16,6 +16,7 @@ from etcdops.cluster.adopt.running_etcd import (
 from etcdops.config.types import HostPort
 from etcdops.errors import Reason, Refused
 from etcdops.etcd.cluster_health import different_clusters, member_list_differences
+from etcdops.etcd.quorum_and_leader import member_list
 from etcdops.etcd.releases import SUPPORTED_MINORS, minor
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import PemError
@@ -343,8 +344,7 @@ def of_cluster(members: Sequence[RunningMember]) -> Iterator[Refused]:
     for reason in member_list_differences(views):
         yield Refused(reason.message, hint="wait a moment, then run inv adopt again")
     running_ids = {member.listed.id for member in members if member.listed}
-    lists = [view.members for view in views.values() if view.members]
-    for listed in lists[0] if lists else ():
+    for listed in member_list(views):
         if not listed.started:
             yield Refused(
                 f"member {listed.id:x} at {', '.join(listed.peer_urls)} has never"

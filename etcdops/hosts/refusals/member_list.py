@@ -121,8 +121,7 @@ def _is_not_in_config(config: Config, listed: ClusterMember) -> Refused:
         f"member {listed.name or 'without a name'} ({', '.join(listed.peer_urls)}) is"
         " in the running cluster, but not in config.yaml",
         hint=(
-            f"{add}; or, to remove it for good: inv remove-member"
-            f" {listed.name or f'{listed.id:x}'}"
+            f"{add}; or, to remove it for good: inv remove-member {listed.name_or_id}"
         ),
     )
 
