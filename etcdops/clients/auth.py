@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from etcdops import atomic_file
@@ -26,6 +26,7 @@ from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run, password_prompt
+from etcdops.runs.steps import Step, carry_out, within
 
 # temporary, with the role root: it can turn authentication off again
 RESCUE_USER = "etcdops-rescue"
@@ -48,12 +49,16 @@ def _rescue_file(run: Run) -> Path:
 def auth_enable(run: Run) -> None:
     """Turn authentication on, or leave it off if the tasks would have no access."""
     user = run.credentials
-    if not run.dry_run:
-        _undo_killed_run(run)
+    if denied := _locked_out_by_killed_run(run):
+        step = Step.on(
+            run.names[:1],
+            "etcdctl auth disable, because an earlier run was cut short",
+            lambda: _undo_killed_run(run, denied),
+        )
+        carry_out(run, [step])
+        return
     facts = _look(run)
     states = auth_state.read_states(run)
-    name = run.names[0]
-    host = run.fleet[name]
     login = (
         f"{user.user} with its password" if user.user else f"{ROOT} with a certificate"
     )
@@ -61,9 +66,10 @@ def auth_enable(run: Run) -> None:
     _, present = users_and_roles.read(run)
     if any(state.on for state in states.values()):
         _test_access(run)
-        if not run.dry_run:  # a killed run may have left the temporary user
-            if RESCUE_USER in present.users:
-                etcdctl(host, "user", "delete", RESCUE_USER)
+        # a killed run may have left the temporary user
+        if RESCUE_USER in present.users:
+            carry_out(run, [_etcdctl_step(run, "user", "delete", RESCUE_USER)])
+        if not run.dry_run:
             _rescue_file(run).unlink(missing_ok=True)
         run.ui.result(f"nothing to do: authentication is on, and {shown}")
         return
@@ -78,44 +84,63 @@ def auth_enable(run: Run) -> None:
                 f"{client.name} must log in with a password from then on; it is in"
                 f" {folder}/{application.PASSWORD}"
             )
-    rescue = Credentials(RESCUE_USER, secrets.token_urlsafe(24))
-    commands = plan(user, rescue, present.users)
-    if run.plan_only(
-        f"{name}  {users_and_roles.describe(command)}" for command in commands
-    ):
-        return
-    credentials.confirm_password(user, password_prompt())
     question = (
         f"From then on, cluster {run.config.cluster.name} refuses clients that do not"
         f" log in as a user of etcd; {shown}"
     )
     if used.clients:
         question += f"; connected now: {', '.join(used.clients)}"
-    run.confirm(question)
-    run.ui.step("Turn authentication on")
-    _turn_on(run, commands, rescue)
-    run.ui.result(
-        f"authentication is on, and tested on {', '.join(run.names)}; {shown}"
+
+    def ask() -> None:
+        credentials.confirm_password(user, password_prompt())
+        run.confirm(question)
+
+    if carry_out(run, _steps(run, present.users), ask) is not None:
+        run.ui.result(
+            f"authentication is on, and tested on {', '.join(run.names)}; {shown}"
+        )
+
+
+def _steps(run: Run, users: Collection[str]) -> list[Step]:
+    """Make the users that the tasks need, turn authentication on, and test it.
+
+    ``users`` exist already.
+    """
+    rescue = Credentials(RESCUE_USER, secrets.token_urlsafe(24))
+
+    def begin() -> None:
+        run.ui.step("Turn authentication on")
+        if not run.credentials.user:
+            password = f"{rescue.password}\n".encode()
+            atomic_file.write([NewFile(_rescue_file(run), password, 0o600)])
+
+    make_users = [
+        _etcdctl_step(run, *command, stdin=password)
+        for command, password in user_commands(run.credentials, rescue, users).items()
+    ]
+    turn_on = [
+        _etcdctl_step(run, "auth", "enable"),
+        Step([], lambda: _test_access(run)),
+        _etcdctl_step(run, "user", "delete", RESCUE_USER),
+        Step([], lambda: _rescue_file(run).unlink(missing_ok=True)),
+    ]
+    return [Step([], begin), *make_users, within(_off_on_error(run, rescue), turn_on)]
+
+
+def _etcdctl_step(run: Run, *words: str, stdin: bytes = b"") -> Step:
+    name = run.names[0]
+    return Step.on(
+        [name],
+        users_and_roles.describe(words),
+        lambda: etcdctl(run.fleet[name], *words, stdin=stdin),
     )
 
 
-def _turn_on(
-    run: Run, commands: Mapping[users_and_roles.Command, bytes], rescue: Credentials
-) -> None:
-    """Run the ``commands`` of ``plan``. If the tasks then have no access, turn
-    authentication off again."""
-    host = run.fleet[run.names[0]]
-    *create_users, enable, delete_rescue_user = commands
-    if not run.credentials.user:
-        password = f"{rescue.password}\n".encode()
-        atomic_file.write([NewFile(_rescue_file(run), password, 0o600)])
-    for command in create_users:
-        etcdctl(host, *command, stdin=commands[command])
+@contextlib.contextmanager
+def _off_on_error(run: Run, rescue: Credentials) -> Iterator[None]:
+    """If the block fails, turn authentication off again."""
     try:
-        etcdctl(host, *enable)
-        _test_access(run)
-        etcdctl(host, *delete_rescue_user)
-        _rescue_file(run).unlink(missing_ok=True)
+        yield
     except BaseException as error:
         outcome = _turn_off_again(run, rescue)
         if isinstance(error, OpsError):
@@ -127,24 +152,27 @@ def _turn_on(
         raise
 
 
-def _undo_killed_run(run: Run) -> None:
-    """If a run was killed before it tested the tasks' access, and they have none, turn
-    authentication off."""
-    kept = _rescue_file(run)
-    if not kept.exists() or not auth_state.is_on(run):
-        return
-    try:
-        _test_access(run)
-    except credentials.Denied as error:
-        run.ui.step(
-            "An earlier run was cut short, and etcd refuses the login: turn"
-            " authentication off again"
-        )
-        rescue = Credentials(RESCUE_USER, kept.read_text().strip())
-        raise OpsError(
-            f"an earlier run that was cut short had turned authentication on: {error}",
-            hint=_turn_off_again(run, rescue),
-        ) from None
+def _locked_out_by_killed_run(run: Run) -> credentials.Denied | None:
+    """How etcd refuses the tasks, if a run was killed before it tested their access."""
+    if _rescue_file(run).exists() and auth_state.is_on(run):
+        try:
+            _test_access(run)
+        except credentials.Denied as error:
+            return error
+    return None
+
+
+def _undo_killed_run(run: Run, denied: credentials.Denied) -> None:
+    """Turn authentication off, and end with an error that says why."""
+    run.ui.step(
+        "An earlier run was cut short, and etcd refuses the login: turn authentication"
+        " off again"
+    )
+    rescue = Credentials(RESCUE_USER, _rescue_file(run).read_text().strip())
+    raise OpsError(
+        f"an earlier run that was cut short had turned authentication on: {denied}",
+        hint=_turn_off_again(run, rescue),
+    )
 
 
 def auth_disable(run: Run) -> None:
@@ -153,18 +181,18 @@ def auth_disable(run: Run) -> None:
     if not auth_state.is_on(run):
         run.ui.result("nothing to do: authentication is off")
         return
-    if run.plan_only([f"{run.names[0]}  etcdctl auth disable"]):
-        return
     who = (
         "with a certificate of its CA"
         if run.config.cluster.tls
         else "that can reach it"
     )
-    run.confirm(
+    question = (
         f"Every client {who} can read and write all of cluster"
         f" {run.config.cluster.name} from then on"
     )
-    etcdctl(run.fleet[run.names[0]], "auth", "disable")
+    step = _etcdctl_step(run, "auth", "disable")
+    if carry_out(run, [step], lambda: run.confirm(question)) is None:
+        return
     if auth_state.is_on(run):
         raise Unhealthy(
             "authentication was turned off, but is still on for some members",
@@ -173,12 +201,10 @@ def auth_disable(run: Run) -> None:
     run.ui.result("authentication is off; users and roles stay")
 
 
-def plan(
+def user_commands(
     user: Credentials, rescue: Credentials, users: Collection[str]
 ) -> dict[users_and_roles.Command, bytes]:
-    """The commands with the passwords that they read, in order.
-
-    The last but one turns authentication on, the last deletes the user ``rescue``.
+    """The commands that make the users, each with the password that it reads.
 
     ``users`` exist already. The tasks' user gets the password that the operator has
     given, so that it is certain. etcd needs a user root. If there is none yet, it gets
@@ -195,8 +221,6 @@ def plan(
         commands[words] = f"{password}\n".encode("utf-8", "surrogateescape")
     for name in (ROOT, *passwords):
         commands["user", "grant-role", name, ROOT] = b""
-    commands["auth", "enable"] = b""
-    commands["user", "delete", rescue.user] = b""
     return commands
 
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
@@ -19,6 +20,7 @@ from etcdops.pki.keystore import MISSING, FileAction, Keystore
 from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.pki.signing_requests import read_key
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 
 REQUEST = "client.csr"
 
@@ -33,20 +35,20 @@ def renew(run: Run, name: str = "") -> None:
         keystore = replace(keystore, since=now)  # whatever the age of its certificate
     else:
         clients = application.read_all(keystore)
-    due = {
-        client: items for client in clients if (items := plan(keystore, client, now))
-    }
     pki = run.config.shown(run.config.pki.dir)
-    if run.plan_only(
-        f"{item.action}  {pki}/{item.path}" for items in due.values() for item in items
-    ):
-        return
-    if not due:
-        run.ui.result("nothing to do: no certificate of an application expires soon")
-    for client in due:
+
+    def renew_one(client: Application) -> None:
         issue(keystore, client, now)
         folder = application.shown_folder(run.config, client.name)
         run.ui.result(f"renewed {client.name}: copy {folder}/*.pem to its host")
+
+    steps = []
+    for client in clients:
+        if items := plan(keystore, client, now):
+            lines = [f"{item.action}  {pki}/{item.path}" for item in items]
+            steps.append(Step(lines, partial(renew_one, client)))
+    if carry_out(run, steps) is not None and not steps:
+        run.ui.result("nothing to do: no certificate of an application expires soon")
 
 
 def plan(

@@ -215,6 +215,7 @@ def running_canary(
     finally:
         run.check_canary = before
         canary.stop()
+        run.canary_report = canary.report().document
         run.ui.line(f"canary: {canary.report()}")
     if lost := canary.report().lost:
         raise Unhealthy(

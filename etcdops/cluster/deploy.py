@@ -268,12 +268,15 @@ def issue_certificates(run: Run, plan: Plan, *steps: desired.Step) -> Plan:
 
 
 def plan_only(run: Run, plan: Plan) -> bool:
-    """As ``Run.plan_only``.
+    """Record the plan, or print it in a dry run. True: this is one, and ends here.
 
     A dry run also tests the configuration, and whether the releases could be
     downloaded.
     """
-    if run.plan_only(plan.lines(), restarts=bool(plan.restart)):
+    run.record_plan(plan.lines())
+    if run.dry_run:
+        if plan.restart:
+            run.announce_restarts()
         host_changes.test_config(run, _testable_changes(run, plan))
         host_changes.fetch_archives(run, plan.facts, plan.changes)
     return run.dry_run

@@ -3,7 +3,6 @@ and waits for the result."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Mapping, Sequence
 
 from etcdops.cluster import health_gate
@@ -14,6 +13,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views
 from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 
 MAX_REQUESTS = 3
 
@@ -37,21 +37,18 @@ def move_leader(run: Run, to: str) -> None:
         reason = why_unhealthy.why_unhealthy(target, views)
         why = reason.message if reason else "it is still a learner"
         raise Refused(f"{target} cannot lead: {why}", hint="inv status")
-    if run.plan_only([f"{leader}  etcdctl move-leader: {target} leads"]):
-        return
-    seconds = hand_over(run, views, target)
-    run.ui.result(f"{leader} led, {target} leads now; it took {seconds:.2f} s")
+    change = f"etcdctl move-leader: {target} leads"
+    step = Step.on([leader], change, lambda: hand_over(run, views, target))
+    if (seconds := carry_out(run, [step])) is not None:
+        run.ui.result(f"{leader} led, {target} leads now; it took {seconds:.2f} s")
 
 
-def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> float:
-    """Make ``target`` the leader, or else the most up-to-date voter.
-
-    Returns the seconds until every member that answers follows it.
-    """
+def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
+    """Make ``target`` the leader, or else the most up-to-date voter, and wait until
+    every member that answers follows it."""
     leader = quorum_and_leader.find_leader(views)
     target = target or successor(views, leader)
     id_ = quorum_and_leader.voters(views)[target].member_id
-    began = time.monotonic()
     _request(run, views, leader, target, f"{id_:x}")
 
     def missing(now: Views) -> Sequence[Reason]:
@@ -62,7 +59,6 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> float:
     health_gate.wait_until(
         run, lambda: run.fleet.try_all(health_gate.ask, views), missing
     )
-    return time.monotonic() - began
 
 
 def _request(

@@ -25,6 +25,7 @@ from etcdops.hosts import refusals, script_report
 from etcdops.hosts.facts import HostFacts, gather
 from etcdops.pki import handshake
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
 
 look = partial(gather, replaces="kubeadm")
@@ -39,11 +40,15 @@ def leave_kubeadm(run: Run) -> None:
     reports = run.fleet.all(lambda host: _step(host, "look_at_control_plane"))
     planes = reports.map(script_report.values)
     if cut_short := [name for name, plane in planes.items() if "cut_short" in plane]:
-        what = "put etcd back into its pod, because its move was cut short"
-        if run.plan_only(f"{name}  {what}" for name in cut_short):
+
+        def put_back() -> None:
+            run.ui.step(f"Put {', '.join(cut_short)} back into the pod")
+            _put_back(run, cut_short)
+
+        change = "put etcd back into its pod, because its move was cut short"
+        step = Step.on(cut_short, f"{change}; then look again", put_back)
+        if carry_out(run, [step]) is None:
             return
-        run.ui.step(f"Put {', '.join(cut_short)} back into the pod")
-        _put_back(run, cut_short)
     facts = run.fleet.all(look)
     pods = [name for name, fact in facts.items() if fact.manager]
     refusals.refuse(

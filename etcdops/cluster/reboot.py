@@ -7,13 +7,13 @@ of the note was not rebooted.
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from etcdops.cluster import health_gate, without_hosts
 from etcdops.cluster.canary import running_canary
-from etcdops.cluster.rolling_restart import one_by_one, wait_until_safe
+from etcdops.cluster.rolling_restart import in_turn, wait_until_safe
 from etcdops.errors import HostError, HostsFailed, Reason, Unhealthy, cause
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
@@ -21,6 +21,7 @@ from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.output import count
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out, within
 
 BOOT = 1800.0  # seconds: a large server tests its memory first
 BEFORE = 7200.0  # seconds for the operator's command, such as an upgrade of packages
@@ -45,7 +46,6 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     ``if_needed``: only those that ask for it. ``before``: a shell command that runs on
     each host just before, such as an upgrade of its packages.
     """
-    began = time.monotonic()
     chosen = run.config.chosen(members)
     facts = run.fleet.try_all(gather)
     without_hosts.require_others(run, facts)
@@ -73,35 +73,67 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
         raise Unhealthy(
             f"no host would be rebooted now: {health}", hint=health.hint("inv status")
         )
-    names = leader_last(names, views)
-    if run.plan_only(_lines(names, facts, before), restarts=True):
+    plan = Reboots(run, facts, if_needed, before)
+    seconds = carry_out(run, plan.steps(leader_last(names, views)), restarts=True)
+    if seconds is None:
         return
-    if not if_needed:
-        run.fleet.all(lambda host: host.run(WRITE_NOTE), names)
-    rebooted = []
-    with running_canary(run) as canary:
-        for name, _ in one_by_one(run, names, "rebooted"):
-            if before:
-                wait_until_safe(run, name)
-                _run_before(run, name, before)
-            if if_needed and not run.fleet.on(name, gather).wants_reboot:
-                run.ui.line(f"{name} needs no reboot")
-                continue
-            wait_until_safe(run, name)  # the command may have taken hours
-            _reboot_host(run, name)
-            rebooted.append(name)
-        health_gate.wait_healthy(run)
-    run.fleet.all(lambda host: host.run(DELETE_NOTE))
-    seconds = time.monotonic() - began
     run.emit(
         {
-            "rebooted": rebooted,
+            "rebooted": plan.rebooted,
             "seconds": round(seconds, 1),
-            "canary": canary and canary.report().document,
+            "canary": run.canary_report,
         },
-        f"{count(len(rebooted), 'host')} rebooted in {seconds:.0f} s; all members are"
-        " healthy",
+        f"{count(len(plan.rebooted), 'host')} rebooted in {seconds:.0f} s; all members"
+        " are healthy",
     )
+
+
+@dataclass
+class Reboots:
+    """The plan of ``reboot``, with its options."""
+
+    run: Run
+    facts: Facts
+    if_needed: bool
+    before: str
+    rebooted: list[str] = field(default_factory=list)
+
+    def steps(self, names: Sequence[str]) -> list[Step]:
+        run = self.run
+        noted = [] if self.if_needed else names
+        reboots = [
+            in_turn(run, names, self._steps_of_host, "rebooted"),
+            Step([], lambda: health_gate.wait_healthy(run)),
+        ]
+        return [
+            Step([], lambda: run.fleet.all(lambda host: host.run(WRITE_NOTE), noted)),
+            within(running_canary(run), reboots),
+            Step([], lambda: run.fleet.all(lambda host: host.run(DELETE_NOTE))),
+        ]
+
+    def _steps_of_host(self, name: str, _: Sequence[str]) -> list[Step]:
+        why = self.facts[name].wants_reboot
+        if self.if_needed and not why:
+            why = "if it asks for that then"
+        change = f"systemctl reboot  ({why})" if why else "systemctl reboot"
+        reboot = Step.on([name], change, lambda: self._reboot(name))
+        if not self.before:
+            return [reboot]
+        run = self.run
+        return [
+            Step([], lambda: wait_until_safe(run, name)),
+            Step.on([name], self.before, lambda: _run_before(run, name, self.before)),
+            reboot,
+        ]
+
+    def _reboot(self, name: str) -> None:
+        run = self.run
+        if self.if_needed and not run.fleet.on(name, gather).wants_reboot:
+            run.ui.line(f"{name} needs no reboot")
+            return
+        wait_until_safe(run, name)  # the operator's command may have taken hours
+        _reboot_host(run, name)
+        self.rebooted.append(name)
 
 
 def unfinished(notes: Mapping[str, str], facts: Facts) -> list[str]:
@@ -121,14 +153,6 @@ def _rest_of_earlier_run(run: Run, facts: Facts) -> list[str]:
     if rest:
         run.ui.line(f"an earlier run has rebooted the others; left: {', '.join(rest)}")
     return rest
-
-
-def _lines(names: Sequence[str], facts: Facts, before: str) -> Iterator[str]:
-    for name in names:
-        if before:
-            yield f"{name}  {before}"
-        why = facts[name].wants_reboot
-        yield f"{name}  systemctl reboot{f'  ({why})' if why else ''}"
 
 
 def _run_before(run: Run, name: str, command: str) -> None:

@@ -18,6 +18,7 @@ from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy, ca
 from etcdops.etcd import quorum_and_leader
 from etcdops.hosts import apply
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, do_all, lines_of
 
 
 @dataclass(frozen=True)
@@ -57,6 +58,25 @@ def one_by_one(
     order = quorum_and_leader.leader_last(names, views)
     for at, name in enumerate(run.interrupts.one_by_one(order, done)):
         yield name, order[at + 1 :]
+
+
+def in_turn(
+    run: Run,
+    names: Sequence[str],
+    steps_of: Callable[[str, Sequence[str]], Sequence[Step]],
+    done: str,
+) -> Step:
+    """The steps of one member after the other, as ``one_by_one`` yields them.
+
+    ``steps_of`` gets a member, and those that come after it. If another member leads by
+    the time of this step, that one comes last.
+    """
+
+    def do() -> None:
+        for name, rest in one_by_one(run, names, done):
+            do_all(steps_of(name, rest))
+
+    return Step(lines_of(step for name in names for step in steps_of(name, ())), do)
 
 
 def restart_all(

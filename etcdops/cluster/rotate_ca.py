@@ -34,7 +34,7 @@ from etcdops.hosts.resources import File, diff
 from etcdops.pki.ca_rollover import CA_STEMS, STAGES, CaRollover, RolloverStage
 from etcdops.pki.folder import CLIENT_CA
 from etcdops.runs.run import Run
-from etcdops.runs.steps import Step, carry_out, lines_of
+from etcdops.runs.steps import Step, carry_out
 
 RENEW = "for the applications of client.add: inv client.renew"
 ASK_FIRST = (
@@ -74,13 +74,15 @@ def rotate_ca(run: Run) -> None:
     facts = look_at_cluster(run)
     rotation = Rotation(run)
     rotation.check(facts)
-    steps = rotation.steps(facts)
-    if run.dry_run:
-        lines = lines_of(steps)
-        run.emit({"stage": rotation.files.stage, "plan": lines}, "\n".join(lines))
-        run.announce_restarts()
+    seconds = carry_out(
+        run,
+        rotation.steps(facts),
+        rotation.ask,
+        restarts=True,
+        document={"stage": rotation.files.stage},
+    )
+    if seconds is None:
         return
-    seconds = carry_out(run, steps, rotation.ask) or 0.0
     retired = rotation.retired
     run.emit(
         {
@@ -198,7 +200,7 @@ class Rotation:
         began = time.monotonic()
         run.ui.step(f"Stage {describe(stage)}")
         is_running = any(fact.is_running for fact in run.fleet.all(gather).values())
-        with running_canary(run) if is_running else nullcontext() as canary:
+        with running_canary(run) if is_running else nullcontext():
             if stage == "trust":
                 self._trust_both()
             elif stage == "leaves":
@@ -210,7 +212,7 @@ class Rotation:
             {
                 "stage": stage,
                 "seconds": round(time.monotonic() - began, 1),
-                "canary": canary and canary.report().document,
+                "canary": run.canary_report,
             }
         )
 

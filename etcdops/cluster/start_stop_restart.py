@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Sequence
+from functools import partial
 
 from etcdops.cluster import compare_data, health_gate, without_hosts
 from etcdops.cluster.canary import running_canary
@@ -31,6 +32,9 @@ from etcdops.hosts import apply, desired, refusals
 from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.output import count
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out, within
+
+RESTART = "systemctl restart etcd"
 
 
 def start(run: Run, members: Collection[str] = ()) -> None:
@@ -104,15 +108,16 @@ def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) 
     wanted = [name for name in members if name in (chosen or members)]
     stopped = [name for name in wanted if not facts[name].is_running]
     hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
-    plan = [f"{name}  systemctl start etcd" for name in stopped]
-    plan += [f"{name}  systemctl restart etcd" for name in hanging]
-    if run.plan_only(plan) or not plan:
-        return bool(plan)
-    if stopped:
-        _start_stopped(run, stopped, has_quorum=len(members) >= quorum(len(run.names)))
-    restart_hanging(run, hanging)
-    run.ui.result(f"etcd runs on {', '.join([*stopped, *hanging])}")
-    return True
+    has_quorum = len(members) >= quorum(len(run.names))
+    start = partial(_start_stopped, run, stopped, has_quorum=has_quorum)
+    steps = [
+        Step.on(stopped, "systemctl start etcd", start),
+        Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
+    ]
+    started = ", ".join([*stopped, *hanging])
+    if carry_out(run, steps) is not None and started:
+        run.ui.result(f"etcd runs on {started}")
+    return bool(started)
 
 
 def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
@@ -140,10 +145,15 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     names = members or [
         name for name, fact in facts.items() if fact.unit.fragment or fact.is_running
     ]
-    if run.plan_only(f"{name}  systemctl stop etcd" for name in names):
+    step = Step.on(names, "systemctl stop etcd", lambda: _stop(run, names, facts))
+    if carry_out(run, [step]) is None:
         return
-    stopped = ", ".join(names)
-    run.ui.step(f"Stop {stopped}")
+    done = f"{', '.join(names)} stopped, and the others serve" if members else "stopped"
+    run.ui.result(f"{done}; inv start starts it again")
+
+
+def _stop(run: Run, names: Sequence[str], facts: Facts) -> None:
+    run.ui.step(f"Stop {', '.join(names)}")
     # A leader that stops first hands over to another member, and waits 7 s if that one
     # is stopping too. Once it is alone it does not try.
     for leads in (False, True):
@@ -151,8 +161,6 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
             lambda host: apply.control_etcd(host, "stop", seconds=run.timeout),
             [name for name in names if facts[name].view.is_leader == leads],
         )
-    done = f"{stopped} stopped, and the others serve" if members else "stopped"
-    run.ui.result(f"{done}; inv start starts it again")
 
 
 def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> None:
@@ -180,7 +188,6 @@ def restart(run: Run, members: str = "") -> None:
 
     ``members``: only these, with commas between them, each by its name or address.
     """
-    began = time.monotonic()
     chosen = run.config.chosen(members)
     facts = run.fleet.try_all(gather)
     without_hosts.require_others(run, facts, restarts=True)
@@ -197,23 +204,28 @@ def restart(run: Run, members: str = "") -> None:
     hanging = [name for name in hanging_members(views) if name in names]
     # a member that hangs is restarted first
     _require_healthy(run, views.without(hanging), "restarted")
-    others = [name for name in names if name in views and name not in hanging]
-    order = [*hanging, *leader_last(others, views)]
-    if run.plan_only(
-        (f"{name}  systemctl restart etcd" for name in order), restarts=True
-    ):
+    serving = [name for name in names if name in views and name not in hanging]
+    others = leader_last(serving, views)
+    rolling = [
+        Step.on(
+            others, RESTART, lambda: restart_all(run, dict.fromkeys(others, ""), {})
+        ),
+        Step([], lambda: compare_data.check_same(run, health_gate.wait_healthy(run))),
+    ]
+    steps = [
+        Step([], lambda: warn_of_drop_ins(run, facts)),
+        Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
+        within(running_canary(run), rolling),
+    ]
+    seconds = carry_out(run, steps, restarts=True)
+    if seconds is None:
         return
-    warn_of_drop_ins(run, facts)
-    restart_hanging(run, hanging)
-    with running_canary(run) as canary:
-        restart_all(run, dict.fromkeys(others, ""), {})
-        compare_data.check_same(run, health_gate.wait_healthy(run))
-    seconds = time.monotonic() - began
+    order = [*hanging, *others]
     run.emit(
         {
             "restarted": order,
             "seconds": round(seconds, 1),
-            "canary": canary and canary.report().document,
+            "canary": run.canary_report,
         },
         f"{count(len(order), 'member')} restarted and healthy in {seconds:.1f} s",
     )

@@ -10,6 +10,7 @@ from etcdops.errors import UsageError
 from etcdops.etcd import messages, quorum_and_leader, why_unhealthy
 from etcdops.hosts.run_etcdctl import GRACE, EtcdctlFailed, run_client
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
 
 COMPACT_TIMEOUT = 600  # seconds
@@ -46,12 +47,15 @@ def compact(run: Run, keep: int) -> None:
             f"nothing to compact: no history before revision {max(target, 1)}"
         )
         return
-    if run.plan_only([f"{name}  etcdctl compact {target}, of {revision}"]):
-        return
-    # etcd may have done it by itself meanwhile
-    if _run_unless_compacted(run, name, COMPACT, target):
-        _wait_until_dropped(run, list(voters))
-    run.ui.result(f"compacted to revision {target}, of {revision}")
+
+    def drop_history() -> None:
+        # etcd may have done it by itself meanwhile
+        if _run_unless_compacted(run, name, COMPACT, target):
+            _wait_until_dropped(run, list(voters))
+        run.ui.result(f"compacted to revision {target}, of {revision}")
+
+    change = f"etcdctl compact {target}, of {revision}"
+    carry_out(run, [Step.on([name], change, drop_history)])
 
 
 def _run_unless_compacted(run: Run, name: str, script: str, target: int) -> bool:

@@ -22,6 +22,7 @@ from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.hosts.run_etcdctl import EtcdctlFailed, etcdctl
 from etcdops.output import MIB, format_size
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
 
 MAX_SECONDS = 3600.0  # until a member answers again after its defragmentation
@@ -99,8 +100,11 @@ def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) ->
             reasons=reasons,
             hint="free some space there: df /var/lib/etcd",
         )
-    if run.plan_only(f"{name}  etcdctl defrag: {sizes[name]}" for name in names):
-        return
+    lines = [f"{name}  etcdctl defrag: {sizes[name]}" for name in names]
+    carry_out(run, [Step(lines, lambda: _shrink_in_turn(run, names))])
+
+
+def _shrink_in_turn(run: Run, names: Sequence[str]) -> None:
     if quorum(len(run.names)) == len(run.names):
         run.ui.warn(
             "nobody can write while a member is defragmented: there is no quorum"

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from etcdops import paths
 from etcdops.etcd.flags import flag_of
@@ -270,6 +270,24 @@ def diff(desired: Iterable[Resource], facts: HostFacts) -> tuple[Change, ...]:
         at = changes.index(units[-1]) + 1
         changes.insert(at, Change(Reloaded(), "units changed"))
     return tuple(changes)
+
+
+def facts_after(changes: Sequence[Change], facts: HostFacts) -> HostFacts:
+    """What a host will report of its files once it has these changes."""
+    written = dict(facts.paths)
+    conf = facts.conf
+    for change in changes:
+        match change.resource:
+            case File(path, bytes(content), mode, owner):
+                sha256 = hashlib.sha256(content).hexdigest()
+                written[path] = PathFact("file", mode, owner, sha256)
+                if path == paths.CONF:
+                    conf = parse_conf(content.decode())
+            case Directory(path, mode, owner):
+                written[path] = PathFact("directory", mode, owner)
+            case Symlink(path, target):
+                written[path] = PathFact("link", 0o777, ROOT_OWNER, target=target)
+    return replace(facts, paths=written, conf=conf)
 
 
 def written_paths(changes: Sequence[Change]) -> list[str]:

@@ -221,19 +221,29 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
                 " restore-undo"
             ),
         )
-    if run.plan_only(
-        f"{name}  restore {id_} was cut short: {what}; then look again"
-        for name in hosts.facts
-    ):
-        return False
-    run.confirm(
-        f"Restore {id_} was cut short: {what}",
-        hosts.facts,
-        answer=run.config.cluster.name,
+
+    def end() -> None:
+        if is_blocked:
+            part.fleet.all(lambda host: on_host.step(host, "undo", id_))
+        else:
+            _keep_restored_data(run, part, hosts)
+
+    change = f"restore {id_} was cut short: {what}; then look again"
+    seconds = carry_out(
+        run,
+        [Step.on(hosts.facts, change, end)],
+        lambda: run.confirm(
+            f"Restore {id_} was cut short: {what}",
+            hosts.facts,
+            answer=run.config.cluster.name,
+        ),
     )
-    if is_blocked:
-        part.fleet.all(lambda host: on_host.step(host, "undo", id_))
-        return True
+    return seconds is not None and not hosts.with_quorum
+
+
+def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
+    """Do the last step of the swap that was cut short."""
+    id_ = hosts.unfinished_swap
     if hosts.with_quorum:
         views = swap_data.wait_for_quorum(part, part.names)
         token = next(iter(hosts.facts.values())).token
@@ -243,7 +253,6 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
         run.ui.result(
             f"recovery {id_} was cut short in its last step, and is complete now"
         )
-    return not hosts.with_quorum
 
 
 def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
@@ -252,21 +261,24 @@ def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
     run.ui.line(reason.message)
     stopped = hosts.stopped_by_recover
     names = ", ".join(stopped)
-    if run.plan_only(
-        f"{name}  cancel the recovery that was cut short; systemctl start etcd"
-        for name in stopped
-    ):
-        return
-    run.confirm(
+
+    def cancel() -> None:
+        if failed := restart_survivors(part, hosts):
+            raise HostsFailed(failed, hint="inv recover again")
+        run.ui.result(
+            f"the recovery that was cut short is cancelled, and etcd starts on {names}:"
+            " inv status"
+        )
+
+    change = "cancel the recovery that was cut short; systemctl start etcd"
+    question = (
         f"Cancel the recovery that was cut short, and start etcd on {names} with its"
-        " present data",
-        hosts.facts,
+        " present data"
     )
-    if failed := restart_survivors(part, hosts):
-        raise HostsFailed(failed, hint="inv recover again")
-    run.ui.result(
-        f"the recovery that was cut short is cancelled, and etcd starts on {names}: inv"
-        " status"
+    carry_out(
+        run,
+        [Step.on(stopped, change, cancel)],
+        lambda: run.confirm(question, hosts.facts),
     )
 
 

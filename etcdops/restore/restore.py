@@ -80,33 +80,33 @@ def restore(
     if finished and run.dry_run:
         return
     with find.open_backups(run, old.recorded_id, raw=raw) as backups:
-        snapshot = _choose_snapshot(backups, old, which, wanted)
-        if snapshot and finished:
-            # Clients may have written to the restored cluster for hours: its data is
-            # not replaced before the user knows of it.
-            _check_is_restored(run, finished, snapshot)
-        elif snapshot:
-            _replace_data(backups, old, snapshot, of_cluster)
+
+        def restore_from(snapshot: Snapshot) -> None:
+            if finished:
+                # Clients may have written to the restored cluster for hours: its data
+                # is not replaced before the user knows of it.
+                _check_is_restored(run, finished, snapshot)
+            else:
+                _replace_data(backups, old, snapshot, of_cluster)
+
+        if wanted:
+            restore_from(snapshot_at(backups, old, which, wanted))
+        elif which in run.names and not Path(which).is_file():
+            # A dry run ends with this line: etcd might have to stop for the snapshot.
+            step = Step.on(
+                [which],
+                "save its data, and restore that everywhere",
+                lambda: restore_from(_data_of_member(backups, old, which)),
+            )
+            carry_out(run, [step])
+        else:
+            restore_from(_find_backup(backups, which))
 
 
-def _choose_snapshot(
-    backups: Backups, old: OldCluster, which: str, wanted: datetime | int | None
-) -> Snapshot | None:
-    """What the user wants back: an earlier moment, the data of a member, or a backup.
-
-    None in a dry run for a member, whose etcd might have to stop for a snapshot.
-    """
-    run = backups.run
-    if wanted:
-        return snapshot_at(backups, old, which, wanted)
-    # a file of this name is a snapshot
-    if which in run.names and not Path(which).is_file():
-        if run.plan_only([f"{which}  save its data, and restore that everywhere"]):
-            return None
-        return _data_of_member(backups, old, which)
+def _find_backup(backups: Backups, which: str) -> Snapshot:
     snapshot = backups.find_for_restore(which)
     if which == "latest" and snapshot.manifest:
-        backups_on_hosts.warn_of_newer(run, snapshot.manifest)
+        backups_on_hosts.warn_of_newer(backups.run, snapshot.manifest)
     return snapshot
 
 
@@ -260,15 +260,20 @@ def undo(run: Run) -> None:
         if old.stopped:
             hint = f"etcd does not run on {', '.join(old.stopped)}: inv start"
         raise Refused("no restore was cut short on any of these hosts", hint=hint)
-    if run.plan_only(_undo_changes(old)):
-        return
     newer = (
         "; what was written since then is set aside on each host"
         if old.may_have_served
         else ""
     )
     what = _what_undo_does(old.unfinished)
-    run.confirm(f"{what[0].upper()}{what[1:]}{newer}", old.facts)
+    carry_out(
+        run,
+        [Step(list(_undo_changes(old)), lambda: _undo_and_report(run, old))],
+        lambda: run.confirm(f"{what[0].upper()}{what[1:]}{newer}", old.facts),
+    )
+
+
+def _undo_and_report(run: Run, old: OldCluster) -> None:
     names, trouble = _undo(run, old.unfinished)
     if trouble:
         raise trouble
@@ -373,10 +378,12 @@ def _finish_interrupted(run: Run, old: OldCluster) -> str:
         return ""
     id_ = old.unfinished_swap
     names = [name for name, restore in old.restores.items() if restore.unfinished]
-    if not run.plan_only(
-        f"{name}  set aside the old data that restore {id_} replaced" for name in names
-    ):
-        swap_data.set_old_data_aside(run, id_, names)
+    step = Step.on(
+        names,
+        f"set aside the old data that restore {id_} replaced",
+        lambda: swap_data.set_old_data_aside(run, id_, names),
+    )
+    if carry_out(run, [step]) is not None:
         run.ui.result(
             f"restore {id_} was cut short in its last step, and is complete now"
         )

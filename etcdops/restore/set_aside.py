@@ -10,6 +10,7 @@ from etcdops.errors import UsageError
 from etcdops.output import format_duration, format_size
 from etcdops.restore import on_host
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 
 # The size, time and name of each folder. Another run may delete it at this moment.
 SCRIPT = """
@@ -57,12 +58,18 @@ def drop(run: Run, name: str) -> None:
             f"no host has old data with the name {name}",
             hint="inv snapshot.list --set-aside",
         )
-    if run.plan_only(f"{host}  delete /var/lib/etcd/aside-{name}" for host in hosts):
-        return
-    run.confirm(f"Delete the old data {name} on {', '.join(hosts)} for good")
-    run.fleet.all(lambda host: on_host.step(host, "drop", name), hosts)
-    run.ui.result(f"{name} is deleted on {', '.join(hosts)}")
-    answers.raise_errors()
+    where = ", ".join(hosts)
+
+    def delete() -> None:
+        run.fleet.all(lambda host: on_host.step(host, "drop", name), hosts)
+        run.ui.result(f"{name} is deleted on {where}")
+        answers.raise_errors()
+
+    carry_out(
+        run,
+        [Step.on(hosts, f"delete /var/lib/etcd/aside-{name}", delete)],
+        lambda: run.confirm(f"Delete the old data {name} on {where} for good"),
+    )
 
 
 def newest(run: Run) -> dict[str, datetime]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
@@ -51,6 +51,8 @@ class Run:
     max_gap: float = 0.0
     # raises if the canary's writes have waited for longer
     check_canary: Callable[[], None] = lambda: None
+    # what the last canary has measured, for --json
+    canary_report: Mapping[str, object] | None = None
     # tells what the first restart of a member does to others
     warn_of_restarts: Callable[[Run], None] | None = None
     interrupts: Interrupts = field(default_factory=Interrupts)
@@ -261,25 +263,16 @@ class Run:
         message, hint = self.interrupts.explain(error, self.command)
         return OpsError(message, hint=hint)
 
-    def record_plan(self, lines: Iterable[str]) -> None:
-        """Print the plan in a dry run; otherwise write it to the run's record, before
-        anything is changed."""
+    def record_plan(
+        self, lines: Iterable[str], document: Mapping[str, object] = {}
+    ) -> None:
+        """Print the plan in a dry run, with --json beside ``document``; otherwise write
+        it to the run's record, before anything is changed."""
         lines = list(lines)
-        if self.dry_run and self.json:
-            self.ui.json({"plan": lines})
-        elif self.dry_run:
-            for line in lines or ["nothing to do"]:
-                self.ui.result(line)
+        if self.dry_run:
+            self.emit({**document, "plan": lines}, "\n".join(lines) or "nothing to do")
         elif self.operation:
             self.operation.record_plan(lines)
-
-    def plan_only(self, lines: Iterable[str], *, restarts: bool = False) -> bool:
-        """``record_plan``; True in a dry run, which ends there. ``restarts``: whether
-        members would restart."""
-        self.record_plan(lines)
-        if self.dry_run and restarts:
-            self.announce_restarts()
-        return self.dry_run
 
     def emit(self, value: Any, show: str | Callable[[], None]) -> None:
         """Print the result: ``value`` with --json, else the text ``show``, or what that

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
 from etcdops.runs.run import Run
@@ -20,6 +21,15 @@ class Step:
 
     lines: Sequence[str]
     do: Callable[[], object]
+
+    @classmethod
+    def on(cls, hosts: Iterable[str], change: str, do: Callable[[], object]) -> Step:
+        """The same ``change`` on each of the ``hosts``; "here" is this machine.
+
+        Without a host, the step does nothing.
+        """
+        lines = [f"{host}  {change}" for host in hosts]
+        return cls(lines, do if lines else lambda: None)
 
 
 def lines_of(steps: Iterable[Step]) -> list[str]:
@@ -38,24 +48,37 @@ def do_all(steps: Iterable[Step]) -> None:
         step.do()
 
 
+def within(context: AbstractContextManager[object], steps: Sequence[Step]) -> Step:
+    """``steps`` as one step that does them in the block ``with context``."""
+
+    def do() -> None:
+        with context:
+            do_all(steps)
+
+    return Step(lines_of(steps), do)
+
+
 def carry_out(
     run: Run,
     steps: Sequence[Step],
     ask: Callable[[], object] = lambda: None,
     *,
     restarts: bool = False,
+    document: Mapping[str, object] = {},
 ) -> float | None:
     """Print the steps in a dry run; otherwise record them, ``ask`` the operator, and do
     them in order.
 
     Returns how many seconds they took, None in a dry run.
 
-    ``restarts``: whether members would restart.
+    ``restarts``: whether members would restart. ``document``: what a dry run with
+    --json prints beside the plan.
     """
-    if run.plan_only(lines_of(steps), restarts=restarts):
-        return None
+    run.record_plan(lines_of(steps), document)
     if restarts:
         run.announce_restarts()
+    if run.dry_run:
+        return None
     ask()
     began = time.monotonic()
     do_all(steps)

@@ -18,10 +18,12 @@ from etcdops.cluster.rolling_restart import one_by_one, restart_member
 from etcdops.errors import Reason, Refused
 from etcdops.hosts import script_report
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, within
 from etcdops.ssh import Host
 
 # seconds; the hosts tell ages, and a slow one may have been asked that much later
 ASKED_WITHIN = 60
+VERSION_TIMEOUT = 30.0  # seconds; the leader compares the members' versions every 4 s
 
 
 @dataclass(frozen=True)
@@ -61,6 +63,14 @@ def without_new_snapshot(logs: Mapping[str, RaftLog]) -> list[str]:
         for name, log in logs.items()
         if log.snapshot is None or log.snapshot >= last_start
     ]
+
+
+def after_new_snapshots(run: Run, names: Sequence[str], steps: Sequence[Step]) -> Step:
+    """``new_snapshots`` for these members, and then the ``steps`` that restart them."""
+    change = "systemctl restart etcd  (to begin a new log, if it has an old one)"
+    lines = [f"{name}  {change}" for name in names]
+    step = within(new_snapshots(run, names), steps)
+    return Step([*lines, *step.lines], step.do)
 
 
 @contextlib.contextmanager
@@ -146,7 +156,7 @@ def members_with_v2_data(run: Run) -> list[Refused]:
     ]
 
 
-def wait_for_cluster_version(run: Run, version: str, seconds: float) -> None:
+def wait_for_cluster_version(run: Run, version: str) -> None:
     """Wait until the members say that the cluster has this version.
 
     With log-level warn a member does not say it.
@@ -168,6 +178,6 @@ def wait_for_cluster_version(run: Run, version: str, seconds: float) -> None:
         run,
         lambda: run.fleet.try_all(read),
         missing,
-        seconds=seconds,
+        seconds=VERSION_TIMEOUT,
         enough=none_differs,
     )

@@ -7,192 +7,196 @@ does not come back, it gets its old release again, and the run ends.
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 
 from etcdops.backup import create
 from etcdops.cluster import auth_state, compare_data, health_gate, host_changes
 from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import (
     Rollback,
-    one_by_one,
+    in_turn,
     restart_and_wait,
     restart_member,
 )
 from etcdops.cluster.start_stop_restart import require_running
-from etcdops.config import edit_config
-from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Config
-from etcdops.errors import HostError, Reason, Refused
+from etcdops.errors import HostError, Refused
 from etcdops.etcd import quorum_and_leader
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views
 from etcdops.etcd.releases import minor
-from etcdops.etcd.translate_settings import Translation, translate_flags
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts import apply, desired, refusals
-from etcdops.hosts.facts import Facts, gather
+from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.hosts.resources import Change
-from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run
-from etcdops.upgrade import raft_log
-
-VERSION_TIMEOUT = 30.0  # seconds; the leader compares the members' versions every 4 s
-
-
-def translate_settings(config: Config, version: str) -> Translation:
-    """The settings as the other release names them; within a minor they stay."""
-    if minor(version) == config.cluster.minor:
-        return Translation(dict(config.cluster.settings))
-    translated = translate_flags(config.cluster.settings, version)
-    refusals.refuse(
-        Refused(reason, hint="remove it from config.yaml, if you do not need it")
-        for reason in translated.reasons
-    )
-    return translated
-
-
-def config_for(config: Config, version: str) -> Config:
-    changes = {
-        "version": version,
-        "settings": translate_settings(config, version).settings,
-    }
-    return config.model_copy(
-        update={"cluster": config.cluster.model_copy(update=changes)}
-    )
-
-
-def edit_version(config: Config, version: str) -> Edit:
-    return edit_config.change_release(
-        config,
-        config_for(config, version),
-        translate_settings(config, version).replaced,
-    )
-
-
-def write_version(run: Run, version: str) -> None:
-    if run.config.cluster.version != version:
-        edit_version(run.config, version).write()
-        run.reload_config()
-        run.ui.line(f"{run.path.name} has cluster.version: {version} now")
-
-
-def run_downgrade(run: Run, name: str, *words: str) -> None:
-    """Run `etcdctl downgrade WORDS` on the host of one member."""
-    run.fleet.on(name, lambda host: etcdctl(host, "downgrade", *words))
+from etcdops.runs.steps import Step, host_lines
+from etcdops.upgrade import downgrade_state, raft_log
+from etcdops.upgrade.other_release import (
+    changes_for_release,
+    config_for,
+    facts_with_release,
+    write_version,
+)
 
 
 @dataclass(frozen=True)
 class RollingUpgrade:
-    """One ``step`` of an upgrade or downgrade, for the cluster of ``run``."""
+    """The plan for one ``step`` of an upgrade or downgrade.
+
+    ``config`` and ``facts``: config.yaml and the hosts as the step before leaves them.
+    """
 
     run: Run
     step: VersionStep
+    config: Config
+    facts: Facts
 
     @property
     def new(self) -> Run:
         """The run with the configuration for the new release."""
-        return self.run.with_config(config_for(self.run.config, self.step.end))
+        return self.run.with_config(config_for(self.config, self.step.end))
 
     @property
     def old(self) -> Run:
         """The run with the configuration for the old release."""
-        config = config_for(self.run.config, self.step.start)
+        config = config_for(self.config, self.step.start)
         # The digest in config.yaml is that of the new release.
         release = config.release.model_copy(update={"sha256": ""})
         return self.run.with_config(config.model_copy(update={"release": release}))
 
-    def changes(self, facts: Facts, run: Run | None = None) -> Changes:
-        """What to change on each host for the release of ``run``, by default the new
-        one."""
-        wanted = host_changes.desired_states(run or self.new, facts)
-        return host_changes.changes_for(wanted, desired.install, desired.configure)
-
-    def carry_out(self) -> None:
-        """Bring every member to the new release, and write it to config.yaml."""
-        run = self.run
-        new = self.new
-        step = self.step
-        facts = self._restore_failed(run.fleet.all(gather))
-        changes = self.changes(facts)
-        due = [
-            name
-            for name, fact in facts.items()
-            if changes[name] or fact.running_version != step.end
-        ]
-        refusals.refuse_hosts(
-            facts, partial(refusals.host.not_enough_space, new.config)
-        )
-        releases = {name: host_changes.of_release(changes[name]) for name in changes}
-        host_changes.push(new, releases, facts)
-        host_changes.test_config(new, changes)
-        refusals.refuse(self._other_changes(facts))
-        views = health_gate.wait_healthy(run)
-        self._require_possible(views, due)
-        backup = create.backup_without_pruning(run, views)
-        run.ui.line(f"backup from before the change: {backup.file}")
-        with (
-            raft_log.new_snapshots(run, due)
-            if step.needs_new_wal
-            else contextlib.nullcontext()
-        ):
-            if step.is_downgrade and step.changes_minor:
-                self._enable_downgrade()
-            for name, rest in one_by_one(run, due, f"changed to {step.end}"):
-                still_old = [
-                    other
-                    for other in rest
-                    if minor(facts[other].installed_version) == minor(step.start)
-                ]
-                if step.changes_minor and not still_old:
-                    run.ui.line(
-                        f"{name} is the last member; way to return after it:"
-                        f" {step.how_to_return}"
-                    )
-                run.ui.step(f"Restart {name} ({step})")
-                sent = releases[name]
-                late = [change for change in changes[name] if change not in sent]
-                self._restart(name, late, rest, still_old)
-        self._check_cluster()
-        write_version(run, step.end)
-
-    def _restore_failed(self, facts: Facts) -> Facts:
-        """If an interrupted run has left one member down with the new release, start it
-        with the old one.
+    @cached_property
+    def failed(self) -> list[str]:
+        """The member that an interrupted run has left down with the new release.
 
         A full quota does not count as down. If two members are down, neither is
         touched.
         """
-        step = self.step
         down = [
-            name
-            for name, fact in facts.items()
+            fact
+            for fact in self.facts.values()
             if not fact.view.without_nospace().healthy
         ]
-        failed = len(down) == 1 and step.end in {
-            facts[down[0]].running_version,
-            facts[down[0]].installed_version,
+        has_failed = len(down) == 1 and down[0].installed_version == self.step.end
+        return [down[0].name] if has_failed else []
+
+    @cached_property
+    def before(self) -> Facts:
+        """The hosts once the ``failed`` member has its old release again."""
+        if not self.failed:
+            return self.facts
+        put_back = facts_with_release(self.old, self.facts)
+        return {**self.facts, **{name: put_back[name] for name in self.failed}}
+
+    @cached_property
+    def changes(self) -> Changes:
+        return changes_for_release(self.new, self.before)
+
+    @cached_property
+    def releases(self) -> Changes:
+        """The changes that every host gets before the first restart."""
+        return {
+            name: host_changes.of_release(changes)
+            for name, changes in self.changes.items()
         }
-        if failed:
-            self.run.ui.step(
-                f"{down[0]} is down with {step.end}: return it to {step.start}"
-            )
-            self._put_back(down[0])
+
+    @cached_property
+    def due(self) -> list[str]:
+        """The members to restart, the leader last."""
+        names = [
+            name
+            for name, fact in self.before.items()
+            if self.changes[name] or fact.running_version != self.step.end
+        ]
+        return quorum_and_leader.leader_last(names, views_of(self.facts))
+
+    def following(self, step: VersionStep) -> RollingUpgrade:
+        """The plan for the ``step`` after this one."""
+        facts = facts_with_release(self.new, self.before)
+        return RollingUpgrade(self.run, step, self.new.config, facts)
+
+    def steps(self) -> list[Step]:
+        """Bring every member to the new release, and write it to config.yaml."""
+        run = self.run
+        step = self.step
+        done = f"changed to {step.end}"
+        restarts = [in_turn(run, self.due, self._steps_of_member, done)]
+        has_begun = any(map(self._has_new_minor, self.before))
+        if step.is_downgrade and step.changes_minor and not has_begun:
+            restarts.insert(0, downgrade_state.enable(run, step))
+        if step.needs_new_wal:
+            restarts = [raft_log.after_new_snapshots(run, self.due, restarts)]
+        put_back = f"is down with {step.end}, and first returns to {step.start}"
+        return [
+            Step([], lambda: run.ui.step(f"etcd {step}")),
+            Step.on(self.failed, put_back, self._restore_failed),
+            Step([], self._require_ready),
+            Step(host_lines(self.releases), self._install),
+            Step([], self._require_safe),
+            Step(["here  inv backup"], self._back_up),
+            *restarts,
+            Step([], self._check_cluster),
+            write_version(run, self.config.cluster.version, step.end),
+        ]
+
+    def check(self) -> None:
+        """Raise what the run would raise before it changes anything, as far as that is
+        known without the new release."""
+        if not self.failed:
+            self._require_ready()
+            host_changes.fetch_archives(self.new, self.facts, self.releases)
+            self._require_safe()
+
+    def _steps_of_member(self, name: str, rest: Sequence[str]) -> list[Step]:
+        sent = self.releases[name]
+        late = [change for change in self.changes[name] if change not in sent]
+        lines = [*late, f"systemctl restart etcd  (etcd {self.step})"]
+        return [
+            Step(host_lines({name: lines}), lambda: self._restart(name, late, rest))
+        ]
+
+    def _has_new_minor(self, name: str) -> bool:
+        return minor(self.before[name].installed_version) != minor(self.step.start)
+
+    def _restore_failed(self) -> None:
+        (name,) = self.failed
+        step = self.step
+        self.run.ui.step(f"{name} is down with {step.end}: return it to {step.start}")
+        self._put_back(name)
+
+    def _require_ready(self) -> None:
+        """The cluster must be healthy, and the hosts need space for the release."""
+        run = self.run
+        facts = run.fleet.all(gather)
         mixed = len({minor(fact.installed_version) for fact in facts.values()}) > 1
         # `inv start` would refuse
-        if not failed and (mixed or self.run.config.cluster.version != step.start):
-            require_running(self.run, facts, step.start)
-        views = self.run.fleet.try_all(health_gate.ask)
-        health = check_health(self.run.config.names, views)
+        if mixed or self.config.cluster.version != self.step.start:
+            require_running(run, facts, self.step.start)
+        health = check_health(run.config.names, run.fleet.try_all(health_gate.ask))
         if not health:
             raise Refused(
                 f"the cluster is not healthy: {health}",
                 hint=health.hint("inv start", "inv status"),
             )
-        return self.run.fleet.all(gather) if failed else facts
+        has_no_space = partial(refusals.host.not_enough_space, self.new.config)
+        refusals.refuse_hosts(facts, has_no_space)
+
+    def _install(self) -> None:
+        """Put the new release beside the old one, and let it test its settings."""
+        host_changes.push(self.new, self.releases, self.facts)
+        host_changes.test_config(self.new, self.changes)
+
+    def _require_safe(self) -> None:
+        refusals.refuse(self._other_changes(self.run.fleet.all(gather)))
+        self._require_possible(health_gate.wait_healthy(self.run), self.due)
+
+    def _back_up(self) -> None:
+        run = self.run
+        backup = create.backup_without_pruning(run, health_gate.wait_healthy(run))
+        run.ui.line(f"backup from before the change: {backup.file}")
 
     def _other_changes(self, facts: Facts) -> Iterator[Refused]:
         """A restart must not bring anything else: it could not be taken back together
@@ -242,62 +246,32 @@ class RollingUpgrade:
             }
             refusals.refuse(raft_log.members_noted_as_removed(run, ids))
 
-    def _enable_downgrade(self) -> None:
-        """From then on the members write only what the older release can read."""
-        run = self.run
-        old = minor(self.step.start)
-        new = minor(self.step.end)
-        statuses = quorum_and_leader.voters(run.fleet.try_all(health_gate.ask))
-        if any(minor(status.version) == new for status in statuses.values()):
-            return  # some members have the older release already
-        if not any(status.downgrade for status in statuses.values()):
-            self._wait_for_storage_version(f"{old}.0")
-            run.ui.step(f"Enable the downgrade to {new}")
-            for verb in ("validate", "enable"):
-                run_downgrade(run, next(iter(statuses)), verb, new)
-        self._wait_for_storage_version(f"{new}.0")
-
-    def _wait_for_storage_version(self, wanted: str) -> None:
-        def missing(views: Views) -> Sequence[Reason]:
-            return [
-                Reason(f"storage version is still {status.storage}", host=name)
-                for name, status in quorum_and_leader.voters(views).items()
-                if status.storage != wanted
-            ]
-
-        run = self.run
-        health_gate.wait_until(
-            run,
-            lambda: run.fleet.try_all(health_gate.ask),
-            missing,
-            seconds=VERSION_TIMEOUT,
-        )
-
     def _restart(
-        self,
-        name: str,
-        changes: Sequence[Change],
-        rest: Sequence[str],
-        still_old: Sequence[str],
+        self, name: str, changes: Sequence[Change], rest: Sequence[str]
     ) -> None:
         """Restart one member with the new release, or with the old one if it does not
-        come back.
-
-        ``still_old``: those of the ``rest`` that have the old minor, so that the
-        cluster keeps its version.
-        """
-        start = self.step.start
-        end = self.step.end
+        come back."""
+        step = self.step
+        start = step.start
+        end = step.end
+        # while another member has the old minor, the cluster keeps its version
+        is_last = all(map(self._has_new_minor, rest))
+        if step.changes_minor and is_last:
+            self.run.ui.line(
+                f"{name} is the last member; way to return after it:"
+                f" {step.how_to_return}"
+            )
+        self.run.ui.step(f"Restart {name} ({step})")
         rollback = Rollback(
             new=f"etcd {end}",
             old=f"etcd {start}",
             serves_new=lambda: self._can_commit(name, end),
             undo=lambda: self._put_back(name),
             verify=lambda: self._verify(name),
-            keep_new=lambda: "" if still_old else self._why_not_back(name),
+            keep_new=lambda: self._why_not_back(name) if is_last else "",
             cancel_hint=(
                 f"or cancel the downgrade: inv upgrade --to={start}"
-                if self.step.is_downgrade
+                if step.is_downgrade
                 else ""
             ),
         )
@@ -357,7 +331,7 @@ class RollingUpgrade:
         """Give one member its old release and configuration."""
         run = self.old
         facts = run.fleet.all(gather)
-        changes = {name: self.changes(facts, run)[name]}
+        changes = {name: changes_for_release(run, facts)[name]}
         host_changes.push(run, changes, facts)
         # if it can, it was not restarted yet
         if not self._can_commit(name, self.step.start):
@@ -372,20 +346,6 @@ class RollingUpgrade:
             run, health_gate.wait_healthy(self.new, settle=health_gate.SETTLE)
         )
         if step.changes_minor:
-            raft_log.wait_for_cluster_version(run, minor(step.end), VERSION_TIMEOUT)
+            raft_log.wait_for_cluster_version(run, minor(step.end))
         if step.is_downgrade:
-            health_gate.wait_until(
-                run,
-                lambda: run.fleet.try_all(health_gate.ask),
-                _pending_downgrades,
-                seconds=VERSION_TIMEOUT,
-            )
-
-
-def _pending_downgrades(views: Views) -> Sequence[Reason]:
-    statuses = quorum_and_leader.voters(views).items()
-    return [
-        Reason(f"the downgrade to {status.downgrade} is not finished", host=name)
-        for name, status in statuses
-        if status.downgrade
-    ]
+            downgrade_state.wait_until_finished(run)

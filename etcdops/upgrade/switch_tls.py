@@ -169,7 +169,7 @@ def _change(change: TlsChange) -> None:
         },
         "restarts": change.restarts,
         "seconds": 0.0 if is_done else round(seconds, 1),
-        "canary": change.canary and change.canary.report().document,
+        "canary": change.run.canary_report,
     }
 
     def show() -> None:

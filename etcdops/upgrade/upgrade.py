@@ -3,9 +3,8 @@ other."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
@@ -18,7 +17,6 @@ from etcdops.cluster.start_stop_restart import require_running
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.etcd import quorum_and_leader
 from etcdops.etcd.known_bugs import known_bugs
 from etcdops.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
 from etcdops.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
@@ -26,13 +24,15 @@ from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.output import count
 from etcdops.runs.run import Run
-from etcdops.upgrade.rolling_upgrade import (
-    RollingUpgrade,
+from etcdops.runs.steps import Step, carry_out, lines_of, within
+from etcdops.upgrade import downgrade_state
+from etcdops.upgrade.other_release import (
+    config_for,
     edit_version,
-    run_downgrade,
     translate_settings,
     write_version,
 )
+from etcdops.upgrade.rolling_upgrade import RollingUpgrade
 
 NEWER = f"as in --to={NEWEST[SUPPORTED_MINORS[-1]]}"
 OLDER = f"as in --to={NEWEST[SUPPORTED_MINORS[-2]]}"
@@ -152,7 +152,6 @@ def _look(run: Run) -> Facts:
 def _change(
     run: Run, facts: Facts, target: str, steps: Sequence[VersionStep], *, plan: bool
 ) -> None:
-    began = time.monotonic()
     _require_archives(run.config, steps)
     for step in steps:
         # not written yet: it raises now if it cannot be written later
@@ -160,52 +159,80 @@ def _change(
         refusals.refuse_hosts(
             facts, partial(refusals.host.http_is_unreliable, step.end)
         )
-    document, lines = _plan(run, facts, target, steps, with_hosts=not plan)
-    if plan or run.dry_run:
-        run.emit(document, "\n".join(lines) or "nothing to do")
-        if steps and not plan:
-            run.announce_restarts()
+    hops = _describe(run.config, steps)
+    overview = [
+        line
+        for step, hop in zip(steps, hops, strict=True)
+        for line in (str(step), *(f"    {note}" for note in hop["notes"]))
+    ]
+    views = views_of(facts)
+    cancelled = downgrade_state.in_the_way(views, target)
+    cancel = [downgrade_state.cancel(run, views, cancelled)] if cancelled else []
+    if plan:
+        lines = lines_of(cancel)
+        document = {"hops": hops, "plan": lines} if lines else {"hops": hops}
+        run.emit(document, "\n".join([*lines, *overview]) or "nothing to do")
         return
-    run.record_plan(lines)
-    # an interrupted run may have restarted the last member and not checked the cluster
-    if not steps:
-        require_running(run, facts, target)
-        views = health_gate.wait_healthy(run, settle=health_gate.SETTLE)
-        compare_data.check_same(run, views)
-        write_version(run, target)
-    done: list[dict[str, Any]] = []
-    with running_canary(run) as canary:
-        cancelled = _cancel_downgrade(run, target)
-        for step in steps:
-            run.ui.step(f"etcd {step}")
-            # its notes are about the settings before the step
-            hop = _document(run.config, step)
-            try:
-                RollingUpgrade(run, step).carry_out()
-            except Refused as error:
-                if not done:
-                    raise
-                why = "; ".join(map(str, error.reasons or [error]))
-                message = (
-                    f"all members run {step.start} now, and the next step was refused:"
-                    f" {why}"
-                )
-                raise OpsError(message, hint=error.hint) from None
-            done.append(hop)
-    seconds = time.monotonic() - began
+    if run.dry_run and overview and not run.json:
+        run.ui.result("\n".join(overview))
+    if steps:
+        first = RollingUpgrade(run, steps[0], run.config, facts)
+        if run.dry_run:
+            first.check()
+        work = [within(running_canary(run), [*cancel, *_all_steps(first, steps[1:])])]
+    else:
+        work = [
+            *_finish_interrupted(run, facts, target),
+            within(running_canary(run), cancel),
+        ]
+    seconds = carry_out(run, work, restarts=bool(steps), document={"hops": hops})
+    if seconds is None:
+        return
     what = f"nothing to do: {target} runs"
     if steps:
         releases = [steps[0].start, *(step.end for step in steps)]
         what = f"etcd {' -> '.join(releases)}"
     elif cancelled:
         what = f"the downgrade to {cancelled} is cancelled: {target} runs"
-    members = count(len(run.names), "member")
-    document = {
-        "hops": done,
-        "seconds": round(seconds, 1),
-        "canary": canary and canary.report().document,
-    }
-    run.emit(document, f"{what} on {members}, in {seconds:.1f} s")
+    run.emit(
+        {"hops": hops, "seconds": round(seconds, 1), "canary": run.canary_report},
+        f"{what} on {count(len(run.names), 'member')}, in {seconds:.1f} s",
+    )
+
+
+def _all_steps(first: RollingUpgrade, later: Sequence[VersionStep]) -> list[Step]:
+    """The steps to the first release, and to each ``later`` one."""
+    steps = first.steps()
+    upgrade = first
+    for step in later:
+        upgrade = upgrade.following(step)
+        steps.append(within(_refusal_as_failure(step), upgrade.steps()))
+    return steps
+
+
+@contextmanager
+def _refusal_as_failure(step: VersionStep) -> Iterator[None]:
+    """A refusal says that nothing was changed, which is not so after the first step."""
+    try:
+        yield
+    except Refused as error:
+        why = "; ".join(map(str, error.reasons or [error]))
+        raise OpsError(
+            f"all members run {step.start} now, and the next step was refused: {why}",
+            hint=error.hint,
+        ) from None
+
+
+def _finish_interrupted(run: Run, facts: Facts, target: str) -> list[Step]:
+    """A run may have restarted the last member, and ended before it checked the
+    cluster."""
+    require_running(run, facts, target)
+
+    def check() -> None:
+        views = health_gate.wait_healthy(run, settle=health_gate.SETTLE)
+        compare_data.check_same(run, views)
+
+    return [Step([], check), write_version(run, run.config.cluster.version, target)]
 
 
 def _require_archives(config: Config, steps: Sequence[VersionStep]) -> None:
@@ -224,36 +251,14 @@ def _require_archives(config: Config, steps: Sequence[VersionStep]) -> None:
         )
 
 
-def _plan(
-    run: Run,
-    facts: Facts,
-    target: str,
-    steps: Sequence[VersionStep],
-    *,
-    with_hosts: bool,
-) -> tuple[dict[str, Any], list[str]]:
-    """Each step, as a document and in lines. ``with_hosts``: also what the first one
-    changes on each host."""
-    cancelled = _downgrade_to_cancel(views_of(facts), target)
-    hops = [_document(run.config, step) for step in steps]
-    document: dict[str, Any] = {"hops": hops}
-    lines = [f"cancel the downgrade to {cancelled}"] if cancelled else []
-    changes = _lines_of_step(run, facts, steps[0]) if with_hosts and steps else []
-    if cancelled or with_hosts:
-        document["plan"] = lines + changes
-    for step, hop in zip(steps, hops, strict=True):
-        lines.append(str(step))
-        lines += [f"    {note}" for note in hop["notes"]]
-    return document, lines + changes
-
-
-def _lines_of_step(run: Run, facts: Facts, step: VersionStep) -> list[str]:
-    lines: list[str] = []
-    for name, changes in RollingUpgrade(run, step).changes(facts).items():
-        lines += [f"{name}  {change}" for change in changes]
-        if changes:
-            lines.append(f"{name}  systemctl restart etcd  (etcd {step})")
-    return [*lines, f"here  {run.path.name}: cluster.version {step.end}"]
+def _describe(config: Config, steps: Sequence[VersionStep]) -> list[dict[str, Any]]:
+    """Each step as a document, with notes on the settings as the one before leaves
+    them."""
+    documents = []
+    for step in steps:
+        documents.append(_document(config, step))
+        config = config_for(config, step.end)
+    return documents
 
 
 def _document(config: Config, step: VersionStep) -> dict[str, Any]:
@@ -277,26 +282,3 @@ def _document(config: Config, step: VersionStep) -> dict[str, Any]:
         "way_back": step.how_to_return,
         "notes": lines,
     }
-
-
-def _downgrade_to_cancel(views: quorum_and_leader.Views, target: str) -> str:
-    """An enabled downgrade to another minor than ``target``: until it is cancelled, the
-    cluster keeps its version."""
-    voters = quorum_and_leader.voters(views).values()
-    enabled = {status.downgrade for status in voters if status.downgrade}
-    if minor(target) in map(minor, enabled):
-        return ""
-    return ", ".join(enabled)
-
-
-def _cancel_downgrade(run: Run, target: str) -> str:
-    """Cancel a downgrade that is in the way of ``target``; returns its release."""
-    views = run.fleet.try_all(health_gate.ask)
-    enabled = _downgrade_to_cancel(views, target)
-    if enabled:
-        run.ui.step(f"Cancel the downgrade to {enabled}")
-        statuses = quorum_and_leader.voters(views)
-        # etcd before 3.6 cannot do it
-        newest = max(statuses, key=lambda name: parse_version(statuses[name].version))
-        run_downgrade(run, newest, "cancel")
-    return enabled

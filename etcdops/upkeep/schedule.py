@@ -23,6 +23,7 @@ from etcdops.hosts.backup_units import calendar, due_offset
 from etcdops.hosts.render import render
 from etcdops.output import format_duration
 from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out
 
 NOTHING = "nothing to do"
 SYSTEMD = Path("/run/systemd/system")  # exists where it runs
@@ -68,6 +69,25 @@ class Units:
             raise OpsError(f"{shlex.join(argv)}: {done.stderr.strip()}", hint=hint)
         return done.stdout.strip()
 
+    def install(self, files: Sequence[NewFile]) -> None:
+        """Write these of the files, and start the timer anew."""
+        atomic_file.private_folder(self.timer.parent)
+        with atomic_file.locked(self.timer.parent):
+            atomic_file.write(files)
+        self.systemctl("daemon-reload")
+        self.systemctl("enable", self.timer.name)
+        self.systemctl("restart", self.timer.name)
+
+    def remove(self, files: Sequence[Path]) -> None:
+        """Stop the timer, and delete these of the files."""
+        self.systemctl("disable", "--now", self.timer.name)
+        # systemd notes when it elapsed last
+        self.systemctl("clean", "--what=state", self.timer.name, check=False)
+        for path in files:
+            atomic_file.remove(path)
+        self.systemctl("daemon-reload")
+        self.systemctl("reset-failed", self.service.name, check=False)
+
 
 def schedule(run: Run) -> None:
     """Install and start the timer, or print the line for cron on a machine without
@@ -87,24 +107,18 @@ def schedule(run: Run) -> None:
         return
     units = Units.of(config)
     files = atomic_file.outdated(unit_files(config, command, units))
-    plan = [f"here  {file.path}" for file in files]
+    lines = [f"here  {file.path}" for file in files]
     state = units.systemctl("show", "--property=ActiveState", units.timer.name)
     if state != "ActiveState=active":
-        plan.append(f"here  start {units.timer.name}")
-    if run.plan_only(plan):
+        lines.append(f"here  start {units.timer.name}")
+    steps = [Step(lines, lambda: units.install(files))] if lines else []
+    if carry_out(run, steps) is None:
         return
-    if plan:
-        atomic_file.private_folder(units.timer.parent)
-        with atomic_file.locked(units.timer.parent):
-            atomic_file.write(files)
-        units.systemctl("daemon-reload")
-        units.systemctl("enable", units.timer.name)
-        units.systemctl("restart", units.timer.name)
     _warn_of_lingering(run, units)
     journal = shlex.join(["journalctl", *units.options, "-u", units.service.name])
     every = format_duration(config.upkeep.every)
     run.ui.result(
-        f"{'done' if plan else NOTHING}: upkeep runs every {every}; what it says:"
+        f"{'done' if steps else NOTHING}: upkeep runs every {every}; what it says:"
         f" {journal}"
     )
     _try_without_terminal(run, command)
@@ -114,17 +128,10 @@ def unschedule(run: Run) -> None:
     """Stop the timer and delete its files. A run that is under way comes to its end."""
     units = Units.of(run.config)
     files = [path for path in (units.timer, units.service) if path.exists()]
-    if run.plan_only(f"here  delete {path}" for path in files):
-        return
-    if files:
-        units.systemctl("disable", "--now", units.timer.name)
-        # systemd notes when it elapsed last
-        units.systemctl("clean", "--what=state", units.timer.name, check=False)
-        for path in files:
-            atomic_file.remove(path)
-        units.systemctl("daemon-reload")
-        units.systemctl("reset-failed", units.service.name, check=False)
-    run.ui.result("done: upkeep runs only when you call it" if files else NOTHING)
+    lines = [f"here  delete {path}" for path in files]
+    steps = [Step(lines, lambda: units.remove(files))] if files else []
+    if carry_out(run, steps) is not None:
+        run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING)
 
 
 def unit_files(config: Config, command: Sequence[str], units: Units) -> list[NewFile]:

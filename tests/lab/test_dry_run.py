@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -14,7 +15,7 @@ import pytest
 
 from etcdops.cli.tasks import ns
 from tests.chaos.test_crash import lose_a_disk
-from tests.hosts import BARE, NAMES, NEW, VERSION, Hosts, Project
+from tests.hosts import BARE, NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project
 from tests.lab import guide, kept, kubeadm
 from tests.lab.conftest import NewProject
 from tests.lab.members import address, reread
@@ -24,6 +25,7 @@ from tests.lab.test_restore import killed
 from tests.lab.test_rolling import leader
 from tests.lab.test_space import fill
 from tests.lab.test_upgrade import archives
+from tests.lab.test_upkeep_timer import HOME, INV, OPERATOR, install_on_operators_host
 
 MOVED = "198.18.40.112"
 TEXTFILES = "/var/lib/prometheus"
@@ -100,6 +102,8 @@ LIFE = [
     Case("compact --keep=1", write_keys),
     Case("defrag etcd02 --force"),
     Case("upkeep"),
+    Case("upkeep.schedule", install_on_operators_host),
+    Case("upkeep.unschedule"),
     Case("snapshot.prune --keep=1", back_up),
     Case("snapshot.schedule --keep=3"),
     Case("snapshot.unschedule"),
@@ -130,15 +134,14 @@ LIFE = [
         change_address(MOVED, address("etcd02")),
     ),
     Case(f"upgrade {NEW}"),
-    Case(f"downgrade {VERSION}"),
+    Case(f"downgrade {OLD}"),  # in two steps
+    Case(f"upgrade {VERSION}"),
     Case("disable-tls --close-https"),
     Case("enable-tls --close-http"),
     Case("recover", lose_two_hosts),
     Case(f"adopt {guide.ALL[0]}", hand_to_kubeadm),
     Case("deploy --from-kubeadm"),
 ]
-# They need systemd on the operator's machine: see test_upkeep_timer.py.
-ELSEWHERE = {"upkeep.schedule", "upkeep.unschedule"}
 # They record no plan, and print what they change: how that reads in a dry run.
 PRINT_CHANGES = {
     "gen-ca": ("", ""),
@@ -148,7 +151,9 @@ PRINT_CHANGES = {
     "del": (r"(\d+) deleted", rf"delete \1 keys with the prefix {kept.PREFIX}"),
 }
 # Their dry runs also show what they have found.
-EXPLAIN = {"adopt", "space"}
+EXPLAIN = {"adopt", "space", "upgrade", "downgrade"}
+# They need systemd on the operator's machine, so a host is that machine.
+ON_OPERATORS_HOST = {"upkeep.schedule", "upkeep.unschedule"}
 
 
 def test_no_task_is_left_out() -> None:
@@ -157,13 +162,19 @@ def test_no_task_is_left_out() -> None:
         for name in ns.task_names
         if "dry_run" in {argument.name for argument in ns[name].get_arguments()}
     }
-    assert {case.command.split()[0] for case in LIFE} == with_dry_run - ELSEWHERE
+    assert {case.command.split()[0] for case in LIFE} == with_dry_run
 
 
 def state(project: Project) -> dict[str, object]:
-    """What is on each host that is on, in config.yaml, and in each folder here."""
+    """What is on each host that is on, in config.yaml, and in each folder here.
+
+    "here": the timers of the operator's machine.
+    """
     hosts = project.hosts
     found: dict[str, object] = {**hosts.listing([n for n in NAMES if hosts.pid(n)])}
+    found["here"] = hosts.sh(
+        OPERATOR, "find /etc/systemd -name 'etcdops-upkeep-*' | sort"
+    )
     for place in ("config.yaml", "pki", "backup"):
         files = [project.folder / place, *(project.folder / place).rglob("*")]
         found[place] = {file: file.read_bytes() for file in files if file.is_file()}
@@ -177,12 +188,23 @@ def changed_lines(before: object, now: object) -> set[object]:
     return {file for file, _ in before.items() ^ now.items()}
 
 
-def first_decision(project: Project) -> list[str]:
+def inv(project: Project, *words: str) -> list[str]:
+    """The lines that a task prints."""
+    if words[0] in ON_OPERATORS_HOST:
+        return project.hosts.sh(OPERATOR, f"{INV} {shlex.join(words)}").splitlines()
+    return project.inv(*words).ok().lines
+
+
+def first_decision(project: Project, task: str) -> list[str]:
     """The plan in the record of the last run. A task may call others, which add
     theirs."""
-    records = (project.folder / ".etcdops/runs").glob("*.jsonl")
-    newest = max(records, key=lambda record: record.stat().st_mtime_ns)
-    events = map(json.loads, newest.read_text().splitlines())
+    if task in ON_OPERATORS_HOST:
+        newest = f"cd '{HOME}/.etcdops/runs' && cat $(ls -t | head -n 1)"
+        record = project.hosts.sh(OPERATOR, newest)
+    else:
+        records = (project.folder / ".etcdops/runs").glob("*.jsonl")
+        record = max(records, key=lambda file: file.stat().st_mtime_ns).read_text()
+    events = map(json.loads, record.splitlines())
     plans = (event["lines"] for event in events if event["event"] == "decided")
     return next(plans, [])
 
@@ -190,23 +212,36 @@ def first_decision(project: Project) -> list[str]:
 def differences(project: Project, words: list[str]) -> list[str]:
     """Run a task after its dry run: in what they differ."""
     before = state(project)
-    planned = project.inv(*words, "--dry-run").ok().lines
+    planned = inv(project, *words, "--dry-run")
     wrong = [
         f"the dry run has changed {place}: {changed_lines(before[place], now)}"
         for place, now in state(project).items()
         if now != before[place]
     ]
-    printed = project.inv(*words, "--yes").ok().lines
+    printed = inv(project, *words, "--yes")
     task = words[0]
     if task in PRINT_CHANGES:
         done = [re.sub(*PRINT_CHANGES[task], line) for line in printed]
     else:
-        done = first_decision(project)
+        done = first_decision(project, task)
     if task in EXPLAIN:
         planned = [line for line in planned if line in done]
     if not done or done != planned:
         wrong.append(f"the dry run has printed {planned}, the run has done {done}")
-    changed = [place for place, now in state(project).items() if now != before[place]]
+    after = state(project)
+    with open("/tmp/life.jsonl", "a") as dump:
+        print(
+            json.dumps(
+                [
+                    words,
+                    planned,
+                    {k: v for k, v in before.items() if isinstance(v, str)},
+                    {k: v for k, v in after.items() if isinstance(v, str)},
+                ]
+            ),
+            file=dump,
+        )
+    changed = [place for place, now in after.items() if now != before[place]]
     text = re.sub("snapshot|save", "backup", " ".join(planned))
     unnamed = [place for place in changed if place not in text]
     if unnamed and task not in PRINT_CHANGES:
@@ -221,7 +256,9 @@ def ours(project: NewProject, five: Hosts, tmp_path: Path) -> Iterator[Project]:
     known_hosts = shutil.copy(five.folder / "lab/known_hosts", tmp_path)
     ssh = {"known_hosts": known_hosts, "host_keys": "accept-new"}
     yield project(
-        release=archives(five, VERSION, NEW), ssh=ssh, backup={"dir": "backup"}
+        release=archives(five, OLD, VERSION, PATCH, NEW),
+        ssh=ssh,
+        backup={"dir": "backup"},
     )
     five.each(kubeadm.CLEAN)
 

@@ -8,18 +8,20 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
+from copy import deepcopy
 from pathlib import Path
 
 import pytest
 
 from etcdops.paths import ROOT
-from tests.hosts import Hosts
+from tests.hosts import VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
 
 pytestmark = pytest.mark.chaos
 
 OPERATOR = "etcd04"
 HOME = "/home/ops/100% of $HOME"  # where the project is there
+INV = f"'{HOME}/etcdops/inv' -f '{HOME}/operator.yaml'"
 PYTHON = f"python3.{sys.version_info.minor}"
 PACKAGES = f".venv/lib/{PYTHON}/site-packages"
 TIMER = "etcdops-upkeep-test-*.timer"
@@ -59,49 +61,53 @@ def send(hosts: Hosts, folder: Path, names: Sequence[str | Path], to: str) -> No
         subprocess.run(argv, stdin=tar.stdout, check=True, timeout=120)
 
 
+def install_on_operators_host(new: Project) -> None:
+    hosts = new.hosts
+    archive = hosts.archive(VERSION)
+    config = deepcopy(new.config)
+    config["ssh"] |= {"key": "id_ed25519", "known_hosts": "known_hosts"}
+    config["release"]["archive"] = archive.name
+    (new.folder / "operator.yaml").write_text(json.dumps(config))
+    there = set(hosts.sh(OPERATOR, "find /lib/ /usr/lib -name '*.so*'").splitlines())
+    libraries = (
+        set(output("sh", "-c", LIBRARIES, f"/usr/lib/{PYTHON}", ROOT / PACKAGES))
+        - there
+    )
+    send(
+        hosts,
+        Path("/"),
+        [f"usr/bin/{PYTHON}", f"usr/lib/{PYTHON}", *libraries],
+        "/",
+    )
+    hosts.sh(OPERATOR, f"ldconfig; mkdir -p '{HOME}/etcdops'")
+    tracked = output(
+        "git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard"
+    )
+    send(
+        hosts,
+        ROOT,
+        [*tracked, PACKAGES, ".venv/requirements.lock", ".venv/bin/inv"],
+        f"{HOME}/etcdops",
+    )
+    hosts.sh(
+        OPERATOR,
+        f"cd '{HOME}/etcdops/.venv' && ln -s /usr/bin/{PYTHON} bin/python && :"
+        " >pyvenv.cfg",
+    )
+    send(hosts, hosts.folder / "lab", ["id_ed25519", "known_hosts"], HOME)
+    send(hosts, new.folder, ["pki", "operator.yaml"], HOME)
+    send(hosts, archive.parent, [archive.name], HOME)
+    hosts.sh(OPERATOR, f"chown -R ops '{HOME}'")
+
+
 @pytest.fixture
 def operator(hosts: Hosts, project: NewProject) -> Iterator[str]:
     """The command ./inv there, for a cluster that runs."""
     new = project()
     new.inv("deploy").ok()
-    archive = Path(new.config["release"]["archive"])
-    new.config["ssh"] |= {"key": "id_ed25519", "known_hosts": "known_hosts"}
-    new.config["release"]["archive"] = archive.name
-    (new.folder / "operator.yaml").write_text(json.dumps(new.config))
     with hosts.more(4):
-        there = set(
-            hosts.sh(OPERATOR, "find /lib/ /usr/lib -name '*.so*'").splitlines()
-        )
-        libraries = (
-            set(output("sh", "-c", LIBRARIES, f"/usr/lib/{PYTHON}", ROOT / PACKAGES))
-            - there
-        )
-        send(
-            hosts,
-            Path("/"),
-            [f"usr/bin/{PYTHON}", f"usr/lib/{PYTHON}", *libraries],
-            "/",
-        )
-        hosts.sh(OPERATOR, f"ldconfig; mkdir -p '{HOME}/etcdops'")
-        tracked = output(
-            "git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard"
-        )
-        send(
-            hosts,
-            ROOT,
-            [*tracked, PACKAGES, ".venv/requirements.lock", ".venv/bin/inv"],
-            f"{HOME}/etcdops",
-        )
-        hosts.sh(
-            OPERATOR,
-            f"cd '{HOME}/etcdops/.venv' && ln -s /usr/bin/{PYTHON} bin/python && :"
-            " >pyvenv.cfg",
-        )
-        send(hosts, hosts.folder / "lab", ["id_ed25519", "known_hosts"], HOME)
-        send(hosts, new.folder, ["pki", "operator.yaml"], HOME)
-        send(hosts, archive.parent, [archive.name], HOME)
-        hosts.sh(OPERATOR, f"chown -R ops '{HOME}'")
-        yield f"'{HOME}/etcdops/inv' -f '{HOME}/operator.yaml'"
+        install_on_operators_host(new)
+        yield INV
 
 
 @pytest.mark.parametrize("user", ["root", "ops"])

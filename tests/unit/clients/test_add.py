@@ -40,7 +40,8 @@ class Cluster:
             keystore=keystore,
             ui=ui,
             fleet=fleet,
-            plan_only=lambda lines, restarts: False,
+            dry_run=False,
+            record_plan=lambda lines, document: None,
         )
         known = Access(users={"app": ["app"]}, roles={"app": needed_by(OLD)})
         monkeypatch.setattr(
@@ -131,9 +132,7 @@ def test_a_prefix_that_covers_other_keys_is_named(
 ) -> None:
     cluster, said = Cluster(tmp_path, monkeypatch), []
     make_ca(cluster.run.keystore, datetime.now(UTC))
-    cluster.run.ui.warn, cluster.run.plan_only = (
-        said.append,
-        lambda lines, restarts: True,
-    )
+    cluster.run.ui.warn = said.append
+    cluster.run.dry_run = True
     add(cluster.run, "shop", *wanted)
     assert said == warnings

@@ -82,7 +82,9 @@ VIEWS: dict[str, View] = {name: view(name) for name in NAMES}
 
 
 def test_upgrade_to_3_5_is_refused_with_authentication_on(run: Run) -> None:
-    rolling = rolling_upgrade.RollingUpgrade(run, VersionStep("3.4.44", "3.5.35"))
+    rolling = rolling_upgrade.RollingUpgrade(
+        run, VersionStep("3.4.44", "3.5.35"), run.config, {}
+    )
     rolling._require_possible(VIEWS, NAMES)
     says(run.path.parent, etcd01=DENIED)
     with pytest.raises(Refused, match="authentication is on, and 3"):

@@ -3,7 +3,7 @@ whether it is refused."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -82,17 +82,14 @@ def planned(
         lambda *known: Plan(facts, "", [], changes, {}, start, restarts),
     )
 
-    def plan_only(steps: Iterable[str], *, restarts: bool) -> bool:
-        lines.extend(steps)
-        announced.extend(["once"] * restarts)
-        return True
-
     run: Any = SimpleNamespace(
         now=Clock().now,
         config=settings,
         keystore=store,
         names=NAMES,
-        plan_only=plan_only,
+        dry_run=True,
+        record_plan=lambda planned, document: lines.extend(planned),
+        announce_restarts=lambda: announced.append("once"),
         confirm=pytest.fail,
     )
     revoke.revoke(run, name)

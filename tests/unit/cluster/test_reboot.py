@@ -8,9 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.cluster import reboot
+from etcdops.cluster import reboot, rolling_restart
 from etcdops.cluster.reboot import unfinished
 from etcdops.runs.run import Run
+from etcdops.runs.steps import lines_of
 from etcdops.ssh import Completed
 from tests.unit.build import config, serving, three
 from tests.unit.fleet import Answering, FakeFleet
@@ -71,7 +72,6 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
     run.config = config()
     run._fleet = Answering(three(lambda name: serving(name, boot_id=name)))
     fakes = {
-        "one_by_one": lambda run, names, done: ((name, ()) for name in names),
         "running_canary": lambda run: nullcontext(),
         "wait_until_safe": lambda run, name: done.append("check"),
         "_run_before": lambda run, name, command: done.append(command),
@@ -79,6 +79,22 @@ def test_the_cluster_is_checked_again_after_the_operators_command(
     }
     for name, fake in fakes.items():
         monkeypatch.setattr(reboot, name, fake)
+    monkeypatch.setattr(
+        rolling_restart,
+        "one_by_one",
+        lambda run, names, done: ((name, ()) for name in names),
+    )
     monkeypatch.setattr(reboot.health_gate, "wait_healthy", lambda run: None)
     reboot.reboot(run, "etcd02", if_needed=False, before="apt-get upgrade")
     assert done == ["check", "apt-get upgrade", "check", "reboot"]
+
+
+def test_the_plan_says_that_a_reboot_depends_on_the_operators_command() -> None:
+    facts = three(serving, serving("etcd02", wants_reboot="linux-image"))
+    plan = reboot.Reboots(Run(Path("config.yaml")), facts, True, "apt-get upgrade")
+    assert lines_of(plan.steps(["etcd02", "etcd01"])) == [
+        "etcd02  apt-get upgrade",
+        "etcd02  systemctl reboot  (linux-image)",
+        "etcd01  apt-get upgrade",
+        "etcd01  systemctl reboot  (if it asks for that then)",
+    ]

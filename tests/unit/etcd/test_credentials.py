@@ -20,7 +20,6 @@ from etcdops import paths
 from etcdops.backup import temporary_certificates
 from etcdops.clients import auth
 from etcdops.clients.application import Application
-from etcdops.clients.users_and_roles import describe
 from etcdops.cluster import auth_state, health_gate
 from etcdops.config.load import parse_config
 from etcdops.errors import HostError, OpsError, UsageError
@@ -34,6 +33,7 @@ from etcdops.etcd.credentials import (
 )
 from etcdops.pki.folder import PkiFolder
 from etcdops.restore import restore_refusals
+from etcdops.runs.steps import lines_of
 from etcdops.ssh import Completed, Fleet
 from tests.unit import build, snapshots
 from tests.unit.restore.test_restore_refusals import info
@@ -188,12 +188,9 @@ def test_denied_login_ends_the_run_for_all_hosts() -> None:
 
 
 def words(who: Credentials, *users: str) -> list[str]:
-    return [
-        describe(command)
-        for command in auth.plan(
-            who, Credentials(auth.RESCUE_USER, "spare"), list(users)
-        )
-    ]
+    run: Any = SimpleNamespace(names=["etcd01"], credentials=who)
+    lines = lines_of(auth._steps(run, users))
+    return [line.removeprefix("etcd01  ") for line in lines]
 
 
 GRANT = "etcdctl user grant-role root root"
@@ -254,7 +251,7 @@ def test_what_is_done_and_in_which_order(
 
 
 def test_the_given_password_is_set_and_stands_in_no_argument() -> None:
-    commands = auth.plan(
+    commands = auth.user_commands(
         Credentials(ROOT, "given"), Credentials(auth.RESCUE_USER, "spare"), []
     )
     assert [*filter(None, commands.values())] == [b"given\n", b"spare\n"]
@@ -328,7 +325,7 @@ def one(etcd: Etcd, folder: Path) -> Any:
         fleet=Hosts(etcd01=etcd),
         config=parse_config(TEXT, folder / "config.yaml"),
         keystore=PkiFolder(folder / "pki"),
-        plan_only=lambda lines: False,
+        record_plan=lambda lines, document: None,
         confirm=lambda words: None,
         reconnect=lambda: None,
         interrupts=SimpleNamespace(defer=lambda activity: nullcontext()),
@@ -376,6 +373,15 @@ def test_a_run_that_is_killed_before_its_proof_leaves_a_way_in(
     assert etcd.on
     assert kept.stat().st_mode & 0o777 == 0o600
     assert kept.read_text().strip() == etcd.users[auth.RESCUE_USER]
+    planned: list[str] = []
+    with monkeypatch.context() as patch:
+        patch.setattr(run, "dry_run", True)
+        patch.setattr(run, "record_plan", lambda lines, _: planned.extend(lines))
+        auth.auth_enable(run)
+    assert planned == [
+        "etcd01  etcdctl auth disable, because an earlier run was cut short"
+    ]
+    assert etcd.on
     with pytest.raises(
         OpsError,
         match="an earlier run that was cut short had turned authentication on: ",
@@ -408,7 +414,8 @@ def test_applications_that_need_a_password_are_named_first(
     etcd, said = Etcd(), []
     run = one(etcd, tmp_path)
     run.ui.warn = said.append
-    run.plan_only = lambda lines: said.extend(lines) or True
+    run.dry_run = True
+    run.record_plan = lambda lines, document: said.extend(lines)
     permit(monkeypatch, etcd, patroni, shop)
     monkeypatch.setattr(
         auth.auth_refusals, "programs_cut_off", lambda *known, own_users: []

@@ -187,7 +187,8 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
     done: list[str] = []
     part: Any = run_of({name: answer(name) for name in NAMES})
     run: Any = SimpleNamespace(
-        plan_only=lambda lines: False,
+        dry_run=False,
+        record_plan=lambda lines, document: None,
         confirm=lambda what, facts, answer: None,
         config=config(),
         ui=SimpleNamespace(result=lambda text: None),

@@ -229,7 +229,7 @@ def test_dry_run_finishes_nothing(
 ) -> None:
     run.dry_run = True
     restore_again(SUCCEEDED["sealed"])
-    assert output == [
+    assert "\n".join(output).splitlines() == [
         f"{name}  set aside the old data that restore {ID} replaced" for name in NAMES
     ]
 

@@ -318,7 +318,7 @@ def test_record_has_the_output_and_the_error(tmp_path: Path) -> None:
     run = Run(tmp_path / "config.yaml", command="inv gen-ca")
     with pytest.raises(OpsError), run.changing("gen-ca"):
         run.ui.line("made")
-        assert run.plan_only(["here  make ca.pem"]) is False
+        run.record_plan(["here  make ca.pem"])
         raise OpsError("broken", hint="mend it")
     (path,) = (tmp_path / ".etcdops" / "runs").iterdir()
     first, *rest = reader.events(path)
@@ -331,32 +331,3 @@ def test_record_has_the_output_and_the_error(tmp_path: Path) -> None:
         {"event": "decided", "lines": ["here  make ca.pem"]},
         {"event": "end", "code": 1, "error": ["error: broken; mend it"]},
     ]
-
-
-def test_a_dry_run_prints_its_plan(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """As one document for scripts."""
-    plan = ["here  make ca.pem", "etcd01  systemctl restart etcd"]
-    assert Run(tmp_path / "config.yaml", dry_run=True).plan_only(plan) is True
-    assert capsys.readouterr().out.splitlines() == plan
-    assert (
-        Run(tmp_path / "config.yaml", dry_run=True, json=True).plan_only(plan) is True
-    )
-    assert json.loads(capsys.readouterr().out) == {"plan": plan}
-
-
-@pytest.mark.parametrize(
-    ("dry_run", "restarts", "warned"),
-    [(True, True, 1), (True, False, 0), (False, True, 0)],
-)
-def test_a_plan_warns_of_restarts_in_a_dry_run(
-    tmp_path: Path, dry_run: bool, restarts: bool, warned: int
-) -> None:
-    """Otherwise that comes right before the first restart."""
-    told: list[Run] = []
-    run = Run(tmp_path / "config.yaml", dry_run=dry_run, warn_of_restarts=told.append)
-    assert (
-        run.plan_only(["etcd01  systemctl restart etcd"], restarts=restarts) is dry_run
-    )
-    assert len(told) == warned

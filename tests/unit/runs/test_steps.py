@@ -1,50 +1,79 @@
-"""A dry run prints the steps that a run records and carries out."""
+"""A dry run prints the steps of a plan, and a run does the same ones."""
 
 from __future__ import annotations
 
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.runs import history, record
 from etcdops.runs.run import Run
-from etcdops.runs.steps import Step, carry_out
+from etcdops.runs.steps import Step, carry_out, within
 
-LINES = ["here  make ca.pem", "etcd01  systemctl stop etcd", "etcd02  /etc/etcd/"]
+LINES = ["here  make ca.pem", "etcd01  restart", "etcd02  restart"]
 
 
-def test_a_run_does_what_a_dry_run_prints(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+def plan(done: list[str]) -> list[Step]:
+    @contextmanager
+    def canary() -> Iterator[None]:
+        done.append("canary")
+        yield
+        done.append("report")
+
+    restarts = [
+        Step.on(["etcd01", "etcd02"], "restart", lambda: done.append("restarted")),
+        Step([], lambda: done.append("checked")),
+    ]
+    return [
+        Step(["here  make ca.pem"], lambda: done.append("made")),
+        Step.on([], "start", lambda: done.append("started")),
+        within(canary(), restarts),
+    ]
+
+
+def run_with(done: list[str], **options: bool) -> Run:
+    return Run(
+        Path("config.yaml"),
+        warn_of_restarts=lambda run: done.append("warned"),
+        **options,
+    )
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_dry_run_prints_the_steps_and_does_none(
+    capsys: pytest.CaptureFixture[str], restarts: bool
 ) -> None:
     done: list[str] = []
-    steps = [
-        Step(LINES[:1], lambda: done.append("make")),
-        Step([], lambda: done.append("wait")),
-        Step(LINES[1:], lambda: done.append("stop")),
-    ]
-    path = tmp_path / "config.yaml"
-    dry_run = Run(path, dry_run=True)
-    assert carry_out(dry_run, steps, lambda: done.append("ask")) is None
+    run = run_with(done, dry_run=True)
+    assert carry_out(run, plan(done), pytest.fail, restarts=restarts) is None
     assert capsys.readouterr().out.splitlines() == LINES
-    assert done == []
-
-    run = Run(path)
-    with run.changing("deploy"):
-        assert carry_out(run, steps, lambda: done.append("ask")) is not None
-    assert done == ["ask", "make", "wait", "stop"]
-    (file,) = record.folder_of(path).iterdir()
-    decided = [event for event in history.events(file) if event["event"] == "decided"]
-    assert [event["lines"] for event in decided] == [LINES]
+    assert done == ["warned"] * restarts
 
 
-def test_nothing_is_done_without_a_confirmation(tmp_path: Path) -> None:
+def test_scripts_get_one_document(capsys: pytest.CaptureFixture[str]) -> None:
+    run = run_with([], dry_run=True, json=True)
+    carry_out(run, plan([]), document={"stage": "trust"})
+    assert json.loads(capsys.readouterr().out) == {"stage": "trust", "plan": LINES}
+
+
+def test_a_run_warns_and_asks_and_then_does_the_steps_in_order() -> None:
+    """A step without a host is not done."""
     done: list[str] = []
+    carry_out(run_with(done), plan(done), lambda: done.append("asked"), restarts=True)
+    assert done == [
+        *("warned", "asked"),
+        *("made", "canary", "restarted", "checked", "report"),
+    ]
 
-    def refuse() -> None:
+
+def test_no_step_is_done_if_the_operator_says_no() -> None:
+    def say_no() -> None:
         raise Refused("not confirmed")
 
-    steps = [Step(LINES, lambda: done.append("make"))]
+    done: list[str] = []
     with pytest.raises(Refused):
-        carry_out(Run(tmp_path / "config.yaml"), steps, refuse)
+        carry_out(run_with(done), plan(done), say_no)
     assert done == []

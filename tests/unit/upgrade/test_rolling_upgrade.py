@@ -28,6 +28,7 @@ from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts import apply
 from etcdops.hosts.facts import HostFacts, UnitFact
 from etcdops.runs.run import Run
+from etcdops.runs.steps import do_all
 from etcdops.upgrade import raft_log, rolling_upgrade
 from etcdops.upgrade.raft_log import RaftLog
 from etcdops.upgrade.rolling_upgrade import RollingUpgrade
@@ -48,6 +49,15 @@ def said(cluster: str) -> RaftLog:
     )
 
 
+def with_release(step: VersionStep, ahead: Sequence[str] = ()) -> dict[str, HostFacts]:
+    """Members that run the old release, but for those that are ``ahead``."""
+    releases = {name: step.end if name in ahead else step.start for name in NAMES}
+    return {
+        name: serving(name, executable=f"/opt/etcd/{release}/etcd")
+        for name, release in releases.items()
+    }
+
+
 @pytest.fixture
 def given_up(
     monkeypatch: pytest.MonkeyPatch,
@@ -57,7 +67,7 @@ def given_up(
         logs: Mapping[str, RaftLog | OpsError],
         rest: Sequence[str] = (),
         *,
-        holding: Sequence[str] | None = None,
+        ahead: Sequence[str] = (),
         stops: bool = True,
         back: OpsError | None = None,
         serves: str = "",
@@ -96,9 +106,10 @@ def given_up(
         run = Run(Path("config.yaml"), command="inv upgrade", _fleet=FakeFleet())
         run.config = config(change.start)
         with pytest.raises(HostError) as error:
-            RollingUpgrade(run, change)._restart(
-                LAST, (), rest, rest if holding is None else holding
+            upgrade = RollingUpgrade(
+                run, change, run.config, with_release(change, ahead)
             )
+            upgrade._restart(LAST, (), rest)
         return error.value, done
 
     return give_up
@@ -163,14 +174,14 @@ def test_members_that_have_the_new_release_do_not_keep_the_old_cluster_version(
     given_up: Any,
 ) -> None:
     """They are restarted only for a corrected configuration."""
-    _, done = given_up(UP, OLD, ("etcd02",), holding=())
+    _, done = given_up(UP, OLD, ("etcd02",), ahead=["etcd02"])
     assert done == ["stop", "put back"]
 
 
-def rolling(change: VersionStep) -> RollingUpgrade:
-    run = Run(Path("config.yaml"), command="inv upgrade")
+def rolling(change: VersionStep, facts: Mapping[str, HostFacts] = {}) -> RollingUpgrade:
+    run = Run(Path("config.yaml"), command="inv upgrade", _fleet=Answering(facts))
     run.config = config(change.start)
-    return RollingUpgrade(run, change)
+    return RollingUpgrade(run, change, run.config, facts)
 
 
 NEXT = VersionStep(VERSION, "3.7.3")
@@ -215,8 +226,7 @@ def test_other_pending_changes_are_refused(
 
 
 def test_sum_of_the_new_archive_does_not_hinder_the_way_back() -> None:
-    step = rolling(NEXT)
-    step.run.config = config(release={"sha256": "b" * 64})
+    step = replace(rolling(NEXT), config=config(release={"sha256": "b" * 64}))
     assert step.old.config.release.sha256 == ""
 
 
@@ -227,10 +237,8 @@ def test_host_without_space_for_the_release_is_refused(
     """The release would fill the disk that etcd needs."""
     facts = three(serving, replace(CRAMPED, releases={VERSION: "aa", **ready}))
     done: list[str] = []
-    monkeypatch.setattr(RollingUpgrade, "_restore_failed", lambda self, facts: facts)
-    monkeypatch.setattr(
-        RollingUpgrade, "changes", lambda self, facts: dict.fromkeys(facts, ())
-    )
+    monkeypatch.setattr(rolling_upgrade, "check_health", lambda names, views: True)
+    monkeypatch.setattr(RollingUpgrade, "changes", dict.fromkeys(facts, ()))
     monkeypatch.setattr(
         rolling_upgrade.host_changes, "fetch_archives", lambda *known: {}
     )
@@ -240,10 +248,8 @@ def test_host_without_space_for_the_release_is_refused(
     monkeypatch.setattr(
         rolling_upgrade.host_changes, "test_config", lambda *known: sys.exit(9)
     )
-    work = rolling(NEXT)
-    work.run._fleet = Answering(facts)
     with pytest.raises((OpsError, SystemExit)) as caught:
-        work.carry_out()
+        do_all(rolling(NEXT, facts).steps())
     assert done == (["pushed"] if ready else [])
     reasons = [
         f"{reason.host}: {reason.message}"
@@ -266,7 +272,7 @@ def test_hint_for_a_member_that_is_down_in_a_mixed_cluster_is_systemctl() -> Non
     with pytest.raises(
         Unhealthy, match=f"^etcd02 is down, with etcd {VERSION} installed$"
     ) as caught:
-        rolling(NEXT)._restore_failed(three(serving, AHEAD, down))
+        rolling(NEXT, three(serving, AHEAD, down))._require_ready()
     assert caught.value.hint.startswith("on that host: systemctl start etcd")
 
 
@@ -310,10 +316,10 @@ def test_only_a_single_member_that_is_down_with_the_new_release_is_put_back(
         "check_health",
         lambda config, views: ClusterHealth((Reason("stop here"),)),
     )
-    run = Run(Path("config.yaml"), command="inv upgrade", _fleet=Answering({}))
-    run.config = config(UP.start)
+    monkeypatch.setattr(RollingUpgrade, "changes", dict.fromkeys(NAMES, ()))
+    monkeypatch.setattr(rolling_upgrade, "facts_with_release", lambda run, facts: facts)
     with pytest.raises(Refused, match="stop here"):
-        RollingUpgrade(run, UP)._restore_failed({name: fact(name) for name in NAMES})
+        do_all(rolling(UP, {name: fact(name) for name in NAMES}).steps())
     assert done == expected
 
 
@@ -380,7 +386,9 @@ def test_member_is_put_back_only_if_it_does_not_serve_with_the_new_release(
     )
     run.config = config(UP.start)
     with pytest.raises(OpsError, match=expected):
-        RollingUpgrade(run, UP)._restart(LAST, (), ("etcd03",), ("etcd03",))
+        RollingUpgrade(run, UP, run.config, with_release(UP))._restart(
+            LAST, (), ("etcd03",)
+        )
 
 
 @pytest.mark.parametrize(
@@ -417,7 +425,7 @@ def test_a_member_that_does_not_say_its_version_is_put_back(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     step = VersionStep("3.5.35", "3.6.16")
-    rolling = RollingUpgrade(run_of(Fleet(ended(""))), step)
+    rolling = RollingUpgrade(run_of(Fleet(ended(""))), step, config(), {})
     monkeypatch.setattr(rolling_upgrade.health_gate, "ask", lambda host: View())
     with pytest.raises(HostError, match=r"^it does not report its version$"):
         rolling._verify(LAST)

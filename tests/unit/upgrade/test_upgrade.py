@@ -18,7 +18,9 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts.facts import HostFacts, UnitFact, gather
 from etcdops.runs.run import Run
-from etcdops.upgrade import upgrade
+from etcdops.runs.steps import Step
+from etcdops.upgrade import downgrade_state, upgrade
+from etcdops.upgrade.other_release import facts_with_release
 from etcdops.upgrade.rolling_upgrade import RollingUpgrade
 from tests.unit.build import (
     NAMES,
@@ -62,7 +64,9 @@ def again(monkeypatch: pytest.MonkeyPatch) -> Any:
         monkeypatch.setattr(
             upgrade,
             "write_version",
-            lambda run, version: done.append(f"config.yaml: {version}"),
+            lambda run, now, version: Step(
+                [], lambda: done.append(f"config.yaml: {version}")
+            ),
         )
         fleet = FakeFleet()
         monkeypatch.setattr(
@@ -125,27 +129,44 @@ def test_the_release_if_none_is_named(
     assert upgrade._next_release(run) == release
 
 
+TWO_STEPS = [VersionStep("3.5.35", "3.6.16"), VersionStep("3.6.16", "3.7.3")]
+
+
+@pytest.fixture
+def planning(monkeypatch: pytest.MonkeyPatch) -> Run:
+    """A run on a cluster without TLS that was deployed with 3.5.35."""
+    monkeypatch.setattr(upgrade, "edit_version", lambda *known: None)
+    monkeypatch.setattr(RollingUpgrade, "check", lambda self: None)
+    run = Run(Path("config.yaml"))
+    settings = {"experimental-compaction-batch-limit": 500}
+    run.config = config("3.5.35", tls=False, settings=settings)
+    return run
+
+
+def deployed(run: Run) -> Mapping[str, HostFacts]:
+    plain = {"ETCD_LISTEN_CLIENT_URLS": "http://127.0.0.1:2379"}
+    hosts = three(lambda name: serving(name, running=plain, has_user=True))
+    return facts_with_release(run, hosts)
+
+
 @pytest.mark.parametrize(("at", "code"), [(0, 3), (1, 1)])
 def test_refusal_at_a_later_step_says_which_release_all_members_run(
-    monkeypatch: pytest.MonkeyPatch, at: int, code: int
+    monkeypatch: pytest.MonkeyPatch, planning: Run, at: int, code: int
 ) -> None:
-    steps = [VersionStep("3.5.35", "3.6.16"), VersionStep("3.6.16", "3.7.3")]
+    def refuse() -> None:
+        raise Refused(
+            "no member was changed",
+            reasons=[Refused("unknown flag", host="etcd01")],
+            hint="mend it",
+        )
 
-    def carry_out(self: RollingUpgrade) -> None:
-        if self.step == steps[at]:
-            raise Refused(
-                "no member was changed",
-                reasons=[Refused("unknown flag", host="etcd01")],
-                hint="mend it",
-            )
-
-    monkeypatch.setattr(RollingUpgrade, "carry_out", carry_out)
-    monkeypatch.setattr(upgrade, "_cancel_downgrade", lambda run, target: None)
-    monkeypatch.setattr(upgrade, "edit_version", lambda *known: None)
-    run = Run(Path("config.yaml"))
-    run.config = config("3.5.35")
+    monkeypatch.setattr(
+        RollingUpgrade,
+        "steps",
+        lambda self: [Step([], refuse)] if self.step == TWO_STEPS[at] else [],
+    )
     with pytest.raises(OpsError) as caught:
-        upgrade._change(run, three(serving), "3.7.3", steps, plan=False)
+        upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
     assert caught.value.exit_code == code
     if at:
         assert (
@@ -156,40 +177,50 @@ def test_refusal_at_a_later_step_says_which_release_all_members_run(
         assert caught.value.hint == "mend it"
 
 
-@pytest.mark.parametrize("plan", [True, False])
-def test_plan_is_one_json_document(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], plan: bool
+def test_plan_has_the_steps_and_no_changes_of_hosts(
+    planning: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(
-        RollingUpgrade,
-        "changes",
-        lambda self, facts: {"etcd01": ["/opt/etcd/3.6.16/  (new)"], "etcd02": []},
-    )
-    run = Run(Path("config.yaml"), dry_run=not plan, json=True)
-    run.config = config("3.5.35")
-    monkeypatch.setattr(upgrade, "edit_version", lambda *known: None)
-    steps = [VersionStep("3.5.35", "3.6.16")]
-    upgrade._change(run, three(serving), "3.6.16", steps, plan=plan)
+    """A setting is translated once."""
+    planning.json = True
+    upgrade._change(planning, three(serving), "3.7.3", TWO_STEPS, plan=True)
     document = json.loads(capsys.readouterr().out)
-    assert [hop["to"] for hop in document["hops"]] == ["3.6.16"]
-    restart = "etcd01  systemctl restart etcd  (etcd 3.5.35 -> 3.6.16)"
-    edit = "here  config.yaml: cluster.version 3.6.16"
-    assert document.get("plan") == (
-        None if plan else ["etcd01  /opt/etcd/3.6.16/  (new)", restart, edit]
-    )
+    assert [*document] == ["hops"]
+    first, second = document["hops"]
+    assert (first["to"], second["to"]) == ("3.6.16", "3.7.3")
+    assert "becomes compaction-batch-limit" in " ".join(first["notes"])
+    assert "compaction-batch-limit" not in " ".join(second["notes"])
+
+
+def test_dry_run_has_the_changes_of_every_step(
+    planning: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    planning.json = planning.dry_run = True
+    upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+    document = json.loads(capsys.readouterr().out)
+    assert [hop["to"] for hop in document["hops"]] == ["3.6.16", "3.7.3"]
+    lines = [line for line in document["plan"] if line.startswith(("etcd02", "here"))]
+    assert lines[1] == "etcd02  /opt/etcd/current -> 3.6.16  (pointed to 3.5.35)"
+    assert "(compaction-batch-limit 500, " in lines[2]
+    assert lines[5:] == [
+        "etcd02  systemctl restart etcd  (etcd 3.5.35 -> 3.6.16)",
+        "here  config.yaml: cluster.version 3.6.16",
+        "etcd02  /opt/etcd/3.7.3/  (new)",
+        "here  inv backup",
+        "etcd02  systemctl restart etcd  (to begin a new log, if it has an old one)",
+        "etcd02  /opt/etcd/current -> 3.7.3  (pointed to 3.6.16)",
+        "etcd02  /etc/etcd/etcd.conf  (changed)",
+        "etcd02  /etc/systemd/system/etcd.service  (changed)",
+        "etcd02  systemctl daemon-reload  (units changed)",
+        "etcd02  systemctl restart etcd  (etcd 3.6.16 -> 3.7.3)",
+        "here  config.yaml: cluster.version 3.7.3",
+    ]
 
 
 def test_every_release_on_the_way_is_named(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    monkeypatch: pytest.MonkeyPatch, planning: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(RollingUpgrade, "carry_out", lambda self: None)
-    monkeypatch.setattr(RollingUpgrade, "changes", lambda self, facts: {})
-    monkeypatch.setattr(upgrade, "_cancel_downgrade", lambda run, target: None)
-    monkeypatch.setattr(upgrade, "edit_version", lambda *known: None)
-    run = Run(Path("config.yaml"))
-    run.config = config("3.5.35")
-    steps = [VersionStep("3.5.35", "3.6.16"), VersionStep("3.6.16", "3.7.3")]
-    upgrade._change(run, three(serving), "3.7.3", steps, plan=False)
+    monkeypatch.setattr(RollingUpgrade, "steps", lambda self: [])
+    upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
     way = "etcd 3.5.35 -> 3.6.16 -> 3.7.3 on 3 members, in "
     assert capsys.readouterr().out.startswith(way)
 
@@ -225,10 +256,10 @@ def test_an_enabled_downgrade_is_cancelled_in_the_plan_too(
     on_its_way = {
         name: view(name, status=status(name, downgrade="3.5.0")) for name in NAMES
     }
-    assert upgrade._downgrade_to_cancel(Answers(on_its_way), "3.6.16") == "3.5.0"
-    assert upgrade._downgrade_to_cancel(Answers(on_its_way), "3.5.30") == ""
+    assert downgrade_state.in_the_way(Answers(on_its_way), "3.6.16") == "3.5.0"
+    assert downgrade_state.in_the_way(Answers(on_its_way), "3.5.30") == ""
     run = Run(Path("config.yaml"), dry_run=True)
-    run.config = config()
+    run.config = config("3.6.16")
     enabled = three(serving, serving(view=on_its_way["etcd01"]))
     upgrade._change(run, enabled, "3.6.16", [], plan=False)
     upgrade._change(run, three(serving), "3.6.16", [], plan=False)
