@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -17,7 +16,6 @@ from etcdops.cluster.start_stop_restart import require_running
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.etcd.known_bugs import known_bugs
 from etcdops.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
 from etcdops.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
 from etcdops.hosts import refusals
@@ -25,11 +23,9 @@ from etcdops.hosts.facts import Facts, gather, views_of
 from etcdops.output import count
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, lines_of, within
-from etcdops.upgrade import downgrade_state
+from etcdops.upgrade import downgrade_state, plan_notes
 from etcdops.upgrade.other_release import (
-    config_for,
     edit_version,
-    translate_settings,
     write_version,
 )
 from etcdops.upgrade.rolling_upgrade import RollingUpgrade
@@ -150,47 +146,35 @@ def _look(run: Run) -> Facts:
 
 
 def _change(
-    run: Run, facts: Facts, target: str, steps: Sequence[VersionStep], *, plan: bool
+    run: Run, facts: Facts, target: str, path: Sequence[VersionStep], *, plan: bool
 ) -> None:
-    _require_archives(run.config, steps)
-    for step in steps:
-        # not written yet: it raises now if it cannot be written later
-        edit_version(run.config, step.end)
-        refusals.refuse_hosts(
-            facts, partial(refusals.host.http_is_unreliable, step.end)
-        )
-    hops = _describe(run.config, steps)
-    overview = [
-        line
-        for step, hop in zip(steps, hops, strict=True)
-        for line in (str(step), *(f"    {note}" for note in hop["notes"]))
-    ]
+    """Go the ``path`` to the release ``target``; with ``plan`` only describe it."""
+    _require_usable_releases(run.config, facts, path)
+    hops = plan_notes.documents(run.config, path)
     views = views_of(facts)
     cancelled = downgrade_state.in_the_way(views, target)
-    cancel = [downgrade_state.cancel(run, views, cancelled)] if cancelled else []
+    steps = [downgrade_state.cancel(run, views, cancelled)] if cancelled else []
     if plan:
-        lines = lines_of(cancel)
+        lines = lines_of(steps)
         document = {"hops": hops, "plan": lines} if lines else {"hops": hops}
-        run.emit(document, "\n".join([*lines, *overview]) or "nothing to do")
+        text = "\n".join([*lines, *plan_notes.lines(hops)])
+        run.emit(document, text or "nothing to do")
         return
-    if run.dry_run and overview and not run.json:
-        run.ui.result("\n".join(overview))
-    if steps:
-        first = RollingUpgrade(run, steps[0], run.config, facts)
-        if run.dry_run:
-            first.check()
-        work = [within(running_canary(run), [*cancel, *_all_steps(first, steps[1:])])]
+    checks = []
+    if path:
+        steps += _steps_of_path(run, facts, path)
     else:
-        work = [
-            *_finish_interrupted(run, facts, target),
-            within(running_canary(run), cancel),
-        ]
-    seconds = carry_out(run, work, restarts=bool(steps), document={"hops": hops})
+        checks = _finish_interrupted(run, facts, target)
+    if run.dry_run and not run.json:
+        for line in plan_notes.lines(hops):
+            run.ui.result(line)
+    steps = [*checks, within(running_canary(run), steps)]
+    seconds = carry_out(run, steps, restarts=bool(path), document={"hops": hops})
     if seconds is None:
         return
     what = f"nothing to do: {target} runs"
-    if steps:
-        releases = [steps[0].start, *(step.end for step in steps)]
+    if path:
+        releases = [path[0].start, *(step.end for step in path)]
         what = f"etcd {' -> '.join(releases)}"
     elif cancelled:
         what = f"the downgrade to {cancelled} is cancelled: {target} runs"
@@ -200,13 +184,15 @@ def _change(
     )
 
 
-def _all_steps(first: RollingUpgrade, later: Sequence[VersionStep]) -> list[Step]:
-    """The steps to the first release, and to each ``later`` one."""
-    steps = first.steps()
-    upgrade = first
-    for step in later:
-        upgrade = upgrade.following(step)
-        steps.append(within(_refusal_as_failure(step), upgrade.steps()))
+def _steps_of_path(run: Run, facts: Facts, path: Sequence[VersionStep]) -> list[Step]:
+    """All that is done on the way. A dry run also checks whether it can begin."""
+    rolling = RollingUpgrade(run, path[0], run.config, facts)
+    if run.dry_run:
+        rolling.check()
+    steps = rolling.steps()
+    for later in path[1:]:
+        rolling = rolling.following(later)
+        steps.append(within(_refusal_as_failure(later), rolling.steps()))
     return steps
 
 
@@ -235,10 +221,13 @@ def _finish_interrupted(run: Run, facts: Facts, target: str) -> list[Step]:
     return [Step([], check), write_version(run, run.config.cluster.version, target)]
 
 
-def _require_archives(config: Config, steps: Sequence[VersionStep]) -> None:
-    """``Refused`` if config.yaml names one archive, and others are needed."""
+def _require_usable_releases(
+    config: Config, facts: Facts, path: Sequence[VersionStep]
+) -> None:
+    """``Refused`` if a release on the way has no archive, does not have the settings,
+    or does not suit a member."""
     release = config.release
-    others = ", ".join(step.end for step in steps if step.end != config.cluster.version)
+    others = ", ".join(step.end for step in path if step.end != config.cluster.version)
     is_one = release.archive and "{version}" not in release.archive
     if others and (is_one or release.sha256):
         raise Refused(
@@ -249,36 +238,9 @@ def _require_archives(config: Config, steps: Sequence[VersionStep]) -> None:
                 " or upgrade one step at a time"
             ),
         )
-
-
-def _describe(config: Config, steps: Sequence[VersionStep]) -> list[dict[str, Any]]:
-    """Each step as a document, with notes on the settings as the one before leaves
-    them."""
-    documents = []
-    for step in steps:
-        documents.append(_document(config, step))
-        config = config_for(config, step.end)
-    return documents
-
-
-def _document(config: Config, step: VersionStep) -> dict[str, Any]:
-    lines = ["a backup first; then one member at a time, the leader last"]
-    if step.needs_new_wal:
-        lines.append(
-            "before that, each member with an old log restarts once with its old"
-            " release, to begin a new one"
+    for step in path:
+        # not written yet: it raises now if it cannot be written later
+        edit_version(config, step.end)
+        refusals.refuse_hosts(
+            facts, partial(refusals.host.http_is_unreliable, step.end)
         )
-    if step.is_downgrade and step.changes_minor:
-        lines.append(f"etcdctl downgrade enable {minor(step.end)}")
-    lines += translate_settings(config, step.end).lines
-    lines += [
-        f"{step.end} {bug.what}; {bug.fixed_in} does not"
-        for bug in known_bugs(step.end, config.cluster.settings)
-    ]
-    lines.append(f"way to return once all members run it: {step.how_to_return}")
-    return {
-        "from": step.start,
-        "to": step.end,
-        "way_back": step.how_to_return,
-        "notes": lines,
-    }
