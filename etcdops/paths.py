@@ -98,6 +98,7 @@ HELPERS = {
     "client",
     "data-folder",
     "leave-kubeadm",
+    "report-member",
     "wal-files",
     "wal-folder",
     "static-pods",

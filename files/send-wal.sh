@@ -1,5 +1,5 @@
 # Sends this member's write-ahead log, from the file on in which an entry is, and says what the member holds. client.sh,
-# wal-files.sh and replay-memory.sh come before this.
+# report-member.sh, wal-files.sh and replay-memory.sh come before this.
 #   $1  the first entry that is needed
 # The log alone goes to standard output; facts about it, or the error, go to standard error.
 set -u
@@ -10,13 +10,7 @@ status=$(status) || give_up 'etcd does not tell its status'
 revision=$(echo "$status" | number revision)
 {
     report taken "$(date +%s)"
-    variable ETCD_INITIAL_CLUSTER_TOKEN
-    report token "$value"
-    report cluster_id "$(echo "$status" | number cluster_id)"
-    report member_id "$(echo "$status" | number member_id)"
-    report version "$(echo "$status" | sed -n 's/.*"version":"\([^"]*\)".*/\1/p')"
-    report times "$(base64 -w0 /var/lib/etcdops/times 2>/dev/null)"
-    report members "$(client --command-timeout=5s member list --write-out=json 2>/dev/null | base64 -w0)"
+    report_member "$status" "$(client --command-timeout=5s member list --write-out=json 2>/dev/null)"
     report revision "$revision"
     # Old releases give no hash of the revision to which they are compacted, unless they are asked for the newest.
     answer=$(hash "$revision") || answer=$(hash 0)

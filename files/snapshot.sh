@@ -2,6 +2,7 @@
 #   $1  l (linearizable): all that the cluster has committed, which needs a quorum
 #       s (serializable): what this member has
 # The snapshot alone goes to standard output; facts about it, or the error, go to standard error.
+# client.sh and report-member.sh come before this.
 set -u
 umask 077
 
@@ -77,11 +78,5 @@ wait "$listing"
 {
     report taken "$taken"
     report asked "$(echo "$asked" | number revision)"
-    variable ETCD_INITIAL_CLUSTER_TOKEN
-    report token "$value"
-    report cluster_id "$(echo "$status" | number cluster_id)"
-    report member_id "$(echo "$status" | number member_id)"
-    report version "$(echo "$status" | sed -n 's/.*"version":"\([^"]*\)".*/\1/p')"
-    report times "$(base64 -w0 /var/lib/etcdops/times 2>/dev/null)"
-    report members "$(base64 -w0 <"$work/members")"
+    report_member "$status" "$(cat "$work/members")"
 } >&2

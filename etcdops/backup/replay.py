@@ -137,7 +137,7 @@ def _repeat_log(
     new_log = work / f"{host.name}.new"
     repeated = work / f"{host.name}.all"
     first = last_entry_in(backup.path) + 1
-    send_wal = paths.parts("wal-files", "replay-memory", "send-wal")
+    send_wal = paths.parts("report-member", "wal-files", "replay-memory", "send-wal")
     report = fetch_file(
         host, partial(host.run_with_credentials, send_wal, str(first)), log
     )

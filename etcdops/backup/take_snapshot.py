@@ -45,7 +45,7 @@ def take(
     """
     script = partial(
         host.run_with_credentials,
-        paths.parts("snapshot"),
+        paths.parts("report-member", "snapshot"),
         "l" if quorum else "s",
     )
     report, info = fetch(host, script, target, advance)

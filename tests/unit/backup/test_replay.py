@@ -96,7 +96,9 @@ def send(
             (member / path / name).write_text(f"{path}/{name} ")
     (folder / "etcdctl").write_text(ETCDCTL)
     (folder / "etcdctl").chmod(0o755)
-    script = paths.script("client", "wal-files", "replay-memory", "send-wal")
+    script = paths.script(
+        "client", "report-member", "wal-files", "replay-memory", "send-wal"
+    )
     script = script.replace("/proc/meminfo", str(folder / "meminfo"))
     return subprocess.run(
         [

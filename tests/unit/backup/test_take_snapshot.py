@@ -25,6 +25,7 @@ SNAPSHOT = CONTENT + hashlib.sha256(CONTENT).digest()
 
 # etcdctl writes $bytes of the snapshot, and the rest when `sleep` has been called
 # $pauses times. `stat` of the growing file starts no process, which would be slow.
+SCRIPT = paths.script("client", "report-member", "snapshot")
 HARNESS = r"""
 main_pid=$$
 mktemp() { echo "$2" >"$FAKE/place" && mkdir "$FAKE/work" && echo "$FAKE/work"; }
@@ -70,8 +71,7 @@ def saved(
     (folder / "snapshot").write_bytes(snapshot)
     subprocess.run(["mkfifo", folder / "fifo"], check=True)
     script = (
-        f"FAKE={folder} bytes={bytes_}"
-        f" pauses={pauses}\n{HARNESS}\n{fakes}\n{paths.script('client', 'snapshot')}"
+        f"FAKE={folder} bytes={bytes_} pauses={pauses}\n{HARNESS}\n{fakes}\n{SCRIPT}"
     )
     return subprocess.run(
         ["sh", "-c", script, "snapshot", "l"], capture_output=True, timeout=120
