@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from etcdops.cluster.key_tasks import KeyClient
+from etcdops.cluster.key_client import KeyClient
 from etcdops.errors import OpsError
 from etcdops.etcd import messages
 from etcdops.etcd.key_format import request

@@ -15,7 +15,8 @@ from etcdops.backup import find, typed_times
 from etcdops.backup.changes import ROWS, ways_back
 from etcdops.backup.find import Snapshot
 from etcdops.cluster import health_gate
-from etcdops.cluster.key_tasks import KeyClient, show_all, show_value
+from etcdops.cluster.key_client import KeyClient
+from etcdops.cluster.key_tasks import show_all, show_value
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd import messages
 from etcdops.etcd.key_format import (

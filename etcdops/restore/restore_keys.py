@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.backup import find, typed_times
-from etcdops.cluster.key_tasks import KeyClient
+from etcdops.cluster.key_client import KeyClient
 from etcdops.errors import HostsFailed, OpsError, UsageError, extended
 from etcdops.etcd.key_format import (
     KeyValue,

@@ -122,7 +122,7 @@ def watch(run: Run, prefix: str = "") -> None:
 
     Until Ctrl-C. Prints what etcdctl does: PUT or DELETE, the key, the value.
     """
-    from etcdops.cluster.key_tasks import watch
+    from etcdops.cluster.etcdctl_task import watch
 
     end(watch(run, prefix))
 
@@ -134,6 +134,6 @@ def etcdctl(run: Run) -> None:
     Runs it on the first host that answers, with the endpoints of all members and
     the certificates. The output and the exit code are those of etcdctl.
     """
-    from etcdops.cluster.key_tasks import etcdctl
+    from etcdops.cluster.etcdctl_task import etcdctl
 
     end(etcdctl(run))

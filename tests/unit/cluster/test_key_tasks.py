@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from etcdops import paths, ssh
-from etcdops.cluster import key_tasks
-from etcdops.cluster.key_tasks import KeyClient
+from etcdops.cluster import cluster_etcdctl, etcdctl_task, key_tasks
+from etcdops.cluster.key_client import KeyClient
 from etcdops.errors import HostError, OpsError, Refused, Unreachable, UsageError
 from etcdops.etcd.key_format import KeyValue
 from etcdops.runs.run import Run
@@ -188,10 +188,10 @@ def test_watch_ends_with_the_connection(
         scripts.append(script)
         return SimpleNamespace(rc=0)
 
-    monkeypatch.setattr(key_tasks, "choose_host", lambda run: "etcd01")
-    monkeypatch.setattr(key_tasks, "run_etcdctl", run_etcdctl)
-    key_tasks.watch(run_of(Fleet(ended(""))), prefix)
-    assert scripts == [key_tasks.LASTING]
+    monkeypatch.setattr(etcdctl_task, "choose_host", lambda run: "etcd01")
+    monkeypatch.setattr(etcdctl_task, "run_etcdctl", run_etcdctl)
+    etcdctl_task.watch(run_of(Fleet(ended(""))), prefix)
+    assert scripts == [cluster_etcdctl.LASTING]
 
 
 TOO_LARGE = "Error: rpc error: code = ResourceExhausted desc = "  # etcdctl's own limit
@@ -364,7 +364,7 @@ def test_an_empty_prefix_deletes_nothing(requests: list[tuple[Any, ...]]) -> Non
 def test_host_without_etcdctl_hints_at_deploy(tmp_path: Path) -> None:
     (tmp_path / "sh").symlink_to("/bin/sh")
     done = subprocess.run(
-        ["sh", "-c", paths.with_client(key_tasks.ONCE)],
+        ["sh", "-c", paths.with_client(cluster_etcdctl.ONCE)],
         env={"PATH": str(tmp_path)},
         capture_output=True,
         text=True,
@@ -389,7 +389,7 @@ def test_etcdctl_of_an_adopted_host_is_found(tmp_path: Path) -> None:
     argv = [
         "/bin/sh",
         "-c",
-        paths.with_client(key_tasks.ONCE).replace(paths.ADOPTED, str(record)),
+        paths.with_client(cluster_etcdctl.ONCE).replace(paths.ADOPTED, str(record)),
         "etcdops",
         "get",
         "/a",
@@ -407,7 +407,7 @@ def test_arguments_reach_etcdctl_unchanged(tmp_path: Path) -> None:
     argv = [
         "/bin/sh",
         "-c",
-        paths.with_client(key_tasks.ONCE),
+        paths.with_client(cluster_etcdctl.ONCE),
         "etcdops",
         "put",
         "a  b",
@@ -440,7 +440,7 @@ def test_etcdctl_may_send_what_etcd_accepts(
     words = [
         "/bin/sh",
         "-c",
-        paths.with_client(key_tasks.ONCE),
+        paths.with_client(cluster_etcdctl.ONCE),
         "etcdops",
         "--endpoints=x",
         command,
@@ -496,13 +496,13 @@ def test_host_that_says_nothing_is_not_waited_for(
 
         return SimpleNamespace(name=name, is_connected=False, run_with_credentials=run)
 
-    monkeypatch.setattr(key_tasks, "PATIENCE", 0.01)
-    monkeypatch.setattr(key_tasks.health_gate, "require_quorum", lambda run: None)
+    monkeypatch.setattr(cluster_etcdctl, "PATIENCE", 0.01)
+    monkeypatch.setattr(cluster_etcdctl.health_gate, "require_quorum", lambda run: None)
     fleet = ssh.Fleet(settings.members, settings.ssh, Path, ask=None)
     fleet._hosts = {
         name: host(name, rc) for name, rc in zip(settings.names, answers, strict=True)
     }  # type: ignore
-    assert key_tasks.choose_host(run_of(fleet)) == chosen  # type: ignore[arg-type]
+    assert cluster_etcdctl.choose_host(run_of(fleet)) == chosen  # type: ignore[arg-type]
     end.set()
 
 
@@ -532,7 +532,7 @@ def test_keys_are_read_in_pages_of_about_the_same_size(
         return {"kvs": page, "count": len(matching), "more": len(matching) > limit}
 
     monkeypatch.setattr(KeyClient, "send", answer)
-    monkeypatch.setattr("etcdops.cluster.key_tasks.PAGE_SIZE", 2000)
+    monkeypatch.setattr("etcdops.cluster.key_client.PAGE_SIZE", 2000)
     assert list(KeyClient(run_of(Fleet(ended("")))).read(b"/", b"0")) == stored
     assert limits[:3] == [100, 200, 2]
 
@@ -550,14 +550,14 @@ def test_a_new_password_is_not_shown_while_it_is_typed(
         return SimpleNamespace(rc=0)
 
     monkeypatch.setattr("sys.stdin", SimpleNamespace(isatty=lambda: True))
-    monkeypatch.setattr(key_tasks, "getpass", lambda prompt: next(typed))
-    monkeypatch.setattr(key_tasks, "choose_host", lambda run: "etcd01")
-    monkeypatch.setattr(key_tasks, "run_etcdctl", run_etcdctl)
+    monkeypatch.setattr(etcdctl_task, "getpass", lambda prompt: next(typed))
+    monkeypatch.setattr(etcdctl_task, "choose_host", lambda run: "etcd01")
+    monkeypatch.setattr(etcdctl_task, "run_etcdctl", run_etcdctl)
     run = Run(Path("config.yaml"), words=("user", "passwd", "root"))
     if again == "secret":
-        assert key_tasks.etcdctl(run) == 0
+        assert etcdctl_task.etcdctl(run) == 0
         words = ["user", "passwd", "root", "--interactive=false"]
         assert sent == [words, b"secret\n"]
     else:
         with pytest.raises(UsageError, match="the passwords differ"):
-            key_tasks.etcdctl(run)
+            etcdctl_task.etcdctl(run)
