@@ -13,7 +13,11 @@ from pathlib import Path
 
 from etcdops.cluster import health_gate, without_hosts
 from etcdops.cluster.canary import running_canary
-from etcdops.cluster.rolling_restart import in_turn, wait_until_safe
+from etcdops.cluster.rolling_restart import (
+    in_turn,
+    require_third_member,
+    wait_until_safe,
+)
 from etcdops.errors import HostError, HostsFailed, Reason, Unhealthy, cause
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
@@ -73,8 +77,10 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
         raise Unhealthy(
             f"no host would be rebooted now: {health}", hint=health.hint("inv status")
         )
+    names = leader_last(names, views)
+    require_third_member(run, views, names)
     plan = Reboots(run, facts, if_needed, before)
-    seconds = carry_out(run, plan.steps(leader_last(names, views)), restarts=True)
+    seconds = carry_out(run, plan.steps(names), restarts=True)
     if seconds is None:
         return
     run.emit(

@@ -16,6 +16,7 @@ from etcdops.cluster import compare_data, health_gate, host_changes, leader
 from etcdops.cluster.host_changes import Changes
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy, cause
 from etcdops.etcd import quorum_and_leader
+from etcdops.etcd.quorum_and_leader import Views
 from etcdops.hosts import apply
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, do_all, lines_of
@@ -183,24 +184,34 @@ def wait_until_safe(run: Run, name: str) -> None:
     prevent a restart, because the restart may bring a larger one.
     """
     views = health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
-    unsafe = quorum_and_leader.quorum_lost_without(run.config.names, views, name)
-    if unsafe:  # all members are healthy here, so this is a cluster of two
-        task = run.command.split()
-        then = "the same command again"
-        if "restart" in task:
-            then = "inv start"
-        elif "reboot" in task:
-            then = "reboot both hosts, which starts it again"
-        hint = (
-            f"a cluster of two members must be stopped for this: inv stop, then {then}"
-        )
-        raise Refused(unsafe, host=name, hint=hint)
+    _require_quorum_without(run, views, name)
     run.check_canary()
     # an election stops writes for a second, a handover does not
     if views[name].is_leader and len(views) > 1:
         leader.hand_over(run, views)
     # An upgrade that was killed may have left its temporary setting there.
     run.fleet.on(name, lambda host: host.run(paths.script("raft-snapshot"), "end"))
+
+
+def require_third_member(run: Run, views: Views, names: Sequence[str]) -> None:
+    """Refuse to plan the restart of ``names`` in a cluster of two."""
+    if names and len(run.config.names) == 2:
+        _require_quorum_without(run, views, names[0])
+
+
+def _require_quorum_without(run: Run, views: Views, name: str) -> None:
+    unsafe = quorum_and_leader.quorum_lost_without(run.config.names, views, name)
+    if not unsafe:
+        return
+    # with all members healthy, this is a cluster of two
+    task = run.command.split()
+    then = "the same command again"
+    if "restart" in task:
+        then = "inv start"
+    elif "reboot" in task:
+        then = "reboot both hosts, which starts it again"
+    hint = f"a cluster of two members must be stopped for this: inv stop, then {then}"
+    raise Refused(unsafe, host=name, hint=hint)
 
 
 def restart_and_wait(run: Run, name: str) -> None:

@@ -17,7 +17,7 @@ from etcdops.cluster.deploy import (
     start_stopped_members,
     warn_of_drop_ins,
 )
-from etcdops.cluster.rolling_restart import restart_all
+from etcdops.cluster.rolling_restart import require_third_member, restart_all
 from etcdops.cluster.start_order import (
     FIRST_ANSWER,
     restart_hanging,
@@ -206,6 +206,7 @@ def restart(run: Run, members: str = "") -> None:
     _require_healthy(run, views.without(hanging), "restarted")
     serving = [name for name in names if name in views and name not in hanging]
     others = leader_last(serving, views)
+    require_third_member(run, views, others)
     rolling = [
         Step.on(
             others, RESTART, lambda: restart_all(run, dict.fromkeys(others, ""), {})

@@ -30,14 +30,8 @@ from etcdops.runs.run import Run
 from etcdops.runs.steps import carry_out
 
 ENABLED = f"{paths.ENABLED_TIMERS}/etcdops-metrics.timer"
-MANAGED = (
-    paths.LIBRARY,
-    paths.METRICS,
-    paths.METRICS_SERVICE,
-    paths.METRICS_TIMER,
-    paths.ENABLED_TIMERS,
-    ENABLED,
-)
+INSTALLED = (paths.METRICS_TIMER, ENABLED, paths.METRICS_SERVICE, paths.METRICS)
+MANAGED = (paths.LIBRARY, paths.ENABLED_TIMERS, *INSTALLED)
 ARGUMENT = "--collector.textfile.directory"
 
 
@@ -88,7 +82,7 @@ def install(run: Run) -> None:
 def remove(run: Run) -> None:
     """Stop the timer on every host, and remove all that it needs and has written."""
     lines = {
-        name: [f"remove {paths.METRICS_TIMER}"]
+        name: [f"remove {path}" for path in INSTALLED if path in host.paths]
         for name, host in _read_hosts(run).items()
         if paths.METRICS_SERVICE in host.paths
     }

@@ -505,6 +505,9 @@ def _undo_changes(old: OldCluster) -> Iterator[str]:
     for name, restore in old.restores.items():
         if restore.unfinished:
             yield f"{name}  {_what_undo_does(restore.unfinished)}"
+    if old.unfinished_swap:
+        for name in old.facts:
+            yield f"{name}  systemctl start etcd, if it has data then"
 
 
 def _what_undo_does(id_: str) -> str:

@@ -1,5 +1,6 @@
 """The life of one cluster, with every task that has --dry-run: the dry run changes
-nothing, and the run does what the dry run has printed."""
+nothing, the run records the plan that the dry run has printed, and the hosts show that
+it has done that."""
 
 from __future__ import annotations
 
@@ -28,6 +29,8 @@ from tests.lab.test_upgrade import archives
 from tests.lab.test_upkeep_timer import HOME, INV, OPERATOR, install_on_operators_host
 
 MOVED = "198.18.40.112"
+MEMBERS = (*NAMES, "etcd05")
+STARTS_OR_STOPS = r"systemctl ((re)?start|stop|\w+ --now) etcd\b|reboot|start it"
 TEXTFILES = "/var/lib/prometheus"
 
 
@@ -125,8 +128,8 @@ LIFE = [
     Case("client.revoke shop"),
     Case("rotate-certs"),
     Case("rotate-ca"),
-    Case(f"add-member etcd04 {address('etcd04')}"),
-    Case("remove-member etcd04"),
+    Case(f"add-member etcd05 {address('etcd05')}"),
+    Case("remove-member etcd05"),
     Case("replace-member etcd02", lose_data),
     Case(f"move-member etcd02 {MOVED}", change_address(address("etcd02"), MOVED)),
     Case(
@@ -171,7 +174,7 @@ def state(project: Project) -> dict[str, object]:
     "here": the timers of the operator's machine.
     """
     hosts = project.hosts
-    found: dict[str, object] = {**hosts.listing([n for n in NAMES if hosts.pid(n)])}
+    found: dict[str, object] = {**hosts.listing([n for n in MEMBERS if hosts.pid(n)])}
     found["here"] = hosts.sh(
         OPERATOR, "find /etc/systemd -name 'etcdops-upkeep-*' | sort"
     )
@@ -229,30 +232,33 @@ def differences(project: Project, words: list[str]) -> list[str]:
     if not done or done != planned:
         wrong.append(f"the dry run has printed {planned}, the run has done {done}")
     after = state(project)
-    with open("/tmp/life.jsonl", "a") as dump:
-        print(
-            json.dumps(
-                [
-                    words,
-                    planned,
-                    {k: v for k, v in before.items() if isinstance(v, str)},
-                    {k: v for k, v in after.items() if isinstance(v, str)},
-                ]
-            ),
-            file=dump,
-        )
     changed = [place for place, now in after.items() if now != before[place]]
     text = re.sub("snapshot|save", "backup", " ".join(planned))
     unnamed = [place for place in changed if place not in text]
     if unnamed and task not in PRINT_CHANGES:
         wrong.append(f"the dry run does not name {unnamed}: {planned}")
+    for name in sorted(before.keys() & after.keys() & set(MEMBERS)):
+        wrong += untrue(planned, name, before[name], after[name])
     return wrong
+
+
+def untrue(planned: list[str], name: str, before: str, after: str) -> Iterator[str]:
+    """Compare the lines for one host with its listings before and after the run."""
+    lines = [line for line in planned if line.startswith(f"{name}  ")]
+    changed = {line.split("\t")[0] for line in changed_lines(before, after)}
+    has_other_process = any(line.startswith("MainPID=") for line in changed)
+    if has_other_process != any(re.search(STARTS_OR_STOPS, line) for line in lines):
+        yield f"etcd is another process on {name}: {has_other_process}, with {lines}"
+    for line in lines:
+        path = re.match(rf"{name}  (?:remove )?(/(?:etc|opt|usr)/[\w./-]*\w)", line)
+        if path and path[1] not in changed:
+            yield f"the run has not changed this: {line}"
 
 
 @pytest.fixture
 def ours(project: NewProject, five: Hosts, tmp_path: Path) -> Iterator[Project]:
     """Without a cluster yet. It may learn the key of a host at a new address."""
-    five.each(BARE, ["etcd04"])
+    five.each(BARE, ["etcd05"])
     known_hosts = shutil.copy(five.folder / "lab/known_hosts", tmp_path)
     ssh = {"known_hosts": known_hosts, "host_keys": "accept-new"}
     yield project(

@@ -321,7 +321,8 @@ def test_members_noted_as_removed_keep_3_6_away(
     new.write()
     new.inv("install").failed(3, f"runs etcd 3.4.23, but config.yaml asks for {OLD}")
     for name in NAMES:
-        hosts.sh(name, f"mkdir /opt/etcd/{OLD}")
+        # another test may have left it
+        hosts.sh(name, f"rm -rf /opt/etcd/{OLD} && mkdir /opt/etcd/{OLD}")
         enter = ["nsenter", "--target", str(hosts.pid(name)), "--mount"]
         tar = [
             "tar",

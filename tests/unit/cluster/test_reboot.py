@@ -10,10 +10,12 @@ import pytest
 
 from etcdops.cluster import reboot, rolling_restart
 from etcdops.cluster.reboot import unfinished
+from etcdops.cluster.start_stop_restart import restart
+from etcdops.errors import Refused
 from etcdops.runs.run import Run
 from etcdops.runs.steps import lines_of
 from etcdops.ssh import Completed
-from tests.unit.build import config, serving, three
+from tests.unit.build import config, member, serving, three, view
 from tests.unit.fleet import Answering, FakeFleet
 
 
@@ -98,3 +100,27 @@ def test_the_plan_says_that_a_reboot_depends_on_the_operators_command() -> None:
         "etcd01  apt-get upgrade",
         "etcd01  systemctl reboot  (if it asks for that then)",
     ]
+
+
+@pytest.mark.parametrize(
+    ("task", "then"), [("reboot", "reboot both hosts"), ("restart", "inv start")]
+)
+def test_a_dry_run_refuses_a_cluster_of_two_as_the_run_does(
+    task: str, then: str
+) -> None:
+    names = ("etcd01", "etcd02")
+    members = tuple(member(name) for name in names)
+    run = Run(Path("config.yaml"), dry_run=True, command=f"inv {task}")
+    run.config = config(members=names)
+    run._fleet = Answering(
+        {
+            name: serving(name, boot_id=name, view=view(name, members=members))
+            for name in names
+        }
+    )
+    with pytest.raises(Refused, match="the cluster would stop") as caught:
+        if task == "reboot":
+            reboot.reboot(run, "etcd02", if_needed=False, before="")
+        else:
+            restart(run)
+    assert f"inv stop, then {then}" in caught.value.hint
