@@ -67,8 +67,9 @@ def auth_enable(run: Run) -> None:
     if any(state.on for state in states.values()):
         _test_access(run)
         # a killed run may have left the temporary user
-        if RESCUE_USER in present.users:
-            carry_out(run, [_etcdctl_step(run, "user", "delete", RESCUE_USER)])
+        delete = _etcdctl_step(run, "user", "delete", RESCUE_USER)
+        if RESCUE_USER in present.users and carry_out(run, [delete]) is None:
+            return
         if not run.dry_run:
             _rescue_file(run).unlink(missing_ok=True)
         run.ui.result(f"nothing to do: authentication is on, and {shown}")

@@ -9,10 +9,12 @@ from functools import partial
 from etcdops import paths
 from etcdops.clients import application, users_and_roles
 from etcdops.cluster import certificates, deploy, port_checks, revoke_member
+from etcdops.cluster.rolling_restart import require_third_member
 from etcdops.errors import Refused
 from etcdops.etcd.credentials import PROMETHEUS
 from etcdops.hosts import refusals, revision_times
 from etcdops.hosts.desired import CLIENTS_LIST, REVOCATION_SETTINGS
+from etcdops.hosts.facts import views_of
 from etcdops.hosts.resources import Reloaded
 from etcdops.pki import handshake, revocation
 from etcdops.pki.folder import REVOKED
@@ -37,6 +39,7 @@ def revoke(run: Run, name: str) -> None:
         without_list = _without_list(plan, for_members=for_members)
         restarts |= dict.fromkeys(without_list, "revocation list")
     refusals.refuse(port_checks.hosts_without_forwarding(run))
+    require_third_member(run, views_of(plan.facts), [*restarts])
     member, known_access = users_and_roles.read(run, [name])
     commands: list[users_and_roles.Command] = []
     if name in known_access.users:
@@ -55,6 +58,12 @@ def revoke(run: Run, name: str) -> None:
             ),
         ),
         Step(on_hosts, lambda: deploy.deploy(run)),
+        Step.on(
+            ["here"],
+            f"move {application.shown_folder(run.config, name)} to"
+            f" {run.config.pki.dir}/revoked",
+            lambda: _finish(run, name),
+        ),
     ]
     question = f"{name} loses its access to cluster {run.config.cluster.name} for good"
     if restarts:
@@ -62,11 +71,6 @@ def revoke(run: Run, name: str) -> None:
     ask = partial(run.confirm, question)
     if carry_out(run, steps, ask, restarts=bool(restarts)) is None:
         return
-    tested = _test(run, name)
-    revoke_member.set_aside(
-        keystore.folder, application.folder_of(keystore, name), run.now()
-    )
-    run.ui.result(f"{name} has no access any more{tested}")
     if not known_access.on:
         run.ui.result(
             f"if another copy of {run.config.pki.dir} has renewed its certificate, the"
@@ -136,6 +140,16 @@ def _reasons_against(
             yield Refused(
                 "etcd does not run, or is just starting", host=host, hint="inv start"
             )
+
+
+def _finish(run: Run, name: str) -> None:
+    """Once the members refuse the certificate, set the application's folder aside."""
+    keystore = run.keystore
+    tested = _test(run, name)
+    revoke_member.set_aside(
+        keystore.folder, application.folder_of(keystore, name), run.now()
+    )
+    run.ui.result(f"{name} has no access any more{tested}")
 
 
 def _test(run: Run, name: str) -> str:

@@ -271,15 +271,15 @@ def plan_only(run: Run, plan: Plan) -> bool:
     """Record the plan, or print it in a dry run. True: this is one, and ends here.
 
     A dry run also tests the configuration, and whether the releases could be
-    downloaded and the members restarted.
+    downloaded.
     """
+    rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
     run.record_plan(plan.lines())
     if run.dry_run:
         if plan.restart:
             run.announce_restarts()
         host_changes.test_config(run, _testable_changes(run, plan))
         host_changes.fetch_archives(run, plan.facts, plan.changes)
-        rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
     return run.dry_run
 
 

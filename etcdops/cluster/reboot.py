@@ -66,8 +66,9 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
             " this is done"
         )
     if not names:
+        no_plan: dict[str, object] = {"plan": []} if run.dry_run else {}
         run.emit(
-            {"rebooted": [], "seconds": 0.0},
+            {"rebooted": [], "seconds": 0.0, **no_plan},
             "nothing to do: no host asks for a reboot",
         )
         return

@@ -194,8 +194,9 @@ def wait_until_safe(run: Run, name: str) -> None:
 
 
 def require_third_member(run: Run, views: Views, names: Sequence[str]) -> None:
-    """Refuse to plan the restart of ``names`` in a cluster of two."""
-    if names and len(run.config.names) == 2:
+    """A dry run refuses to restart ``names`` in a cluster of two, as the run will when
+    it comes to the first of them."""
+    if run.dry_run and names and len(run.config.names) == 2:
         _require_quorum_without(run, views, names[0])
 
 

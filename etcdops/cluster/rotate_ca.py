@@ -22,7 +22,7 @@ from etcdops.cluster import (
 )
 from etcdops.cluster.canary import running_canary
 from etcdops.cluster.host_changes import Changes
-from etcdops.cluster.rolling_restart import restart_all
+from etcdops.cluster.rolling_restart import require_third_member, restart_all
 from etcdops.cluster.rotate_certs import look_at_cluster, send_certificates
 from etcdops.cluster.start_order import start_members
 from etcdops.errors import HostError, Refused
@@ -136,6 +136,7 @@ class Rotation:
             hint = "inv status; if certificates have expired: inv rotate-certs"
             raise Refused(f"nothing was changed: {verdict}", hint=hint)
         refusals.refuse(port_checks.hosts_without_forwarding(run))
+        require_third_member(run, views_of(facts), run.names)
 
     def _is_expired(self, facts: Facts) -> bool:
         """Whether the old CAs have expired while members still need them.

@@ -3,7 +3,7 @@ restore-undo."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -91,16 +91,25 @@ def restore(
 
         if wanted:
             restore_from(snapshot_at(backups, old, which, wanted))
+        # a file of this name is a snapshot
         elif which in run.names and not Path(which).is_file():
-            # A dry run ends with this line: etcd might have to stop for the snapshot.
-            step = Step.on(
-                [which],
-                "save its data, and restore that everywhere",
-                lambda: restore_from(_data_of_member(backups, old, which)),
-            )
-            carry_out(run, [step])
+            _with_data_of_member(backups, old, which, restore_from)
         else:
             restore_from(_find_backup(backups, which))
+
+
+def _with_data_of_member(
+    backups: Backups, old: OldCluster, name: str, then: Callable[[Snapshot], None]
+) -> None:
+    """Save what one member holds, and ``then`` restore that.
+
+    A dry run ends before the snapshot, for which etcd might have to stop.
+    """
+    run = backups.run
+    replace_data = "then look again; stop etcd, replace its data, and start it"
+    lines = [f"{name}  save its data, and restore that everywhere"]
+    lines += [f"{host}  {replace_data}" for host in run.names]
+    carry_out(run, [Step(lines, lambda: then(_data_of_member(backups, old, name)))])
 
 
 def _find_backup(backups: Backups, which: str) -> Snapshot:

@@ -142,13 +142,22 @@ class RollingUpgrade:
             write_version(run, self.config.cluster.version, step.end),
         ]
 
-    def check(self) -> None:
-        """Raise what the run would raise before it changes anything, as far as that is
-        known without the new release."""
+    def check_start(self) -> None:
+        """For a dry run: refuse as the run would, unless it repairs a member first."""
         if not self.failed:
             self._require_ready()
-            host_changes.fetch_archives(self.new, self.facts, self.releases)
             self._require_safe()
+
+    def check_release(self) -> None:
+        """For a dry run: the release can be had, and accepts its settings where it is
+        installed already."""
+        host_changes.fetch_archives(self.new, self.facts, self.releases)
+        testable = {
+            name: changes
+            for name, changes in self.changes.items()
+            if not self.releases[name]
+        }
+        host_changes.test_config(self.new, testable)
 
     def _steps_of_member(self, name: str, rest: Sequence[str]) -> list[Step]:
         sent = self.releases[name]

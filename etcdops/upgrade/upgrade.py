@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import accumulate
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -185,15 +186,18 @@ def _change(
 
 
 def _steps_of_path(run: Run, facts: Facts, path: Sequence[VersionStep]) -> list[Step]:
-    """All that is done on the way. A dry run also checks whether it can begin."""
-    rolling = RollingUpgrade(run, path[0], run.config, facts)
+    """All that is done on the way. A dry run also checks what it can of that."""
+    first = RollingUpgrade(run, path[0], run.config, facts)
+    upgrades = [*accumulate(path[1:], RollingUpgrade.following, initial=first)]
     if run.dry_run:
-        rolling.check()
-    steps = rolling.steps()
-    for later in path[1:]:
-        rolling = rolling.following(later)
-        steps.append(within(_refusal_as_failure(later), rolling.steps()))
-    return steps
+        for rolling in upgrades:
+            rolling.check_release()
+        first.check_start()
+    later = [
+        within(_refusal_as_failure(rolling.step), rolling.steps())
+        for rolling in upgrades[1:]
+    ]
+    return [*first.steps(), *later]
 
 
 @contextmanager

@@ -120,6 +120,7 @@ LIFE = [
     Case(f"restore-keys {kept.PREFIX}"),
     Case("restore latest"),
     Case("snapshot.drop", old_data),
+    Case("restore etcd02"),
     Case("restore-undo", lambda project: killed(project, "latest", "new data coming")),
     Case("client.add shop /shop/"),
     Case("auth-enable"),
@@ -154,7 +155,9 @@ PRINT_CHANGES = {
     "del": (r"(\d+) deleted", rf"delete \1 keys with the prefix {kept.PREFIX}"),
 }
 # Their dry runs also show what they have found.
-EXPLAIN = {"adopt", "space", "upgrade", "downgrade"}
+EXPLAIN = {"adopt", "space"}
+# Their dry runs begin with the lines of --plan.
+HAVE_NOTES = {"upgrade", "downgrade"}
 # They need systemd on the operator's machine, so a host is that machine.
 ON_OPERATORS_HOST = {"upkeep.schedule", "upkeep.unschedule"}
 
@@ -221,8 +224,12 @@ def differences(project: Project, words: list[str]) -> list[str]:
         for place, now in state(project).items()
         if now != before[place]
     ]
-    printed = inv(project, *words, "--yes")
     task = words[0]
+    if task in HAVE_NOTES:
+        notes = inv(project, *words, "--plan")
+        assert planned[: len(notes)] == notes
+        planned = planned[len(notes) :]
+    printed = inv(project, *words, "--yes")
     if task in PRINT_CHANGES:
         done = [re.sub(*PRINT_CHANGES[task], line) for line in printed]
     else:

@@ -155,12 +155,13 @@ def test_what_cannot_be_is_said_before_anything_is_done(
         assert f"etcd02  /opt/etcd/{NEW}/  (new)" in listed
         assert f"etcd02  systemctl restart etcd  (etcd {VERSION} -> {NEW})" in listed
         with cluster.changed("cluster", settings={"listen-metrics-urls": "soon"}):
-            done = cluster.inv("upgrade", f"--to={NEW}", "--no-canary")
-            done.failed(
-                3,
-                f"etcd {NEW} does not accept the configuration",
-                'invalid value "soon" for ETCD_LISTEN_METRICS_URLS',
-            )
+            # the run installs the release, so that the dry run can ask it, too
+            for flag in ("--no-canary", "--dry-run"):
+                cluster.inv("upgrade", f"--to={NEW}", flag).failed(
+                    3,
+                    f"etcd {NEW} does not accept the configuration",
+                    'invalid value "soon" for ETCD_LISTEN_METRICS_URLS',
+                )
     assert hosts.each(PROCESS) == before
     cluster.healthy()
 

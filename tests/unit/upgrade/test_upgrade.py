@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.cluster import compare_data, health_gate
+from etcdops.cluster import compare_data, health_gate, host_changes
 from etcdops.errors import OpsError, Refused, Unhealthy
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.upgrade_path import VersionStep
@@ -136,7 +136,9 @@ TWO_STEPS = [VersionStep("3.5.35", "3.6.16"), VersionStep("3.6.16", "3.7.3")]
 def planning(monkeypatch: pytest.MonkeyPatch) -> Run:
     """A run on a cluster without TLS that was deployed with 3.5.35."""
     monkeypatch.setattr(upgrade, "edit_version", lambda *known: None)
-    monkeypatch.setattr(RollingUpgrade, "check", lambda self: None)
+    monkeypatch.setattr(RollingUpgrade, "check_start", lambda self: None)
+    monkeypatch.setattr(host_changes, "fetch_archives", lambda *known: {})
+    monkeypatch.setattr(host_changes, "test_config", lambda *known: None)
     run = Run(Path("config.yaml"))
     settings = {"experimental-compaction-batch-limit": 500}
     run.config = config("3.5.35", tls=False, settings=settings)
@@ -214,6 +216,20 @@ def test_dry_run_has_the_changes_of_every_step(
         "etcd02  systemctl restart etcd  (etcd 3.6.16 -> 3.7.3)",
         "here  config.yaml: cluster.version 3.7.3",
     ]
+
+
+def test_dry_run_looks_for_the_archive_of_every_step(
+    monkeypatch: pytest.MonkeyPatch, planning: Run
+) -> None:
+    wanted: list[str] = []
+    monkeypatch.setattr(
+        host_changes,
+        "fetch_archives",
+        lambda run, facts, changes: wanted.append(run.config.cluster.version),
+    )
+    planning.dry_run = True
+    upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+    assert wanted == ["3.6.16", "3.7.3"]
 
 
 def test_every_release_on_the_way_is_named(
