@@ -236,7 +236,7 @@ def differences(project: Project, words: list[str]) -> list[str]:
         done = first_decision(project, task)
     if task in EXPLAIN:
         planned = [line for line in planned if line in done]
-    if not done or done != planned:
+    if not done or without_times(done) != without_times(planned):
         wrong.append(f"the dry run has printed {planned}, the run has done {done}")
     after = state(project)
     changed = [place for place, now in after.items() if now != before[place]]
@@ -247,6 +247,11 @@ def differences(project: Project, words: list[str]) -> list[str]:
     for name in sorted(before.keys() & after.keys() & set(MEMBERS)):
         wrong += untrue(planned, name, before[name], after[name])
     return wrong
+
+
+def without_times(lines: list[str]) -> list[str]:
+    """The run may begin in the minute after its dry run."""
+    return [re.sub(r"[\d-]{10} \d\d:\d\d UTC", "NOW", line) for line in lines]
 
 
 def untrue(planned: list[str], name: str, before: str, after: str) -> Iterator[str]:
