@@ -233,7 +233,10 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
         if prefix:
             what += f" with the prefix {on_one_line(name, in_hex)}"
         if run.dry_run:
-            run.emit({"key": key, "deleted": 0}, lambda: run.ui.data(f"delete {what}"))
+            line = f"delete {what}"
+            run.emit(
+                {"key": key, "deleted": 0, "plan": [line]}, lambda: run.ui.data(line)
+            )
             return
         if matches:
             run.confirm(f"This deletes {what}")

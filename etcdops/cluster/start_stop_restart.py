@@ -41,7 +41,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     """Start the members that are down, and wait until the cluster is healthy; with
     ``members``, only these."""
     if members:
-        if not start_others(run, (), members):
+        if not start_others(run, (), members) and not run.dry_run:
             run.ui.result(f"nothing to do: etcd runs on {', '.join(members)}")
         return
     began = time.monotonic()

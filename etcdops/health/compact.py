@@ -46,6 +46,8 @@ def compact(run: Run, keep: int) -> None:
         run.ui.result(
             f"nothing to compact: no history before revision {max(target, 1)}"
         )
+        if keep:
+            run.ui.line(f"--keep={keep} keeps so many revisions, of {revision}")
         return
 
     def drop_history() -> None:

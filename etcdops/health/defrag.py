@@ -100,8 +100,13 @@ def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) ->
             reasons=reasons,
             hint="free some space there: df /var/lib/etcd",
         )
-    lines = [f"{name}  etcdctl defrag: {sizes[name]}" for name in names]
+    lines = [f"{name}  etcdctl defrag: {sizes[name]}" for name in in_order(run, names)]
     carry_out(run, [Step(lines, lambda: _shrink_in_turn(run, names))])
+
+
+def in_order(run: Run, names: Sequence[str]) -> list[str]:
+    """As they would be defragmented now."""
+    return leader_last(names, run.fleet.all(health_gate.ask, names))
 
 
 def _shrink_in_turn(run: Run, names: Sequence[str]) -> None:

@@ -19,7 +19,7 @@ from etcdops.etcd.quota_and_defrag import (
 )
 from etcdops.health.alarms import find_alarms
 from etcdops.health.compact import compact
-from etcdops.health.defrag import read_databases, shrink
+from etcdops.health.defrag import in_order, read_databases, shrink
 from etcdops.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.output import format_size
 from etcdops.runs.run import Run
@@ -58,7 +58,7 @@ def space(run: Run) -> None:
             [f"{first}  etcdctl compact to the newest revision"], lambda: _compact(run)
         ),
         Step(
-            [f"{name}  etcdctl defrag" for name in names],
+            [f"{name}  etcdctl defrag" for name in in_order(run, names)],
             lambda: shrink(run, read_databases(run), names),
         ),
         Step(

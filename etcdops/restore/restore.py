@@ -537,7 +537,7 @@ def _changes(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
     ]
     if old.statuses:
         lines.append(f"here  {SAVE_LAST}")
-    stop = "systemctl stop etcd"
+    stop = "systemctl stop etcd  (on all hosts at once)"
     start = "systemctl start etcd"
     if old.is_kubeadm:
         pods = "the manifests of etcd and the API server"

@@ -263,6 +263,7 @@ def test_history_is_dropped_and_the_space_given_back(
             .lines[0]
             .startswith("nothing to compact: ")
         ), words
+    assert "--keep=1000 keeps so many revisions" in cluster.inv("compact").ok().stderr
     cluster.inv("compact", "--keep=-1").failed(2, "--keep is a number")
 
     cluster.inv("compact", "--keep=0").ok()
@@ -274,13 +275,15 @@ def test_history_is_dropped_and_the_space_given_back(
     sizes = {name: kept.status(cluster, name)["dbSize"] for name in NAMES}
     before = leads(cluster)
     would = cluster.inv("defrag", "--force", "--dry-run").ok().lines
-    assert [line.split("  etcdctl defrag: ")[0] for line in would] == list(NAMES)
+    planned = [line.split("  etcdctl defrag: ")[0] for line in would]
+    assert sorted(planned) == list(NAMES)
     assert begun(hosts) == {}
     with Writer(cluster) as writer:
         done = cluster.inv("defrag", "--force").ok()
     assert writer.lost() == {}
     order = begun(hosts)
-    assert max(order, key=lambda name: order[name]) == before
+    assert sorted(order, key=lambda name: order[name]) == planned
+    assert planned[-1] == before
     assert leads(cluster) != before
     assert len(done.lines) == 3
     for name in NAMES:

@@ -189,7 +189,7 @@ def verify(run: Run) -> None:
 def history(
     run: Run, which: str = "", limit: int = 20, calls: bool = False, since: str = ""
 ) -> None:
-    """Show the runs on this machine that changed something.
+    """Show the runs on this machine of tasks that change something.
 
         inv history            # a table of the runs
         inv history latest     # what the newest run saw and did

@@ -353,6 +353,16 @@ def test_a_rehearsal_deletes_nothing(
     assert [verb for verb, *_ in requests] == ["get"]
 
 
+def test_a_script_is_told_how_many_keys_would_be_deleted(
+    requests: list[tuple[Any, ...]], capsys: Any
+) -> None:
+    run = run_of(Fleet(ended("")))
+    run.dry_run = run.json = True
+    key_tasks.delete(run, "/a/", prefix=True)
+    document = json.loads(capsys.readouterr().out)
+    assert document["plan"] == ["delete 3 keys with the prefix /a/"]
+
+
 def test_an_empty_prefix_deletes_nothing(requests: list[tuple[Any, ...]]) -> None:
     run = run_of(Fleet(ended("")))
     run.yes = True
