@@ -16,7 +16,7 @@ import pytest
 
 from etcdops.cli.tasks import ns
 from tests.chaos.test_crash import lose_a_disk
-from tests.hosts import BARE, NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project
+from tests.hosts import BARE, NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project, members
 from tests.lab import guide, kept, kubeadm
 from tests.lab.conftest import NewProject
 from tests.lab.members import address, reread
@@ -294,3 +294,19 @@ def test_every_run_does_what_its_dry_run_has_printed(ours: Project) -> None:
         if words[0] not in {"adopt", "deploy"}:
             reread(ours)
     assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.chaos
+def test_no_member_of_two_would_restart(project: NewProject) -> None:
+    two = project(members=members()[:2])
+    two.inv("deploy").ok()
+
+    def is_refused(task: str) -> None:
+        for flag in ("--dry-run", "--yes"):
+            two.inv(task, flag).failed(3, "a cluster of two members must be stopped")
+
+    is_refused("restart")
+    is_refused("reboot")
+    with two.changed("cluster", settings={"snapshot-count": 5000}):
+        is_refused("deploy")
+    is_refused("rotate-ca")
