@@ -587,7 +587,7 @@ def prepare() -> None:
 
 
 def install(packages: Sequence[str]) -> None:
-    """Packages of this machine's Debian, unless all of them are here."""
+    """Packages for this machine, unless all of them are here."""
     with mirrors():
         argv = ["dpkg-query", "--show", "--showformat=${db:Status-Status} ", *packages]
         states = subprocess.run(

@@ -46,14 +46,14 @@ Acquire::AllowReleaseInfoChange "true";
 def versions(package: str) -> list[str]:
     """The versions of ``package`` in ``SUITES``.
 
-    ``OpsError`` if no mirror answers or this machine is not a Debian.
+    ``OpsError`` if no mirror answers or this machine is neither Debian nor Ubuntu.
     """
     said = run(["apt-cache", f"--config-file={_conf()}", "madison", package])
     return [line.split("|")[1].strip() for line in said.splitlines()]
 
 
 def fetch(packages: Iterable[str], folder: Path) -> None:
-    """Download ``NAME=VERSION`` packages into ``folder``."""
+    """Download packages (``NAME=VERSION`` or ``NAME/SUITE``) into ``folder``."""
     try:
         download = ["apt-get", f"--config-file={_conf()}", "download", *packages]
         run(["env", f"--chdir={folder}", *download], seconds=300)
@@ -64,8 +64,7 @@ def fetch(packages: Iterable[str], folder: Path) -> None:
 
 
 def _conf() -> Path:
-    """Write an apt.conf for ``SUITES`` on this machine's mirror, and update the lists
-    once a day."""
+    """Write an apt.conf for ``SUITES``, and update the lists once a day."""
     FOLDER.mkdir(parents=True, exist_ok=True)
     conf = FOLDER / "apt.conf"
     fresh = FOLDER / _FRESH

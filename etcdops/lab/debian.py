@@ -1,5 +1,5 @@
-"""The Debian on which the lab runs: its release, its package sources, and the packages
-that the lab needs."""
+"""The Debian or Ubuntu on which the lab runs: the packages that the lab needs on it,
+and which Debian its hosts get from where."""
 
 from __future__ import annotations
 
@@ -23,14 +23,17 @@ NEEDED = {
 # The releases that hosts can have, with systemd 247, 252, 257 and 262
 RELEASES = ("bullseye", "bookworm", "trixie", "forky")
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
+# Ubuntu has no Debian release and no mirror of Debian, so its hosts get these.
+USUAL_RELEASE = "bookworm"
+PUBLIC_MIRROR = "http://deb.debian.org/debian/"
 # Settings without which apt may not reach a mirror, such as a proxy. The image needs
 # them as well.
 _ACQUIRE = ("http", "https", "Retries", "Check-Valid-Until", "Check-Date")
 
 
 def require_root_on_debian() -> None:
-    """``Refused`` if this machine is not a Debian, and without root, which containers,
-    bridges and mounts need."""
+    """``Refused`` if this machine is neither Debian nor Ubuntu, and without root, which
+    containers, bridges and mounts need."""
     default_release()  # first: elsewhere root would not help
     if os.geteuid() != 0:
         raise Refused(
@@ -40,35 +43,49 @@ def require_root_on_debian() -> None:
 
 def default_release() -> str:
     """The Debian release that a host gets if nobody names another one: that of this
-    machine, such as ``bookworm``.
+    machine, such as ``trixie``, and on Ubuntu ``USUAL_RELEASE``.
 
-    ``Refused`` if it is not a Debian.
+    ``Refused`` on other systems.
     """
+    if _is_ubuntu():
+        return USUAL_RELEASE
+    system = _os_release()
+    if system.get("ID") == "debian" and system.get("VERSION_CODENAME"):
+        return system["VERSION_CODENAME"]
+    name = system.get("PRETTY_NAME", platform.system())
+    raise Refused(
+        "the container lab needs Ubuntu or a Debian release on this machine, and this"
+        f" is {name}",
+        hint="use the virtual machines of the Vagrantfile instead",
+    )
+
+
+def _is_ubuntu() -> bool:
+    """Whether this is Ubuntu, or a system with its packages, such as Linux Mint."""
+    system = _os_release()
+    return "ubuntu" in [system.get("ID"), *system.get("ID_LIKE", "").split()]
+
+
+def _os_release() -> dict[str, str]:
     try:
-        info = platform.freedesktop_os_release()
-    except OSError:
-        info = {}
-    codename = info.get("VERSION_CODENAME", "")
-    if info.get("ID") != "debian" or not codename:
-        name = info.get("PRETTY_NAME", platform.system())
-        raise Refused(
-            "the container lab needs a Debian release on this machine, and this is"
-            f" {name}",
-            hint="use the virtual machines of the Vagrantfile instead",
-        )
-    return codename
+        return platform.freedesktop_os_release()
+    except OSError:  # macOS
+        return {}
 
 
 def install_missing(
     say: Callable[[str], None], programs: Mapping[str, str] = NEEDED
 ) -> None:
-    """Install the packages of those ``programs`` that are missing."""
+    """Install the packages of those ``programs`` that are missing, and Debian's keys,
+    which Ubuntu does not have from the start."""
     path = ENVIRONMENT["PATH"]
     missing = [
         package
         for program, package in programs.items()
         if not shutil.which(program, path=path)
     ]
+    if not Path(KEYRING).exists():
+        missing.append("debian-archive-keyring")
     if missing:
         install(missing, say)
 
@@ -85,8 +102,18 @@ def install(packages: Iterable[str], say: Callable[[str], None]) -> None:
 
 
 def sources(suites: Iterable[str]) -> str:
-    """A list for apt with these suites of Debian, from the mirror that this machine
-    uses."""
+    """A list for apt with these suites of Debian: from the mirror that this machine
+    uses, and on Ubuntu from Debian's own."""
+    address, keys = (PUBLIC_MIRROR, [KEYRING]) if _is_ubuntu() else _own_source()
+    # Without this option, apt takes the keys that the machine trusts for all sources.
+    signed_by = f"signed-by={','.join(keys)} " if keys else ""
+    options = f"[{signed_by}target=Packages]"
+    return "".join(f"deb {options} {address} {suite} main\n" for suite in suites)
+
+
+def _own_source() -> tuple[str, list[str]]:
+    """The address of this machine's mirror of Debian, and the files with its keys if
+    the machine names any."""
     mirror = _mirror()
     if not mirror:
         # apt learns from the lists what a mirror has
@@ -98,15 +125,10 @@ def sources(suites: Iterable[str]) -> str:
             hint="apt-get indextargets lists what the sources offer",
         )
     address, _, entry = mirror.partition("|")
-    # A mirror may sign with a key of its own. Without this option, apt takes the keys
-    # that the machine trusts for all sources.
+    # A mirror may sign with a key of its own.
     file, _, _ = entry.rpartition(":")
     named = re.findall(r"(?i)signed-by\s*[:=]\s*(/[^\s\]]+)", Path(file).read_text())
-    keys = ""
-    if named:
-        keys = f"signed-by={','.join(dict.fromkeys([KEYRING, *named]))} "
-    options = f"[{keys}target=Packages]"
-    return "".join(f"deb {options} {address} {suite} main\n" for suite in suites)
+    return address, list(dict.fromkeys([KEYRING, *named])) if named else []
 
 
 def _mirror() -> str:

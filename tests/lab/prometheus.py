@@ -24,18 +24,13 @@ URL = "http://127.0.0.1:9090"
 
 
 def unpacked(package: str) -> Path:
-    """The folder with the files of a package of this machine's Debian."""
+    """The folder with the files of a package of the hosts' Debian."""
     with mirrors():
         release = debian.default_release()
-        version = (
-            run(["apt-cache", "show", "--no-all-versions", package])
-            .partition("Version: ")[2]
-            .split()[0]
-        )
-        folder = CACHE / "packages" / f"{package}_{release}_{version}"
+        folder = CACHE / "packages" / f"{package}_{release}"
         if not (folder / "usr").exists():
             folder.mkdir(parents=True, exist_ok=True)
-            apt.fetch([f"{package}={version}"], folder)
+            apt.fetch([f"{package}/{release}"], folder)
             (archive,) = folder.glob("*.deb")
             run(["dpkg-deb", "--extract", archive, folder])
     return folder

@@ -19,11 +19,6 @@ from etcdops.lab.process import run
 @pytest.mark.parametrize(
     "os_release",
     [
-        {
-            "ID": "ubuntu",
-            "VERSION_CODENAME": "noble",
-            "PRETTY_NAME": "Ubuntu 24.04 LTS",
-        },
         {"ID": "debian", "PRETTY_NAME": "Debian without a name"},
         {"ID": "fedora", "PRETTY_NAME": "Fedora Linux 43"},
     ],
@@ -39,10 +34,19 @@ def test_a_machine_without_a_debian_release_is_refused_by_name(
     assert "Vagrantfile" in refusal.value.hint
 
 
-def test_debian_is_known_by_its_codename(monkeypatch: pytest.MonkeyPatch) -> None:
-    os_release = {"ID": "debian", "VERSION_CODENAME": "trixie"}
+@pytest.mark.parametrize(
+    ("os_release", "release"),
+    [
+        ({"ID": "debian", "VERSION_CODENAME": "trixie"}, "trixie"),
+        ({"ID": "ubuntu", "VERSION_CODENAME": "noble"}, "bookworm"),
+        ({"ID": "linuxmint", "ID_LIKE": "ubuntu debian"}, "bookworm"),
+    ],
+)
+def test_hosts_get_the_release_of_a_debian_and_the_usual_one_on_ubuntu(
+    monkeypatch: pytest.MonkeyPatch, os_release: dict[str, str], release: str
+) -> None:
     monkeypatch.setattr(platform, "freedesktop_os_release", lambda: os_release)
-    assert debian.default_release() == "trixie"
+    assert debian.default_release() == release
 
 
 UNIFIED = (

@@ -159,11 +159,7 @@ def test_a_machine_without_a_tool_gets_less(
 def test_another_distribution_gets_no_debian_packages(
     machine: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        platform,
-        "freedesktop_os_release",
-        lambda: {"ID": "ubuntu", "VERSION_CODENAME": "noble"},
-    )
+    monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": "fedora"})
     assert offered() == ALL_BUILT
 
 
@@ -412,6 +408,22 @@ def test_a_mirror_may_sign_with_its_own_key(
 ) -> None:
     (machine.folder / "debian.sources").write_text(source)
     assert debian.sources(["trixie"]).startswith(f"deb {options} http://mirror.invalid")
+
+
+def test_ubuntu_gets_debian_from_its_public_mirror_with_its_keys(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": "ubuntu"})
+    keyring = machine.folder / "debian.gpg"
+    monkeypatch.setattr(debian, "KEYRING", str(keyring))
+    debian.install_missing(machine.said.append, {})
+    keyring.touch()
+    debian.install_missing(machine.said.append, {})
+    assert machine.said == ["installing debian-archive-keyring"]
+    assert debian.sources(["trixie"]) == (
+        f"deb [signed-by={keyring} target=Packages] http://deb.debian.org/debian/"
+        " trixie main\n"
+    )
 
 
 def test_apt_is_kept_apart_from_the_machines_own(machine: Machine) -> None:

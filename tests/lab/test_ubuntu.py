@@ -1,0 +1,46 @@
+"""The lab, and the hosts of the tests, on a machine that imitates Ubuntu."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from etcdops.lab import debian
+from etcdops.paths import ROOT
+from tests.hosts import PLACE, VERSION, Hosts
+
+UBUNTU = ("unshare", "--mount", Path(__file__).with_name("ubuntu.sh"))
+
+DEPLOY = """
+from pathlib import Path
+from etcdops.lab import apt
+from tests.hosts import Project, real
+
+with real(Path.cwd()) as hosts:
+    Project(hosts, Path.cwd()).deployed().healthy()
+    assert hosts.sh("etcd01", "cat /etc/debian_version").startswith("12.")
+# where the lab gets its etcd if the official server does not answer
+assert apt.versions("etcd-server")
+"""
+
+
+@pytest.mark.chaos
+def test_the_image_is_built_and_a_cluster_runs(hosts: Hosts, tmp_path: Path) -> None:
+    hosts.archive(VERSION)
+    (tmp_path / "apt.conf").write_text(debian.acquire_settings())
+    environment = {
+        **os.environ,
+        "PYTHONPATH": str(ROOT),
+        "ETCDOPS_TESTS_PLACE": f"{PLACE}-ubuntu",
+    }
+    with hosts.outside():
+        subprocess.run(
+            [*UBUNTU, tmp_path, sys.executable, "-c", DEPLOY],
+            env=environment,
+            check=True,
+            timeout=800,
+        )
