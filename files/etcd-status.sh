@@ -2,7 +2,7 @@
 # is true of its service: etcdops/etcd/why_down.py finds the reason in that.
 #   QUERIES  any of: health status members, all asked at the same time; listens, which is read from the process;
 #            certificate, which is read from its file
-#   WAIT     seconds to wait for an answer
+#   WAIT     seconds that etcd gets for an answer; on a slow host it gets more
 set -u
 # Facts about a service that does not serve, as "service", NAME, VALUE.
 report_service() {
@@ -93,6 +93,43 @@ report_restores() {
     }
 }
 fact() { report "service$tab$1" "$2"; }
+# SECONDS WORDS ...: etcdctl counts these seconds itself, once it has started. If it
+# must be killed, that says nothing about etcd.
+ask_etcd() {
+    seconds=$1 limit=$(($1 + 30))
+    shift
+    # shellcheck disable=SC2086 # words, on purpose
+    timeout -k 1 "$limit" $CLIENT --write-out=json \
+        --dial-timeout="${seconds}s" --command-timeout="${seconds}s" "$@"
+    case $? in
+    124 | 137) echo 'etcdctl did not finish: the host is too slow or too busy' >&2 ;;
+    esac
+}
+ask_all() { # SECONDS
+    for query in $QUERIES; do
+        case $query in
+        health) words='endpoint health' ;;
+        status) words='endpoint status' ;;
+        members) words='member list' ;;
+        *) continue ;;
+        esac
+        # shellcheck disable=SC2086 # words, on purpose
+        ask_etcd "$1" $words >"$answers.$query" 2>"$answers.$query.err" &
+    done
+    wait
+}
+# If etcd does not answer, etcdctl ends after WAIT seconds and the time for its own
+# start. That is a few hundredths of a second, unless the host is slow. Then etcd is
+# slow, too, so it is asked again: with WAIT more for each second of that start.
+ask_patiently() {
+    read -r asked _ </proc/uptime # such as 350735.47
+    ask_all "$WAIT"
+    read -r answered _ </proc/uptime
+    hundredths=$((${answered%.*}${answered#*.} - ${asked%.*}${asked#*.}))
+    late=$((hundredths / 100 - WAIT))
+    [ "$late" -gt 0 ] && grep -q 'context deadline exceeded' "$answers".* || return 0
+    ask_all $((WAIT * (late < 4 ? late + 1 : 5)))
+}
 CLIENT=${CLIENT:-etcdctl}
 [ -x "$(command -v "${CLIENT%% *}")" ] || QUERIES=
 [ "${pid:-0}" != 0 ] || QUERIES=
@@ -107,24 +144,14 @@ if [ -n "$QUERIES" ]; then
     export GOGC=off GOMAXPROCS=1 # for short answers, etcdctl then takes a quarter less processor time
     for query in $QUERIES; do
         case $query in
-        health) words='endpoint health' ;;
-        status) words='endpoint status' ;;
-        members) words='member list' ;;
-        listens)
-            report_variables ETCD_LISTEN_ "answer${tab}listens"
-            continue
-            ;;
+        listens) report_variables ETCD_LISTEN_ "answer${tab}listens" ;;
         certificate)
             [ ! -f "$certificate" ] ||
                 sed -n "/BEGIN CERT/,/END CERT/s/^/line${tab}answer${tab}certificate$tab/p" "$certificate"
-            continue
             ;;
-        *) continue ;;
         esac
-        # shellcheck disable=SC2086 # words, on purpose
-        timeout -k 1 "$((WAIT + 1))" $CLIENT --command-timeout="${WAIT}s" --write-out=json $words >"$answers.$query" 2>"$answers.$query.err" &
     done
-    wait
+    ask_patiently
     set --
     for query in $QUERIES; do
         [ ! -e "$answers.$query" ] ||

@@ -62,7 +62,7 @@ IN_SCRIPTS = {
     "apply.sh": ("not defined",),
     "backup.sh": ("connection refused",),
     "canary.sh": ("lease not found",),
-    "etcd-status.sh": ("address already in use",),
+    "etcd-status.sh": ("address already in use", TIMED_OUT),
     "temporary-etcd.sh": (
         r"state\.commit [0-9]+ is out of range|exceeds the last WAL entry index",
         "address already in use",

@@ -1,0 +1,28 @@
+"""A slow host is not taken for one on which etcd hangs."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.hosts import NAMES, Hosts
+from tests.lab.conftest import NewProject
+
+# As on an emulated machine: etcdctl needs longer for its start than etcd gets for an
+# answer.
+SLOW_ETCDCTL = '#!/bin/sh\nsleep 5\nexec /usr/local/bin/etcdctl "$@"'
+PID = "systemctl show etcd --property=MainPID --value"
+
+
+@pytest.mark.chaos
+def test_etcdctl_takes_long_to_start(project: NewProject, hosts: Hosts) -> None:
+    """`deploy` works, and `start` restarts only the member that really hangs."""
+    slow = project(ssh={"command_timeout": 60})
+    for name in NAMES:
+        hosts.put(name, "/usr/local/sbin/etcdctl", SLOW_ETCDCTL)
+    slow.inv("deploy").ok()
+
+    before = hosts.each(PID)
+    hosts.sh("etcd03", "systemctl kill --signal=STOP etcd")
+    slow.inv("start").ok()
+    after = hosts.each(PID)
+    assert [name for name in NAMES if after[name] != before[name]] == ["etcd03"]
