@@ -18,10 +18,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdops.config.settings import ReleaseSection
+from etcdops.doctor.dev_packages import call, install
 from etcdops.errors import OpsError
 from etcdops.etcd import messages, releases
 from etcdops.etcd.releases import minor, parse_version, top_folder
-from etcdops.health.dev_packages import call, install
 from etcdops.hosts import release_archives
 from etcdops.hosts.release_archives import NotFound, fetch_text, open_url
 from etcdops.lab.process import ENVIRONMENT

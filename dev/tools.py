@@ -9,8 +9,8 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NoReturn
 
+from etcdops.doctor.dev_packages import DEV_LOCK, UV, call, install
 from etcdops.errors import UsageError
-from etcdops.health.dev_packages import DEV_LOCK, UV, call, install
 from etcdops.paths import ROOT
 
 if TYPE_CHECKING:

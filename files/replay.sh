@@ -2,7 +2,7 @@
 # temporary-etcd.sh and replay-memory.sh come before this.
 #   $1  seconds that etcd may take to start   $2, $3  how many bytes the backup and the log have
 #   $4  the last entry in the log   $5  the revision to hash at   $6  to which revision to compact before that
-# After the certificates, standard input has the backup and the log (etcdops/snapshot/replay_log.py).
+# After the certificates, standard input has the backup and the log (etcdops/etcd_files/replay_log.py).
 # The snapshot goes to standard output; facts about it, or the error, go to standard error.
 find_member
 seconds=$1 backup=$2 log=$3 last=$4 revision=$5 compacted=$6

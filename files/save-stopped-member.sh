@@ -2,7 +2,7 @@
 # changed: a copy of it is started as a temporary cluster of one member, which takes all entries of the log for
 # committed. temporary-etcd.sh comes before this.
 #   $1  seconds that etcd may take to start   $2  how many bytes of the last log file are valid
-#   $3  what to append there, as octal escapes: an entry that commits all entries before it (see etcdops/snapshot/wal.py)
+#   $3  what to append there, as octal escapes: an entry that commits all entries before it (see etcdops/etcd_files/wal.py)
 # The snapshot goes to standard output; facts about it, or the error, go to standard error, as in snapshot.sh.
 programs=/opt/etcd/current seconds=$1 home=/var/lib/etcd
 data=$home/default.etcd

@@ -1,4 +1,4 @@
-# Reads a member's write-ahead log, in the format of etcdops/snapshot/log_entries.py, and skips the values. Prints a line for
+# Reads a member's write-ahead log, in the format of etcdops/etcd_files/log_entries.py, and skips the values. Prints a line for
 # each client, member that took its requests, and folder of keys: how many writes there were, and their bytes.
 #   first   the first entry that counts   wanted   how the keys begin, in hexadecimal
 # It also says which entry is missing, if a member has got a snapshot of the data instead.

@@ -30,7 +30,7 @@ CONFIG = (
     " 192.0.2.1}]\n"
 )
 CLOCK = "ETCDOPS_TESTS_CLOCK"  # by how many seconds the clock of a run is ahead
-UNUSED = "etcdops.health.verify."  # what pytest loads in `inv verify`
+UNUSED = "etcdops.doctor.verify."  # what pytest loads in `inv verify`
 
 
 def load() -> None:

@@ -11,9 +11,9 @@ from etcdops import paths
 from etcdops.backup.fetch_file import fetch_file, require_room
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.etcd_files.verify import SnapshotInfo, verify_snapshot
 from etcdops.hosts import script_report
 from etcdops.runs.run import Run
-from etcdops.snapshot.verify import SnapshotInfo, verify_snapshot
 from etcdops.ssh import Host
 
 LIST = r"""

@@ -28,9 +28,9 @@ from etcdops.errors import (
 from etcdops.etcd import cluster_health, quorum_and_leader
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views, quorum
+from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.output import format_size
 from etcdops.runs.run import Run
-from etcdops.snapshot.verify import verify_snapshot
 
 # Files that files/record-times.sh has written, unless they are of another cluster
 READ_TIMES = r"""

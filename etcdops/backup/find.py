@@ -20,8 +20,8 @@ from etcdops.backup.stores.folder import FolderStore, keep
 from etcdops.backup.stores.store import Store
 from etcdops.backup.workspace import workspace_for
 from etcdops.errors import OpsError, UsageError
+from etcdops.etcd_files.verify import AGE, SnapshotInfo, verify_snapshot
 from etcdops.runs.run import Run
-from etcdops.snapshot.verify import AGE, SnapshotInfo, verify_snapshot
 
 
 @dataclass(frozen=True)

@@ -23,7 +23,7 @@ from etcdops.atomic_file import file_errors
 from etcdops.cluster.compare_data import DataByMember, compare
 from etcdops.config.types import Name
 from etcdops.errors import OpsError
-from etcdops.snapshot.verify import RecordedMember, SnapshotInfo
+from etcdops.etcd_files.verify import RecordedMember, SnapshotInfo
 
 MAX_SIZE = 1 << 20  # bytes of a manifest; one with the times of three days has 200 KB
 NAME = r"[A-Za-z0-9][A-Za-z0-9._-]*-\d{8}T\d{6}Z-r\d+(-\d{4})?(-rescue)?"

@@ -15,10 +15,10 @@ from itertools import pairwise
 from operator import attrgetter
 
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.typed_times import show
 from etcdops.errors import Refused
 from etcdops.hosts.revision_times import PERIOD
 from etcdops.output import format_duration
+from etcdops.runs.typed_times import show
 
 # a record counts for this long; then nobody knows what was written after it
 MAX_GAP = 5 * PERIOD

@@ -14,9 +14,9 @@ from etcdops.etcd.key_format import (
     that_begins_with,
     to_text,
 )
+from etcdops.etcd_files.read_keys import sized_revisions
 from etcdops.output import format_size
 from etcdops.runs.run import Run
-from etcdops.snapshot.read_keys import sized_revisions
 
 ROWS = 20
 

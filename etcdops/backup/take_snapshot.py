@@ -18,13 +18,13 @@ from etcdops.cluster import compare_data
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, HostError, OpsError
 from etcdops.etcd.etcdctl_output import parse_view
-from etcdops.hosts import script_report
-from etcdops.snapshot import wal
-from etcdops.snapshot.verify import (
+from etcdops.etcd_files import wal
+from etcdops.etcd_files.verify import (
     RecordedMember,
     SnapshotInfo,
     verify_snapshot,
 )
+from etcdops.hosts import script_report
 from etcdops.ssh import Completed, Host
 
 

@@ -11,9 +11,9 @@ from etcdops.backup.drill import drill
 from etcdops.backup.find import Snapshot
 from etcdops.backup.latest import describe_age
 from etcdops.errors import OpsError
+from etcdops.etcd_files.read_keys import count_keys
 from etcdops.output import count, format_size
 from etcdops.runs.run import Run
-from etcdops.snapshot.read_keys import count_keys
 
 
 def verify(run: Run, which: str, id_: str = "", *, with_drill: bool = False) -> None:

@@ -11,7 +11,8 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.clients import application, certificate, users_and_roles
 from etcdops.clients.application import Application
-from etcdops.cluster import certificates, deploy, host_changes
+from etcdops.cluster import certificates, host_changes
+from etcdops.deploy import deploy
 from etcdops.errors import UsageError
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import read_facts

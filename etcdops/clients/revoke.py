@@ -8,8 +8,9 @@ from functools import partial
 
 from etcdops import paths
 from etcdops.clients import application, users_and_roles
-from etcdops.cluster import certificates, deploy, port_checks, revoke_member
+from etcdops.cluster import certificates, port_checks, revoke_member
 from etcdops.cluster.rolling_restart import require_third_member
+from etcdops.deploy import deploy
 from etcdops.errors import Refused
 from etcdops.etcd.credentials import PROMETHEUS
 from etcdops.hosts import refusals, revision_times

@@ -1,1 +1,2 @@
-"""Change a whole cluster safely: deploy, restart, adopt, rotate certificates."""
+"""The tools of all tasks that change a cluster: the health gate, the rolling restart,
+and the changes on the hosts."""

@@ -12,15 +12,16 @@ from contextlib import closing
 from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
 from etcdops.backup import create, verify
-from etcdops.cluster import deploy, key_tasks
 from etcdops.config.load import load_config
+from etcdops.deploy import deploy
 from etcdops.errors import Refused
-from etcdops.health import status as health
+from etcdops.keys import key_tasks
 from etcdops.lab import archives
 from etcdops.lab.lab import HOSTS, Lab, config_text
 from etcdops.lab.machine import Machine
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
+from etcdops.status import status as health
 
 CONFIG = paths.LAB / "config.yaml"
 COLUMNS = ("name", "address", "power", "release", "kind")  # of ``Machine``

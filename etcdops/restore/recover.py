@@ -32,6 +32,8 @@ from etcdops.errors import (
     raise_local,
 )
 from etcdops.etcd.quorum_and_leader import quorum
+from etcdops.etcd_files import wal
+from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import gather
 from etcdops.restore import hosts_with_old_data, on_host, swap_data
@@ -44,8 +46,6 @@ from etcdops.restore.restore_refusals import (
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, do_all, lines_of
-from etcdops.snapshot import wal
-from etcdops.snapshot.verify import verify_snapshot
 from etcdops.ssh import Host
 
 

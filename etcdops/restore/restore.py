@@ -12,30 +12,31 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.backup import backups_on_hosts, create, find, typed_times
+from etcdops.backup import backups_on_hosts, create, find
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.latest import describe_age
 from etcdops.cluster import auth_state, certificates
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.etcd import quorum_and_leader
+from etcdops.etcd_files.cut_at_revision import cut
+from etcdops.etcd_files.read_keys import count_keys
+from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts import connected_clients, refusals
 from etcdops.hosts.facts import read_facts, views_of
 from etcdops.output import count, format_size
+from etcdops.past.find_moment import find_moment
 from etcdops.restore import (
     hosts_with_old_data,
     on_host,
     restore_refusals,
     swap_data,
 )
-from etcdops.restore.find_moment import find_moment
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.recover import restart_survivors, save_survivors
 from etcdops.restore.swap_data import DataSwap
+from etcdops.runs import typed_times
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, host_lines
-from etcdops.snapshot.cut_at_revision import cut
-from etcdops.snapshot.read_keys import count_keys
-from etcdops.snapshot.verify import verify_snapshot
 
 PUTTING_BACK = (
     "the old data was being put back and etcd started (if the data is back already: inv"

@@ -7,8 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from etcdops.backup import find, typed_times
-from etcdops.cluster.key_client import KeyClient
+from etcdops.backup import find
 from etcdops.errors import HostsFailed, OpsError, UsageError, extended
 from etcdops.etcd.key_format import (
     KeyValue,
@@ -19,14 +18,16 @@ from etcdops.etcd.key_format import (
     that_begins_with,
     unchanged_since,
 )
+from etcdops.keys.key_client import KeyClient
 from etcdops.output import count
-from etcdops.restore.before_deletion import last_revision_with
-from etcdops.restore.past_keys import (
+from etcdops.past.before_deletion import last_revision_with
+from etcdops.past.past_keys import (
     ELSEWHERE,
     read_backup,
     read_document,
     read_history,
 )
+from etcdops.runs import typed_times
 from etcdops.runs.run import Run
 
 BATCH = 100  # keys in one transaction; etcd allows 128

@@ -12,12 +12,12 @@ from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.etcd import quota_and_defrag
 from etcdops.etcd.releases import parse_version
+from etcdops.etcd_files.verify import SnapshotInfo
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts
 from etcdops.output import format_size
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.runs.run import Run
-from etcdops.snapshot.verify import SnapshotInfo
 from etcdops.ssh import Host
 
 GIB = 1 << 30

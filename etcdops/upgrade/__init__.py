@@ -1,2 +1,1 @@
-"""Change the etcd version or the TLS mode of a running cluster, one member after the
-other."""
+"""Change the etcd version of a running cluster, one member after the other."""

@@ -20,8 +20,8 @@ from etcdops.cluster.rolling_restart import (
     restart_and_wait,
     restart_member,
 )
-from etcdops.cluster.start_stop_restart import require_running
 from etcdops.config.settings import Config
+from etcdops.deploy.start_stop_restart import require_running
 from etcdops.errors import HostError, Refused
 from etcdops.etcd import quorum_and_leader
 from etcdops.etcd.cluster_health import check_health

@@ -13,9 +13,9 @@ from pydantic import TypeAdapter, ValidationError
 from etcdops import paths
 from etcdops.cluster import compare_data, health_gate, without_hosts
 from etcdops.cluster.canary import running_canary
-from etcdops.cluster.start_stop_restart import require_running
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
+from etcdops.deploy.start_stop_restart import require_running
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
 from etcdops.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path

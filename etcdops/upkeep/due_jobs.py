@@ -22,16 +22,14 @@ from etcdops.backup.prune import expired, prune, reasons_to_keep
 from etcdops.backup.stores.encrypted import IDENTITY
 from etcdops.backup.verify import verify
 from etcdops.clients import certificate
-from etcdops.cluster import deploy
 from etcdops.config.settings import KeepSection
+from etcdops.deploy import deploy
+from etcdops.doctor import checkup
+from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.rules.rule import first
 from etcdops.errors import Refused, Unhealthy
 from etcdops.etcd.quorum_and_leader import cluster_id_of, is_corrupt
 from etcdops.etcd.quota_and_defrag import NEARLY_FULL, too_full
-from etcdops.health import checkup
-from etcdops.health.checkup import Checkup
-from etcdops.health.defrag import databases, defrag
-from etcdops.health.doctor_rules.rule import first
-from etcdops.health.space import STILL_FULL, space
 from etcdops.hosts import desired
 from etcdops.hosts.resources import diff
 from etcdops.monitoring.prometheus_files import expires_soon, write_monitoring
@@ -40,6 +38,8 @@ from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
 from etcdops.restore import set_aside
 from etcdops.runs.run import Run
+from etcdops.space.defrag import databases, defrag
+from etcdops.space.space import STILL_FULL, space
 
 # until space is made again, if the keys themselves fill the quota
 DAY = timedelta(days=1)

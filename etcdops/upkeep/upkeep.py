@@ -23,10 +23,10 @@ from etcdops.errors import (
     exit_code,
 )
 from etcdops.etcd.cluster_health import check_health
-from etcdops.health.status import backup_line
 from etcdops.output import error_lines
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
+from etcdops.status.status import backup_line
 from etcdops.upkeep.due_jobs import JOBS, Job, Look, take_look
 from etcdops.upkeep.notify import notify
 

@@ -226,28 +226,28 @@ def test_a_flag_takes_any_value(line: Line, name: str, word: str) -> None:
 def test_a_lone_dash_is_a_value(line: Line) -> None:
     assert line("put", "/key", "-") == 0
     assert line.calls == [
-        ("etcdops.cluster.key_tasks.put", ["/key", "-", None], {"in_hex": False})
+        ("etcdops.keys.key_tasks.put", ["/key", "-", None], {"in_hex": False})
     ]
 
 
 def test_a_value_may_be_the_name_of_a_task(line: Line) -> None:
     assert line("put", "/key", "reboot") == 0
     assert line.calls == [
-        ("etcdops.cluster.key_tasks.put", ["/key", "reboot", None], {"in_hex": False})
+        ("etcdops.keys.key_tasks.put", ["/key", "reboot", None], {"in_hex": False})
     ]
 
 
 def test_a_bare_argument_may_be_the_name_of_a_task(line: Line) -> None:
     assert line("get", "deploy") == 0
     assert line.calls == [
-        ("etcdops.cluster.key_tasks.get", ["deploy", 0], {"in_hex": False})
+        ("etcdops.keys.key_tasks.get", ["deploy", 0], {"in_hex": False})
     ]
 
 
 def test_flags_of_the_program_may_stand_among_bare_arguments(line: Line) -> None:
     assert line("put", "-f", "a.yaml", "/key", "--json", "value") == 0
     assert line.calls == [
-        ("etcdops.cluster.key_tasks.put", ["/key", "value", None], {"in_hex": False})
+        ("etcdops.keys.key_tasks.put", ["/key", "value", None], {"in_hex": False})
     ]
 
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from etcdops.snapshot.read_keys import read_changes
+from etcdops.etcd_files.read_keys import read_changes
 from tests.hosts import Project
 from tests.lab.writer import Client, b64, context, post
 

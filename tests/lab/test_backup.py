@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.backup.manifest import Manifest, by_age
-from etcdops.snapshot.verify import verify_snapshot
+from etcdops.etcd_files.verify import verify_snapshot
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab import kept
 from tests.lab.conftest import NewProject

@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from etcdops.health.check_hosts import CHECK
+from etcdops.doctor.check_hosts import CHECK
 from etcdops.pki.ca import CA
 from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab.conftest import NewProject

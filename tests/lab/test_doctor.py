@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.backup.manifest import Manifest
-from etcdops.health.doctor import DOCTOR
+from etcdops.doctor.doctor import DOCTOR
 from etcdops.pki.ca import CA, LeafRequest
 from tests.hosts import NAMES, VERSION, Done, Hosts, Project
 from tests.lab.conftest import NewProject

@@ -11,7 +11,7 @@ from zipfile import ZipFile
 
 import pytest
 
-from etcdops.health.dev_packages import LOCKED, UV
+from etcdops.doctor.dev_packages import LOCKED, UV
 from etcdops.paths import ROOT
 from tests.hosts import Hosts
 from tests.lab.conftest import NewProject
@@ -83,7 +83,7 @@ def environment(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Path:
 EVERY_MODULE = """
 import importlib, pkgutil, etcdops
 for module in pkgutil.walk_packages(etcdops.__path__, "etcdops."):
-    if not module.name.startswith("etcdops.health.verify."):
+    if not module.name.startswith("etcdops.doctor.verify."):
         importlib.import_module(module.name)
 """
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.backup.manifest import Manifest
-from etcdops.snapshot import wal
+from etcdops.etcd_files import wal
 from tests.hosts import (
     BARE,
     LISTING,

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from etcdops.backup.manifest import Manifest
-from etcdops.snapshot.verify import verify_snapshot
+from etcdops.etcd_files.verify import verify_snapshot
 from tests.hosts import NAMES, VERSION, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.test_deploy import settled

@@ -13,10 +13,10 @@ from typing import Any
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.config.settings import Config
+from etcdops.doctor.checkup import HostCheckup
 from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.why_down import ServiceFacts
-from etcdops.health.checkup import HostCheckup
 from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
 
 NAMES = ("etcd01", "etcd02", "etcd03")

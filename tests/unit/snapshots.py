@@ -14,7 +14,7 @@ from typing import Any
 
 from etcdops.backup.manifest import Manifest
 from etcdops.config.settings import Config
-from etcdops.snapshot.verify import RecordedMember
+from etcdops.etcd_files.verify import RecordedMember
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "snapshots"
 NAMES = sorted(path.name.removesuffix(".db.gz") for path in GOLDEN.glob("*.db.gz"))

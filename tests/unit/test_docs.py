@@ -28,10 +28,10 @@ from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 from etcdops.etcd import releases
-from etcdops.health.health import health
-from etcdops.health.members import members
-from etcdops.health.status import status
 from etcdops.ssh import Clock
+from etcdops.status.health import health
+from etcdops.status.members import members
+from etcdops.status.status import status
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering
 

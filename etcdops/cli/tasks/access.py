@@ -48,7 +48,7 @@ def enable_tls(run: Run, close_http: bool = False) -> None:
     Members restart one at a time. If a run was killed, run the same command again.
     To go back, run inv disable-tls --close-https.
     """
-    from etcdops.upgrade.switch_tls import enable_tls
+    from etcdops.certificates.switch_tls import enable_tls
 
     enable_tls(run, close_http=close_http)
 
@@ -73,6 +73,6 @@ def disable_tls(run: Run, close_https: bool = False) -> None:
 
     Members restart one at a time. The certificates stay on the hosts.
     """
-    from etcdops.upgrade.switch_tls import disable_tls
+    from etcdops.certificates.switch_tls import disable_tls
 
     disable_tls(run, close_https=close_https)

@@ -46,7 +46,7 @@ def rotate_certs(run: Run) -> None:
     every member that the new ones are in use. If a run was killed, run the same
     command again.
     """
-    from etcdops.cluster.rotate_certs import rotate_certs
+    from etcdops.certificates.rotate_certs import rotate_certs
 
     rotate_certs(run)
 
@@ -63,7 +63,7 @@ def rotate_ca(run: Run) -> None:
     clients without a new CA or certificate. If a run was killed, run the same
     command again; inv status shows the stage that it has reached.
     """
-    from etcdops.cluster.rotate_ca import rotate_ca
+    from etcdops.certificates.rotate_ca import rotate_ca
 
     rotate_ca(run)
 
@@ -75,6 +75,6 @@ def certs(run: Run, days: int = 0) -> None:
     Those in pki.dir: of the CAs, the members, the applications and yours. inv doctor
     also looks at those on the hosts.
     """
-    from etcdops.health.certs import certs
+    from etcdops.certificates.certs import certs
 
     certs(run, days)

@@ -58,7 +58,7 @@ def install(run: Run) -> None:
     Starts and restarts nothing: a running member keeps its release until it is
     restarted.
     """
-    from etcdops.cluster import deploy
+    from etcdops.deploy import deploy
     from etcdops.hosts import desired
 
     deploy.change_files(run, desired.install)
@@ -72,7 +72,7 @@ def distribute(run: Run) -> None:
     or expired certificates are made first. Running members use the new ones at
     once, without a restart.
     """
-    from etcdops.cluster import deploy
+    from etcdops.deploy import deploy
     from etcdops.hosts import desired
 
     deploy.change_files(run, desired.distribute)
@@ -84,7 +84,7 @@ def configure(run: Run) -> None:
 
     A running member keeps its old configuration until it is restarted.
     """
-    from etcdops.cluster import deploy
+    from etcdops.deploy import deploy
     from etcdops.hosts import desired
 
     deploy.change_files(run, desired.configure)
@@ -100,7 +100,7 @@ def start(run: Run, member: str = "") -> None:
 
     Starts all members that do not run, then waits until the cluster is healthy.
     """
-    from etcdops.cluster.start_stop_restart import start
+    from etcdops.deploy.start_stop_restart import start
 
     start(run, run.config.chosen(member))
 
@@ -119,7 +119,7 @@ def stop(run: Run, member: str = "") -> None:
     Without a name, the cluster is down then. One member is stopped only if the others
     have a quorum without it.
     """
-    from etcdops.cluster.start_stop_restart import stop
+    from etcdops.deploy.start_stop_restart import stop
 
     stop(run, run.config.chosen(member))
 
@@ -138,7 +138,7 @@ def restart(run: Run, member: str = "") -> None:
     A member is restarted only if the others have a quorum without it. Before the
     leader is restarted, another member becomes the leader.
     """
-    from etcdops.cluster.start_stop_restart import restart
+    from etcdops.deploy.start_stop_restart import restart
 
     restart(run, member)
 
@@ -164,7 +164,7 @@ def reboot(
     The next host follows only when the whole cluster is healthy again, so clients go
     on writing. If a run was killed, run the same command again: it continues.
     """
-    from etcdops.cluster.reboot import reboot
+    from etcdops.deploy.reboot import reboot
 
     reboot(run, member, if_needed=if_needed, before=before)
 
@@ -189,11 +189,11 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
     Changes only what differs from config.yaml, so you can repeat it at any time.
     Members that need a restart are restarted one at a time, the leader last.
     """
-    from etcdops.cluster.deploy import deploy
+    from etcdops.deploy.deploy import deploy
 
     run.ui.details = details
     if from_kubeadm:
-        from etcdops.cluster.leave_kubeadm import leave_kubeadm
+        from etcdops.adopt.leave_kubeadm import leave_kubeadm
 
         leave_kubeadm(run)
     elif deploy(run):
@@ -225,6 +225,6 @@ def adopt(run: Run, hosts: str = "", name: str = "") -> None:
     nothing and changes no settings: the first deploy does that, one member at a
     time. Says what that deploy will change.
     """
-    from etcdops.cluster.adopt.adopt import adopt
+    from etcdops.adopt.adopt import adopt
 
     adopt(run, hosts, name)

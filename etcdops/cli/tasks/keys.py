@@ -26,7 +26,7 @@ def keys(
     hex: bool = False,
 ) -> None:
     """List the names of keys."""
-    from etcdops.cluster.key_tasks import count_keys, keys
+    from etcdops.keys.key_tasks import count_keys, keys
 
     if count:
         count_keys(run, prefix, in_hex=hex)
@@ -54,11 +54,11 @@ def get(
 ) -> None:
     """Print the value of a key: inv get /school/class/name."""
     if at is not None:
-        from etcdops.restore.past_keys import get_at
+        from etcdops.past.past_keys import get_at
 
         get_at(run, key, at, revision, prefix=prefix, in_hex=hex)
         return
-    from etcdops.cluster import key_tasks
+    from etcdops.keys import key_tasks
 
     get = key_tasks.get_all if prefix else key_tasks.get
     get(run, key, revision, in_hex=hex)
@@ -82,7 +82,7 @@ def put(
     ttl: str | None = None,
 ) -> None:
     """Write a key: inv put /school/class/name helios."""
-    from etcdops.cluster.key_tasks import put
+    from etcdops.keys.key_tasks import put
 
     put(run, key, value, ttl, in_hex=hex)
 
@@ -108,7 +108,7 @@ def del_(
     hex: bool = False,
 ) -> None:
     """Delete a key: inv del /school/class/name."""
-    from etcdops.cluster.key_tasks import delete
+    from etcdops.keys.key_tasks import delete
 
     # not flags of the task: it would take the lock of the cluster
     run.dry_run = dry_run
@@ -122,7 +122,7 @@ def watch(run: Run, prefix: str = "") -> None:
 
     Until Ctrl-C. Prints what etcdctl does: PUT or DELETE, the key, the value.
     """
-    from etcdops.cluster.etcdctl_task import watch
+    from etcdops.keys.etcdctl_task import watch
 
     end(watch(run, prefix))
 
@@ -134,6 +134,6 @@ def etcdctl(run: Run) -> None:
     Runs it on the first host that answers, with the endpoints of all members and
     the certificates. The output and the exit code are those of etcdctl.
     """
-    from etcdops.cluster.etcdctl_task import etcdctl
+    from etcdops.keys.etcdctl_task import etcdctl
 
     end(etcdctl(run))

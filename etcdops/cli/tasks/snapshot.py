@@ -66,7 +66,7 @@ def changes(
     if snapshot and not prefix and _is_key_prefix(snapshot):
         prefix = snapshot
         snapshot = None
-    from etcdops.backup.changes import changes
+    from etcdops.past.changes import changes
 
     changes(run, snapshot, prefix, since, in_hex=hex)
 

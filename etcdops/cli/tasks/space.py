@@ -20,7 +20,7 @@ def defrag(run: Run, member: str = "", force: bool = False) -> None:
     the quota is nearly full. The leader comes last, after another member has taken
     the lead.
     """
-    from etcdops.health.defrag import defrag
+    from etcdops.space.defrag import defrag
 
     defrag(run, run.config.name_of(member), force=force)
 
@@ -35,7 +35,7 @@ def compact(run: Run, keep: int = 1000) -> None:
     A watcher that is further behind has to read everything again. The database
     files do not get smaller: run inv defrag for that.
     """
-    from etcdops.health.compact import compact
+    from etcdops.space.compact import compact
 
     compact(run, keep)
 
@@ -49,6 +49,6 @@ def space(run: Run) -> None:
     member, without a question. If there is enough space then, it ends the alarm and
     tests that every member accepts writes.
     """
-    from etcdops.health.space import space
+    from etcdops.space.space import space
 
     space(run)

@@ -20,8 +20,8 @@ from etcdops.cluster import compare_data
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import OpsError
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.runs.run import Run
-from etcdops.snapshot.verify import verify_snapshot
 from tests.unit import build, snapshots
 from tests.unit.fleet import Answering
 

@@ -10,7 +10,7 @@ import pytest
 
 from etcdops.backup.manifest import FILE_NAME, Manifest, manifest_path
 from etcdops.errors import OpsError
-from etcdops.snapshot.verify import verify_snapshot
+from etcdops.etcd_files.verify import verify_snapshot
 from tests.unit import snapshots
 from tests.unit.snapshots import manifest, put
 

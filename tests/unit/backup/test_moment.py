@@ -17,8 +17,8 @@ from etcdops.backup.moment import (
     recorded_by_members,
     time_of,
 )
-from etcdops.backup.typed_times import parse
 from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.runs.typed_times import parse
 from tests.unit.snapshots import manifest
 
 NOW = datetime(2026, 12, 20, 13, 45, tzinfo=UTC)  # 14:45 in Berlin

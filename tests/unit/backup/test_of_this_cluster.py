@@ -8,7 +8,7 @@ import pytest
 
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.of_this_cluster import of_one_cluster
-from etcdops.snapshot.verify import RecordedMember
+from etcdops.etcd_files.verify import RecordedMember
 from tests.unit.snapshots import NOW, manifest
 
 HERE, THERE, ELSEWHERE = "192.0.2.1", "198.51.100.1", "2001:db8::1"

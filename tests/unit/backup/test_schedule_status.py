@@ -17,7 +17,7 @@ from etcdops.backup import schedule_status
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import Unreachable
 from etcdops.etcd.etcdctl_output import View
-from etcdops.health.status import backup_line
+from etcdops.status.status import backup_line
 from tests.unit.backup.test_backup_script import EVERY_S, Member
 
 NOW = 1_800_000_000

@@ -10,8 +10,8 @@ import pytest
 
 from etcdops.backup.sizes import Usage, sizes, usage
 from etcdops.errors import OpsError
+from etcdops.etcd_files.read_keys import count_keys
 from etcdops.runs.run import Run
-from etcdops.snapshot.read_keys import count_keys
 from tests.unit import snapshots
 
 

@@ -21,8 +21,8 @@ from etcdops.backup.stores.folder import FolderStore
 from etcdops.backup.verify import verify
 from etcdops.backup.workspace import workspace
 from etcdops.errors import OpsError, UsageError
+from etcdops.etcd_files.verify import RecordedMember, verify_snapshot
 from etcdops.runs.run import Run
-from etcdops.snapshot.verify import RecordedMember, verify_snapshot
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
 from tests.unit.snapshots import manifest, put

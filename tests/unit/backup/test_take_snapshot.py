@@ -277,7 +277,7 @@ def test_damaged_member_is_a_host_error_and_unreadable_file_is_not(
     def fails(*_: object) -> bytes:
         raise OSError(5, "Input/output error")
 
-    monkeypatch.setattr("etcdops.snapshot.bbolt.os.pread", fails)
+    monkeypatch.setattr("etcdops.etcd_files.bbolt.os.pread", fails)
     with pytest.raises(OpsError, match="cannot be read: Input/output error") as caught:
         sent(tmp_path / "unreadable", whole)
     assert not isinstance(caught.value, HostError)

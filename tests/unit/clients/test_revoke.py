@@ -15,8 +15,9 @@ import pytest
 from etcdops.clients import certificate, revoke, users_and_roles
 from etcdops.clients.application import Application
 from etcdops.clients.users_and_roles import Access
-from etcdops.cluster import deploy, port_checks
-from etcdops.cluster.deploy import Plan
+from etcdops.cluster import port_checks
+from etcdops.deploy import deploy
+from etcdops.deploy.deploy import Plan
 from etcdops.errors import Refused, UsageError
 from etcdops.hosts import revision_times
 from etcdops.hosts.resources import Change, File, Reloaded, Resource

@@ -4,8 +4,8 @@ import pytest
 
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.why_down import ServiceFacts, find_cause
-from etcdops.health import status
 from etcdops.hosts.facts import parse_answers
+from etcdops.status import status
 from tests.unit.build import view
 
 

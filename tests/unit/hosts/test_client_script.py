@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
-from etcdops.cluster.cluster_etcdctl import CAN_COMMIT
+from etcdops.keys.cluster_etcdctl import CAN_COMMIT
 
 GROUPS = "/sys/fs/cgroup/system.slice"
 OF_SYSTEMD = "4711"

@@ -16,12 +16,13 @@ from etcdops.backup import find
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.errors import HostError, HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.etcd.restore_state import RestoreState
+from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts.facts import HostFacts, PathFact
-from etcdops.restore import find_moment, restore, swap_data
+from etcdops.past import find_moment
+from etcdops.restore import restore, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
-from etcdops.snapshot.verify import verify_snapshot
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, serving, status, three, view, with_restores
 from tests.unit.fleet import FakeFleet

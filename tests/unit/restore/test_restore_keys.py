@@ -14,8 +14,11 @@ from hypothesis import strategies as st
 from etcdops.backup.find import Snapshot
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd.key_format import KeyValue, unchanged_since
-from etcdops.restore import find_moment, past_keys, restore_keys
-from etcdops.restore.past_keys import newest, read_document
+from etcdops.etcd_files.read_keys import count_keys, read_changes
+from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.past import find_moment, past_keys
+from etcdops.past.past_keys import newest, read_document
+from etcdops.restore import restore_keys
 from etcdops.restore.restore_keys import (
     BATCH,
     BATCH_SIZE,
@@ -23,8 +26,6 @@ from etcdops.restore.restore_keys import (
     compare,
 )
 from etcdops.runs.run import Run
-from etcdops.snapshot.read_keys import count_keys, read_changes
-from etcdops.snapshot.verify import verify_snapshot
 from tests.unit import snapshots
 from tests.unit.build import view
 from tests.unit.fleet import Answering, Fleet, ended, run_of

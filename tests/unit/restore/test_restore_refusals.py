@@ -10,9 +10,9 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from etcdops.backup.manifest import Manifest
+from etcdops.etcd_files.verify import SnapshotInfo, verify_snapshot
 from etcdops.restore import restore_refusals
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.snapshot.verify import SnapshotInfo, verify_snapshot
 from tests.unit import build, snapshots
 from tests.unit.build import NAMES, cut_short, three
 from tests.unit.members.test_join import run_of

@@ -13,13 +13,13 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import FellBehind, Reached
-from etcdops.cluster.rotate_ca import CaRotation
+from etcdops.certificates.rotate_ca import CaRotation
+from etcdops.doctor.checkup import Checkup
 from etcdops.errors import OpsError, Unhealthy
-from etcdops.health.checkup import Checkup
-from etcdops.health.space import STILL_FULL
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction
 from etcdops.runs.upkeep_record import LastRun
+from etcdops.space.space import STILL_FULL
 from etcdops.upkeep import due_jobs
 from etcdops.upkeep.due_jobs import JOBS, Look
 from tests.unit.build import NAMES, config, examined, serving, status, view

@@ -1,1 +1,0 @@
-"""Take over a running cluster that somebody has built by hand."""

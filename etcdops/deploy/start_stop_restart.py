@@ -1,0 +1,260 @@
+"""start, stop and restart: etcd's service on every member."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from etcdops.cluster import compare_data, health_gate, without_hosts
+from etcdops.cluster.canary import running_canary
+from etcdops.cluster.rolling_restart import require_third_member, restart_all
+from etcdops.cluster.start_order import (
+    FIRST_ANSWER,
+    restart_hanging,
+    start_members,
+)
+from etcdops.deploy.deploy import (
+    change_hosts,
+    check_cluster,
+    decide,
+    plan_only,
+    report,
+    start_stopped_members,
+    warn_of_drop_ins,
+)
+from etcdops.errors import HostsFailed, Refused, Unhealthy
+from etcdops.etcd.cluster_health import check_health
+from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.quorum_and_leader import Views, leader_last, quorum
+from etcdops.etcd.why_unhealthy import hanging_members
+from etcdops.hosts import apply, desired, refusals
+from etcdops.hosts.facts import Facts, gather, views_of
+from etcdops.output import count
+from etcdops.runs.run import Run
+from etcdops.runs.steps import Step, carry_out, within
+
+RESTART = "systemctl restart etcd"
+
+
+def start(run: Run, members: Collection[str] = ()) -> None:
+    """Start the members that are down, and wait until the cluster is healthy; with
+    ``members``, only these."""
+    if members:
+        if not start_others(run, (), members) and not run.dry_run:
+            run.ui.result(f"nothing to do: etcd runs on {', '.join(members)}")
+        return
+    began = time.monotonic()
+    run.announce_look()
+    try:
+        facts = run.fleet.all(gather)
+        _require_data(facts)
+    except HostsFailed as error:
+        start_others(run, {failure.host for failure in error.reasons})
+        raise
+    if any(fact.adopted for fact in facts.values()):
+        # Adopted members start with their old setup, as they did before.
+        start_others(run, ())
+        if not run.dry_run:
+            health_gate.wait_healthy(run)
+            run.ui.result(
+                f"{count(len(run.names), 'member')} healthy, with their old setup; inv"
+                " deploy replaces it"
+            )
+        return
+    refusals.refuse(refusals.for_deploy(run.config, facts))
+    plan = decide(run, facts, desired.start)
+    refusals.refuse_hosts(
+        facts, lambda fact: refusals.host.nothing_to_start(run.config, fact)
+    )
+    if not plan.start and any(fact.view.hangs for fact in facts.values()):
+        # without a quorum none is restarted, so it would be of no use to wait
+        raise Unhealthy(str(check_health(run.config.names, views_of(facts))))
+    if plan_only(run, plan):
+        return
+    change_hosts(run, plan)
+    start_stopped_members(run, plan)
+    check_cluster(run, plan, keep_settings=True)
+    report(run, plan, began, is_checked=True)
+
+
+def _require_data(facts: Facts) -> None:
+    """``HostsFailed`` if members have lost their data while others, which have theirs,
+    are down."""
+    lost = [
+        reason
+        for fact in facts.values()
+        for reason in refusals.data.data_is_gone(fact, facts)
+    ]
+    hosts = {reason.host for reason in lost}
+    if lost and any(
+        fact.has_data and not fact.is_running and fact.name not in hosts
+        for fact in facts.values()
+    ):
+        raise HostsFailed(lost)
+
+
+def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) -> bool:
+    """Start the members on all hosts but those that are ``away``, or only the
+    ``chosen`` ones, as a reboot of their hosts would.
+
+    Only members that have been in the cluster before: a first start needs all hosts.
+    One that hangs is restarted. Returns whether there was any of these.
+    """
+    facts = run.fleet.all(gather, [name for name in run.names if name not in away])
+    refusals.refuse_other_members(run.config, facts)
+    refusals.refuse_hosts(facts, refusals.host.interrupted_restore)
+    members = {name: fact for name, fact in facts.items() if fact.may_serve}
+    wanted = [name for name in members if name in (chosen or members)]
+    stopped = [name for name in wanted if not facts[name].is_running]
+    hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
+    has_quorum = len(members) >= quorum(len(run.names))
+    start = partial(_start_stopped, run, stopped, has_quorum=has_quorum)
+    steps = [
+        Step.on(stopped, "systemctl start etcd", start),
+        Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
+    ]
+    started = ", ".join([*stopped, *hanging])
+    if carry_out(run, steps) is not None and started:
+        run.ui.result(f"etcd runs on {started}")
+    return bool(started)
+
+
+def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
+    run.ui.step(f"Start {', '.join(names)}")
+    if has_quorum:
+        start_members(run, dict.fromkeys(names, "start"), names)
+    else:  # none would become ready
+        run.fleet.all(
+            lambda host: apply.control_etcd(host, "begin", seconds=FIRST_ANSWER), names
+        )
+
+
+def stop(run: Run, members: Sequence[str] = ()) -> None:
+    """Stop these members, for example for work on their hosts, while the others go on;
+    without ``members``, all. The data stays where it is."""
+    if not members:
+        run.confirm(
+            f"This stops etcd on {', '.join(run.names)}: cluster"
+            f" {run.config.cluster.name} is down until inv start"
+        )
+    facts = run.fleet.all(gather)
+    _require_deployed(run, facts)
+    if members:
+        _require_quorum_without(run, members, facts)
+    names = members or [
+        name for name, fact in facts.items() if fact.unit.fragment or fact.is_running
+    ]
+    step = Step.on(names, "systemctl stop etcd", lambda: _stop(run, names, facts))
+    if carry_out(run, [step]) is None:
+        return
+    done = f"{', '.join(names)} stopped, and the others serve" if members else "stopped"
+    run.ui.result(f"{done}; inv start starts it again")
+
+
+def _stop(run: Run, names: Sequence[str], facts: Facts) -> None:
+    run.ui.step(f"Stop {', '.join(names)}")
+    # A leader that stops first hands over to another member, and waits 7 s if that one
+    # is stopping too. Once it is alone it does not try.
+    for leads in (False, True):
+        run.fleet.all(
+            lambda host: apply.control_etcd(host, "stop", seconds=run.timeout),
+            [name for name in names if facts[name].view.is_leader == leads],
+        )
+
+
+def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> None:
+    """``Refused`` if clients could not write without these members."""
+    if len(run.names) - len(members) < quorum(len(run.names)):
+        raise Refused(
+            f"without {', '.join(members)}, the cluster has no quorum",
+            hint="inv stop stops the whole cluster",
+        )
+    views = views_of(facts).map(View.without_nospace)
+    _require_healthy(run, views.without(members), "stopped")
+
+
+def _require_healthy(run: Run, views: Views, done: str) -> None:
+    """``Refused``, because nothing can be ``done`` while something else is wrong."""
+    health = check_health(run.config.names, views)
+    if not health:
+        hint = health.hint("inv start", "then run the same command again")
+        raise Refused(f"nothing was {done}: {health}", hint=hint)
+
+
+def restart(run: Run, members: str = "") -> None:
+    """Restart the members one at a time, the leader last; the whole cluster must be
+    healthy before and after each.
+
+    ``members``: only these, with commas between them, each by its name or address.
+    """
+    chosen = run.config.chosen(members)
+    facts = run.fleet.try_all(gather)
+    without_hosts.require_others(run, facts, restarts=True)
+    _require_deployed(run, facts)
+    without_hosts.refuse_if_unsafe(run, facts, restart=facts)
+    refusals.refuse(refusals.data.members_in_different_clusters(facts))
+    # The hint is to replace a member, which needs a quorum.
+    if any(fact.view.has_quorum for fact in facts.values()):
+        refusals.refuse_hosts(
+            facts, lambda fact: refusals.data.data_is_gone(fact, facts)
+        )
+    views = views_of(facts).map(View.without_nospace)
+    names = chosen or run.names
+    hanging = [name for name in hanging_members(views) if name in names]
+    # a member that hangs is restarted first
+    _require_healthy(run, views.without(hanging), "restarted")
+    serving = [name for name in names if name in views and name not in hanging]
+    others = leader_last(serving, views)
+    require_third_member(run, views, others)
+    rolling = [
+        Step.on(
+            others, RESTART, lambda: restart_all(run, dict.fromkeys(others, ""), {})
+        ),
+        Step([], lambda: compare_data.check_same(run, health_gate.wait_healthy(run))),
+    ]
+    steps = [
+        Step([], lambda: warn_of_drop_ins(run, facts)),
+        Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
+        within(running_canary(run), rolling),
+    ]
+    seconds = carry_out(run, steps, restarts=True)
+    if seconds is None:
+        return
+    order = [*hanging, *others]
+    run.emit(
+        {
+            "restarted": order,
+            "seconds": round(seconds, 1),
+            "canary": run.canary_report,
+        },
+        f"{count(len(order), 'member')} restarted and healthy in {seconds:.1f} s",
+    )
+    without_hosts.remind(run)
+
+
+def _require_deployed(run: Run, facts: Facts) -> None:
+    """``Refused`` if nothing is deployed, or if a host has a member of another
+    cluster."""
+    if not any(fact.unit.fragment for fact in facts.values()):
+        raise Refused(
+            "nothing is deployed here", host=", ".join(run.names), hint="inv deploy"
+        )
+    refusals.refuse_other_members(run.config, facts)
+
+
+def require_running(run: Run, facts: Facts, version: str) -> None:
+    """``Unhealthy`` if a killed upgrade has left a member down with ``version``.
+
+    config.yaml does not have that version yet, so `inv start` would refuse it.
+    """
+    down = [name for name, fact in facts.items() if not fact.is_running]
+    if down:
+        raise Unhealthy(
+            f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} down, with etcd"
+            f" {version} installed",
+            hint=(
+                "on that host: systemctl start etcd; if it fails: journalctl -u etcd"
+                f" -e; then {run.command}"
+            ),
+        )

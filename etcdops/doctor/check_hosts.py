@@ -1,0 +1,67 @@
+"""check: whether hosts are fit for etcd, before there is a cluster on them."""
+
+from __future__ import annotations
+
+from statistics import median_high
+
+from etcdops import paths
+from etcdops.config.settings import Member
+from etcdops.doctor import checkup
+from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.findings_table import Row, milliseconds, named, report
+from etcdops.doctor.rules import (
+    certificates,
+    disk_space,
+    hosts,
+    latency,
+    network,
+    releases,
+)
+from etcdops.runs.run import Run
+
+# In the order in which they are shown: first what the others depend on.
+HOSTS = named(
+    hosts.hosts,
+    hosts.machine,
+    hosts.names,
+    hosts.clock,
+    disk_space.room,
+    network.reach,
+    hosts.data,
+)
+CHECK = {
+    **HOSTS,
+    "disk": latency.disk_before_deploy,
+    **named(hosts.account, releases.release, certificates.pki),
+}
+
+
+def check(run: Run) -> None:
+    """Check the hosts before there is a cluster; ``Unhealthy`` when something needs
+    care."""
+    cluster = checkup.with_release_errors(run, checkup.collect(run, "disk-latency"))
+    report(run, CHECK, cluster, _host_row)
+
+
+def _host_row(member: Member, cluster: Checkup) -> Row:
+    host = cluster.hosts.get(member.name)
+    row = {
+        "member": member.name,
+        "address": member.address,
+        "reached": host is not None,
+    }
+    if host is None:
+        return row
+    row |= {
+        "machine": host.machine,
+        "systemd": host.systemd,
+        "clock_ms": round(1000 * host.clock[1]),
+        "disk_free": host.free_space.get(paths.DATA_DIR, 0),
+        "reach": [
+            {"member": name, "port": port, "state": connection.state}
+            for (name, port), connection in host.connections.items()
+        ],
+    }
+    if host.write_seconds:
+        row["sync_ms"] = milliseconds(median_high(host.write_seconds))
+    return row

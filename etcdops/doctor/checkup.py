@@ -1,0 +1,418 @@
+"""What doctor and check look at: the hosts with what their etcd serves, pki.dir and the
+backup store.
+
+One script answers most of it for a host. Then each port of etcd is tried through the
+same SSH connection: etcd may serve another certificate than the one on the disk, and
+not every host has a program that speaks HTTP or TLS.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from operator import attrgetter
+
+from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.backup import last_backup, missing_writes
+from etcdops.backup.latest import is_ahead
+from etcdops.backup.manifest import Manifest
+from etcdops.backup.missing_writes import MissingWrites
+from etcdops.backup.of_this_cluster import of_our_name
+from etcdops.backup.stores.choose import open_store
+from etcdops.certificates.rotate_ca import CaRotation, find_missing
+from etcdops.clients import certificate
+from etcdops.cluster import certificates, host_changes
+from etcdops.config.settings import Config, Member
+from etcdops.config.types import HostPort
+from etcdops.doctor.etcd_metrics import Metrics, parse_metrics
+from etcdops.errors import HostError, OpsError
+from etcdops.etcd.credentials import Denied
+from etcdops.etcd.etcdctl_output import EndpointStatus, View
+from etcdops.etcd.quorum_and_leader import statuses_of
+from etcdops.etcd.releases import architecture
+from etcdops.hosts import refusals, script_report, tls_stage
+from etcdops.hosts.desired import DesiredHost
+from etcdops.hosts.facts import HostFacts, query
+from etcdops.hosts.release_archives import ReleaseArchives
+from etcdops.hosts.tls_stage import HTTPS
+from etcdops.pki import ca_rollover, revocation
+from etcdops.pki.folder import MEMBERS
+from etcdops.pki.handshake import (
+    Served,
+    client_context,
+    describe_error,
+    open_stream,
+    try_connection,
+)
+from etcdops.pki.keystore import FileAction
+from etcdops.runs.run import Run
+from etcdops.runs.upkeep_record import LastRun
+from etcdops.ssh import Host
+from etcdops.status import slow_requests
+
+# seconds; a firewall drops packets to a port that does not answer in this time
+CONNECT_TIMEOUT = 2
+LARGEST = 16 << 20  # bytes of metrics
+# What bash says if there is no connection. Anything else is in the way of it.
+STATES = {
+    "Connection refused": "refused",
+    # the rule "machine" reports these names
+    "Name or service not known": "unseen",
+    "Temporary failure in name resolution": "unseen",
+    "No address associated with hostname": "unseen",
+    "No such file or directory": "unseen",  # this bash has no /dev/tcp
+}
+
+
+@dataclass(frozen=True)
+class Connection:
+    """The result of a connection attempt, with the system's own error message.
+
+    ``state``: ``open``, ``refused`` (no process listens, and no firewall is in the
+    way), ``blocked``, ``lossy`` (large packets get lost), or ``unseen`` (the host has
+    no program to try it with). ``seconds``: how long it took to connect and to get an
+    answer, None if that is unknown.
+    """
+
+    state: str
+    why: str = ""
+    seconds: float | None = None
+
+
+@dataclass(frozen=True)
+class HostCheckup(HostFacts):
+    """The facts of a host, with what else doctor and check want to know."""
+
+    hostname: str = ""
+    account: str = ""  # of etcd, as in /etc/passwd
+    has_kubeadm: bool = False
+    filesystem: str = ""
+    restarts: int = 0
+    # on the ports, by the path that each should come from
+    served: Mapping[str, Served] = field(default_factory=dict)
+    metrics: Metrics | None = None
+    metrics_error: str = ""
+    denied: Denied | None = None  # why etcd does not let us in
+    # to members' names and ports
+    connections: Mapping[tuple[str, int], Connection] = field(default_factory=dict)
+    # from which address it connects to these
+    sources: Mapping[tuple[str, int], str] = field(default_factory=dict)
+    slow: slow_requests.SlowRequests = field(default_factory=Counter)
+    # how long each test write took to be on the disk
+    write_seconds: tuple[float, ...] = ()
+
+
+def examine(host: Host, config: Config, scripts: Sequence[str]) -> HostCheckup:
+    """Ask the host of a member; ``scripts``: disk-latency or schedule-status, in
+    addition."""
+    member = config.member(host.name)
+    text, facts = query(
+        host,
+        config.backup.schedule.dir,
+        also=("checkup", *scripts),
+        head=_targets(config, member),
+    )
+    state = replace(
+        parse(text, facts), denied=host.credentials.denial(facts.view.error)
+    )
+    if not facts.is_running:
+        return state
+    figures, error = _read_metrics(host, facts, time.time() + facts.clock[1])
+    return replace(
+        state,
+        metrics=figures,
+        metrics_error=error,
+        served=_served(host, config, member, facts),
+    )
+
+
+def parse(text: str, facts: HostFacts) -> HostCheckup:
+    """Read the answer of files/checkup.sh and files/disk-latency.sh."""
+    rows = script_report.rows(text)
+    single = script_report.values(text)
+
+    def by_target(kind: str) -> dict[tuple[str, int], list[str]]:
+        """What was reported of each member and port."""
+        return {
+            (name, int(port)): rest
+            for name, port, *rest in script_report.of_kind(rows, kind)
+        }
+
+    exchanges = by_target("exchange")
+    return HostCheckup(
+        **vars(facts),
+        hostname=single.get("hostname", ""),
+        account=single.get("account", ""),
+        has_kubeadm="kubeadm" in single,
+        filesystem=single.get("filesystem", ""),
+        restarts=int(single.get("restarts") or 0),
+        connections={
+            target: _connection(int(code), output, *exchanges.get(target, ()))
+            for target, (code, output) in by_target("reach").items()
+        },
+        sources={
+            target: source for target, [source] in by_target("route").items() if source
+        },
+        slow=slow_requests.parse(text),
+        write_seconds=tuple(
+            float(seconds) for (seconds,) in script_report.of_kind(rows, "sync")
+        ),
+    )
+
+
+def _targets(config: Config, member: Member) -> str:
+    """The ports that the host tries to reach.
+
+    Names and addresses are safe in a shell: ``config`` has checked them.
+    """
+    lines = "\n".join(
+        f"{other.name} {at.host} {at.port}"
+        for other in config.members
+        for at in (other.for_clients, other.for_peers)
+        if other != member
+    )
+    return f"PATIENCE={CONNECT_TIMEOUT} TARGETS='{lines}'"
+
+
+def _connection(exit_code: int, output: str, exchange: str = "") -> Connection:
+    """``exchange``: the microseconds until a small request was answered, and ``lost``
+    if a large one was not."""
+    why = output.rpartition(": ")[2]
+    if exit_code == 0:
+        took, _, lost = exchange.partition(" ")
+        seconds = int(took or 0) / 1e6 or None  # 0: an old bash has no such clock
+        return Connection("lossy" if lost else "open", seconds=seconds)
+    if exit_code == 124:
+        return Connection("blocked", f"no answer within {CONNECT_TIMEOUT} s")
+    return Connection(STATES.get(why, "blocked"), why)
+
+
+def _read_metrics(
+    host: Host, facts: HostFacts, now: float
+) -> tuple[Metrics | None, str]:
+    """The metrics, if etcd serves them without TLS; else why there are none."""
+    urls = facts.running.get("ETCD_LISTEN_METRICS_URLS", "")
+    plain = next((url for url in urls.split(",") if url.startswith("http:")), "")
+    if not plain:
+        return None, "etcd has no listen-metrics-urls with http"
+    try:
+        answer = get_by_http(host, plain, "/metrics")
+    except (HostError, OSError) as error:
+        return None, describe_error(error)
+    status, _, figures = answer.partition("\r\n")
+    if " 200 " not in status:
+        return None, f"{plain}/metrics answers {status or 'nothing'}"
+    return parse_metrics(figures, now), ""
+
+
+def get_by_http(host: Host, url: str, path: str) -> str:
+    """The answer to a GET request without TLS that the host sends, with its head."""
+    at = HostPort.of(url)
+    answer = b""
+    # for the kernel, 0.0.0.0 and :: are loopback here
+    with open_stream(host, at) as stream:
+        stream.sendall(f"GET {path} HTTP/1.0\r\nHost: {at.host}\r\n\r\n".encode())
+        while (chunk := stream.recv(65536)) and len(answer) < LARGEST:
+            answer += chunk
+    return answer.decode(errors="replace")
+
+
+def _served(
+    host: Host, config: Config, member: Member, facts: HostFacts
+) -> dict[str, Served]:
+    """What each port with TLS shows to a client with the operator's, or the member's
+    own, certificate."""
+    folder = config.resolve(config.pki.dir)
+    stage = tls_stage.to_keep(facts, config.cluster.tls)
+    served = {}
+    if HTTPS in stage.clients:
+        context = client_context(folder / "client")
+        served[paths.SERVER] = try_connection(host, member.for_clients, context)
+    if stage.peers == HTTPS:
+        context = client_context(folder / MEMBERS / member.name / "peer")
+        served[paths.PEER] = try_connection(host, member.for_peers, context)
+    return served
+
+
+@dataclass(frozen=True)
+class Checkup:
+    """What is known of the hosts and their cluster.
+
+    Where something could not be read, the error says why.
+    """
+
+    config: Config
+    hosts: Answers[HostCheckup]
+    now: datetime
+    desired: Mapping[str, DesiredHost] = field(default_factory=dict)
+    pki_items: Sequence[FileAction] = ()
+    # by application
+    client_items: Mapping[str, Sequence[FileAction]] = field(default_factory=dict)
+    pki_error: OpsError | None = None  # also why ``desired`` is empty
+    former_members: Sequence[str] = ()  # whose certificates still give access
+    leaf_rotation_began: datetime | None = None
+    ca_rotation: CaRotation | None = None
+    # whether a certificate for clients also counts between members
+    lets_clients_in: bool = False
+    last_upkeep: LastRun | None = None
+    newest_backup: Manifest | None = None
+    store: str = ""
+    stored: Mapping[str, Manifest] = field(default_factory=dict)  # by name
+    store_error: OpsError | None = None
+    why_gone: str = ""  # the last backup that this machine has made
+    missing_writes: MissingWrites | None = None
+    release_errors: Sequence[OpsError] = ()
+
+    @property
+    def answers(self) -> Answers[View]:
+        """What the members say."""
+        return self.hosts.map(lambda host: host.view)
+
+    @property
+    def views(self) -> Answers[View]:
+        """What the members say, without alarms: these have a rule of their own.
+
+        So do the members of an older cluster.
+        """
+        older = refusals.member_list.hosts_of_older_cluster(self.hosts)
+        return self.answers.without(older).map(View.without_alarms)
+
+    @property
+    def statuses(self) -> dict[str, EndpointStatus]:
+        return statuses_of(self.views)
+
+    @property
+    def running(self) -> dict[str, HostCheckup]:
+        return {name: host for name, host in self.hosts.items() if host.is_running}
+
+    @property
+    def metrics(self) -> dict[str, Metrics]:
+        return {name: host.metrics for name, host in self.hosts.items() if host.metrics}
+
+    @property
+    def versions(self) -> dict[str, str]:
+        """The releases that run.
+
+        Nobody knows that of an etcd from elsewhere that does not answer, or of a trial
+        build.
+        """
+        running = {name: host.running_version for name, host in self.running.items()}
+        running |= {name: status.version for name, status in self.statuses.items()}
+        return {
+            name: number
+            for name, number in running.items()
+            if re.fullmatch(r"\d+\.\d+\.\d+", number)
+        }
+
+    @property
+    def is_managed(self) -> bool:
+        """Whether another tool, such as kubeadm, runs the members."""
+        return any(fact.manager for fact in self.hosts.values())
+
+    @property
+    def is_new(self) -> bool:
+        """Whether no reachable host has anything of this cluster yet.
+
+        A foreign etcd does not count.
+        """
+        return bool(self.hosts) and not any(
+            (fact.is_running and not fact.runs_foreign_etcd)
+            or fact.has_data
+            or fact.identity
+            for fact in self.hosts.values()
+        )
+
+
+def collect(run: Run, *scripts: str) -> Checkup:
+    """Ask every host, and compare it with config.yaml and pki.dir; ``scripts`` are run
+    on the hosts in addition."""
+    hosts = run.fleet.try_all(lambda host: examine(host, run.config, scripts))
+    state = Checkup(run.config, hosts, run.now(), last_upkeep=LastRun.read(run.config))
+    try:
+        return _with_pki(run, state)
+    except OpsError as error:
+        return replace(state, pki_error=error)
+
+
+def _with_pki(run: Run, state: Checkup) -> Checkup:
+    """Add what pki.dir has, and what should be on the hosts."""
+    older = refusals.member_list.hosts_of_older_cluster(state.hosts)
+    present = state.hosts.without(older)
+    if not run.config.cluster.tls:
+        return replace(state, desired=host_changes.desired_states(run, present))
+    keystore = run.keystore
+    items = certificates.update_all(run, dry_run=True)
+    desired = host_changes.desired_states(run, present)
+    known = {*run.names}
+    for fact in state.hosts.values():
+        known |= {member.name for member in fact.view.members or ()}
+    former = [
+        folder.name
+        for folder in (keystore.folder / MEMBERS).glob("*/")
+        if folder.name not in known and revocation.serials_in(folder)
+    ]
+    stage = ca_rollover.current_stage(keystore.folder)
+    return replace(
+        state,
+        desired=desired,
+        pki_items=items,
+        client_items=certificate.plan_all(keystore, state.now),
+        former_members=sorted(former),
+        leaf_rotation_began=keystore.rotating_since(state.now),
+        ca_rotation=CaRotation(stage, find_missing(desired)) if stage else None,
+        lets_clients_in=keystore.members_let_clients_in,
+    )
+
+
+def with_store(run: Run, state: Checkup) -> Checkup:
+    """Add what the backup store has."""
+    try:
+        with open_store(run.config) as store:
+            stored = {manifest.name: manifest for manifest in store.manifests()}
+            return replace(state, store=store.where, stored=stored)
+    except OpsError as error:
+        return replace(state, store_error=error)
+
+
+def with_newest_backup(run: Run, state: Checkup) -> Checkup:
+    """Add what the backup store has, and whether the cluster has lost writes that are
+    there."""
+    state = with_store(run, state)
+    stored = [*state.stored.values()]
+    backups = [
+        backup for backup in of_our_name(run, stored) if not is_ahead(backup, state.now)
+    ]
+    return replace(
+        state,
+        newest_backup=max(backups, key=attrgetter("taken"), default=None),
+        why_gone=last_backup.why_gone(
+            run.config, state.store, [f"{name}.json" for name in state.stored]
+        ),
+        missing_writes=missing_writes.find(run, state.answers, stored),
+    )
+
+
+def with_release_errors(run: Run, state: Checkup) -> Checkup:
+    """Add why the release cannot be downloaded, where a host needs it.
+
+    Downloads nothing.
+    """
+    releases = ReleaseArchives(run.config.release, run.config.resolve, run.cache)
+    version = run.config.cluster.version
+    needed = {
+        architecture(fact.machine)
+        for fact in state.hosts.values()
+        if version not in fact.releases
+    }
+    errors = []
+    for arch in sorted(filter(None, needed)):
+        try:
+            releases.look(version, arch)
+        except OpsError as error:
+            errors.append(error)
+    return replace(state, release_errors=errors)

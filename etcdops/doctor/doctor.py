@@ -1,0 +1,101 @@
+"""doctor checks a cluster like an expert would.
+
+Each host is asked in one round trip, all at the same time. Then each rule gets a line
+of the table.
+"""
+
+from __future__ import annotations
+
+from etcdops import paths
+from etcdops.config.settings import Member
+from etcdops.doctor import checkup
+from etcdops.doctor.check_hosts import HOSTS, _host_row
+from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.findings_table import Row, milliseconds, named, report
+from etcdops.doctor.rules import (
+    backups,
+    certificates,
+    disk_space,
+    latency,
+    members,
+    releases,
+)
+from etcdops.pki.handshake import Served
+from etcdops.runs.run import Run
+from etcdops.space.defrag import databases
+
+DOCTOR = HOSTS | named(
+    members.service,
+    members.boot,
+    members.membership,
+    members.transport,
+    members.leader,
+    members.lag,
+    members.alarms,
+    members.config,
+    releases.version,
+    releases.release,
+    disk_space.database,
+    latency.disk,
+    latency.peers,
+    latency.requests,
+    certificates.certificates,
+    certificates.served,
+    certificates.trust,
+    certificates.pki,
+    certificates.clients,
+    certificates.revoked,
+    backups.backup,
+    backups.upkeep,
+)
+# They compare a host with what deploy would make of it.
+OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
+
+
+def doctor(run: Run) -> None:
+    """Check everything about the cluster; ``Unhealthy`` when something needs care."""
+    cluster = checkup.collect(
+        run, "schedule-status", "highest-revision", "slow-requests"
+    )
+    cluster = checkup.with_newest_backup(run, cluster)
+    skipped = OF_DEPLOY if cluster.is_managed else set()
+    rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}
+    report(run, rules, cluster, _member_row)
+
+
+def _member_row(member: Member, cluster: Checkup) -> Row:
+    """The row of the host, and what is known of the member on it."""
+    row = _host_row(member, cluster)
+    host = cluster.hosts.get(member.name)
+    if host is None:
+        return row
+    metrics = host.metrics
+    row |= {
+        "running": host.is_running,
+        "at_boot": host.unit.enabled == "enabled",
+        "restarts": host.restarts,
+    }
+    if status := host.view.status:
+        row |= {
+            "version": status.version,
+            "role": status.role,
+            "db_size": status.db_size,
+            "db_in_use": status.db_in_use,
+            "quota": databases(cluster.hosts)[member.name].quota,
+            "leader_changes": metrics.leader_changes if metrics else None,
+        }
+    if metrics:
+        row |= {
+            "fsync_p99_ms": milliseconds(metrics.p99.get("wal fsync")),
+            "commit_p99_ms": milliseconds(metrics.p99.get("backend commit")),
+            "round_trip_p99_ms": milliseconds(
+                metrics.p99.get("round trip to its peers")
+            ),
+        }
+    # the fields have these names whatever the ports are
+    for port, path in ((2379, paths.SERVER), (2380, paths.PEER)):
+        on_disk = host.certificates.get(path, "")
+        served = host.served.get(path, Served()).certificate
+        row[f"days_left_{port}"] = certificates.days_left(on_disk, cluster.now)
+        row[f"served_days_left_{port}"] = certificates.days_left(served, cluster.now)
+    return row

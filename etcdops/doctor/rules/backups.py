@@ -1,0 +1,79 @@
+"""The rules about backups and upkeep: there is one, and it is recent."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from etcdops import paths
+from etcdops.backup import last_backup, schedule_status
+from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
+from etcdops.hosts import backup_units
+from etcdops.output import format_duration
+from etcdops.status.status import backup_line
+
+# without a schedule: one backup a day, and an hour to make it
+MAX_AGE = timedelta(hours=25)
+MAKE_ONE = "inv backup makes one now; inv snapshot.schedule makes them regularly"
+
+
+def backup(cluster: Checkup) -> FindingsAndSummary:
+    if cluster.is_new:
+        return
+    summary = []
+    schedule = schedule_status.summarize(cluster.answers)
+    if schedule:
+        summary.append(backup_line(schedule).removeprefix("backup: "))
+        yield from findings(
+            schedule.reasons,
+            "inv backup makes one now; journalctl -u etcdops-backup on the host says"
+            " what is wrong",
+            "warning",
+        )
+    script = backup_units.program()
+    for name, fact in cluster.hosts.items():
+        if script.why(fact) == "changed":
+            yield Finding(
+                "note",
+                "the script for its scheduled backups is from another version of"
+                " etcdops",
+                name,
+                "inv snapshot.schedule installs the current one",
+            )
+        elif paths.BACKUP in fact.paths and any(
+            notice.why(fact) for notice in backup_units.notices(cluster.config, fact)
+        ):
+            yield Finding(
+                "warning",
+                "its scheduled backups do not follow 'notify' in config.yaml yet",
+                name,
+                "inv snapshot.schedule",
+            )
+    age = timedelta()
+    if newest := cluster.newest_backup:
+        age = cluster.now - newest.taken
+        summary.append(f"{format_duration(age)} ago in {cluster.store}")
+    if error := cluster.store_error:
+        yield Finding(
+            "warning", f"the backup store cannot be read: {error}", hint=error.hint
+        )
+    elif cluster.why_gone:
+        yield Finding("error", cluster.why_gone, hint=last_backup.WAY)
+    elif not summary:
+        yield Finding(
+            "warning", f"there is no backup in {cluster.store}", hint=MAKE_ONE
+        )
+    elif not schedule and age > MAX_AGE:
+        yield Finding(
+            "warning",
+            f"the newest backup in {cluster.store} is {format_duration(age)} old",
+            hint=MAKE_ONE,
+        )
+    yield "; ".join(summary)
+
+
+def upkeep(cluster: Checkup) -> FindingsAndSummary:
+    if last := cluster.last_upkeep:
+        yield from findings(last.reasons(cluster.now), "inv upkeep", "warning")
+        yield str(last).removeprefix("upkeep: ")
+    yield "has not run from here yet; inv upkeep.schedule makes a timer for it"

@@ -1,0 +1,168 @@
+"""Rules about the members: whether they run, agree and keep up, and are as config.yaml
+says."""
+
+from __future__ import annotations
+
+from etcdops.cluster import health_gate
+from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.rules.rule import (
+    Finding,
+    FindingsAndSummary,
+    Level,
+    findings,
+    first,
+)
+from etcdops.etcd import cluster_health, quorum_and_leader, why_unhealthy
+from etcdops.etcd.why_down import changed_unit
+from etcdops.hosts import desired, refusals, tls_stage
+from etcdops.hosts.resources import Enabled, diff
+from etcdops.output import count
+
+MAX_ELECTIONS = 4  # in a period, as in etcd's own alert
+PERIOD = 900.0  # seconds
+MAX_RESTARTS = 3  # by systemd, since somebody has started etcd
+
+
+def service(cluster: Checkup) -> FindingsAndSummary:
+    """Members that do not run, or are not healthy."""
+    denied = [name for name, host in cluster.hosts.items() if host.denied]
+    views = cluster.views.without([*denied, *cluster.hosts.errors])
+    reasons = why_unhealthy.unhealthy_members(views)
+    yield from findings(reasons, "journalctl -u etcd on the host says why; inv start")
+    for name, host in cluster.hosts.items():
+        if host.denied:
+            yield Finding("error", host.denied.message, name, host.denied.hint)
+        if host.restarts >= MAX_RESTARTS:
+            yield Finding(
+                "warning",
+                "etcd has stopped unexpectedly, and systemd has restarted it"
+                f" {host.restarts} times",
+                name,
+                "journalctl -u etcd on the host says why; inv restart resets this"
+                " number",
+            )
+    if cluster.running:
+        yield f"{count(len(cluster.running), 'member')} healthy"
+
+
+def boot(cluster: Checkup) -> FindingsAndSummary:
+    """Units that systemd does not start when the host does."""
+    for name, fact in cluster.hosts.items():
+        if (fact.is_running or fact.has_data) and fact.unit.enabled != "enabled":
+            yield Finding(
+                "warning",
+                "etcd does not start at boot: its unit is"
+                f" {fact.unit.enabled or 'missing'}",
+                name,
+                "inv start",
+            )
+    if any(fact.has_data for fact in cluster.hosts.values()):
+        yield "etcd starts at boot"
+
+
+def membership(cluster: Checkup) -> FindingsAndSummary:
+    """Different member lists, members that config.yaml does not have, and members that
+    are not voters yet."""
+    config = cluster.config
+    views = cluster.views
+    yield from findings(
+        cluster_health.member_list_differences(views),
+        "inv members; on the host whose list is wrong: systemctl stop etcd",
+    )
+    yield from findings(
+        refusals.member_list.members_differ_from_config(config, cluster.hosts)
+    )
+    yield from findings(cluster_health.unfinished_members(config.names, views))
+    if lists := [view.members for view in views.values() if view.members]:
+        yield (
+            f"{count(len(lists[0]), 'voter')}, according to"
+            f" {count(len(lists), 'member')}"
+        )
+
+
+def transport(cluster: Checkup) -> FindingsAndSummary:
+    """An unfinished change between plain http and TLS."""
+    for fact in cluster.hosts.values():
+        yield from findings(refusals.tls.peers_use_other_scheme(fact))
+    stages = {name: tls_stage.of_host(fact) for name, fact in cluster.hosts.items()}
+    if unfinished := tls_stage.unfinished_change(stages, cluster.config.cluster.tls):
+        level: Level = "note" if unfinished.waits_for_clients else "warning"
+        yield Finding(level, unfinished.message, hint=unfinished.hint)
+    yield " and ".join(sorted({str(stage) for stage in stages.values() if stage}))
+
+
+def leader(cluster: Checkup) -> FindingsAndSummary:
+    """No leader, several leaders, or too many elections."""
+    yield from findings(
+        cluster_health.without_one_leader(cluster.views),
+        "inv status; if most members are lost for good: inv recover",
+    )
+    for name, metrics in cluster.metrics.items():
+        leaders = metrics.leader_changes
+        periods = max(1.0, metrics.uptime / PERIOD)
+        # The first leader is no change.
+        if metrics.uptime and leaders - 1 >= MAX_ELECTIONS * periods:
+            yield Finding(
+                "warning",
+                f"has seen {leaders} leaders in {metrics.uptime / 60:.0f} min",
+                name,
+                "a slow disk or network; see the rules disk and peers, or raise"
+                " election-timeout in config.yaml",
+            )
+    for name, status in cluster.statuses.items():
+        if status.is_leader:
+            yield f"{name}, in term {status.term}"
+
+
+def lag(cluster: Checkup) -> FindingsAndSummary:
+    yield from findings(
+        cluster_health.lagging_members(cluster.views),
+        "its disk is slow, or it has just started; look again with inv status",
+    )
+    if statuses := cluster.statuses.values():
+        newest = max(status.index for status in statuses)
+        yield f"{max(newest - status.applied for status in statuses)} entries at most"
+
+
+def alarms(cluster: Checkup) -> FindingsAndSummary:
+    for alarm in quorum_and_leader.raised_alarms(cluster.answers):
+        by = f" by {alarm.member}" if alarm.member else ""
+        yield Finding(
+            "error",
+            f"alarm {alarm.kind}, raised{by}",
+            hint=health_gate.ALARM_HINTS.get(alarm.kind, "inv alarms"),
+        )
+    if cluster.statuses:
+        yield "none"
+
+
+def config(cluster: Checkup) -> FindingsAndSummary:
+    """What deploy would change on a host, and changes that need a restart."""
+    if cluster.is_new:
+        return
+    for name, fact in cluster.hosts.items():
+        yield from findings(
+            (changed_unit(path, name) for path in fact.unit.drop_ins), level="warning"
+        )
+    for name, want in cluster.desired.items():
+        changes = [
+            str(change).replace("; ", ", ")
+            for change in diff(desired.resources(want), want.facts)
+            if change.resource != Enabled()
+        ]
+        if changes:
+            yield Finding(
+                "warning",
+                f"differs from config.yaml: {first(changes)}",
+                name,
+                "inv deploy; inv deploy --dry-run shows all changes",
+            )
+        elif want.facts.is_running and (reason := desired.restart_reason(want)):
+            yield Finding(
+                "warning",
+                f"etcd has not been restarted since a change: {reason}",
+                name,
+                "inv restart",
+            )
+    if cluster.desired:
+        yield f"{count(len(cluster.desired), 'host')} as in config.yaml"

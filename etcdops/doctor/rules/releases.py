@@ -1,0 +1,83 @@
+"""Rules about the releases of etcd that the members run."""
+
+from __future__ import annotations
+
+from etcdops import paths
+from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
+from etcdops.etcd import cluster_health
+from etcdops.etcd.known_bugs import ENDED, data_loss_bug, known_bugs
+from etcdops.etcd.releases import minor, parse_version
+from etcdops.hosts import refusals
+
+
+def version(cluster: Checkup) -> FindingsAndSummary:
+    """Members that do not run the installed release, or not all the same, and a
+    downgrade that is not finished."""
+    running = cluster.versions
+    for name, number in running.items():
+        fact = cluster.hosts[name]
+        current = fact.paths.get(paths.CURRENT)
+        if current and current.target != number:
+            way = "inv deploy" if current.target in fact.overwritten else "inv restart"
+            yield Finding(
+                "warning",
+                f"runs etcd {number}, but {current.target} is installed",
+                name,
+                way,
+            )
+    if downgrade := cluster_health.unfinished_downgrade(cluster.views):
+        yield from findings([downgrade], level="warning")
+    elif len(set(running.values())) > 1 and not any(
+        cluster.hosts[name].overwritten for name in running
+    ):
+        shown = ", ".join(f"{name}: {number}" for name, number in running.items())
+        newest = max(running.values(), key=parse_version)
+        yield Finding(
+            "warning",
+            f"the members run different releases ({shown})",
+            hint=f"to finish an upgrade that was cut short: inv upgrade --to={newest};"
+            " otherwise: inv deploy",
+        )
+    if cluster.is_new:
+        yield f"inv deploy will install {cluster.config.cluster.version}"
+    elif running:
+        yield f"{min(running.values())} is installed and runs"
+
+
+def release(cluster: Checkup) -> FindingsAndSummary:
+    """Known bugs of the releases that run, or of the one in config.yaml if none
+    runs."""
+    wanted = cluster.config.cluster
+    running = set(cluster.versions.values())
+    yield from findings(
+        refusals.release.known_bad_release(cluster.config, cluster.hosts)
+    )
+    for number in sorted(running or {wanted.version}, key=parse_version):
+        bugs = known_bugs(number, wanted.settings)
+        if data_loss := data_loss_bug(number):
+            bugs = ()
+            if running:
+                way = f"to the newest release of {minor(number)}"
+                yield Finding(
+                    "error",
+                    f"etcd {number} {data_loss}",
+                    hint=f"inv upgrade --to=RELEASE, {way}",
+                )
+        way = "inv upgrade" if running else "inv config cluster.version"
+        # one release that has none of them
+        fixed_in = max((bug.fixed_in for bug in bugs), key=parse_version, default="")
+        for bug in bugs:
+            yield Finding(
+                "warning",
+                f"etcd {number} {bug.what}",
+                hint=f"{way} {fixed_in}, or newer",
+            )
+        if ended := ENDED.get(minor(number)):
+            yield Finding(
+                "note",
+                ended,
+                hint="inv upgrade --to=RELEASE --plan shows the way to a newer one",
+            )
+    yield from findings(cluster.release_errors)
+    yield "no known problem"

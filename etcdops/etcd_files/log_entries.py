@@ -1,0 +1,154 @@
+"""Reads the entries of a member's write-ahead log: each request that the cluster has
+agreed on, with the name of the client that sent it.
+
+A log has neither times nor revisions. That a request is in it does not mean that it
+changed anything: etcd may have refused it, or its condition was not met.
+
+The log is as secret as the data: it has all values, and etcd 3.4 writes passwords into
+it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+from etcdops.etcd_files import wal
+from etcdops.etcd_files.bbolt import Database
+from etcdops.etcd_files.protobuf import read_fields
+
+# The fields of an InternalRaftRequest (etcd's raft_internal.proto). All releases from
+# 3.4 to 3.7 have the same numbers.
+HEADER = 100
+KINDS = {
+    # A request of etcd's old API. 3.4 and 3.5 write them for members and the version.
+    2: "members",
+    4: "put",
+    5: "delete",
+    6: "txn",
+    7: "compact",
+    8: "lease grant",
+    9: "lease revoke",
+    10: "alarm",
+    11: "lease checkpoint",
+    1000: "auth enable",
+    1011: "auth disable",
+    1012: "log in",
+    1013: "auth status",
+    1100: "user add",
+    1101: "user delete",
+    1102: "user get",
+    1103: "user password",
+    1104: "user grant role",
+    1105: "user revoke role",
+    1106: "user list",
+    1107: "role list",
+    1200: "role add",
+    1201: "role delete",
+    1202: "role get",
+    1203: "role grant permission",
+    1204: "role revoke permission",
+    1300: "cluster version",
+    1301: "member attributes",
+    1302: "downgrade",
+    9900: "downgrade version test",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class LogEntry:
+    """An entry of the log.
+
+    ``data`` is a request; b'' if the entry changes the member list, or if a new leader
+    wrote it, as each one does. ``head`` is what the record has before ``data``.
+    ``checksum`` is that of the log up to and including this entry, ``checksum_before``
+    without it.
+    """
+
+    index: int
+    term: int
+    data: bytes
+    head: bytes
+    checksum_before: int
+    checksum: int
+
+
+class Request(NamedTuple):
+    """What a client, or etcd itself, has asked for.
+
+    ``client`` is the CN of its certificate, or the user that it has logged in as; '' if
+    it has neither. ``member`` has the lowest 16 bits of the id of the member that took
+    the request. ``content`` is the message of this ``kind``, such as a PutRequest.
+    """
+
+    kind: str
+    client: str
+    member: int
+    content: bytes
+
+
+def last_entry_in(snapshot: Path) -> int:
+    """The last entry of the log whose effect is in a snapshot."""
+    with Database(snapshot) as db:
+        # 3.4 has none as long as no key was written
+        return int.from_bytes(dict(db.bucket(b"meta")).get(b"consistent_index", b""))
+
+
+def read_entries(stream: BinaryIO) -> Iterator[LogEntry]:
+    """The entries in the files of a log, which follow each other in ``stream``.
+
+    An entry that a new leader has replaced is left out. If a member was sent a snapshot
+    because it had been away for long, the entries before that are missing: the indexes
+    then have a gap.
+    """
+    waiting: deque[LogEntry] = deque()  # a new leader may replace these
+    committed = checksum = 0
+    for kind, content, after, _ in wal.records(stream):
+        if kind == wal.ENTRY:
+            entry = _parse(content, checksum, after)
+            while waiting and waiting[-1].index >= entry.index:
+                waiting.pop()
+            waiting.append(entry)
+        elif kind == wal.STATE:
+            numbers, _ = read_fields(content)
+            committed = numbers[3]
+        while waiting and waiting[0].index <= committed:
+            yield waiting.popleft()
+        checksum = after
+    yield from waiting
+
+
+def _parse(content: bytes, checksum_before: int, checksum: int) -> LogEntry:
+    numbers, strings = read_fields(content)
+    changes_members = numbers[1] > 0
+    data = b"" if changes_members else strings[4]
+    return LogEntry(
+        index=numbers[3],
+        term=numbers[2],
+        data=data,
+        head=content[: len(content) - len(data)],
+        checksum_before=checksum_before,
+        checksum=checksum,
+    )
+
+
+def parse_request(entry: LogEntry) -> Request | None:
+    """The request in an entry; None if it has none.
+
+    The kind of a request that no known release writes is its number.
+    """
+    numbers, messages = read_fields(entry.data)
+    header_numbers, header_texts = read_fields(messages.pop(HEADER, b""))
+    if not messages:
+        return None
+    number, content = next(iter(messages.items()))
+    id_ = header_numbers[1] or numbers[1]
+    return Request(
+        kind=KINDS.get(number, str(number)),
+        client=header_texts[2].decode(errors="replace"),
+        member=id_ >> 48,
+        content=content,
+    )

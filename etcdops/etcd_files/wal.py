@@ -1,0 +1,137 @@
+"""Reads a member's write-ahead log: which entry is its last, and up to where entries
+are known to be committed.
+
+The format is that of go.etcd.io/etcd/server/wal. A log is a sequence of frames: 8 bytes
+with the length of the record and, in the highest byte, of its padding; then the record,
+a protobuf message. Each record has the CRC-32C of all content so far. The last file
+contains zeros after its last record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import BinaryIO
+
+from etcdops.etcd_files.crc32c import crc32c
+from etcdops.etcd_files.protobuf import message, read_fields
+
+# types of a record
+METADATA = 1
+ENTRY = 2
+STATE = 3
+CHECKSUM = 4
+SNAPSHOT = 5
+MAX_RECORD = 512 << 20  # bytes; a larger length is no length
+# after a power failure, a sector that was not written contains zeros
+SECTOR = bytes(512)
+
+
+@dataclass(frozen=True, order=True)
+class Position:
+    """The last entry of a log. Positions compare as in raft: by term, then by index.
+
+    ``committed`` is the last entry of which the member knew that a majority has it.
+    """
+
+    term: int = 0
+    index: int = 0
+    committed: int = 0
+
+
+@dataclass(frozen=True)
+class Log:
+    """The undamaged part of a log: its first ``end`` bytes, with the checksum ``crc``.
+
+    ``term`` and ``vote`` are the member's own: raft calls them its hard state.
+    ``member_id`` and ``cluster_id`` are 0 if the log is empty.
+    """
+
+    position: Position
+    end: int
+    crc: int
+    term: int
+    vote: int
+    member_id: int
+    cluster_id: int
+
+    def commit_record(self) -> bytes:
+        """The record to append to the log so that all of its entries are committed; b''
+        if they are already.
+
+        A member that starts with --force-new-cluster drops the entries that are not
+        committed (restartAsStandaloneNode in etcd's server). But the lost members may
+        have committed them, and told clients.
+        """
+        if self.position.index <= self.position.committed:
+            return b""
+        state = message((1, self.term), (2, self.vote), (3, self.position.index))
+        return encode_record(STATE, state, crc32c(self.crc, state))
+
+
+def read(stream: BinaryIO) -> Log:
+    """Read the files of a log, one after the other, up to the first record that is
+    incomplete."""
+    term = index = committed = crc = end = 0
+    own_term = vote = member_id = cluster_id = 0
+    for kind, content, checksum, after in records(stream):
+        numbers, _ = read_fields(content)
+        if kind == METADATA:
+            member_id = numbers[1]
+            cluster_id = numbers[2]
+        elif kind == ENTRY:
+            term = numbers[2]
+            index = numbers[3]
+        elif kind == STATE:
+            own_term = numbers[1]
+            vote = numbers[2]
+            committed = numbers[3]
+        elif kind == SNAPSHOT and numbers[1] > index:
+            index = numbers[1]
+            term = numbers[2]
+        crc = checksum
+        end = after
+    position = Position(term, index, committed)
+    return Log(position, end, crc, own_term, vote, member_id, cluster_id)
+
+
+def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
+    """The type, content and checksum of each complete record, and where it ends."""
+    previous_crc = end = 0
+    while len(head := stream.read(8)) == 8:
+        frame = int.from_bytes(head, "little")
+        length = frame & ((1 << 56) - 1)
+        padding = (frame >> 56) & 7 if frame >> 63 else 0
+        if not length or length > MAX_RECORD:
+            return
+        record = stream.read(length + padding)
+        if len(record) < length + padding:
+            return
+        record = record[:length]
+        kind, content, crc = _parse_record(record)
+        # Checksums take long in Python. Only a record with such zeros may lack a
+        # sector, or its part of one.
+        may_be_incomplete = not record[0] or not record[-1] or SECTOR in record
+        if may_be_incomplete and crc32c(previous_crc, content) != crc:
+            return
+        previous_crc = crc
+        end += 8 + length + padding
+        yield kind, content, crc, end
+
+
+def _parse_record(record: bytes) -> tuple[int, bytes, int]:
+    numbers, strings = read_fields(record)
+    return numbers[1], strings[3], numbers[2]
+
+
+def encode_record(kind: int, content: bytes, checksum: int) -> bytes:
+    """A record with the 8 bytes before it, as etcd writes it.
+
+    ``checksum`` is that of all contents up to this one.
+    """
+    data = message((1, kind), (2, checksum))
+    if content:
+        data += message((3, content))
+    padding = -len(data) % 8
+    frame = len(data) | ((0x80 | padding) << 56 if padding else 0)
+    return frame.to_bytes(8, "little") + data + bytes(padding)

@@ -1,0 +1,1 @@
+"""Read and write keys, and pass any other command on to etcdctl."""

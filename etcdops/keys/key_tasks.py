@@ -1,0 +1,275 @@
+"""keys, get, put and del."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import re
+import shlex
+import stat
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from typing import Any, BinaryIO
+
+from etcdops.config.types import duration
+from etcdops.errors import (
+    OpsError,
+    Unreachable,
+    UsageError,
+    cause,
+    extended,
+)
+from etcdops.etcd import messages
+from etcdops.etcd.etcdctl_output import reason
+from etcdops.etcd.key_format import (
+    KeyValue,
+    as_argument,
+    on_one_line,
+    parse_key,
+    range_end,
+    that_begins_with,
+    to_text,
+)
+from etcdops.keys.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
+from etcdops.keys.key_client import KeyClient
+from etcdops.output import count
+from etcdops.runs.run import Run
+
+# Errors of etcdctl or of our own SSH connection after which a write may have happened
+# or not.
+UNCERTAIN = f"{messages.UNCERTAIN}|connection was lost|took longer than|no answer"
+PAGE = 50_000  # names of keys in one answer of etcd
+
+
+def keys(
+    run: Run, prefix: str, limit: int, after: str = "", *, in_hex: bool = False
+) -> None:
+    """List the keys that begin with ``prefix``, from the first one that follows
+    ``after``."""
+    if limit < 0:
+        raise UsageError("--limit must be a number of keys, or 0 for all")
+    first, end = _key_range(parse_key(prefix, in_hex), parse_key(after, in_hex))
+    listed: list[str] = []
+    shown = total = 0
+    for names, rest in _pages(KeyClient(run), first, end, limit):
+        shown += len(names)
+        total = shown + rest
+        if run.json:
+            listed += [to_text(name, in_hex) for name in names]
+        else:
+            for name in names:
+                run.ui.data(on_one_line(name, in_hex))
+    if run.json:
+        run.ui.json({"keys": listed, "count": total})
+    elif total > shown:
+        go_on = _go_on_after(names[-1], prefix, in_hex=in_hex)
+        run.ui.warn(
+            f"{total - shown} more; --limit=0 shows all, {go_on} shows the next ones"
+        )
+
+
+def count_keys(run: Run, prefix: str, *, in_hex: bool = False) -> None:
+    """Print how many keys begin with ``prefix``."""
+    first, end = _key_range(parse_key(prefix, in_hex))
+    number = KeyClient(run).send("get --count-only", first, end).get("count", 0)
+    run.emit({"count": number}, str(number))
+
+
+def _go_on_after(key: bytes, prefix: str, *, in_hex: bool) -> str:
+    """The flags for the next keys: in hexadecimal if ``key`` cannot be typed."""
+    text = to_text(key, in_hex)
+    if text.isprintable() and parse_key(text, in_hex) == key:
+        return shlex.quote(f"--after={text}")
+    same = f" --prefix={os.fsencode(prefix).hex()}" if prefix else ""
+    return f"--hex{same} --after={key.hex()}"
+
+
+def _pages(
+    client: KeyClient, first: bytes, end: bytes, limit: int
+) -> Iterator[tuple[list[bytes], int]]:
+    """Up to ``limit`` keys (0: all) in pages, which need little memory, and how many
+    keys follow after each page."""
+    left = limit or sys.maxsize
+    while True:
+        answer = client.send(f"get --keys-only --limit={min(left, PAGE)}", first, end)
+        names = [base64.b64decode(entry["key"]) for entry in answer.get("kvs", ())]
+        rest = answer.get("count", 0) - len(names)
+        yield names, rest
+        left -= len(names)
+        if not (names and rest and left):
+            return
+        first = names[-1] + b"\0"
+
+
+def get(run: Run, key: str, revision: int = 0, *, in_hex: bool = False) -> None:
+    """Print the value of one key, as it was at ``revision``; 0: as it is now.
+
+    Byte for byte, but on a terminal control characters as text.
+    """
+    name = _parse_name(key, in_hex)
+    entries = KeyClient(run).send(f"get --rev={revision}", name).get("kvs", ())
+    if not entries:
+        raise OpsError(f"there is no key {on_one_line(name, in_hex)}", hint="inv keys")
+    (entry,) = entries
+    raw = base64.b64decode(entry.get("value", ""))
+    fields = ("create_revision", "mod_revision", "version")
+    revisions = {field: entry[field] for field in fields}
+    show_value(run, key, raw, revisions, in_hex=in_hex)
+
+
+def show_value(
+    run: Run, key: str, value: bytes, revisions: Mapping[str, int], *, in_hex: bool
+) -> None:
+    """Print a value byte for byte, or its document with its ``revisions``."""
+    if run.json:
+        run.ui.json({"key": key, "value": to_text(value, in_hex), **revisions})
+    elif sys.stdout.isatty():
+        run.ui.data(os.fsdecode(value).removesuffix("\n"))
+    else:
+        sys.stdout.buffer.write(value)
+        sys.stdout.flush()
+
+
+def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -> None:
+    """Print the keys that begin with ``prefix``, with their values."""
+    first, end = _key_range(parse_key(prefix, in_hex))
+    show_all(run, KeyClient(run).read(first, end, revision), in_hex=in_hex)
+
+
+def show_all(run: Run, entries: Iterable[KeyValue], *, in_hex: bool) -> None:
+    """Print keys with their values.
+
+    The document also says which keys had a lease: restore-keys must not write these.
+    """
+    document = [
+        {
+            "key": to_text(entry.key, in_hex),
+            "value": to_text(entry.value, in_hex),
+            **({"lease": True} if entry.lease else {}),
+        }
+        for entry in entries
+    ]
+
+    def show() -> None:
+        for pair in document:
+            run.ui.data(f"{pair['key']} = {pair['value']}")
+
+    run.emit(document, show)
+
+
+def _parse_name(key: str, in_hex: bool) -> bytes:
+    """The name of one key: etcd has none without a name."""
+    if not key:
+        raise UsageError("the key is empty", hint="inv keys lists the keys")
+    return parse_key(key, in_hex)
+
+
+def put(
+    run: Run,
+    key: str,
+    value: str | None,
+    ttl: str | None = None,
+    *,
+    in_hex: bool = False,
+) -> None:
+    """Set a key; ``-`` reads the value from standard input, None only if that is a
+    file. ``ttl``: etcd deletes the key after this time, such as 1h."""
+    if value is None:
+        if not _is_whole_file(sys.stdin.buffer):
+            raise UsageError(
+                "missing: 'value'", hint=f"inv put {shlex.quote(key)} - < FILE"
+            )
+        value = "-"
+    content = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
+    name = _parse_name(key, in_hex)
+    # an empty time is that of a script whose variable is not set
+    command = "put" if ttl is None else f"put --lease={_new_lease(run, ttl)}"
+    revision = _write(run, command, name, content)["header"]["revision"]
+    text = f"{on_one_line(name, in_hex)} set at revision {revision}"
+    run.emit({"key": key, "revision": revision}, lambda: run.ui.data(text))
+    # In a text of one line, such as a password, the line break is rarely meant.
+    if value == "-" and re.fullmatch(rb"[^\n]+\n", content):
+        run.ui.warn(
+            'the value ends with a line break; without it: printf %s "$(cat FILE)" |'
+            " inv put KEY -"
+        )
+
+
+def _is_whole_file(stream: BinaryIO) -> bool:
+    """Whether this is a file from which nothing was read yet: `put KEY < FILE`, but not
+    the list of keys in a loop of the shell."""
+    with suppress(OSError, ValueError):  # it may be closed
+        is_file = stat.S_ISREG(os.fstat(stream.fileno()).st_mode)
+        return is_file and os.lseek(stream.fileno(), 0, os.SEEK_CUR) == 0
+    return False
+
+
+def _new_lease(run: Run, ttl: str) -> str:
+    time = duration(f"{ttl}s" if ttl.isdecimal() else ttl)
+    if not time:
+        raise UsageError(f"--ttl is a time such as 90s, 15m or 1h, not {ttl!r}")
+    words = ["lease", "grant", f"{time.total_seconds():.0f}", "--write-out=json"]
+    done = run_etcdctl(run, choose_host(run, CAN_COMMIT), words)
+    if done.rc:
+        raise OpsError(reason(done.stderr, done.rc), hint="inv status")
+    return f"{json.loads(done.stdout)['ID']:x}"
+
+
+def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) -> None:
+    """Delete one key; with ``prefix`` all that begin with it, after a question."""
+    if prefix and not key:
+        raise UsageError(
+            "the prefix is empty, and every key begins so",
+            hint="inv etcdctl del --prefix ''",
+        )
+    name = _parse_name(key, in_hex)
+    flag = " --prefix" if prefix else ""
+    if prefix or run.dry_run:
+        answer = KeyClient(run).send(f"get --keys-only --limit=1{flag}", name)
+        matches = answer.get("count", 0)
+        what = count(matches, "key")
+        if prefix:
+            what += f" with the prefix {on_one_line(name, in_hex)}"
+        if run.dry_run:
+            line = f"delete {what}"
+            run.emit(
+                {"key": key, "deleted": 0, "plan": [line]}, lambda: run.ui.data(line)
+            )
+            return
+        if matches:
+            run.confirm(f"This deletes {what}")
+    deleted = _write(run, f"del{flag}", name).get("deleted", 0)
+    run.emit({"key": key, "deleted": deleted}, f"{deleted} deleted")
+    if not deleted and prefix:
+        run.ui.warn(f"there is no key{that_begins_with(name, in_hex)}")
+    elif not deleted:
+        shown = on_one_line(name, in_hex)
+        run.ui.warn(
+            f"there is no key {shown}; inv keys --prefix={as_argument(name)} lists"
+            " those that begin with it"
+        )
+
+
+def _write(run: Run, command: str, key: bytes, *value: bytes) -> dict[str, Any]:
+    """Send a change; the error says so if it may have happened in spite of it."""
+    try:
+        return KeyClient(run).send(command, key, *value)
+    except OpsError as error:
+        failed = cause(error)
+        if isinstance(failed, Unreachable) or not re.search(UNCERTAIN, failed.message):
+            raise
+        verb, *flags = command.split()
+        look = "keys --prefix=" if "--prefix" in flags else "get "
+        raise extended(
+            error,
+            f"the {verb} may or may not have happened",
+            hint=f"inv {look}{as_argument(key)} shows it",
+        ) from None
+
+
+def _key_range(prefix: bytes, after: bytes = b"") -> tuple[bytes, bytes]:
+    """The first key to list, and the first one beyond ``prefix``."""
+    # No key is empty, and a zero byte behind a key makes the next possible one.
+    return max(prefix, after + b"\0"), range_end(prefix)

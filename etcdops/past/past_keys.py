@@ -1,0 +1,186 @@
+"""Reads keys as they were earlier: from the history of the cluster, from a backup, or
+from a file that `inv get PREFIX --prefix --json` has written."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from datetime import datetime
+from itertools import takewhile
+from pathlib import Path
+
+from etcdops.atomic_file import file_errors
+from etcdops.backup import find
+from etcdops.backup.find import Snapshot
+from etcdops.cluster import health_gate
+from etcdops.errors import OpsError, UsageError
+from etcdops.etcd import messages
+from etcdops.etcd.key_format import (
+    KeyValue,
+    as_argument,
+    on_one_line,
+    parse_key,
+    range_end,
+)
+from etcdops.etcd_files.change_groups import group, worst
+from etcdops.etcd_files.read_keys import read_changes
+from etcdops.keys.key_client import KeyClient
+from etcdops.keys.key_tasks import show_all, show_value
+from etcdops.output import MIB
+from etcdops.past.changes import ROWS, ways_back
+from etcdops.past.find_moment import find_moment
+from etcdops.runs import typed_times
+from etcdops.runs.run import Run
+
+MAX_SIZE = 256 * MIB  # bytes of keys and values, which this machine has in memory
+ELSEWHERE = (
+    "to take them from elsewhere: --snapshot=NAME or --revision=N; inv snapshot.list"
+    " shows both, and inv snapshot.changes what happened to the keys"
+)
+
+
+def get_at(
+    run: Run, key: str, at: str, revision: int, *, prefix: bool, in_hex: bool
+) -> None:
+    """Print the value that a key had at a time; with ``prefix`` those of all keys that
+    began with ``key``. ``revision`` must be 0: it excludes a time."""
+    name = parse_key(key, in_hex)
+    now = typed_times.time_of_hosts(run)
+    wanted = typed_times.parse(at, str(revision) if revision else None, now)
+    id_ = KeyClient(run).cluster_id()
+    source, keys, _ = read_backup(run, id_, "", wanted, name)
+    if prefix:
+        run.ui.line(f"from {source}")
+        show_all(run, [keys[one] for one in sorted(keys)], in_hex=in_hex)
+        return
+    if name not in keys:
+        raise OpsError(
+            f"{source} has no key {on_one_line(name, in_hex)}",
+            hint=f"inv snapshot.changes {as_argument(name)}",
+        )
+    run.ui.line(f"from {source}")
+    entry = keys[name]
+    revisions = {"mod_revision": entry.changed, "version": entry.version}
+    show_value(run, key, entry.value, revisions, in_hex=in_hex)
+
+
+def read_document(path: Path, in_hex: bool) -> dict[bytes, KeyValue]:
+    """The keys in a file that `inv get PREFIX --prefix --json` has written."""
+    with file_errors(path, "read"):
+        content = path.read_bytes()
+    try:
+        pairs = json.loads(content)
+        text = "".join(pair["key"] + pair["value"] for pair in pairs)
+    except (ValueError, LookupError, TypeError):
+        raise UsageError(
+            f"{path}: is not what inv get PREFIX --prefix --json writes"
+        ) from None
+    if not in_hex and re.search(r"\\x[0-9a-f]{2}", text):
+        raise UsageError(
+            f"{path}: may have bytes that are no text",
+            hint="write it again with --hex, and restore it with --hex",
+        )
+    entries = [
+        KeyValue(
+            parse_key(pair["key"], in_hex),
+            parse_key(pair["value"], in_hex),
+            changed=0,
+            lease=int(bool(pair.get("lease"))),
+        )
+        for pair in pairs
+    ]
+    return {entry.key: entry for entry in entries}
+
+
+def read_history(
+    client: KeyClient, prefix: bytes, revision: int
+) -> dict[bytes, KeyValue] | None:
+    """The keys at a revision; None if the cluster has dropped that history."""
+    try:
+        return newest(client.read(prefix or b"\0", range_end(prefix), revision))
+    except OpsError as error:
+        if messages.IS_COMPACTED in error.message:
+            return None
+        if messages.IS_FUTURE_REVISION in error.message:
+            raise UsageError(
+                f"the cluster has not reached revision {revision} yet",
+                hint="inv status --json",
+            ) from None
+        raise
+
+
+def read_backup(
+    run: Run, id_: str, which: str, wanted: datetime | int | None, prefix: bytes
+) -> tuple[str, dict[bytes, KeyValue], str]:
+    """The keys in the backup ``which``. If it is '', the first one after the ``wanted``
+    moment, or the latest.
+
+    Returns the name of the backup, its keys, and how to take them from elsewhere.
+
+    If no backup is from after that moment, the running cluster has the history, or a
+    member's log. ``id_`` is the id of this cluster.
+    """
+    with find.open_backups(run, id_) as backups:
+        elsewhere = ELSEWHERE
+        if wanted is None and not which and not backups.manifests:
+            raise OpsError(
+                f"{backups.store.where}: there is no backup",
+                hint=(
+                    f"inv snapshot.changes {as_argument(prefix)} names the command that"
+                    " takes the keys from the cluster's own history"
+                ),
+            )
+        if wanted is None:
+            snapshot = backups.find_for_restore(which or "latest")
+            name = snapshot.name
+            revision = snapshot.info.revision
+            elsewhere = _before_backup(snapshot, which or name, prefix)
+        else:
+            views = run.fleet.try_all(health_gate.ask)
+            snapshot, revision, moment_in_words = find_moment(
+                backups, which, wanted, views
+            )
+            is_stored = which or snapshot.manifest in backups.manifests
+            source = snapshot.name if is_stored else "the running cluster"
+            name = f"{source} at {moment_in_words}"
+        changes = takewhile(
+            lambda change: change.changed <= revision, read_changes(snapshot.path)
+        )
+        keys = newest(change for change in changes if change.key.startswith(prefix))
+        return name, keys, elsewhere
+
+
+def _before_backup(snapshot: Snapshot, name: str, prefix: bytes) -> str:
+    """How to bring back the keys whose deletion is in the history of the backup
+    ``name``; if nothing seems to be lost, how to take them from elsewhere."""
+    after = snapshot.info.compact_revision or 0
+    groups = group(read_changes(snapshot.path), prefix, after)
+    mistake = worst(groups.largest(ROWS))
+    if not mistake or mistake.kind != "deleted":
+        return ELSEWHERE
+    command = next(ways_back(mistake, name))
+    return f"to take them from before they were deleted: {command}"
+
+
+def newest(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
+    """The keys that are left after ``changes``; ``UsageError`` if they are too large
+    for the memory here."""
+    values: dict[bytes, KeyValue] = {}
+    size = 0
+    for change in changes:
+        if gone := values.pop(change.key, None):
+            size -= gone.size
+        if change.version:
+            values[change.key] = change
+            size += change.size
+        if size > MAX_SIZE:
+            hint = (
+                "use a longer prefix, one after the other, or restore the whole"
+                " cluster: inv restore"
+            )
+            raise UsageError(
+                f"these keys and their values have more than {MAX_SIZE // MIB} MiB",
+                hint=hint,
+            )
+    return values

@@ -1,0 +1,1 @@
+"""Questions about a running cluster. None of these tasks changes it."""

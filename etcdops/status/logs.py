@@ -1,0 +1,107 @@
+"""logs: what etcd has written to the journals of its hosts, in the order of time."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from operator import itemgetter
+
+from etcdops import paths
+from etcdops.errors import UsageError
+from etcdops.runs import typed_times
+from etcdops.runs.run import Run
+from etcdops.ssh import Host, by_line, endless_input
+
+# In UTC, so that the lines of all hosts are in one order. With `exec`, while_connected
+# ends journalctl itself, and not only a shell around it.
+JOURNAL = f"""{paths.script("while-connected")}
+manager=$(adopted MANAGER 2>/dev/null)
+[ -z "$manager" ] || give_up "etcd runs in a container, and $manager has its log"
+service=$(adopted UNIT 2>/dev/null)
+journal() {{
+    exec journalctl --unit="${{service:-etcd.service}}" --utc --output=short-iso \\
+        --no-hostname --no-pager --quiet "$@"
+}}
+"""
+# The newest come first, so that it need not read more than it prints.
+NEWEST = f"""{JOURNAL}
+journal --reverse "--since=$1" | grep -v -e "$2" | head -n "$3"
+"""
+FOLLOW = f"""{JOURNAL}
+while_connected journal --follow "$@"
+"""
+USUAL = '"level":"[id]'  # info and debug
+NOTHING = "^$"
+ALL = 1_000_000  # lines
+SECONDS = len("2026-12-22T05:17:38")
+DAY = 86400.0  # seconds
+
+
+def logs(
+    run: Run,
+    members: Sequence[str],
+    lines: int,
+    since: str,
+    *,
+    errors: bool,
+    follow: bool,
+) -> None:
+    """Show the newest ``lines`` of each of these members, or all since a time; without
+    ``members``, of all.
+
+    ``errors``: only warnings and errors. ``follow``: go on with new lines until Ctrl-C.
+    """
+    if lines < 1:
+        raise UsageError("--lines must be at least 1")
+    names = members or run.names
+    begin = "@0"
+    if since:
+        time = typed_times.parse_since(run, since, names)
+        begin = f"@{time.timestamp():.0f}"
+    if follow:
+        which = f"--since={begin}" if since else f"--lines={lines}"
+        with suppress(KeyboardInterrupt):
+            run.fleet.all(partial(_follow, run, which, errors), names)
+        return
+    left_out = USUAL if errors else NOTHING
+    most = ALL if since else lines
+    answers = run.fleet.try_all(
+        lambda host: host.run(NEWEST, begin, left_out, str(most)), names
+    )
+    entries = []
+    for name, done in answers.items():
+        for line in reversed(done.stdout.splitlines()):
+            entries.append((line[:SECONDS], readable(line, name)))
+    for _, text in sorted(entries, key=itemgetter(0)):
+        run.ui.data(text)
+    answers.raise_errors()
+
+
+def _follow(run: Run, which: str, errors: bool, host: Host) -> None:
+    def show(line: str) -> None:
+        if not (errors and re.search(USUAL, line)):
+            run.ui.data(readable(line, host.name))
+
+    relay = by_line(show), None  # for standard output, and for standard error
+    host.run(FOLLOW, which, stdin=endless_input(), relay=relay, timeout=DAY)
+
+
+def readable(line: str, name: str) -> str:
+    """A line of the journal of the member ``name``, with etcd's JSON as words:
+    '2026-12-22T05:17:38Z  etcd01  warn  slow fdatasync  took=1.2s'."""
+    _, _, text = line.partition(" ")  # without the time
+    with suppress(ValueError, KeyError, TypeError, AttributeError):
+        _, _, said = text.partition(": ")  # without the name of the program
+        fields = json.loads(said)
+        level = fields.pop("level")
+        message = fields.pop("msg")
+        details = [
+            f"{field}={value}"
+            for field, value in fields.items()
+            if field not in ("ts", "caller", "stacktrace")
+        ]
+        text = "  ".join([level, message, " ".join(details)]).rstrip()
+    return f"{line[:SECONDS]}Z  {name}  {text}"

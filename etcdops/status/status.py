@@ -1,0 +1,318 @@
+"""status: the whole cluster on one screen.
+
+Every member is asked on its own host, all at the same time, so that a host that is down
+hides no other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING, Any
+
+from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.backup import missing_writes, schedule_status
+from etcdops.backup.how_far_back import describe_begin, how_far_back
+from etcdops.backup.last_backup import LastBackup
+from etcdops.backup.schedule_status import ScheduleStatus
+from etcdops.cluster import health_gate
+from etcdops.config.settings import Member
+from etcdops.errors import Reason, UsageError
+from etcdops.etcd import quota_and_defrag, restore_state
+from etcdops.etcd.cluster_health import (
+    check_health,
+    different_clusters,
+    unfinished_downgrade,
+)
+from etcdops.etcd.etcdctl_output import NOSPACE, View
+from etcdops.etcd.quorum_and_leader import (
+    Views,
+    has_quorum,
+    is_without_quorum,
+    statuses_of,
+)
+from etcdops.etcd.why_unhealthy import OLDER, is_no_member, why_unhealthy
+from etcdops.hosts import refusals, tls_stage
+from etcdops.hosts.facts import read_facts
+from etcdops.output import format_duration, format_size
+from etcdops.pki import ca_rollover, read_certificate
+from etcdops.runs.run import Run
+from etcdops.runs.upkeep_record import LastRun
+from etcdops.status.health import YES_NO, raise_errors
+
+if TYPE_CHECKING:
+    from etcdops.certificates.rotate_ca import CaRotation
+
+
+# of the table that `inv status` prints
+COLUMNS = (
+    "member",
+    "role",
+    "healthy",
+    "version",
+    "db",
+    "term",
+    "lag",
+    "cert",
+    "errors",
+)
+
+
+def status(run: Run) -> None:
+    """Show the state of every member, of backups, and of unfinished changes."""
+    config = run.config
+    views = run.fleet.try_all(
+        lambda host: health_gate.ask(
+            host,
+            "health status members listens certificate",
+            "schedule-status",
+            "highest-revision",
+            "how-far-back",
+        ),
+    )
+    if different_clusters(views):
+        views = _with_older_clusters(run, views)
+    _mark_given_up(views)
+    newest_index = max(
+        (status.index for status in statuses_of(views).values()), default=0
+    )
+    now = run.now()
+    rows = [_status_row(member, views, newest_index, now) for member in config.members]
+    reasons: list[Reason] = []
+    if missing := missing_writes.find(run, views):
+        reasons.append(missing.reason)
+    reasons += _expired_certificates(run, rows)
+    reasons += check_health(config.names, views).reasons
+    reasons += _unfinished_restores(views)
+    backup = schedule_status.summarize(views)
+    own = LastBackup.read(config)
+    back_to = how_far_back(views, [own.manifest] if own else [])
+    upkeep = LastRun.read(config)
+    upkeep_reasons = [*upkeep.reasons(datetime.now(UTC))] if upkeep else []
+    ca_rotation = _ca_rotation(run)
+    stages = {name: tls_stage.of_view(view) for name, view in views.items()}
+    tls_change = tls_stage.unfinished_change(stages, config.cluster.tls)
+    downgrade = unfinished_downgrade(views)
+    document = {
+        "cluster": config.cluster.name,
+        "healthy": not reasons,
+        "reasons": [str(reason) for reason in reasons],
+        "members": rows,
+        "back_to": back_to and back_to.isoformat(),
+        "backup": backup and backup.document(back_to),
+        "upkeep": upkeep
+        and {
+            "ended": upkeep.ended.isoformat(),
+            "reasons": [str(reason) for reason in upkeep_reasons],
+        },
+        "ca_rotation": ca_rotation and ca_rotation.document,
+        "transport": tls_change and str(tls_change),
+        "downgrade": downgrade and str(downgrade),
+    }
+
+    def show() -> None:
+        quota = quota_and_defrag.quota_in_config(config.cluster.all_settings)
+        ages = [now - own.manifest.taken] if own else []
+        if backup and backup.newest:
+            ages.append(backup.age)
+        run.ui.result(headline(document, views, min(ages, default=None)))
+        run.ui.table(COLUMNS, [_status_cells(row, quota) for row in rows])
+        for note in (
+            backup and backup_line(backup),
+            back_to and describe_begin(back_to),
+            upkeep,
+            f"{ca_rotation}; {ca_rotation.hint}" if ca_rotation else None,
+            f"transport: {tls_change}" if tls_change else None,
+            downgrade,
+        ):
+            if note:
+                run.ui.result(str(note))
+
+    run.emit(document, show)
+    if is_without_quorum(views):
+        run.ui.warn(
+            "there is no quorum, so nobody can write; docs/night.md says what to do"
+        )
+    if backup:
+        reasons += backup.reasons
+    raise_errors(views, [*reasons, *upkeep_reasons])
+
+
+def _mark_given_up(views: Views) -> None:
+    """Do not advise to bring back a host that the cluster has gone on without, as after
+    `inv recover`: its old etcd must not start."""
+    serving = {name: view for name, view in views.items() if view.has_quorum}
+    for name, error in views.errors.items():
+        if is_no_member(name, serving):
+            error.message += ", and it is no member any more"
+            error.hint = f"keep its etcd off; inv remove-member {name}"
+
+
+def headline(
+    document: Mapping[str, Any], views: Views, backup_age: timedelta | None
+) -> str:
+    """The answer in one line: 'prod is healthy: 3 of 3 members, etcd 3.7.4, last backup
+    2 h ago'."""
+    if document["healthy"]:
+        state = "is healthy"
+    elif any(NOSPACE in view.alarms for view in views.values()):
+        state = "refuses all writes, because its quota is full"
+    elif has_quorum(views):
+        state = "serves, but is not healthy"
+    elif views.errors and not is_without_quorum(views):
+        state = "does not answer"
+    elif all(view.is_new for view in views.values()):
+        state = "is not deployed yet"
+    else:
+        state = "is down: nobody can write"
+    rows = document["members"]
+    healthy = sum(row["healthy"] for row in rows)
+    versions = sorted({row["version"] for row in rows if "version" in row})
+    parts = [f"{healthy} of {len(rows)} members"]
+    if versions:
+        parts.append(f"etcd {' and '.join(versions)}")
+    backup = "no backup yet"
+    if backup_age is not None:
+        backup = f"last backup {format_duration(backup_age)} ago"
+    return f"{document['cluster']} {state}: {', '.join([*parts, backup])}"
+
+
+def _with_older_clusters(run: Run, views: Views) -> Views:
+    """Mark the members that still run in the cluster from before a restore."""
+    facts = run.fleet.try_all(read_facts)
+    older = refusals.member_list.hosts_of_older_cluster(facts)
+    marked = {
+        name: replace(views[name], healthy=False, error=OLDER, members=None)
+        for name in older
+        if name in views  # it may answer only now
+    }
+    return Answers({**views, **views.errors, **marked})
+
+
+def backup_line(backup: ScheduleStatus) -> str:
+    """Such as 'backup: 2 h ago on etcd02, revision 81240'."""
+    newest = backup.newest
+    if newest is None:
+        where = " on the hosts that answer" if backup.some_silent else " yet"
+        every = format_duration(backup.every)
+        return f"backup: no scheduled one{where}, one is due every {every}"
+    age = format_duration(backup.age)
+    line = f"backup: {age} ago on {newest.member}, revision {newest.revision}"
+    if newest.since:
+        line += f", with the history of {format_duration(newest.taken - newest.since)}"
+    return line
+
+
+def _unfinished_restores(views: Views) -> Iterator[Reason]:
+    """On the hosts where etcd serves; elsewhere that is the reason why it does not."""
+    for name, view in views.items():
+        id_ = view.restore.unfinished
+        if not id_ or view.service:
+            continue
+        if id_ == paths.RECOVERY:
+            yield Reason("inv recover was cut short", "inv recover again", name)
+        else:
+            yield Reason(f"restore {id_} was cut short", restore_state.WAY_TO_END, name)
+
+
+def _expired_certificates(run: Run, rows: Sequence[dict[str, Any]]) -> Iterator[Reason]:
+    """etcd's own error is only a timeout.
+
+    With an expired CA, no certificate helps, however long it is valid.
+    """
+    folder = run.config.resolve(run.config.pki.dir)
+    for path in (folder / "ca.pem", folder / "peer-ca.pem"):
+        # who may not read pki.dir, or has none, may still look at the cluster
+        with suppress(OSError, UsageError):
+            authority = read_certificate.inspect(path.read_bytes())
+            if run.config.cluster.tls and authority.days_left(run.now()) < 0:
+                yield Reason(f"{path.name} has expired", "inv rotate-ca")
+                return
+    for row in rows:
+        if row.get("certificate_days_left", 0) < 0:
+            yield Reason("its certificate has expired", "inv distribute", row["member"])
+
+
+def _ca_rotation(run: Run) -> CaRotation | None:
+    """How far a CA rotation has come on the hosts that answer; None if pki.dir has
+    none."""
+    try:
+        stage = ca_rollover.current_stage(run.config.resolve(run.config.pki.dir))
+    except PermissionError:  # who may not read pki.dir may still look at the cluster
+        return None
+    if not (stage and run.config.cluster.tls):
+        return None
+    from etcdops.certificates.rotate_ca import CaRotation, find_missing
+    from etcdops.cluster import host_changes  # it loads all that a deploy needs
+
+    facts = run.fleet.try_all(read_facts)
+    try:
+        missing = find_missing(host_changes.desired_states(run, facts))
+    except UsageError as error:  # status must work even if pki.dir is damaged
+        return CaRotation(stage, dict.fromkeys(run.names, error.message))
+    missing |= dict.fromkeys(facts.errors, "does not answer")
+    return CaRotation(stage, missing)
+
+
+def _status_row(
+    member: Member, views: Views, newest_index: int, now: datetime
+) -> dict[str, Any]:
+    view = views.get(member.name, View())
+    reason = why_unhealthy(member.name, views)
+    errors = [reason.text] if reason else []
+    row: dict[str, Any] = {
+        "member": member.name,
+        "address": member.address,
+        "healthy": bool(view.healthy),
+        "role": "down" if member.name in views else "unreachable",
+        "errors": errors,
+    }
+    if status := view.status:
+        errors += [error for error in status.errors if error not in errors]
+        row |= {
+            "role": status.role,
+            "version": status.version,
+            "member_id": f"{status.member_id:x}",
+            "cluster_id": f"{status.cluster_id:x}",
+            "db_size": status.db_size,
+            "db_in_use": status.db_in_use,
+            "revision": status.revision,
+            "raft_term": status.term,
+            "raft_index": status.index,
+            "lag": max(0, newest_index - status.applied),
+        }
+    if view.certificate and tls_stage.of_view(view) is not tls_stage.TlsStage.PLAIN:
+        try:
+            row["certificate_days_left"] = read_certificate.inspect(
+                view.certificate.encode()
+            ).days_left(now)
+        except read_certificate.PemError:
+            errors.append("its certificate is damaged; inv distribute")
+    return row
+
+
+def _status_cells(row: dict[str, Any], quota: int) -> tuple[str, ...]:
+    """A cell is empty if nothing is known.
+
+    ``quota`` is the limit of a database in bytes; 0: none.
+    """
+    size = days = ""
+    if "db_size" in row:
+        share = f" ({100 * row['db_size'] / quota:.0f} %)" if quota else ""
+        size = f"{format_size(row['db_size'])}{share}"
+    if "certificate_days_left" in row:
+        days = f"{row['certificate_days_left']} d"
+    return (
+        row["member"],
+        row["role"],
+        YES_NO[row["healthy"]],
+        row.get("version", ""),
+        size,
+        str(row.get("raft_term", "")),
+        str(row.get("lag", "")),
+        days,
+        "; ".join(row["errors"]),
+    )

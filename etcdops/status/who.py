@@ -1,0 +1,218 @@
+"""who: which client writes so much, and who had to wait.
+
+The log of one member has every write, with the name of its client and the member that
+took it. It is summed up on the host of that member. Only the journal of the member that
+took a request says that it was slow, and that names only the client's address.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from operator import attrgetter
+from typing import Any
+
+from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.backup import moment
+from etcdops.cluster import health_gate
+from etcdops.config.settings import Config
+from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.key_format import on_one_line, parse_key, to_text
+from etcdops.etcd.why_unhealthy import no_member
+from etcdops.hosts import script_report
+from etcdops.output import format_size
+from etcdops.past.writers import Writer, followers_first, kind_of, member_names
+from etcdops.runs import typed_times
+from etcdops.runs.run import Run
+from etcdops.ssh import Host
+from etcdops.status import slow_requests
+
+TIMEOUT = 1800  # seconds to sum up a log, where others need the processor
+FOLDERS = 3  # that are shown for each client
+
+
+@dataclass
+class Client:
+    """What the log of a member, or the journals, say of one client.
+
+    ``name`` is that of its certificate or its user; or its address, if it is known only
+    because it had to wait.
+    """
+
+    kind: str  # as of a Writer, or ``address``
+    name: str
+    writes: int = 0
+    size: int = 0  # bytes in the log
+    slow: int = 0  # requests that took more than 300 ms
+    members: Counter[str] = field(default_factory=Counter)  # that took its requests
+    folders: Counter[bytes] = field(default_factory=Counter)
+
+    def count(self, number: int, member: str, folder: bytes) -> None:
+        if member:  # else it is unknown
+            self.members[member] += number
+        self.folders[folder] += number
+
+
+def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
+    """Show who has written the keys that begin with ``prefix`` since a time, and who
+    had to wait."""
+    start = parse_key(prefix, in_hex)
+    views = run.fleet.try_all(health_gate.ask)
+    wanted = typed_times.parse_time(since, run.now(), "--since")
+    reader, report = _sum_log(run, views, wanted, start)
+    reached = script_report.values(report)["since"]
+    members = member_names(views)
+    slow = _slow_requests(run, wanted, start)
+    clients = [*writing(report, run.config, members), *waiting(slow)]
+    clients.sort(key=attrgetter("writes", "slow"), reverse=True)
+    document = {
+        "member": reader,
+        "since": reached or None,
+        "clients": [_fields(client, in_hex) for client in clients],
+    }
+
+    def show() -> None:
+        run.ui.line(_how_far(reader, reached, wanted))
+        if not clients:
+            run.ui.result("nobody has written such a key since then")
+            return
+        columns = ("client", "writes", "size", "slow", "through", "mostly below")
+        rows = [_row(client, run.config, in_hex) for client in clients]
+        run.ui.table(columns, rows)
+
+    run.emit(document, show)
+
+
+def _sum_log(
+    run: Run, views: Answers[View], since: datetime, prefix: bytes
+) -> tuple[str, str]:
+    """The first member whose log can be read, and what files/who-writes.sh reports
+    there."""
+    time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
+    script = paths.script("wal-files", "who-writes")
+    program = (paths.FILES / "who-writes.awk").read_bytes()
+
+    def sum_log(host: Host) -> str:
+        status = views[host.name].status
+        assert status, "only members that have told their status are asked"
+        words = str(status.cluster_id), time, prefix.hex()
+        report = host.run(script, *words, stdin=program, timeout=TIMEOUT).stdout
+        if missing := script_report.values(report).get("missing"):
+            raise HostError(f"its log has no entry {missing}", host=host.name)
+        return report
+
+    errors: list[OpsError] = []
+    for name in followers_first(views):
+        run.ui.step(f"Read the log of {name}")
+        answers = run.fleet.try_all(sum_log, [name])
+        if answers:
+            return name, answers[name]
+        errors += answers.errors.values()
+    if errors:
+        raise HostsFailed(errors)
+    raise no_member("has a leader", views)
+
+
+def _slow_requests(
+    run: Run, since: datetime, prefix: bytes
+) -> dict[str, slow_requests.SlowRequests]:
+    """By the member that took them."""
+    # A script cannot have a NUL, and no key in the journal has one.
+    text = prefix.replace(b"\0", b"\xff").decode(errors="replace")
+    head = f"SLOW_SINCE=@{since.timestamp():.0f} SLOW_PREFIX={shlex.quote(text)}\n"
+    script = head + paths.script("slow-requests")
+    answers = run.fleet.try_all(lambda host: host.run(script, timeout=TIMEOUT))
+    return {name: slow_requests.parse(done.stdout) for name, done in answers.items()}
+
+
+def writing(
+    report: str, config: Config, members: Mapping[int, str]
+) -> Iterable[Client]:
+    """The clients that have written, in a report of files/who-writes.sh.
+
+    ``members``: the names, as ``member_names`` gives them.
+    """
+    clients: dict[str, Client] = {}
+    rows = script_report.rows(report)
+    written = script_report.of_kind(rows, "written")
+    for name_in_hex, member_id, folder_in_hex, writes, size in written:
+        name = bytes.fromhex(name_in_hex).decode(errors="replace")
+        member = members.get(int(member_id), "")
+        folder = bytes.fromhex(folder_in_hex)
+        client = clients.setdefault(name, Client(kind_of(name, config), name))
+        client.writes += int(writes)
+        client.size += int(size)
+        client.count(int(writes), member, folder)
+    return clients.values()
+
+
+def waiting(requests: Mapping[str, slow_requests.SlowRequests]) -> Iterable[Client]:
+    """The addresses whose requests were slow.
+
+    ``requests`` are by the member that took them.
+    """
+    clients: dict[str, Client] = {}
+    for member, of_member in requests.items():
+        for (address, folder), number in of_member.items():
+            client = clients.setdefault(address, Client("address", address))
+            client.slow += number
+            client.count(number, member, folder.encode())
+    return clients.values()
+
+
+def _how_far(reader: str, reached: str, wanted: datetime) -> str:
+    if not reached:
+        return (
+            f"all that the log of {reader} has; its host has not recorded yet when that"
+            " was; inv deploy lets it do so, for a container inv snapshot.schedule"
+        )
+    begin = datetime.fromisoformat(reached)
+    shown = f"since {typed_times.show(begin)}"
+    if begin - wanted > moment.MAX_GAP:
+        return f"{shown}: the log of {reader} or its newest gigabyte begins there"
+    return shown
+
+
+def _row(client: Client, config: Config, in_hex: bool) -> tuple[str, ...]:
+    folders = []
+    for folder, number in client.folders.most_common(FOLDERS):
+        name = on_one_line(folder, in_hex) or "keys without a folder"
+        folders.append(f"{name} ({number:,})")
+    members = [name for name, _ in client.members.most_common()]
+    return (
+        _name(client, config),
+        f"{client.writes:,}" if client.writes else "",
+        format_size(client.size) if client.size else "",
+        f"{client.slow:,}" if client.slow else "",
+        ", ".join(members),
+        ", ".join(folders),
+    )
+
+
+def _name(client: Client, config: Config) -> str:
+    if client.kind != "address":
+        return str(Writer(client.kind, client.name, ""))
+    for member in config.members:
+        if member.address == client.name:
+            return f"{client.name} ({member.name})"
+    return client.name
+
+
+def _fields(client: Client, in_hex: bool) -> dict[str, Any]:
+    return {
+        "client": client.name,
+        "kind": client.kind,
+        "writes": client.writes,
+        "size": client.size,
+        "slow": client.slow,
+        "members": client.members,
+        "prefixes": [
+            {"prefix": to_text(folder, in_hex), "count": number}
+            for folder, number in client.folders.most_common()
+        ],
+    }

@@ -1,0 +1,135 @@
+"""adopt: an etcd in a container, which another tool runs."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+
+import pytest
+
+from etcdops.adopt import refusals
+from etcdops.adopt.adopt import adopted_conf
+from etcdops.adopt.running_etcd import EtcdHost, parse_host
+from etcdops.config.load import parse_config
+from etcdops.errors import ManagedElsewhere
+from etcdops.etcd.why_down import ServiceFacts, find_cause
+from etcdops.hosts import facts
+from etcdops.hosts.facts import parse_conf
+from etcdops.hosts.refusals.host import data_of_container
+from tests.unit.adopt.test_adopt import FILE, NEW, guide, running
+from tests.unit.build import serving
+
+MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
+POD = "0::/kubepods.slice/cri-containerd-0a1b.scope"
+K3S = "/var/lib/rancher/k3s/server/db/etcd"
+RKE2 = "/var/lib/rancher/rke2/agent/pod-manifests/etcd.yaml"
+
+
+def host(
+    cgroup: str = POD,
+    files: str = "",
+    *,
+    mounts: str = "/ /var/lib/etcd",
+    program: str = "/usr/local/bin/etcd",
+    service: str = "",
+) -> EtcdHost:
+    """What files/find-etcd.sh reports of one process; in a container with a
+    ``cgroup``."""
+    flags = [f"--{key}={value}" for key, value in guide("etcd01").items()]
+    argv = base64.b64encode("\0".join(["etcd", *flags, ""]).encode()).decode()
+    lines = [
+        f"process\t66\t{program}\troot\t/\t{service}",
+        f"argv\t66\t{argv}",
+        f"files\t{files}",
+        "etcdctl\t/proc/66/root/usr/local/bin/etcdctl",
+    ]
+    if cgroup:
+        lines += [f"cgroup\t66\t{cgroup}", f"mounts\t66\t{mounts} "]
+    return parse_host("h", "\n".join(lines))
+
+
+@pytest.mark.parametrize(
+    ("found", "manager"),
+    [
+        (host(files=MANIFEST), "kubeadm"),
+        (host("0::/system.slice/docker-0a1b.scope"), "Docker"),
+        (host("0::/machine.slice/libpod-0a1b.scope"), "Podman"),
+        (host(), "containerd"),
+        (host("", MANIFEST, service="etcd.service"), ""),
+    ],
+)
+def test_who_runs_it(found: EtcdHost, manager: str) -> None:
+    (process,) = found.processes
+    assert process.manager == manager
+    assert process.root == ("/proc/66/root" if manager else "")
+
+
+@pytest.mark.parametrize(
+    ("found", "message", "hint"),
+    [
+        (host(files=MANIFEST), "", ""),
+        (host(mounts="/ /var/lib"), "", ""),
+        (host(mounts="/ /proc /var/lib/etc"), "is lost with that", "--volume="),
+        (EtcdHost("h", (), "", files=K3S), "k3s runs an etcd", "k3s etcd-snapshot"),
+        (host(files=RKE2), "rke2 runs an etcd", "rke2 etcd-snapshot save"),
+        (
+            host("", program="/var/lib/k0s/bin/etcd", service="k0scontroller.service"),
+            "k0s runs an etcd",
+            "k0s backup",
+        ),
+        # left there by a cluster that is gone
+        (host("", RKE2, service="etcd.service"), "is not the main process", "exec"),
+    ],
+)
+def test_refusals(found: EtcdHost, message: str, hint: str) -> None:
+    reasons = refusals.of_host(found)
+    assert len(reasons) == bool(message), reasons
+    assert all(message in str(reason) and hint in reason.hint for reason in reasons)
+
+
+def test_its_record_has_the_paths_that_it_sees() -> None:
+    found = host(files=MANIFEST)
+    (process,) = found.processes
+    member = replace(running("etcd01", etcdctl=found.etcdctl), **vars(process))
+    record = parse_conf(adopted_conf(parse_config(NEW, FILE), member).decode())
+    assert record["MANAGER"] == "kubeadm"
+    assert record["BIN_DIR"] == "/usr/local/bin"
+    assert "UNIT" not in record
+    assert "/proc/" not in " ".join(record.values())
+
+
+@pytest.mark.parametrize(
+    ("manager", "way"),
+    [("kubeadm", "kubeadm upgrade"), ("Docker", "restart its container with Docker")],
+)
+def test_no_run_may_change_how_it_runs(
+    monkeypatch: pytest.MonkeyPatch, manager: str, way: str
+) -> None:
+    known = serving(adopted={"MANAGER": manager})
+    monkeypatch.setattr(facts, "read_facts", lambda host, *_, also: known)
+    with pytest.raises(ManagedElsewhere, match=f"{manager} runs this etcd") as refused:
+        facts.gather(None)  # type: ignore[arg-type]
+    assert way in refused.value.hint
+
+
+@pytest.mark.parametrize(
+    ("adopted", "restores"),
+    [
+        ({}, True),
+        ({"UNIT": "etcd.service", "DATA_DIR": "/data"}, True),
+        ({"MANAGER": "kubeadm", "DATA_DIR": "/var/lib/etcd"}, True),
+        ({"MANAGER": "kubeadm", "DATA_DIR": "/data"}, False),
+        ({"MANAGER": "Docker", "DATA_DIR": "/var/lib/etcd"}, False),
+    ],
+)
+def test_only_kubeadm_s_data_can_be_replaced(
+    adopted: dict[str, str], restores: bool
+) -> None:
+    assert bool([*data_of_container(serving(adopted=adopted))]) != restores
+
+
+def test_why_a_static_pod_does_not_serve() -> None:
+    down = ServiceFacts(manager="kubeadm")
+    assert "crictl ps" in find_cause(down, "etcd01").hint
+    stopped = replace(down, pods_stopped=True)
+    assert "a restore was cut short" in find_cause(stopped, "etcd01").message

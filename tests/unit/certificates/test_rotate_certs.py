@@ -1,0 +1,56 @@
+"""rotate-certs: which clusters it refuses, and its plan."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from etcdops.certificates import rotate_certs
+from etcdops.cluster import port_checks
+from etcdops.config.settings import PkiSection
+from etcdops.deploy import deploy
+from etcdops.errors import Refused
+from etcdops.runs.run import Run
+from tests.unit.build import config, serving, three
+from tests.unit.fleet import Answering
+from tests.unit.keystore import make_ca, make_leaves
+
+
+def test_an_adopted_member_keeps_its_own_certificates(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It does not read those that would be sent."""
+    adopted = serving("etcd02", adopted={"TOKEN": "old"})
+    monkeypatch.setattr(deploy, "look_and_check", lambda run: three(serving, adopted))
+    run = Run(Path("config.yaml"), dry_run=True)
+    run.config = config()
+    with pytest.raises(Refused) as caught:
+        rotate_certs.rotate_certs(run)
+    assert [str(reason) for reason in caught.value.reasons] == [
+        "etcd02: was adopted, and still runs with its old setup"
+    ]
+
+
+def test_a_dry_run_names_every_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    facts, yesterday = three(serving), datetime.now(UTC) - timedelta(days=1)
+    run = Run(Path("config.yaml"), dry_run=True)
+    run.config = config().model_copy(update={"pki": PkiSection(dir=str(tmp_path))})
+    run._fleet = Answering(facts)
+    make_ca(run.keystore, yesterday)
+    make_leaves(run.keystore, run.config.members, yesterday)
+    monkeypatch.setattr(deploy, "look_and_check", lambda run: facts)
+    monkeypatch.setattr(
+        deploy, "refuse_unfit_pki_folder", lambda wanted, restarts, is_sent: None
+    )
+    monkeypatch.setattr(port_checks, "hosts_without_forwarding", lambda run: [])
+    rotate_certs.rotate_certs(run)
+    renewed = [
+        line
+        for line in capsys.readouterr().out.splitlines()
+        if line.startswith("here  renew ")
+    ]
+    assert len(renewed) == 10  # three for each member, and the operator's

@@ -1,0 +1,128 @@
+"""Which requests in the log of a real member can have written each revision."""
+
+from __future__ import annotations
+
+import lzma
+from pathlib import Path
+
+import pytest
+
+from etcdops.etcd_files import log_revisions
+from etcdops.etcd_files.log_entries import Request, last_entry_in, parse_request
+from etcdops.etcd_files.log_revisions import find_revisions
+from etcdops.etcd_files.protobuf import message
+from etcdops.etcd_files.verify import verify_snapshot
+from tests.unit.etcd_files.test_log_entries import CLIENTS, read
+from tests.unit.etcd_files.test_wal import GOLDEN, said
+
+
+def snapshot(folder: Path, name: str) -> Path:
+    path = folder / f"{name}.db"
+    path.write_bytes(lzma.decompress((GOLDEN / f"{name}.db.xz").read_bytes()))
+    return path
+
+
+def requests_between(before: Path, after: Path, name: str) -> list[Request]:
+    """Those whose effect only the second snapshot has."""
+    entries = range(last_entry_in(before) + 1, last_entry_in(after) + 1)
+    return [
+        request
+        for entry in read(name)
+        if entry.index in entries and (request := parse_request(entry))
+    ]
+
+
+@pytest.mark.parametrize("name", CLIENTS)
+def test_the_request_that_has_written_each_revision(name: str, tmp_path: Path) -> None:
+    before = snapshot(tmp_path, f"{name}-before")
+    after = snapshot(tmp_path, f"{name}-after")
+    requests = requests_between(before, after, name)
+    found = find_revisions(requests, after, verify_snapshot(before).revision)
+    expected = {}
+    revision = verify_snapshot(before).revision
+    for client, _, reached in said(name)["requests"]:
+        if reached > revision:
+            revision = reached
+            expected[revision] = [client]
+    assert list(expected) == list(range(3, 11))
+    assert {
+        revision: [request.client for request in requests]
+        for revision, requests in found.items()
+    } == expected
+
+
+def written(folder: Path) -> tuple[Path, int, list[Request]]:
+    """A snapshot, a revision in it, and the requests that have written the later
+    ones."""
+    name = CLIENTS[0]
+    after = snapshot(folder, f"{name}-after")
+    revision = verify_snapshot(snapshot(folder, f"{name}-before")).revision
+    requests = requests_between(folder / f"{name}-before.db", after, name)
+    found = find_revisions(requests, after, revision)
+    return after, revision, [found[number][0] for number in sorted(found)]
+
+
+def clients(found: dict[int, list[Request]]) -> list[str]:
+    """Who can have written each revision, the first revision first."""
+    return [
+        " ".join(request.client for request in found[revision])
+        for revision in sorted(found)
+    ]
+
+
+def by(client: str, requests: list[Request]) -> list[Request]:
+    return [request._replace(client=client) for request in requests]
+
+
+def test_what_etcd_may_have_refused_is_not_certain(tmp_path: Path) -> None:
+    """A client without permission sends two different requests or more, and another one
+    sends the same."""
+    after, revision, requests = written(tmp_path)
+    first = requests[:3]
+    rest = by("c", requests[3:])
+    log = [*by("a", first), *by("b", first), *rest]
+    assert clients(find_revisions(log, after, revision)) == ["a b"] * 3 + ["c"] * 5
+    log = [*by("a", first), *by("b", first), *by("a", first), *rest]
+    assert clients(find_revisions(log, after, revision)) == ["a b a"] * 3 + ["c"] * 5
+
+
+def test_what_etcd_has_refused_for_certain(tmp_path: Path) -> None:
+    """It would have changed something else than the next revision."""
+    after, revision, requests = written(tmp_path)
+    refused = requests[0]._replace(client="a", content=b"\x0a\x04/a/2\x12\x03one")
+    log = [refused, *by("b", requests), refused]
+    assert clients(find_revisions(log, after, revision)) == ["b"] * 8
+
+
+def operation(kind: int, *fields: tuple[int, int | bytes]) -> bytes:
+    """A RequestOp for a TxnRequest."""
+    return message((kind, message(*fields)))
+
+
+def test_transactions_in_a_transaction() -> None:
+    """Each may have changed something or not. That many combinations cannot be
+    tried."""
+    names = [b"/%d" % number for number in range(100)]
+    puts = [operation(log_revisions.PUT, (1, name), (2, b"x")) for name in names]
+    inner = [(2, operation(log_revisions.TXN, (2, put))) for put in puts]
+    request = Request("txn", "a", 1, message(*inner))
+    keys = log_revisions._Keys()
+    written = dict.fromkeys(names, (b"x", 0))
+    assert keys.would_write(request, written)
+    assert not keys.would_write(request, {**written, b"/other": (b"x", 0)})
+    assert not keys.would_write(request, {**written, names[0]: (b"y", 0)})
+
+
+def test_a_log_that_does_not_lead_to_the_snapshot(tmp_path: Path) -> None:
+    after, revision, requests = written(tmp_path)
+    assert find_revisions(requests[1:], after, revision) == {}
+    assert find_revisions(requests[:-1], after, revision) == {}
+
+
+def test_too_many_requests_to_compare(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(log_revisions, "MOST_COMPARED", 10)
+    after, revision, requests = written(tmp_path)
+    log = [requests[0]] * 12 + requests[1:]
+    assert clients(find_revisions(log, after, revision))[0] == ""

@@ -1,0 +1,265 @@
+"""Reading write-ahead logs: of real members (tests/golden/wal), and incomplete ones."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import lzma
+import struct
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops.etcd_files import wal
+from etcdops.etcd_files.crc32c import crc32c
+from etcdops.etcd_files.protobuf import read_fields, varint
+from etcdops.etcd_files.wal import Position
+
+GOLDEN = Path(__file__).parents[2] / "golden" / "wal"
+NAMES = sorted(path.name.removesuffix(".wal.xz") for path in GOLDEN.glob("*.wal.xz"))
+ZEROS = bytes(1 << 16)  # what follows the last record
+
+
+@cache
+def log(name: str) -> bytes:
+    return lzma.decompress((GOLDEN / f"{name}.wal.xz").read_bytes())
+
+
+def said(name: str) -> Any:
+    return json.loads((GOLDEN / f"{name}.json").read_text())
+
+
+def of(data: bytes) -> Position:
+    return wal.read(io.BytesIO(data)).position
+
+
+def read(records: list[bytes]) -> wal.Log:
+    return wal.read(io.BytesIO(b"".join(records)))
+
+
+def frames(data: bytes) -> list[bytes]:
+    """The records of a log, each with the 8 bytes before it."""
+    records, at = [], 0
+    while at < len(data):
+        frame = struct.unpack_from("<Q", data, at)[0]
+        length = 8 + (frame & ((1 << 56) - 1)) + ((frame >> 56) & 7)
+        records.append(data[at : at + length].ljust(length, b"\0"))
+        at += length
+    return records
+
+
+def entries(data: bytes) -> list[tuple[int, int]]:
+    """Term and index of each entry, in the order of the log."""
+    positions = []
+    for kind, content, *_ in wal.records(io.BytesIO(b"".join(frames(data)))):
+        if kind == wal.ENTRY:
+            fields = read_fields(content)[0]
+            positions.append((fields[2], fields[3]))
+    return positions
+
+
+def record(content: bytes, crc: int) -> bytes:
+    """A frame with an entry's record of ``content``, as etcd writes it."""
+    data = b"\x08\x02\x10" + varint(crc) + b"\x1a" + varint(len(content)) + content
+    padding = -len(data) % 8
+    flag = (0x80 | padding) << 56 if padding else 0
+    return struct.pack("<Q", len(data) | flag) + data + bytes(padding)
+
+
+def entry(term: int, index: int, value: bytes) -> bytes:
+    size = len(value)
+    return (
+        bytes(
+            [
+                0x08,
+                0,
+                0x10,
+                term,
+                0x18,
+                index,
+                0x22,
+                size & 0x7F | 0x80,
+                size >> 7 & 0x7F | 0x80,
+                size >> 14,
+            ]
+        )
+        + value
+    )
+
+
+def test_there_are_logs_of_each_minor_version() -> None:
+    assert {
+        "3.4.23",
+        "3.5.30",
+        "3.6.16",
+        "3.7.3",
+        "segments",
+        "overwritten",
+        "snapshot",
+    } <= set(NAMES)
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_position_agrees_with_the_member(name: str) -> None:
+    position = of(log(name) + ZEROS)
+    assert (position.term, position.index) == (said(name)["term"], said(name)["index"])
+    assert said(name)["index"] - 1 <= position.committed <= said(name)["index"]
+
+
+@pytest.mark.parametrize("name", ["3.4.23", "3.7.3", "segments"])
+def test_the_ids_are_those_that_etcd_has_given(name: str) -> None:
+    """etcd makes the id of a first member from its peer URL and the cluster's token."""
+    parsed = read(frames(log(name)))
+    assert (
+        parsed.member_id.to_bytes(8, "big")
+        == hashlib.sha1(b"http://127.0.0.1:23891etcd-cluster").digest()[:8]
+    )
+    assert parsed.cluster_id == 0xAD776DAD6A9EE2EB
+
+
+def test_all_segments_are_read() -> None:
+    assert said("segments")["segments"] == 2
+    first = next(
+        i
+        for i, frame in enumerate(frames(log("segments"))[1:], 1)
+        if frame[8:10] == b"\x08\x04"
+    )
+    assert (
+        of(b"".join(frames(log("segments"))[:first])).index < said("segments")["index"]
+    )
+
+
+def test_replaced_entries_do_not_count() -> None:
+    """A new leader may replace the last entries by fewer ones, with a higher term."""
+    written = entries(log("overwritten"))
+    (at,) = (i for i in range(1, len(written)) if written[i][1] <= written[i - 1][1])
+    assert written[at][0] > written[at - 1][0]
+    assert of(log("overwritten")) > of(b"".join(frames(log("overwritten"))[:-1]))
+
+
+def test_a_snapshot_replaces_missing_entries() -> None:
+    data = log("snapshot")
+    written = entries(data)
+    (at,) = (i for i in range(1, len(written)) if written[i][1] > written[i - 1][1] + 1)
+    last = [i for i, frame in enumerate(frames(data)) if frame[8:10] == b"\x08\x05"][-1]
+    assert (
+        written[at - 1][1]
+        < of(b"".join(frames(data)[: last + 1])).index
+        < written[at][1] + 1
+    )
+
+
+def test_an_empty_log() -> None:
+    assert of(b"") == of(ZEROS) == Position()
+
+
+@pytest.mark.parametrize("name", ["3.4.23", "3.7.3"])
+def test_an_incomplete_last_record_is_ignored(name: str) -> None:
+    data = b"".join(frames(log(name)))
+    last = next(
+        i
+        for i in range(len(frames(data)) - 1, 0, -1)
+        if frames(data)[i][8:10] == b"\x08\x02"
+    )
+    start = len(b"".join(frames(data)[:last]))
+    end = start + len(frames(data)[last])
+    for cut in range(start, end, 7):
+        position = of(data[:cut])
+        assert position.index == said(name)["index"] - 1, cut
+    assert of(data[:end]).index == said(name)["index"]
+
+
+def test_a_record_with_a_missing_sector_is_ignored() -> None:
+    data = b"".join(frames(log("3.6.16")))
+    before = wal._parse_record(frames(data)[-1][8:])[2]
+    content = entry(3, 30, b"x" * 2000)
+    whole = record(content, crc32c(before, content))
+    assert of(data + whole + ZEROS).index == 30
+    for start, end in ((1024, 1536), (2000, len(whole)), (8, 300)):
+        torn = bytearray(whole)
+        torn[start:end] = bytes(end - start)
+        assert of(data + bytes(torn) + ZEROS).index == 29, start
+    again = entry(3, 31, b"y")
+    later = record(again, crc32c(crc32c(before, content), again))
+    assert of(data + whole + later + ZEROS).index == 31
+    assert of(data + bytes(torn) + later + ZEROS).index == 29
+
+
+def test_a_value_of_zeros_is_no_damage() -> None:
+    data = b"".join(frames(log("3.6.16")))
+    before = wal._parse_record(frames(data)[-1][8:])[2]
+    content = entry(3, 30, bytes(2000))
+    assert of(data + record(content, crc32c(before, content)) + ZEROS).index == 30
+
+
+@pytest.mark.parametrize(
+    ("less", "more"),
+    [
+        (Position(2, 900, 900), Position(3, 10, 5)),
+        (Position(3, 10, 10), Position(3, 11, 5)),
+        (Position(3, 11, 5), Position(3, 11, 6)),
+    ],
+)
+def test_positions_compare_as_in_raft(less: Position, more: Position) -> None:
+    assert less < more
+
+
+def test_crc32c() -> None:
+    # RFC 3720, B.4; the check value of CRC-32C
+    assert crc32c(0, b"123456789") == 0xE3069283
+    assert crc32c(crc32c(0, b"1234"), b"56789") == 0xE3069283
+
+
+def test_crc32c_of_real_records() -> None:
+    """Otherwise a complete record that contains zeros would be ignored."""
+    for name in NAMES:
+        # it has 60 MB, which takes too long, and the same kinds of records
+        if name == "segments":
+            continue
+        before = 0
+        for frame in frames(log(name)):
+            _, content, crc = wal._parse_record(frame[8:])
+            assert crc32c(before, content) == crc, name
+            before = crc
+
+
+@pytest.mark.parametrize("name", [name for name in NAMES if name != "segments"])
+def test_commit_record_is_the_same_as_etcds(name: str) -> None:
+    """Compares it with the records of the hard state in real logs."""
+    records = frames(log(name))
+    states = [i for i, record in enumerate(records) if record[8:10] == b"\x08\x03"]
+    compared = 0
+    for at in states:
+        before = read(records[:at])
+        after = read(records[: at + 1])
+        same = (before.term, before.vote, before.position.index) == (
+            after.term,
+            after.vote,
+            after.position.committed,
+        )
+        if same and before.position.committed < before.position.index:
+            compared += 1
+            assert before.commit_record() == records[at]
+    assert compared
+
+
+def test_no_commit_record_if_everything_is_committed() -> None:
+    agreed = next(
+        parsed
+        for count in range(len(frames(log("3.6.16"))), 0, -1)
+        if (
+            parsed := wal.read(io.BytesIO(b"".join(frames(log("3.6.16"))[:count])))
+        ).position.index
+        == parsed.position.committed
+    )
+    assert agreed.commit_record() == b""
+
+
+def test_commit_record_commits_all_entries() -> None:
+    torn = b"".join(frames(log("3.6.16")))[:-5]
+    parsed = wal.read(io.BytesIO(torn))
+    data = torn[: parsed.end] + parsed.commit_record() + ZEROS
+    assert of(data).committed == of(data).index

@@ -1,0 +1,182 @@
+"""status: what it shows to a user who may not read everything on this machine."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import HostError, OpsError
+from etcdops.etcd import quota_and_defrag
+from etcdops.etcd.etcdctl_output import View
+from etcdops.pki import ca_rollover
+from etcdops.pki.ca import CA
+from etcdops.runs.run import Run
+from etcdops.status import status
+from tests.unit.build import NAMES, config, silent, view
+from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
+
+NOW = datetime.now(UTC)
+
+
+@pytest.mark.parametrize(
+    ("authority", "days", "reasons"),
+    [
+        (30, 12, []),
+        (30, -1, ["etcd01: its certificate has expired; inv distribute"]),
+        (-2, 364, ["ca.pem has expired; inv rotate-ca"]),
+        (None, -1, ["etcd01: its certificate has expired; inv distribute"]),
+    ],
+    ids=["valid", "a member's", "the CA's", "no pki folder"],
+)
+def test_expired_certificate_is_named(
+    tmp_path: Path, authority: int | None, days: int, reasons: list[str]
+) -> None:
+    run = run_of(Fleet(ended("")))
+    run.config._path = tmp_path / "config.yaml"
+    if authority is not None:
+        (tmp_path / "pki").mkdir()
+        made = CA.create(
+            "ca",
+            "ecdsa-p256",
+            timedelta(days=30),
+            datetime.now(UTC) + timedelta(days=authority - 30),
+        )
+        (tmp_path / "pki/ca.pem").write_bytes(made.certificate_pem)
+    assert [
+        str(reason)
+        for reason in status._expired_certificates(
+            run, [{"member": "etcd01", "certificate_days_left": days}]
+        )
+    ] == reasons
+
+
+def test_pki_folder_that_this_user_may_not_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def denied(folder: Path) -> str:
+        raise PermissionError(13, "Permission denied", str(folder))
+
+    monkeypatch.setattr(ca_rollover, "current_stage", denied)
+    assert status._ca_rotation(run_of(Fleet(ended("")))) is None
+
+
+@pytest.mark.parametrize(
+    ("quota", "size", "shown"),
+    [
+        (2 << 30, 20480, "20 KiB (0 %)"),
+        (2 << 30, 2040 << 20, "2040.0 MiB (100 %)"),
+        (0, 20480, "20 KiB"),
+    ],
+)
+def test_size_of_the_database_and_its_share_of_the_quota(
+    quota: int, size: int, shown: str
+) -> None:
+    row = {
+        "member": "etcd01",
+        "role": "leader",
+        "healthy": True,
+        "errors": [],
+        "db_size": size,
+        "db_in_use": size,
+    }
+    assert status._status_cells(row, quota)[4] == shown
+
+
+@pytest.mark.parametrize(
+    ("value", "quota"), [(None, 2 << 30), (8589934592, 8 << 30), (-1, 0), ("much", 0)]
+)
+def test_quota_in_config(value: object, quota: int) -> None:
+    assert (
+        quota_and_defrag.quota_in_config(
+            {} if value is None else {"quota-backend-bytes": value}
+        )
+        == quota
+    )
+
+
+def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
+    cut = view(
+        "etcd01",
+        certificate="-----BEGIN CERTIFICATE-----\nMIIB",
+        listens="ETCD_LISTEN_CLIENT_URLS=https://192.0.2.11:2379",
+    )
+    row = status._status_row(
+        config().member("etcd01"), Answers({"etcd01": cut}), 0, NOW
+    )
+    assert row["errors"] == ["its certificate is damaged; inv distribute"]
+    assert "certificate_days_left" not in row
+
+
+AWAY = HostError("cannot be reached: no answer")
+NO_QUORUM = View(healthy=False, error="context deadline exceeded")
+
+
+@pytest.mark.parametrize(
+    ("answers", "age", "line"),
+    [
+        (
+            [view(name) for name in NAMES],
+            timedelta(hours=2),
+            "prod is healthy: 3 of 3 members, etcd 3.7.4, last backup 2 h ago",
+        ),
+        (
+            [view("etcd01"), view("etcd02"), AWAY],
+            None,
+            "prod serves, but is not healthy: 2 of 3 members, etcd 3.7.4, no backup yet",
+        ),
+        (
+            [NO_QUORUM] * 3,
+            None,
+            "prod is down: nobody can write: 0 of 3 members, no backup yet",
+        ),
+        (
+            [View(healthy=False, error="Active Alarm(s): NOSPACE")] * 3,
+            timedelta(hours=2),
+            "prod refuses all writes, because its quota is full: 0 of 3 members, last"
+            " backup 2 h ago",
+        ),
+        ([AWAY] * 3, None, "prod does not answer: 0 of 3 members, no backup yet"),
+        (
+            [silent(is_new=True), silent(), silent()],
+            None,
+            "prod is down: nobody can write: 0 of 3 members, no backup yet",
+        ),
+        (
+            [silent(is_new=True)] * 3,
+            None,
+            "prod is not deployed yet: 0 of 3 members, no backup yet",
+        ),
+    ],
+)
+def test_the_answer_comes_first(
+    answers: Sequence[View | OpsError], age: timedelta | None, line: str
+) -> None:
+    healthy = sum(
+        isinstance(answer, View) and bool(answer.healthy) for answer in answers
+    )
+    rows = [{"healthy": True, "version": "3.7.4"}] * healthy
+    rows += [{"healthy": False}] * (3 - healthy)
+    document = {"cluster": "prod", "healthy": healthy == 3, "members": rows}
+    views = Answers(dict(zip(NAMES, answers, strict=True)))
+    assert status.headline(document, views, age) == line
+
+
+def test_a_host_that_answers_only_the_second_question_stays_silent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(Run, "fleet", FakeFleet())
+    monkeypatch.setattr(status, "read_facts", lambda host: None)
+    monkeypatch.setattr(
+        status.refusals.member_list,
+        "hosts_of_older_cluster",
+        lambda facts: ["etcd02", "etcd03"],
+    )
+    silent_host = HostError("no route to host")
+    views = Answers({"etcd01": view(), "etcd02": view(), "etcd03": silent_host})
+    marked = status._with_older_clusters(Run(Path("config.yaml")), views)
+    assert [marked[name].error for name in marked] == ["", status.OLDER]
+    assert marked.errors == {"etcd03": silent_host}
