@@ -15,7 +15,7 @@ from functools import partial
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.cluster import health_gate, port_checks
+from etcdops.cluster import health_gate, tls_checks
 from etcdops.cluster.rolling_restart import Rollback
 from etcdops.config.settings import LOOPBACK
 from etcdops.config.types import HostPort
@@ -62,7 +62,7 @@ def leave_kubeadm(run: Run) -> None:
         if "api_port" in plane
     }
     if api_ports:
-        refusals.refuse(port_checks.hosts_without_forwarding(run))
+        refusals.refuse(tls_checks.hosts_without_forwarding(run))
     if pods and not run.dry_run:
         # deploy would start a member that is down as a service, without a way back
         health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)

@@ -18,7 +18,7 @@ from etcdops.cluster import (
     compare_data,
     health_gate,
     host_changes,
-    port_checks,
+    tls_checks,
 )
 from etcdops.cluster.canary import running_canary
 from etcdops.cluster.host_changes import Changes
@@ -135,7 +135,7 @@ class Rotation:
         if not verdict:
             hint = "inv status; if certificates have expired: inv rotate-certs"
             raise Refused(f"nothing was changed: {verdict}", hint=hint)
-        refusals.refuse(port_checks.hosts_without_forwarding(run))
+        refusals.refuse(tls_checks.hosts_without_forwarding(run))
         require_third_member(run, views_of(facts), run.names)
 
     def _is_expired(self, facts: Facts) -> bool:
@@ -266,23 +266,23 @@ class Rotation:
         self._restart_with_new_files("new CAs")
         self.expired = False
         health_gate.wait_healthy(run)
-        port_checks.wait_for_certificates(run)
+        tls_checks.wait_for_certificates(run)
         self.files.trust_only_new_cas()
 
     def _trust_both(self) -> None:
         certificates.show_progress(self.run, self.files.add_new_cas(self.run.now()))
         self._restart_with_new_files("both CAs")
         new = self.files.new_cas
-        port_checks.wait_until_correct(
-            self.run, lambda host: port_checks.new_ca_errors(self.run, host, new)
+        tls_checks.wait_until_correct(
+            self.run, lambda host: tls_checks.new_ca_errors(self.run, host, new)
         )
 
     def _trust_new_only(self) -> None:
         self._restart_with_new_files("only the new CAs")
-        port_checks.wait_for_certificates(self.run)
+        tls_checks.wait_for_certificates(self.run)
         old = self.files.old_cas
-        port_checks.wait_until_correct(
-            self.run, lambda host: port_checks.old_ca_errors(self.run, host, old)
+        tls_checks.wait_until_correct(
+            self.run, lambda host: tls_checks.old_ca_errors(self.run, host, old)
         )
         compare_data.check_same(self.run, health_gate.wait_healthy(self.run))
 

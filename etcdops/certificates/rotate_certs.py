@@ -8,7 +8,7 @@ from etcdops.cluster import (
     certificates,
     health_gate,
     host_changes,
-    port_checks,
+    tls_checks,
     without_hosts,
 )
 from etcdops.cluster.host_changes import Changes
@@ -36,7 +36,7 @@ def rotate_certs(run: Run) -> None:
     keystore = run.keystore.for_rotation(now)
     run.keystore = keystore
     plan = deploy.decide(run, facts, desired.distribute)
-    refusals.refuse(port_checks.hosts_without_forwarding(run))
+    refusals.refuse(tls_checks.hosts_without_forwarding(run))
     if deploy.plan_only(run, plan):
         return
     keystore.begin_rotation(now)
@@ -95,4 +95,4 @@ def send_certificates(run: Run, facts: Facts, changes: Changes) -> None:
                 ),
             )
         health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
-        port_checks.wait_for_certificates(run, *names)
+        tls_checks.wait_for_certificates(run, *names)

@@ -20,7 +20,7 @@ from etcdops.cluster import (
     compare_data,
     health_gate,
     host_changes,
-    port_checks,
+    tls_checks,
 )
 from etcdops.cluster.canary import Canary, running_canary
 from etcdops.cluster.host_changes import Changes
@@ -425,13 +425,13 @@ def _test_ports(run: Run, stages: Mapping[str, TlsStage]) -> None:
     """Test that each port lets in the right clients and no others."""
     run.ui.step("Test every port with a certificate, without one, and with plain http")
     tested = list(run.names)
-    for reason in port_checks.hosts_without_forwarding(run):
+    for reason in tls_checks.hosts_without_forwarding(run):
         run.ui.warn(str(reason))
         tested.remove(reason.host)
     if tested:
-        port_checks.wait_until_correct(
+        tls_checks.wait_until_correct(
             run,
-            lambda host: port_checks.access_errors(run, host, stages[host.name]),
+            lambda host: tls_checks.access_errors(run, host, stages[host.name]),
             *tested,
             seconds=run.timeout,
         )

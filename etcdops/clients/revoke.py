@@ -8,7 +8,7 @@ from functools import partial
 
 from etcdops import paths
 from etcdops.clients import application, users_and_roles
-from etcdops.cluster import certificates, port_checks, revoke_member
+from etcdops.cluster import certificates, revoke_member, tls_checks
 from etcdops.cluster.rolling_restart import require_third_member
 from etcdops.deploy import deploy
 from etcdops.errors import Refused
@@ -39,7 +39,7 @@ def revoke(run: Run, name: str) -> None:
     if own:
         without_list = _without_list(plan, for_members=for_members)
         restarts |= dict.fromkeys(without_list, "revocation list")
-    refusals.refuse(port_checks.hosts_without_forwarding(run))
+    refusals.refuse(tls_checks.hosts_without_forwarding(run))
     require_third_member(run, views_of(plan.facts), [*restarts])
     member, known_access = users_and_roles.read(run, [name])
     commands: list[users_and_roles.Command] = []
@@ -167,7 +167,7 @@ def _test(run: Run, name: str) -> str:
         if why := handshake.check_access(host, at, good).refusal:
             yield f"{host.name} refuses a good certificate, too: {why}"
 
-    port_checks.wait_until_correct(run, errors)
+    tls_checks.wait_until_correct(run, errors)
     return (
         f": {', '.join(run.names)} refuse its certificate"
         if has_key

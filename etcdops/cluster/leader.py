@@ -1,46 +1,18 @@
-"""move-leader: `etcdctl move-leader`, which finds the endpoint and the target itself,
-and waits for the result."""
+"""Choose the next leader, and have the present one hand over to it."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
 from etcdops.cluster import health_gate
-from etcdops.errors import Reason, Refused, Unhealthy
-from etcdops.etcd import cluster_health, quorum_and_leader, why_unhealthy
-from etcdops.etcd.cluster_health import check_health
+from etcdops.errors import Reason, Refused
+from etcdops.etcd import cluster_health, quorum_and_leader
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views
 from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run
-from etcdops.runs.steps import Step, carry_out
 
 MAX_REQUESTS = 3
-
-
-def move_leader(run: Run, to: str) -> None:
-    """Make member ``to`` the leader, or else the most up-to-date voter."""
-    if to:
-        run.config.member(to)
-    views = run.fleet.try_all(health_gate.ask)
-    leader = quorum_and_leader.find_leader(views)
-    if not leader:
-        health = check_health(run.config.names, views)
-        raise Unhealthy(
-            f"the cluster has no leader: {health}", hint="inv status shows every member"
-        )
-    if leader == to:
-        run.ui.result(f"{leader} leads already")
-        return
-    target = to or successor(views, leader)
-    if target not in quorum_and_leader.voters(views):
-        reason = why_unhealthy.why_unhealthy(target, views)
-        why = reason.message if reason else "it is still a learner"
-        raise Refused(f"{target} cannot lead: {why}", hint="inv status")
-    change = f"etcdctl move-leader: {target} leads"
-    step = Step.on([leader], change, lambda: hand_over(run, views, target))
-    if (seconds := carry_out(run, [step])) is not None:
-        run.ui.result(f"{leader} led, {target} leads now; it took {seconds:.2f} s")
 
 
 def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:

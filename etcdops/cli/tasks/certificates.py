@@ -14,7 +14,7 @@ def gen_ca(run: Run) -> None:
     kept. To use a CA of your own, put its ca.pem and ca-key.pem there first. No
     host is touched.
     """
-    from etcdops.cluster.certificates import gen_ca
+    from etcdops.certificates.generate import gen_ca
 
     gen_ca(run)
 
@@ -32,7 +32,7 @@ def gen_server_cert(run: Run, requests: bool = False) -> None:
     Valid ones are kept, and those that expire soon are renewed. No host is
     touched.
     """
-    from etcdops.cluster.certificates import gen_server_cert
+    from etcdops.certificates.generate import gen_server_cert
 
     gen_server_cert(run, only_requests=requests)
 

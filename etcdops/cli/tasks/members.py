@@ -12,7 +12,7 @@ from etcdops.errors import UsageError
 )
 def move_leader(run: Run, to: str = "") -> None:
     """Make another member the leader."""
-    from etcdops.cluster.leader import move_leader
+    from etcdops.members.move_leader import move_leader
 
     move_leader(run, run.config.name_of(to))
 

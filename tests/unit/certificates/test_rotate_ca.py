@@ -291,7 +291,7 @@ class Hosts:
             rotate_ca.compare_data, "check_same", lambda run, views: None
         )
         monkeypatch.setattr(
-            rotate_ca.port_checks,
+            rotate_ca.tls_checks,
             "wait_until_correct",
             lambda run, find_errors: self.log.append("test"),
         )

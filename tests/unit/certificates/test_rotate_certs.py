@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.certificates import rotate_certs
-from etcdops.cluster import port_checks
+from etcdops.cluster import tls_checks
 from etcdops.config.settings import PkiSection
 from etcdops.deploy import deploy
 from etcdops.errors import Refused
@@ -46,7 +46,7 @@ def test_a_dry_run_names_every_certificate(
     monkeypatch.setattr(
         deploy, "refuse_unfit_pki_folder", lambda wanted, restarts, is_sent: None
     )
-    monkeypatch.setattr(port_checks, "hosts_without_forwarding", lambda run: [])
+    monkeypatch.setattr(tls_checks, "hosts_without_forwarding", lambda run: [])
     rotate_certs.rotate_certs(run)
     renewed = [
         line

@@ -183,10 +183,10 @@ def test_ports_may_need_as_long_as_a_start(monkeypatch: pytest.MonkeyPatch) -> N
     clock = SimpleNamespace(monotonic=lambda: now[0], sleep=sleep)
     monkeypatch.setattr(switch_tls.health_gate, "time", clock)
     monkeypatch.setattr(
-        switch_tls.port_checks, "hosts_without_forwarding", lambda run: []
+        switch_tls.tls_checks, "hosts_without_forwarding", lambda run: []
     )
     monkeypatch.setattr(
-        switch_tls.port_checks,
+        switch_tls.tls_checks,
         "access_errors",
         lambda *_: ["no answer"] if now[0] < 60 else [],
     )

@@ -15,7 +15,7 @@ import pytest
 from etcdops.clients import certificate, revoke, users_and_roles
 from etcdops.clients.application import Application
 from etcdops.clients.users_and_roles import Access
-from etcdops.cluster import port_checks
+from etcdops.cluster import tls_checks
 from etcdops.deploy import deploy
 from etcdops.deploy.deploy import Plan
 from etcdops.errors import Refused, UsageError
@@ -75,7 +75,7 @@ def planned(
     monkeypatch.setattr(
         users_and_roles, "read", lambda run, names: ("etcd01", Access())
     )
-    monkeypatch.setattr(port_checks, "hosts_without_forwarding", lambda run: [])
+    monkeypatch.setattr(tls_checks, "hosts_without_forwarding", lambda run: [])
     monkeypatch.setattr(deploy, "look_and_check", lambda run: {})
     monkeypatch.setattr(
         deploy,

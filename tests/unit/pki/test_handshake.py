@@ -1,4 +1,4 @@
-"""Connections to etcd's ports; the tests of cluster/port_checks.py and those on real
+"""Connections to etcd's ports; the tests of cluster/tls_checks.py and those on real
 hosts make them."""
 
 from __future__ import annotations

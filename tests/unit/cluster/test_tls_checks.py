@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.cluster import port_checks
+from etcdops.cluster import tls_checks
 from etcdops.config.settings import Member
 from etcdops.hosts.tls_stage import TlsStage
 from etcdops.pki.ca import CA, LeafRequest, Pair
@@ -116,7 +116,7 @@ def run_with(
 def test_ports_that_show_the_certificate_of_pki_dir_have_no_errors(
     tmp_path: Path, etcd: Any
 ) -> None:
-    assert list(port_checks.certificate_errors(run_with(tmp_path), etcd)) == []
+    assert list(tls_checks.certificate_errors(run_with(tmp_path), etcd)) == []
 
 
 def test_the_clock_of_this_machine_does_not_matter(tmp_path: Path, etcd: Any) -> None:
@@ -131,44 +131,44 @@ def test_the_clock_of_this_machine_does_not_matter(tmp_path: Path, etcd: Any) ->
         ),
     )
     etcd.load(tmp_path / "server/server")
-    assert list(port_checks.certificate_errors(run_with(tmp_path, expired), etcd)) == []
+    assert list(tls_checks.certificate_errors(run_with(tmp_path, expired), etcd)) == []
 
 
 def test_a_port_with_an_old_certificate_is_an_error(tmp_path: Path, etcd: Any) -> None:
     run = run_with(tmp_path, expected=certificate(CA_1))
     line = "does not show the certificate that pki.dir has for it"
-    assert list(port_checks.certificate_errors(run, etcd)) == [
+    assert list(tls_checks.certificate_errors(run, etcd)) == [
         f"etcd01: port {port} {line}" for port in (2379, 2380)
     ]
 
 
 def test_a_certificate_of_another_ca_is_an_error(tmp_path: Path, etcd: Any) -> None:
     run = run_with(tmp_path, peers=CA_2.certificate_pem)
-    (error,) = port_checks.certificate_errors(run, etcd)
+    (error,) = tls_checks.certificate_errors(run, etcd)
     assert error.startswith("etcd01: port 2380 shows no valid certificate: ")
 
 
 def test_any_of_several_cas_may_have_signed(tmp_path: Path, etcd: Any) -> None:
     """Where their keys are elsewhere, nobody knows which one signs now."""
     both = CA_2.certificate_pem + CA_1.certificate_pem
-    assert not [*port_checks.certificate_errors(run_with(tmp_path, peers=both), etcd)]
+    assert not [*tls_checks.certificate_errors(run_with(tmp_path, peers=both), etcd)]
 
 
 def test_new_and_old_cas(tmp_path: Path, etcd: Any) -> None:
     run = run_with(tmp_path)
     assert (
-        list(port_checks.new_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_1}))
+        list(tls_checks.new_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_1}))
         == []
     )
-    (error,) = port_checks.new_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_2})
+    (error,) = tls_checks.new_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_2})
     assert error.startswith(
         "etcd01: port 2380 does not accept a certificate of the new CA: "
     )
     assert (
-        list(port_checks.old_ca_errors(run, etcd, {CLIENT_CA: CA_2, PEER_CA: EXPIRED}))
+        list(tls_checks.old_ca_errors(run, etcd, {CLIENT_CA: CA_2, PEER_CA: EXPIRED}))
         == []
     )
-    (error,) = port_checks.old_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_2})
+    (error,) = tls_checks.old_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_2})
     assert error == "etcd01: port 2379 still accepts a certificate of the old CA"
 
 
@@ -199,7 +199,7 @@ def test_access_errors(
     tmp_path: Path, etcd: Any, tls: bool, stage: TlsStage, errors: list[str]
 ) -> None:
     etcd.tls = tls
-    complaints = list(port_checks.access_errors(run_with(tmp_path), etcd, stage))
+    complaints = list(tls_checks.access_errors(run_with(tmp_path), etcd, stage))
     assert complaints == [
         f"etcd01: port {port} {error}"
         for port in (paths.CLIENT_PORT, paths.PEER_PORT)
