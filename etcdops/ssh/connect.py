@@ -346,7 +346,7 @@ def explain(
         )
     if isinstance(error, NoValidConnectionsError):
         error = next(iter(error.errors.values()))
-    reason = _reason(error, seconds, limit)
+    reason = _reason(error, seconds, limit, greeting)
     if not reason:
         return None
     message, hint = reason
@@ -354,7 +354,7 @@ def explain(
 
 
 def _reason(
-    error: BaseException, seconds: float, limit: float
+    error: BaseException, seconds: float, limit: float, greeting: str
 ) -> tuple[str, str] | None:
     """What went wrong, and what to do."""
     match error:
@@ -391,6 +391,13 @@ def _reason(
                 reason = f"the jump host got no answer from it within {limit:g} s"
             elif seconds >= limit * 0.9 and no_handshake:
                 reason = f"no SSH handshake within {limit:g} s"
+            elif "banner" in reason and not greeting:
+                # Podman and Docker accept a connection before they ask the container.
+                return (
+                    "the connection was closed before any SSH server answered",
+                    "if this port is forwarded, as to a container, check that the host"
+                    " behind it is up and has its network; otherwise check the port",
+                )
             elif "banner" in reason or "protocol version" in reason:
                 reason = "the program that answers there is not an SSH server"
             return reason, "'ssh -v' to this host shows more"

@@ -74,7 +74,7 @@ def test_nobody_answers(ground: Ground, silent_port: int) -> None:
     ("words", "hang_up", "message"),
     [
         (b"", False, "no SSH handshake within 0.4 s"),
-        (b"", True, "the program that answers there is not an SSH server"),
+        (b"", True, "the connection was closed before any SSH server answered"),
         (
             b"HTTP/1.0 400 Bad Request\r\n\r\n",
             True,
