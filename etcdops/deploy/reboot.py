@@ -184,13 +184,15 @@ def _reboot_host(run: Run, name: str) -> None:
         return answers.get(name, "").strip()
 
     waits = Reason(f"{name} has not booted yet")
-    health_gate.wait_until(
-        run,
-        current_boot,
-        lambda now: [] if now not in {"", boot} else [waits],
-        seconds=BOOT,
-        pause=lambda: PAUSE,
-    )
+    # It boots without us, and may never come back.
+    with run.interrupts.allow(f"{name} is still booting"):
+        health_gate.wait_until(
+            run,
+            current_boot,
+            lambda now: [] if now not in {"", boot} else [waits],
+            seconds=BOOT,
+            pause=lambda: PAUSE,
+        )
     health_gate.wait_healthy(run, settle=health_gate.SETTLE)
 
 

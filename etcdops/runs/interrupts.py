@@ -101,6 +101,19 @@ class Interrupts:
             self.progress = before
 
     @contextlib.contextmanager
+    def allow(self, activity: str) -> Iterator[None]:
+        """The block has safe points again, within ``defer``. It is for a long wait that
+        changes nothing; ``activity`` says what goes on without the run."""
+        progress, deferred = self.progress, self._deferred
+        self.progress = f"{progress}; {activity}"
+        self._deferred = 0
+        try:
+            yield
+        finally:
+            self._deferred = deferred
+        self.progress = progress
+
+    @contextlib.contextmanager
     def asking(self) -> Iterator[None]:
         """While the operator is asked something, Ctrl-C stops the run immediately."""
         self.stop_if_interrupted()

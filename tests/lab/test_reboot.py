@@ -6,10 +6,13 @@ import contextlib
 import signal
 import socket
 
+import pytest
+
 from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab.writer import Writer
 
 BOOT = "cat /proc/sys/kernel/random/boot_id"
+NO_SSHD = "/etc/ssh/sshd_not_to_be_run"  # Debian's unit does not start while it exists
 
 
 def answers(address: str) -> bool:
@@ -58,3 +61,26 @@ def test_a_killed_reboot_goes_on_with_the_other_hosts_and_loses_no_write(
     assert (
         cluster.inv("reboot", "--if-needed").ok().lines[-1].startswith("nothing to do")
     )
+
+
+@pytest.mark.chaos
+def test_sigterm_ends_the_wait_for_a_host_that_does_not_come_back(
+    cluster: Project, hosts: Hosts
+) -> None:
+    def start_sshd(name: str) -> str:
+        """'' while the host is booting."""
+        start = f"rm -f {NO_SSHD} && systemctl start ssh.service && echo started"
+        return hosts.sh(name, start, check=False) if hosts.pid(name) else ""
+
+    before = hosts.each(BOOT)
+    hosts.each(f"touch {NO_SSHD}")
+    try:
+        process = cluster.start("reboot")
+        hosts.eventually(lambda: "waiting: " in process.complaints)
+        process.signal(signal.SIGTERM)
+        process.end(30).failed(130)
+    finally:
+        hosts.eventually(lambda: all(map(start_sshd, NAMES)))
+    left = {name for name, boot in hosts.each(BOOT).items() if boot == before[name]}
+    assert len(left) == 2
+    assert set(cluster.inv("reboot", "--json").ok().json()["rebooted"]) == left

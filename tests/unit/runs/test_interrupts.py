@@ -67,6 +67,31 @@ def test_first_ctrl_c_waits_for_a_safe_point(
     )
 
 
+def test_a_wait_in_the_turn_of_a_member_can_have_safe_points(
+    interrupts: Interrupts,
+) -> None:
+    interrupts.planned = interrupts.touched = True
+    with pytest.raises(Interrupted) as caught:
+        for name in interrupts.one_by_one(["etcd01", "etcd02"], "rebooted"):
+            with interrupts.allow(f"{name} is still booting"):
+                if name == "etcd02":
+                    ctrl_c()
+                interrupts.stop_if_interrupted()
+    message, _ = interrupts.explain(caught.value, "inv reboot")
+    assert message == (
+        "interrupted: etcd01 rebooted, etcd02 not yet; etcd02 is still booting"
+    )
+
+
+def test_ctrl_c_is_deferred_again_after_such_a_wait(interrupts: Interrupts) -> None:
+    interrupts.planned = True
+    with interrupts.defer():
+        with interrupts.allow("etcd01 is still booting"):
+            ctrl_c()
+        interrupts.stop_if_interrupted()
+    assert interrupts.progress == ""
+
+
 def test_second_ctrl_c_stops_immediately(interrupts: Interrupts) -> None:
     interrupts.planned = interrupts.touched = True
     with interrupts.defer(), pytest.raises(KeyboardInterrupt) as caught:
