@@ -13,8 +13,21 @@ report_files() { # key=KEY FILE ...: line by line, so that one process is enough
         case $word in key=*) prefix=$word ;; *) sed -e "s|^|line$tab${prefix#key=}$tab|" -e '$a\' -- "$word" || return ;; esac
     done
 }
+# PID COMMAND...: runs a command that reads /proc/PID. Without CAP_SYS_PTRACE, as in a
+# container, root cannot read that of an etcd. Its own user can.
+inspect() {
+    inspected=/proc/$1
+    shift
+    if [ ! -e "$inspected/exe" ] && is_etcd "$inspected"; then
+        set -- setpriv --reuid="$(stat -c %u "$inspected")" \
+            --regid="$(stat -c %g "$inspected")" --clear-groups "$@"
+    fi
+    "$@"
+} 2>/dev/null
+is_etcd() { read -r comm <"$1/comm" && [ "$comm" = etcd ]; } # /proc/PID
 environment_of() { # PID: the variables of a process, a line each; in a container, the flags as variables, too
-    { tr '\0' '\n' <"/proc/$1/environ"; } 2>/dev/null
+    { tr '\0' '\n' <"/proc/$1/environ"; } 2>/dev/null ||
+        inspect "$1" cat "/proc/$1/environ" | tr '\0' '\n'
     [ -n "${root:-}" ] || return 0
     # `--name value` is two words there: the first sed makes `--name=value` of them
     tr '\0' '\n' <"/proc/$1/cmdline" |
@@ -65,7 +78,7 @@ find_member() {
     else
         find_container
     fi
-    programs=$(readlink "/proc/$main_pid/exe") || :
+    programs=$(inspect "$main_pid" readlink "/proc/$main_pid/exe") || :
     programs=$root${programs%/*}
     wal_folder=$(adopted WAL_DIR)
     wal_folder=$root${wal_folder:-$(adopted DATA_DIR)/member/wal}
@@ -93,7 +106,7 @@ source_to() { # HOST, which may be a name: the address from which this host conn
 }
 expect_no_etcd() { # gives up while an etcd of ours runs; temporary-etcd.sh names its own drill, salvage and replay
     for each in /proc/[0-9]*; do
-        case $(readlink "$each/exe" 2>/dev/null) in /opt/etcd/*/etcd | '/opt/etcd/'*'/etcd (deleted)') ;; *) continue ;; esac
+        case $(inspect "${each#/proc/}" readlink "$each/exe") in /opt/etcd/*/etcd | '/opt/etcd/'*'/etcd (deleted)') ;; *) continue ;; esac
         case " $(tr '\0' ' ' <"$each/cmdline" 2>/dev/null)" in *' --name drill '* | *' --name salvage '* | *' --name replay '*) continue ;; esac
         give_up "an etcd still runs: pid ${each#/proc/}"
     done

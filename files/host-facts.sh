@@ -98,14 +98,14 @@ done
 if [ -n "$main_pid" ]; then
     n=0
     # Right after a start the process is still systemd (since 255: systemd-executor), and is about to become etcd.
-    while exe=$(readlink "/proc/$main_pid/exe") && [ $n -lt 40 ]; do
+    while exe=$(inspect "$main_pid" readlink "/proc/$main_pid/exe") && [ $n -lt 40 ]; do
         case $exe in */etcd) break ;; "$(readlink /proc/1/exe)" | */systemd-executor) sleep 0.05 ;; *) break ;; esac
         n=$((n + 1))
     done
     report exe "$exe"
     environment=$(environment_of "$main_pid")
     report_variables ETCD "text${tab}environ"
-    if [ ! -e "/proc/$main_pid/exe" ]; then # it has ended since, as an etcd does that cannot start
+    if ! inspect "$main_pid" test -e "/proc/$main_pid/exe"; then # it has ended since, as an etcd does that cannot start
         main_pid= environment=
         report "unit${tab}MainPID" 0
     fi
@@ -148,7 +148,7 @@ for each; do
 done
 if [ -n "$missing" ]; then
     for each; do ports="$ports\\|$(printf %04X "${each##*:}")"; done # as the kernel shows them
-    open=$(ls -l "/proc/${main_pid:-0}/fd" 2>/dev/null)
+    open=$(inspect "${main_pid:-0}" ls -l "/proc/${main_pid:-0}/fd")
     sed -n 's/^ *[0-9]*: \([0-9A-F]*:\('"${ports#??}"'\)\) [0-9A-F:]* 0A \([^ ]* *\)\{5\}\([0-9]*\) .*/\1 \4/p' /proc/net/tcp /proc/net/tcp6 2>/dev/null | while read -r socket inode; do
         [ -n "$inode" ] || continue
         case $open in

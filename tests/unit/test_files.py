@@ -72,6 +72,7 @@ OPTIONAL = {
     "journalctl",
     "logger",
     "openssl",
+    "setpriv",
     "systemctl",
     "wget",
 }

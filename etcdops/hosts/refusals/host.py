@@ -99,15 +99,19 @@ def _ports_taken(config: Config, member: Member, facts: HostFacts) -> Iterator[R
     # one program may listen on IPv4 and IPv6
     for listener in dict.fromkeys(facts.listeners):
         is_own = listener.pid == facts.unit.pid and facts.is_running
-        if not is_own and _needs_port(config, member, listener.port):
-            owner = (
-                f"{listener.program} (pid {listener.pid})"
-                if listener.pid
-                else "another program"
-            )
+        if is_own or not _needs_port(config, member, listener.port):
+            continue
+        if listener.pid:
             yield facts.refused(
-                f"port {listener.port} is taken by {owner}",
+                f"port {listener.port} is taken by {listener.program}"
+                f" (pid {listener.pid})",
                 "stop it; etcd needs this port",
+            )
+        else:
+            yield facts.refused(
+                f"port {listener.port} is taken by a process that root cannot see",
+                "if it is not this member's etcd, stop it; in a container, root needs"
+                " CAP_SYS_PTRACE to see it",
             )
 
 

@@ -472,8 +472,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
                 " port"
             ),
             (
-                "etcd02: port 2381 is taken by another program; stop it; etcd needs"
-                " this port"
+                "etcd02: port 2381 is taken by a process that root cannot see; if it is"
+                " not this member's etcd, stop it; in a container, root needs"
+                " CAP_SYS_PTRACE to see it"
             ),
         ],
     ),
