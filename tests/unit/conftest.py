@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 import socket
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from etcdops.etcd import releases
+from etcdops.ssh import Fleet
+from tests.unit.fake_host import FakeHosts
 
 
 @pytest.fixture(autouse=True)
@@ -33,3 +39,15 @@ def _no_other_host(monkeypatch: pytest.MonkeyPatch) -> None:
         connect(self, address)
 
     monkeypatch.setattr(socket.socket, "connect", only_here)
+
+
+@pytest.fixture
+def fake_hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeHosts]:
+    """Every ``Fleet`` reaches folders that stand for hosts: see fake_host.py."""
+    # Not in tmp_path: root runs the commands as nobody, who cannot enter that.
+    with tempfile.TemporaryDirectory(prefix="etcdops-hosts-", dir="/tmp") as name:
+        folder = Path(name).resolve()
+        folder.chmod(0o711)
+        with closing(FakeHosts(folder)) as hosts:
+            monkeypatch.setattr(Fleet, "connect", staticmethod(hosts.connect))
+            yield hosts

@@ -1,270 +1,190 @@
-"""files/restore.sh and clean-host.sh in a folder that stands for a host."""
+"""files/restore.sh and clean-host.sh, as the product sends them to a fake host."""
 
 from __future__ import annotations
 
-import os
-import subprocess
+import tarfile
 from collections.abc import Mapping
-from pathlib import Path
-from types import MappingProxyType
 
 import pytest
 
-from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.etcd.etcdctl_output import View
+from etcdops.cluster.health_gate import ask
+from etcdops.errors import HostError, HostsFailed
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.why_unhealthy import why_unhealthy
-from etcdops.hosts.facts import parse_answers
+from etcdops.members.clean_host import remove_member
 from etcdops.restore import set_aside
+from etcdops.restore.on_host import step
+from etcdops.ssh import Host
+from tests.unit.fake_host import FakeHost, FakeHosts
+
+pytestmark = pytest.mark.linux
 
 ID = "20261122T211001Z-1f3c9a02"
-SYSTEMCTL = """#!/bin/sh
-case $1 in
-show) echo loaded ;;
-start) exit 1 ;;
-is-enabled) [ -e "$ROOT/enabled" ] ;;
-enable) : >"$ROOT/enabled" ;;
-disable) rm -f "$ROOT/enabled" ;;
-esac
-"""
-
-
-class Host:
-    """A folder instead of the root folder, and a systemctl that only knows whether etcd
-    is enabled."""
-
-    def __init__(self, folder: Path, *names: str) -> None:
-        self.root = folder / "root"
-        for path in (
-            "etc/etcd",
-            "etc/systemd/system",
-            "opt/etcd",
-            "var/lib/etcd",
-            "proc/net",
-        ):
-            (self.root / path).mkdir(parents=True)
-        for name in ("tcp", "tcp6"):
-            (self.root / "proc/net" / name).touch()
-        (folder / "systemctl").write_text(SYSTEMCTL)
-        (folder / "systemctl").chmod(0o755)
-        self.env = {"PATH": f"{folder}:{os.environ['PATH']}", "ROOT": str(self.root)}
-        self.script = self._in_root(
-            paths.script("wal-folder", *(names or ("restore",)))
-        )
-
-    def _in_root(self, script: str) -> str:
-        for place in (
-            "/var/lib/etcd",
-            "/etc/etcd",
-            "/etc/systemd",
-            "/usr/local/bin",
-            "/proc/",
-        ):
-            script = script.replace(f" {place}", f" {self.root}{place}").replace(
-                f"={place}", f"={self.root}{place}"
-            )
-        return script.replace("tar -C / ", f"tar -C {self.root} ").replace(
-            '"/$each"', f'"{self.root}/$each"'
-        )
-
-    def run(
-        self,
-        *words: str,
-        env: Mapping[str, str] = MappingProxyType({}),
-        fails: bool = False,
-        script: str = "",
-    ) -> str:
-        argv = ["sh", "-c", self._in_root(script) or self.script, "sh", *words]
-        done = subprocess.run(
-            argv,
-            capture_output=True,
-            text=True,
-            env={**self.env, **env},
-            timeout=60,
-            check=False,
-        )
-        assert (done.returncode != 0) == fails, done.stderr
-        return done.stdout
-
-    def restores(self) -> RestoreState:
-        return self.view().restore
-
-    def view(self) -> View:
-        script = paths.script("etcd-status")
-        return parse_answers(self.run(script=script, env={"QUERIES": "", "WAIT": "1"}))
-
-    def put(self, path: str, text: str) -> None:
-        (self.root / path).parent.mkdir(parents=True, exist_ok=True)
-        (self.root / path).write_text(text)
-
-    def files(self) -> dict[str, str]:
-        return {
-            str(path.relative_to(self.root)): path.read_text()
-            for path in self.root.rglob("*")
-            if path.is_file()
-        }
-
-    def stage(self) -> Path:
-        """The folder of a restore, before the data is swapped."""
-        self.put(f"var/lib/etcd/restore-{ID}/new/default.etcd/db", "new")
-        restore = self.root / f"var/lib/etcd/restore-{ID}"
-        restore.chmod(0o700)
-        return restore
-
-    def swap_data(self) -> None:
-        """Swap the data, and write the files that the new cluster gets."""
-        self.stage()
-        self.run("halt", ID)
-        self.run("swap", ID)
-        self.put("etc/etcd/etcd.conf", "new")
-        self.put("etc/systemd/system/etcd.service", "new")
-        self.put("etc/etcd/identity.json", "new")
-        self.put("enabled", "")
-
-
-@pytest.fixture
-def host(tmp_path: Path) -> Host:
-    return Host(tmp_path)
-
-
-MEMBER = {
-    "var/lib/etcd/default.etcd/db": "old",
-    "etc/etcd/etcd.conf": "old",
-    "etc/etcd/identity.json": "old",
-    "etc/systemd/system/etcd.service": "old",
-    "enabled": "",
-}
-PREPARED = {"etc/etcd/etcd.conf": "old", "etc/systemd/system/etcd.service": "old"}
+RESTORE = f"/var/lib/etcd/restore-{ID}"
+DATABASE = "/var/lib/etcd/default.etcd/db"
+ENABLED = "/etc/systemd/system/multi-user.target.wants/etcd.service"
+PREPARED = {"/etc/etcd/etcd.conf": "old", "/etc/systemd/system/etcd.service": "old"}
+DISABLED = {**PREPARED, DATABASE: "old", "/etc/etcd/identity.json": "old"}
+MEMBER = {**DISABLED, ENABLED: ""}
 BEFORE = {
     "a member": MEMBER,
-    "a member that does not start at boot": {
-        key: value for key, value in MEMBER.items() if key != "enabled"
-    },
+    "a member that does not start at boot": DISABLED,
     "a host that was prepared": PREPARED,
     "a fresh host": {},
 }
 
 
-@pytest.mark.parametrize("case", BEFORE)
-def test_undo_restores_every_file(host: Host, case: str) -> None:
-    for path, text in BEFORE[case].items():
+@pytest.fixture
+def host(fake_hosts: FakeHosts) -> FakeHost:
+    return fake_hosts["etcd01"]
+
+
+@pytest.fixture
+def ssh(fake_hosts: FakeHosts) -> Host:
+    """The same host, as the product reaches it."""
+    return fake_hosts.run().fleet["etcd01"]
+
+
+def put_all(host: FakeHost, files: Mapping[str, str]) -> None:
+    for path, text in files.items():
         host.put(path, text)
-    before = host.files()
-    host.swap_data()
-    assert host.files() != before
-    assert host.restores().swapped == (ID,)
-    host.run("undo", ID)
-    assert host.files() == before
-    assert host.restores() == RestoreState()
+
+
+def stage(host: FakeHost) -> None:
+    """Make the folder of a restore, as it is before the data is swapped."""
+    host.put(f"{RESTORE}/new/default.etcd/db", "new")
+    host.path(RESTORE).chmod(0o700)
+
+
+def swap_data(host: FakeHost, ssh: Host) -> None:
+    """Swap the data, and write the files that the new cluster gets."""
+    stage(host)
+    step(ssh, "halt", ID)
+    step(ssh, "swap", ID)
+    host.put("/etc/etcd/etcd.conf", "new")
+    host.put("/etc/systemd/system/etcd.service", "new")
+    host.put("/etc/etcd/identity.json", "new")
+    host.put(ENABLED)
 
 
 @pytest.mark.parametrize("case", BEFORE)
-def test_restore_is_sealed_until_it_is_committed(host: Host, case: str) -> None:
+def test_undo_restores_every_file(host: FakeHost, ssh: Host, case: str) -> None:
+    put_all(host, BEFORE[case])
+    swap_data(host, ssh)
+    assert host.files()[DATABASE] == "new"
+    assert ask(ssh).restore.swapped == (ID,)
+    step(ssh, "undo", ID)
+    assert host.files() == BEFORE[case]
+    assert ask(ssh).restore == RestoreState()
+
+
+@pytest.mark.parametrize("case", BEFORE)
+def test_restore_is_sealed_until_it_is_committed(
+    fake_hosts: FakeHosts, host: FakeHost, ssh: Host, case: str
+) -> None:
     """Also if the commit was cut short before its last step.
 
     After that nothing is left of the restore.
     """
-    for path, text in BEFORE[case].items():
-        host.put(path, text)
-    host.swap_data()
-    host.run("release")
-    assert host.restores().sealed == ()
-    host.run("seal", ID)
-    assert (host.restores().swapped, host.restores().sealed) == ((ID,), (ID,))
-    (host.root / f"var/lib/etcd/restore-{ID}/swapping").unlink()
-    assert (host.restores().unfinished, host.restores().sealed) == (ID, (ID,))
-    host.run("commit", ID)
-    state = host.restores()
+    put_all(host, BEFORE[case])
+    swap_data(host, ssh)
+    step(ssh, "release")
+    assert ask(ssh).restore.sealed == ()
+    step(ssh, "seal", ID)
+    state = ask(ssh).restore
+    assert (state.swapped, state.sealed) == ((ID,), (ID,))
+    host.path(f"{RESTORE}/swapping").unlink()
+    state = ask(ssh).restore
+    assert (state.unfinished, state.sealed) == (ID, (ID,))
+    step(ssh, "commit", ID)
+    state = ask(ssh).restore
     assert (state.unfinished, state.sealed) == ("", ())
     assert state.set_aside == ((ID,) if case.startswith("a member") else ())
-    assert (*set_aside.parse(host.run(script=set_aside.SCRIPT)),) == state.set_aside
+    assert tuple(set_aside.newest(fake_hosts.run())) == state.set_aside
     # a second time, if the first run was cut short on another host
-    host.run("seal", ID)
-    host.run("commit", ID)
-    assert host.restores() == state
+    step(ssh, "seal", ID)
+    step(ssh, "commit", ID)
+    assert ask(ssh).restore == state
 
 
 def test_undo_deletes_nothing_if_the_old_configuration_is_unreadable(
-    host: Host,
+    host: FakeHost, ssh: Host
 ) -> None:
-    for path, text in MEMBER.items():
-        host.put(path, text)
-    host.swap_data()
-    (host.root / f"var/lib/etcd/restore-{ID}/old/host.tar").write_bytes(b"damaged")
-    with pytest.raises(AssertionError):
-        host.run("undo", ID)
-    assert host.files()["etc/etcd/etcd.conf"] == "new"
+    put_all(host, MEMBER)
+    swap_data(host, ssh)
+    host.put(f"{RESTORE}/old/host.tar", "damaged")
+    with pytest.raises(HostError, match="tar: "):
+        step(ssh, "undo", ID)
+    assert host.files()["/etc/etcd/etcd.conf"] == "new"
 
 
 @pytest.mark.parametrize("case", ["a member", "a fresh host"])
-def test_old_data_stays_in_place_if_the_disk_is_full(host: Host, case: str) -> None:
-    """/dev/full stands for the disk. It cannot be synced, so sync does nothing here."""
-    for path, text in BEFORE[case].items():
-        host.put(path, text)
-    (host.stage() / "swapping").symlink_to("/dev/full")
-    host.script = f"sync() {{ :; }}\n{host.script}"
-    host.run("swap", ID, fails=True)
-    assert host.files().get("var/lib/etcd/default.etcd/db") == BEFORE[case].get(
-        "var/lib/etcd/default.etcd/db"
-    )
+def test_old_data_stays_in_place_if_the_disk_is_full(
+    host: FakeHost, ssh: Host, case: str
+) -> None:
+    put_all(host, BEFORE[case])
+    stage(host)
+    host.link(f"{RESTORE}/swapping", "/dev/full")
+    with pytest.raises(HostError, match="echo: "):
+        step(ssh, "swap", ID)
+    assert host.files().get(DATABASE) == BEFORE[case].get(DATABASE)
 
 
-def test_root_follows_nothing_that_the_user_etcd_can_make(host: Host) -> None:
+def test_root_follows_nothing_that_the_user_etcd_can_make(
+    host: FakeHost, ssh: Host
+) -> None:
     """Who is etcd on a host can write in /var/lib/etcd, and must not become root by
     that."""
-    host.put("etc/shadow", "secret")
-    (host.root / "var/lib/etcd/restoring.new").symlink_to(host.root / "etc/shadow")
-    planted = host.stage()
-    (planted / "swapping").write_text("nothing disabled\n")
-    (planted / "old").mkdir()
-    (host.root / "planted").touch()
-    subprocess.run(
-        ["tar", "-C", host.root, "-cf", planted / "old/host.tar", "planted"], check=True
-    )
-    (host.root / "planted").unlink()
-    os.chown(planted, 65534, 65534)
-    for step in ("undo", "seal", "commit", "swap"):
-        host.run(step, ID, fails=True)
-    assert not (host.root / "planted").exists()
-    host.run("halt", ID)
-    assert (host.root / "etc/shadow").read_text() == "secret"
+    host.put("/etc/shadow", "secret")
+    host.link("/var/lib/etcd/restoring.new", "/etc/shadow")
+    stage(host)
+    host.put(f"{RESTORE}/swapping", "nothing disabled\n")
+    host.path(f"{RESTORE}/old").mkdir()
+    with tarfile.open(host.path(f"{RESTORE}/old/host.tar"), "w") as archive:
+        archive.addfile(tarfile.TarInfo("planted"))
+    host.give_to_etcd(RESTORE)
+    for name in ("undo", "seal", "commit", "swap"):
+        with pytest.raises(HostError, match="is not the folder of a restore"):
+            step(ssh, name, ID)
+    assert not host.path("/planted").exists()
+    step(ssh, "halt", ID)
+    assert host.files()["/etc/shadow"] == "secret"
 
 
-def test_log_is_deleted_with_its_data_but_not_with_a_copy(host: Host) -> None:
-    for name in ("default.etcd", "aside-copy/default.etcd", "aside-old/default.etcd"):
-        log = host.root / f"wal/etcd-2026112{2 if 'old' in name else 3}T211001Z"
-        log.mkdir(parents=True, exist_ok=True)
-        folder = host.root / f"var/lib/etcd/{name}/member"
-        folder.mkdir(parents=True)
-        (folder / "log").symlink_to(log)
+def test_log_is_deleted_with_its_data_but_not_with_a_copy(
+    host: FakeHost, ssh: Host
+) -> None:
+    current, old = "/srv/etcd-20261123T211001Z", "/srv/etcd-20261122T211001Z"
+    for data, log in {"": current, "aside-copy/": current, "aside-old/": old}.items():
+        host.put(f"{log}/wal/0.wal", "log")
+        host.link(f"/var/lib/etcd/{data}default.etcd/member/log", log)
     for name in ("copy", "old"):
-        host.run("drop", name)
-    assert [path.name for path in (host.root / "wal").iterdir()] == [
-        "etcd-20261123T211001Z"
-    ]
+        step(ssh, "drop", name)
+    assert list(host.path("/srv").iterdir()) == [host.path(current)]
 
 
-def test_log_that_its_disk_has_no_room_for_is_deleted(host: Host) -> None:
-    host.put("data/member/wal/0.wal", "log")
-    host.script = f'mv() {{ echo >"$4.part"; return 1; }}\n{host.script}'
-    host.run("put_log", f"{host.root}/data", f"{host.root}/wal", fails=True)
-    assert len(list((host.root / "wal").glob("etcd-*/wal.part"))) == 1
-    host.run("delete_data", f"{host.root}/data")
-    assert list((host.root / "wal").iterdir()) == []
+def test_log_that_its_disk_has_no_room_for_is_deleted(
+    host: FakeHost, ssh: Host
+) -> None:
+    host.put("/var/lib/etcd/new/member/wal/0.wal", "log")
+    host.program("mv", 'echo >"$4.part"; exit 1')
+    with pytest.raises(HostError):
+        step(ssh, "put_log", "/var/lib/etcd/new", "/srv")
+    assert len(list(host.path("/srv").glob("etcd-*/wal.part"))) == 1
+    step(ssh, "delete_data", "/var/lib/etcd/new")
+    assert list(host.path("/srv").iterdir()) == []
 
 
-@pytest.mark.parametrize("last", ["release", "undo"])
-def test_permission_to_start_survives_a_power_cut(host: Host, last: str) -> None:
+@pytest.mark.parametrize("last", [("release",), ("undo", ID)], ids=["release", "undo"])
+def test_permission_to_start_survives_a_power_cut(
+    host: FakeHost, ssh: Host, last: tuple[str, ...]
+) -> None:
     """The directory is synced after the file is deleted that keeps etcd from
     starting."""
-    host.swap_data()
-    host.script = (
-        'sync() { [ -e "$ROOT/var/lib/etcd/restoring" ] || echo "synced $*"; }\n'
-        + host.script
-    )
-    said = host.run(last, *([ID] if last == "undo" else []))
-    assert said.splitlines()[-1:] == [f"synced -- {host.root}/var/lib/etcd"]
+    swap_data(host, ssh)
+    host.program("sync", '[ -e /var/lib/etcd/restoring ] || echo "synced $*"')
+    assert step(ssh, *last).splitlines()[-1:] == ["synced -- /var/lib/etcd"]
 
 
 @pytest.mark.parametrize(
@@ -278,21 +198,23 @@ def test_permission_to_start_survives_a_power_cut(host: Host, last: str) -> None
 )
 @pytest.mark.parametrize("script", ["restore", "clean-host"])
 def test_only_the_member_itself_counts_as_running_etcd(
-    tmp_path: Path, script: str, argv: str, runs: bool
+    fake_hosts: FakeHosts, script: str, argv: str, runs: bool
 ) -> None:
-    host = Host(tmp_path, script)
-    host.put("proc/77/cmdline", argv.replace(" ", "\0") + "\0")
-    (host.root / "proc/77/exe").symlink_to("/opt/etcd/3.6.16/etcd")
-    words = (
-        ("halt", ID)
-        if script == "restore"
-        else (ID, str(host.root / "etc/etcd/etcd.conf"))
-    )
+    pid = fake_hosts["etcd01"].process("/opt/etcd/3.6.16/etcd", argv.split())
+    run = fake_hosts.run()
+
+    def stop() -> None:
+        if script == "restore":
+            run.fleet.on("etcd01", lambda host: step(host, "halt", ID))
+        else:
+            remove_member(run, "etcd01")
+
     if runs:
-        with pytest.raises(AssertionError, match="an etcd still runs: pid "):
-            host.run(*words)
+        with pytest.raises(HostsFailed) as failed:
+            stop()
+        assert failed.value.reasons[0].message == f"an etcd still runs: pid {pid}"
     else:
-        host.run(*words)
+        stop()
 
 
 @pytest.mark.parametrize(
@@ -311,11 +233,10 @@ def test_only_the_member_itself_counts_as_running_etcd(
     ids=["a recovery", "a restore, or what a recovery swaps"],
 )
 def test_error_of_a_blocked_etcd_names_the_next_task(
-    tmp_path: Path, id_: str, message: str, hints: list[str]
+    host: FakeHost, ssh: Host, id_: str, message: str, hints: list[str]
 ) -> None:
-    host = Host(tmp_path)
-    host.put("var/lib/etcd/restoring", f"{id_}\n")
-    text = why_unhealthy("etcd01", Answers({"etcd01": host.view()})).text
+    host.put("/var/lib/etcd/restoring", f"{id_}\n")
+    text = why_unhealthy("etcd01", Answers({"etcd01": ask(ssh)})).text
     assert text.startswith(message)
     assert all(hint in text for hint in hints)
     assert ("restore-undo" in text) == (id_ != "recover")
