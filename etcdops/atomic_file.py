@@ -151,6 +151,7 @@ def locked(folder: Path, seconds: float | None = None) -> Iterator[None]:
     busy = Refused(
         f"{folder}: another run is writing here",
         hint="wait until it has ended, then run the same command again",
+        kind="folder-locked",
     )
     with file_errors(folder):
         handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)

@@ -6,7 +6,7 @@ The user sees them without a traceback. Any other exception is a bug in etcdops.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 
@@ -88,9 +88,26 @@ class DamagedData(OpsError):
 
 
 class Refused(OpsError):
-    """It would be unsafe to go on. Nothing was changed."""
+    """It would be unsafe to go on. Nothing was changed.
+
+    ``kind`` names what is wrong, such as "port-taken", and stays the same when the
+    message is reworded. It is written to the record of the run, and not shown. A
+    refusal that only sums up its ``reasons`` has the kind "summary".
+    """
 
     exit_code = 3
+
+    def __init__(
+        self,
+        message: str,
+        *,
+        kind: str,
+        hint: str = "",
+        host: str = "",
+        reasons: Sequence[OpsError] = (),
+    ) -> None:
+        super().__init__(message, hint=hint, host=host, reasons=reasons)
+        self.kind = kind
 
 
 class ManagedElsewhere(Refused):
@@ -150,6 +167,24 @@ def exit_code(error: BaseException | None) -> int:
     if isinstance(error, KeyboardInterrupt):
         return 130
     return getattr(error, "exit_code", 1)
+
+
+def refusal_kinds(error: OpsError) -> dict[str, list[str]]:
+    """The kind of each refusal in ``error``, with the hosts that it names:
+    ``{"port-taken": ["etcd02"], "bad-release": []}``."""
+    kinds: dict[str, list[str]] = {}
+    for refusal in _refusals(error):
+        hosts = kinds.setdefault(refusal.kind, [])
+        if refusal.host and refusal.host not in hosts:
+            hosts.append(refusal.host)
+    return kinds
+
+
+def _refusals(error: OpsError) -> Iterator[Refused]:
+    for reason in error.reasons:
+        yield from _refusals(reason)
+    if isinstance(error, Refused) and not error.reasons:
+        yield error
 
 
 def cause(error: OpsError) -> OpsError:

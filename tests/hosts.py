@@ -31,7 +31,8 @@ from etcdops.lab.cgroup import ControlGroup
 from etcdops.lab.lab import Lab
 from etcdops.lab.machine import Machine
 from etcdops.paths import ROOT
-from tests.launcher import CLOCK
+from etcdops.runs import history
+from tests.launcher import CLOCK, REFUSALS
 from tests.namespaces import Namespaces, outside
 from tests.process import Done, Launcher, Process
 
@@ -390,10 +391,13 @@ class Project:
 
     def start(self, *words: str, stdin: bytes = b"") -> Process:
         """./inv, running."""
+        notes = self.hosts.folder / f"refusals-{time.monotonic_ns()}.json"
         if self.own_python:
             process = Process([ROOT / "inv", *words], self.environment, stdin)
         else:
-            process = Process(words, self.environment, stdin, self.hosts.launcher)
+            environment = {**self.environment, REFUSALS: str(notes)}
+            process = Process(words, environment, stdin, self.hosts.launcher)
+        self._last_run = process.pid, notes
         self.hosts.begun = [
             *(other for other in self.hosts.begun if other.runs),
             process,
@@ -468,16 +472,30 @@ class Project:
         assert changed <= named
 
     def refuses(
-        self, code: int, *words: str, task: Sequence[str] = ("deploy",)
+        self, code: int, *words: str, task: Sequence[str] = ("deploy",), kind: str = ""
     ) -> Done:
-        """Run a task that must end with ``code`` and ``words``, and change nothing on
-        any host that is on."""
+        """Run a task that must end with ``code``, ``words`` and a refusal of ``kind``,
+        and change nothing on any host that is on."""
         before = self.hosts.listing()
         files = self.files()
         done = self.inv(*task).failed(code, *words)
+        assert not kind or kind in self.refusal_kinds(), (self.refusal_kinds(), done)
         assert self.hosts.listing() == before
         assert self.files() == files
         return done
+
+    def refusal_kinds(self) -> dict[str, list[str]]:
+        """Why the last run of ``inv`` or ``start`` was refused, and on which hosts:
+        ``{"port-taken": ["etcd02"]}``. tests/unit/refusal_kinds.txt lists the kinds.
+
+        They are in its record. For a run without one, the launcher has noted them.
+        """
+        pid, notes = self._last_run
+        for record in sorted(self.folder.glob(".etcdops/runs/*.jsonl"), reverse=True):
+            events = history.events(record)
+            if events and events[0]["pid"] == pid:
+                return dict(events[-1].get("refused", {}))
+        return json.loads(notes.read_text()) if notes.exists() else {}
 
     def files(self) -> list[Path]:
         """What is in the folder, but for the records of runs."""

@@ -30,6 +30,7 @@ CONFIG = (
     " 192.0.2.1}]\n"
 )
 CLOCK = "ETCDOPS_TESTS_CLOCK"  # by how many seconds the clock of a run is ahead
+REFUSALS = "ETCDOPS_TESTS_REFUSALS"  # the file for the kinds of a run's refusals
 UNUSED = "etcdops.doctor.verify."  # what pytest loads in `inv verify`
 
 
@@ -102,6 +103,25 @@ def set_clock(ahead: float) -> None:
             module.datetime = Wrong  # type: ignore[attr-defined]
 
 
+def note_refusals(path: Path) -> None:
+    """Write the kinds of the refusals of this run to ``path``, as its record has them.
+
+    A dry run, a task that only reads, and a run that is refused before it asks a host
+    have no record.
+    """
+    from etcdops.errors import OpsError, refusal_kinds
+    from etcdops.output import Reporter
+
+    show = Reporter.error
+
+    def note_and_show(reporter: Reporter, error: OpsError) -> None:
+        if kinds := refusal_kinds(error):
+            path.write_text(json.dumps(kinds))
+        show(reporter, error)
+
+    Reporter.error = note_and_show  # type: ignore[assignment, method-assign]
+
+
 def become(request: dict[str, Any], files: list[int]) -> None:
     """Take the arguments, the environment and the standard files of a run."""
     os.setsid()
@@ -112,6 +132,8 @@ def become(request: dict[str, Any], files: list[int]) -> None:
     os.environ.update(request["env"])
     if ahead := float(os.environ.pop(CLOCK, 0)):
         set_clock(ahead)
+    if path := os.environ.pop(REFUSALS, ""):
+        note_refusals(Path(path))
     os.chdir(request["folder"])
     sys.argv = ["inv", *request["words"]]
     sys.stdin = open(0, errors="surrogateescape", closefd=False)  # noqa: SIM115 - as long as the process runs

@@ -93,6 +93,10 @@ class Process:
                 )
             )
 
+    @property
+    def pid(self) -> int:
+        return self._started.pid
+
     def signal(self, number: signal.Signals) -> None:
         """To all of its process group, as a terminal does for Ctrl-C."""
         os.killpg(self._started.pid, number)

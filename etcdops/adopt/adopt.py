@@ -216,6 +216,7 @@ def _first_config(old: OldConfig, hosts: str) -> tuple[Config, str]:
                 f"{old.path} describes another cluster ({addresses}), and was not"
                 " changed",
                 hint=OTHER_FILE,
+                kind="config-of-other-cluster",
             )
         return config, ""
     if not words:
@@ -344,6 +345,7 @@ def _decide(
             f"{old.path} describes another cluster ({', '.join(addresses)}) than the"
             f" one that runs ({', '.join(actual)}), and was not changed",
             hint=OTHER_FILE,
+            kind="config-of-other-cluster",
         )
     text = old.text
     # A deploy that was interrupted has written the files already.

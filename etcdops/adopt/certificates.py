@@ -90,6 +90,7 @@ def find(
         Refused(
             f"{name} in pki.dir belongs to another cluster",
             hint="move that folder away, or set another pki.dir",
+            kind="pki-of-other-cluster",
         )
         for name in ca_files
         if name in pki and files.get(name, b"").split() != pki[name].split()
@@ -148,6 +149,7 @@ def _cannot_issue(
                     "to keep the present certificates, move the CA's key"
                     f" ({issuer.key_at}) to another machine, then run inv adopt again"
                 ),
+                kind="cannot-issue-certificate",
             )
 
 
@@ -211,4 +213,5 @@ def _unusable(member: RunningMember, role: Role, why: str, stem: str) -> Refused
         " one was not found",
         host=member.name,
         hint=f"put that key into pki.dir as {stem}-key.pem, then run inv adopt again",
+        kind="unusable-certificate",
     )

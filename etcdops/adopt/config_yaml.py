@@ -141,10 +141,13 @@ def describe(
     except ConfigError as error:
         what = "config.yaml cannot describe the running cluster"
         reasons = [
-            Refused(f"{what}: {problem.key}: {problem.message}")
+            Refused(
+                f"{what}: {problem.key}: {problem.message}",
+                kind="config-cannot-describe",
+            )
             for problem in error.problems
         ]
-        raise Refused("nothing was changed", reasons=reasons) from None
+        raise Refused("nothing was changed", reasons=reasons, kind="summary") from None
 
 
 def _cluster(cluster: ClusterSection) -> str:

@@ -137,6 +137,7 @@ def cannot_move(facts: HostFacts, members: int) -> Iterator[Refused]:
         yield facts.refused(
             "in a cluster of two members, writes stop while one of them moves",
             "add a third one first: kubeadm join --control-plane",
+            kind="two-members",
         )
     folder = facts.adopted.get("DATA_DIR", "")
     home = facts.paths.get(paths.STATE_DIR)
@@ -147,12 +148,14 @@ def cannot_move(facts: HostFacts, members: int) -> Iterator[Refused]:
             f"its data is in {folder}, and {paths.STATE_DIR} must be a folder with it",
             f"stop its pod; mount --bind {folder} {paths.STATE_DIR}, the same in"
             " /etc/fstab; start the pod with that folder",
+            kind="data-in-other-folder",
         )
     version = facts.view.status.version if facts.view.status else ""
     if version and version != facts.running_version:
         yield facts.refused(
             f"kubeadm has changed its release to {version} since inv adopt",
             "inv adopt, then the same command again",
+            kind="release-changed",
         )
 
 

@@ -14,7 +14,7 @@ from etcdops.adopt.running_etcd import (
     RunningMember,
 )
 from etcdops.config.types import HostPort
-from etcdops.errors import Reason, Refused
+from etcdops.errors import Refused
 from etcdops.etcd.cluster_health import different_clusters, member_list_differences
 from etcdops.etcd.quorum_and_leader import member_list
 from etcdops.etcd.releases import SUPPORTED_MINORS, minor
@@ -36,21 +36,22 @@ OTHER_TOOLS = {
 
 def of_host(host: EtcdHost) -> list[Refused]:
     """Why the etcd on a host cannot be asked about itself."""
-    return [
-        Refused(reason.message, host=host.address, hint=reason.hint)
-        for reason in _host(host)
-    ]
+    return _on_host(host.address, _host(host))
 
 
 def of_member(member: RunningMember) -> list[Refused]:
     """Why deploy could not continue with a member."""
+    return _on_host(member.name, _member(member))
+
+
+def _on_host(name: str, reasons: Iterator[Refused]) -> list[Refused]:
     return [
-        Refused(reason.message, host=member.name, hint=reason.hint)
-        for reason in _member(member)
+        Refused(reason.message, host=name, hint=reason.hint, kind=reason.kind)
+        for reason in reasons
     ]
 
 
-def _of_other_tool(host: EtcdHost) -> Iterator[Reason]:
+def _of_other_tool(host: EtcdHost) -> Iterator[Refused]:
     signs = " ".join(process.executable for process in host.processes)
     # k3s has etcd inside its own process; elsewhere, such files may be old
     if all(process.manager for process in host.processes):
@@ -58,20 +59,22 @@ def _of_other_tool(host: EtcdHost) -> Iterator[Reason]:
     for path, commands in OTHER_TOOLS.items():
         if path in signs:
             tool = path.strip("/")
-            yield Reason(
+            yield Refused(
                 f"{tool} runs an etcd of its own here, which only {tool} can manage",
-                f"to back it up: {commands}",
+                hint=f"to back it up: {commands}",
+                kind="managed-elsewhere",
             )
 
 
-def _host(host: EtcdHost) -> Iterator[Reason]:
+def _host(host: EtcdHost) -> Iterator[Refused]:
     if reasons := list(_of_other_tool(host)):
         yield from reasons
         return
     if not host.processes:
-        yield Reason(
+        yield Refused(
             "no etcd runs here",
-            "adopt needs a running cluster: start it, or correct --hosts",
+            hint="adopt needs a running cluster: start it, or correct --hosts",
+            kind="no-etcd-runs",
         )
         return
     if len(host.processes) > 1:
@@ -79,47 +82,52 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
             f"pid {process.pid} ({process.service or 'no service'})"
             for process in host.processes
         )
-        yield Reason(
+        yield Refused(
             f"{len(host.processes)} etcd processes run here: {shown}",
-            "each host has one member: move the others",
+            hint="each host has one member: move the others",
+            kind="several-etcds",
         )
         return
     (etcd,) = host.processes
     if not etcd.has_lasting_data:
-        yield Reason(
+        yield Refused(
             f"its data, {etcd.data_dir}, is in its container, and is lost with that",
-            (
+            hint=(
                 "etcdctl snapshot save FILE; then restore that into a folder of the"
                 " host, and start the container with this folder, as with"
                 f" --volume=/var/lib/etcd:{etcd.data_dir}"
             ),
+            kind="data-in-container",
         )
     elif etcd.manager:
         pass
     elif not etcd.service:
-        yield Reason(
+        yield Refused(
             f"its etcd (pid {etcd.pid}) does not run as a systemd service",
-            (
+            hint=(
                 "adopt cannot take over an etcd that was started by hand; to move its"
                 " data into a new cluster: etcdctl snapshot save FILE, stop all old"
                 " members, then inv restore FILE: see docs/adopt.md"
             ),
+            kind="not-a-service",
         )
     elif etcd.unit.get("MainPID") != str(etcd.pid):
-        yield Reason(
+        yield Refused(
             (
                 f"etcd (pid {etcd.pid}) is not the main process of {etcd.service}, but"
                 " a child of it"
             ),
-            (
+            hint=(
                 "write 'exec' before etcd in the script that starts it, restart it,"
                 " then run inv adopt again"
             ),
+            kind="not-main-process",
         )
     if why := etcd.settings.unreadable:
-        yield Reason(
+        yield Refused(
             f"its configuration file cannot be read: {why}",
-            "correct it, then restart etcd",
+            hint="correct it, then restart etcd",
+            kind="unreadable-etcd-config",
         )
     # A root shell reads these values in a script, so none of them may be able to become
     # a command.
@@ -131,55 +139,61 @@ def _host(host: EtcdHost) -> Iterator[Reason]:
         host.etcdctl,
     ]
     if unsafe := [text for text in values if not SAFE_IN_SHELL.fullmatch(text)]:
-        yield Reason(
+        yield Refused(
             (
                 f"{unsafe[0]!r}: adopt does not accept spaces or special characters in"
                 " a path or URL"
             ),
-            "change it",
+            hint="change it",
+            kind="special-characters",
         )
     if not host.etcdctl:
-        yield Reason(
+        yield Refused(
             "there is no etcdctl",
-            f"install the etcdctl of the same release beside {etcd.executable}",
+            hint=f"install the etcdctl of the same release beside {etcd.executable}",
+            kind="no-etcdctl",
         )
 
 
-def _member(member: RunningMember) -> Iterator[Reason]:
+def _member(member: RunningMember) -> Iterator[Refused]:
     view = member.view
     if not view.healthy or view.status is None or member.listed is None:
         why = view.error or "it does not report its status and members"
-        yield Reason(
+        yield Refused(
             f"is not healthy: {why}",
-            "adopt needs a healthy cluster: repair it first",
+            hint="adopt needs a healthy cluster: repair it first",
+            kind="unhealthy",
         )
         return
     if minor(member.version) not in SUPPORTED_MINORS:
-        yield Reason(
+        yield Refused(
             f"runs etcd {member.version}",
-            f"only {', '.join(SUPPORTED_MINORS)} are supported",
+            hint=f"only {', '.join(SUPPORTED_MINORS)} are supported",
+            kind="unsupported-release",
         )
     if member.manager:  # deploy will not touch it
         return
     if member.settings.is_true("force-new-cluster"):
-        yield Reason(
+        yield Refused(
             (
                 "was started with force-new-cluster: its next start would remove the"
                 " other members"
             ),
-            "remove that setting, and restart the member",
+            hint="remove that setting, and restart the member",
+            kind="force-new-cluster",
         )
     for name in member.settings.values:
         if "cert-allowed-" in name:
-            yield Reason(
+            yield Refused(
                 (
                     f"{name} is set, but the certificates that deploy makes have other"
                     " names"
                 ),
-                (
+                hint=(
                     "remove that setting and restart the members, one at a time; then"
                     " run inv adopt again"
                 ),
+                kind="allowed-names",
             )
     yield from _urls(member)
     yield from _certificates(member)
@@ -188,45 +202,48 @@ def _member(member: RunningMember) -> Iterator[Reason]:
     yield from _drop_ins(member)
 
 
-def _urls(member: RunningMember) -> Iterator[Reason]:
+def _urls(member: RunningMember) -> Iterator[Refused]:
     listed = member.listed
     client_url = member.client_url
     assert listed is not None
     scheme = "https" if member.uses_tls else "http"
     if len({urlsplit(url).scheme for url in (*listed.peer_urls, client_url)}) > 1:
-        yield Reason(
+        yield Refused(
             (
                 f"peers use {urlsplit(listed.peer_urls[0]).scheme}, but clients use"
                 f" {scheme}"
             ),
-            (
+            hint=(
                 "both must use TLS, or neither: change the peer URLs with `etcdctl"
                 " member update`, one member at a time; then run inv adopt again"
             ),
+            kind="mixed-schemes",
         )
         return
     if len(listed.peer_urls) != 1:
-        yield Reason(
+        yield Refused(
             f"its peer URL is {', '.join(listed.peer_urls)}, but must be one",
-            (
+            hint=(
                 f"etcdctl member update {listed.id:x}"
                 f" --peer-urls={scheme}://ADDRESS:{HostPort.of(listed.peer_urls[0]).port}"
             ),
+            kind="several-peer-urls",
         )
     port = HostPort.of(client_url).port
     urls = member.settings.urls("listen-client-urls")
     listens = [HostPort.of(url).port for url in urls]
     if listens and port not in listens:
-        yield Reason(
+        yield Refused(
             (
                 f"advertises port {port} to clients, but listens on"
                 f" {', '.join(map(str, listens))}"
             ),
-            "make it listen on the port that it advertises, and restart it",
+            hint="make it listen on the port that it advertises, and restart it",
+            kind="advertises-other-port",
         )
 
 
-def _certificates(member: RunningMember) -> Iterator[Reason]:
+def _certificates(member: RunningMember) -> Iterator[Refused]:
     if not member.uses_tls:
         return
     settings = member.settings
@@ -234,36 +251,42 @@ def _certificates(member: RunningMember) -> Iterator[Reason]:
         if settings.is_true(f"{prefix}auto-tls") or (
             prefix and not settings.get("peer-cert-file")
         ):
-            yield Reason(
+            yield Refused(
                 f"{prefix}auto-tls: no CA has signed its certificates",
-                (
+                hint=(
                     "give it certificates of a CA, one member at a time; then run inv"
                     " adopt again"
                 ),
+                kind="auto-tls",
             )
         elif not settings.get(f"{prefix}trusted-ca-file"):
-            yield Reason(
+            yield Refused(
                 (
                     f"accepts {who} without a certificate, but would reject them after"
                     " a deploy"
                 ),
-                (
+                hint=(
                     f"give them certificates, then set {prefix}trusted-ca-file, member"
                     " by member; then run inv adopt again"
                 ),
+                kind="no-client-cert-auth",
             )
         else:
             yield from _certificate_files(member, prefix)
 
 
-def _certificate_files(member: RunningMember, prefix: str) -> Iterator[Reason]:
+def _certificate_files(member: RunningMember, prefix: str) -> Iterator[Refused]:
     """Files that are missing, or a certificate that the trusted CA has not signed."""
     trusted = f"{prefix}trusted-ca-file"
     certificate, key = CERTIFICATE_SETTINGS["peer" if prefix else "server"]
     places = {name: member.file(name) for name in (trusted, certificate, key)}
     missing = [name for name, path in places.items() if path not in member.files]
     for name in missing:
-        yield Reason(f"{places[name]} ({name}) is missing", "put it back")
+        yield Refused(
+            f"{places[name]} ({name}) is missing",
+            hint="put it back",
+            kind="certificate-file-missing",
+        )
     if missing:
         return
     ca_path = places[trusted]
@@ -271,25 +294,27 @@ def _certificate_files(member: RunningMember, prefix: str) -> Iterator[Reason]:
     try:
         ca = CA.load(member.files[ca_path], None)
     except PemError as error:
-        yield Reason(f"{ca_path} {error.message}", error.hint)
+        yield Refused(f"{ca_path} {error.message}", hint=error.hint, kind="unusable-ca")
         return
     if not ca.has_signed(member.files[cert_path]):
-        yield Reason(
+        yield Refused(
             f"{cert_path} was not signed by the CA in {ca_path}",
-            "add the CA that has signed it to that file, and restart etcd",
+            hint="add the CA that has signed it to that file, and restart etcd",
+            kind="signed-by-other-ca",
         )
 
 
-def _data(member: RunningMember) -> Iterator[Reason]:
+def _data(member: RunningMember) -> Iterator[Refused]:
     """Data that cannot be moved to the data directory of etcdops by a rename."""
     old = member.data_dir
     new = paths.DATA_DIR
     here = member.data_folders[old]
     there = member.data_folders[new]
     if not here.has_data:
-        yield Reason(
+        yield Refused(
             f"{old} has no member's data",
-            "check data-dir: it may have changed since etcd was started",
+            hint="check data-dir: it may have changed since etcd was started",
+            kind="no-data",
         )
         return
     # deploy changes the owner of the data, and follows no symlink: etcd could not read
@@ -297,38 +322,44 @@ def _data(member: RunningMember) -> Iterator[Reason]:
     folders = (new, f"{old}/member", f"{old}/member/wal", f"{old}/member/snap")
     links = {path: member.links[path] for path in folders if path in member.links}
     for path, target in links.items():
-        yield Reason(
+        yield Refused(
             f"{path} is a symlink to {target}",
-            (SYMLINK_HINT.format(old=target, new=path)),
+            hint=(SYMLINK_HINT.format(old=target, new=path)),
+            kind="data-is-symlink",
         )
     if links:
         return
     log = member.wal_dir
     # deploy would not find it after the rename
     if member.has_log_elsewhere and log.startswith(f"{old}/member/"):
-        yield Reason(
+        yield Refused(
             f"its write-ahead log is in {log}, inside of {old}/member",
-            f"stop this member; mv {log} {old}/wal; set wal-dir to {old}/wal; start it",
+            hint=f"stop this member; mv {log} {old}/wal; set wal-dir to {old}/wal;"
+            " start it",
+            kind="wal-inside-member",
         )
     # two paths with the same inode are one folder
     if there.has_data and here.inode != there.inode:
-        yield Reason(
-            f"its data is in {old}, but {new} has data, too", f"mv {new} {new}.old"
+        yield Refused(
+            f"its data is in {old}, but {new} has data, too",
+            hint=f"mv {new} {new}.old",
+            kind="data-in-both-folders",
         )
 
 
-def _drop_ins(member: RunningMember) -> Iterator[Reason]:
+def _drop_ins(member: RunningMember) -> Iterator[Refused]:
     """Drop-ins of a package, which would change the unit that deploy writes."""
     for path in member.unit.get("DropInPaths", "").split():
         if f"/{paths.SERVICE}.d/" in path and not path.startswith(
             ("/etc/systemd/system/", "/run/systemd/system/")
         ):
-            yield Reason(
+            yield Refused(
                 f"{path} would also change the unit that deploy writes",
-                (
+                hint=(
                     "ln -s /dev/null"
                     f" /etc/systemd/system/{paths.SERVICE}.d/{path.rpartition('/')[2]}"
                 ),
+                kind="drop-in",
             )
 
 
@@ -339,10 +370,15 @@ def of_cluster(members: Sequence[RunningMember]) -> Iterator[Refused]:
         yield Refused(
             f"the hosts are in different clusters ({shown})",
             hint="name the hosts of one cluster only",
+            kind="different-clusters",
         )
         return
     for reason in member_list_differences(views):
-        yield Refused(reason.message, hint="wait a moment, then run inv adopt again")
+        yield Refused(
+            reason.message,
+            hint="wait a moment, then run inv adopt again",
+            kind="member-lists-differ",
+        )
     running_ids = {member.listed.id for member in members if member.listed}
     for listed in member_list(views):
         if not listed.started:
@@ -350,12 +386,14 @@ def of_cluster(members: Sequence[RunningMember]) -> Iterator[Refused]:
                 f"member {listed.id:x} at {', '.join(listed.peer_urls)} has never"
                 " started",
                 hint=f"etcdctl member remove {listed.id:x}, or start it",
+                kind="member-never-started",
             )
         elif listed.learner:
             yield Refused(
                 "is a learner",
                 host=listed.name,
                 hint=f"etcdctl member promote {listed.id:x}, or remove it",
+                kind="learner",
             )
         elif listed.id not in running_ids:
             yield Refused(
@@ -365,6 +403,7 @@ def of_cluster(members: Sequence[RunningMember]) -> Iterator[Refused]:
                     f"its peer URL is {', '.join(listed.peer_urls)}: name the host in"
                     " --hosts"
                 ),
+                kind="host-not-checked",
             )
     versions = {member.name: member.version for member in members if member.version}
     if len(set(versions.values())) > 1:
@@ -372,15 +411,18 @@ def of_cluster(members: Sequence[RunningMember]) -> Iterator[Refused]:
         yield Refused(
             f"the members run different releases ({shown})",
             hint="finish the upgrade first",
+            kind="mixed-releases",
         )
     if len({member.uses_tls for member in members}) > 1:
         yield Refused(
             "some members serve clients with TLS, others without",
             hint="finish that change first",
+            kind="mixed-tls",
         )
     for setting in CA_SETTINGS.values():
         if len({member.file_content(setting).strip() for member in members}) > 1:
             yield Refused(
                 f"the members do not trust the same CA ({setting})",
                 hint="give all of them the same file",
+                kind="different-cas",
             )

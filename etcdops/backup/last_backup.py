@@ -60,7 +60,7 @@ def refuse_other_store(config: Config, store: Store) -> None:
     """``Refused`` if the last backup is gone: a folder on a disk that is not mounted
     would be made anew on the disk below it."""
     if why := why_gone(config, store.where, store.files()):
-        raise Refused(f"no backup was made: {why}", hint=WAY)
+        raise Refused(f"no backup was made: {why}", hint=WAY, kind="other-store")
 
 
 def remember(config: Config, store: Store, manifest: Manifest) -> None:

@@ -190,4 +190,5 @@ def _unknown(newest: Manifest, other: Manifest, why: str) -> Refused:
             "check the clock of this machine; or name the backup that you want instead"
             " of latest: inv snapshot.list"
         ),
+        kind="latest-unknown",
     )

@@ -262,6 +262,7 @@ def refuse_to_set_aside(run: Run, name: str) -> None:
             " systemctl stop etcd; mv /var/lib/etcd/default.etcd"
             " /var/lib/etcd/default.etcd.old; then the same command again"
         ),
+        kind="last-copy-of-writes",
     )
 
 

@@ -186,6 +186,7 @@ def choose(
             f"revision {wanted} is not in this history, which has the revisions"
             f" {oldest} to {newest}{times}",
             hint="choose one of these, or another backup: inv snapshot.list",
+            kind="revision-not-in-history",
         )
     matching = _revisions_at(wanted, covered)
     # The last time is that of the backup, which also has what was written right after.
@@ -198,6 +199,7 @@ def choose(
         f"it is unknown which revision the cluster had at {show(wanted)};"
         f" {_nearest(wanted, known, covered)}",
         hint=OTHER_WAY,
+        kind="revision-unknown",
     )
 
 

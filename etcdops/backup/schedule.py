@@ -130,13 +130,16 @@ def _not_ready(config: Config, facts: HostFacts) -> Iterator[Refused]:
     yield from refusals.host.nothing_to_start(config, facts)
     yield from refusals.host.missing_programs(facts)
     if config.cluster.tls and not (facts.manager or paths.CLIENT in facts.paths):
-        yield facts.refused(f"{paths.CLIENT} does not exist yet", "inv distribute")
+        yield facts.refused(
+            f"{paths.CLIENT} does not exist yet", "inv distribute", kind="not-deployed"
+        )
     if config.auth.user and not config.cluster.tls:
         yield facts.refused(
             f"without TLS a backup needs the password of {config.auth.user}, and"
             " etcdops stores no password on a host",
             "run inv backup in cron on this machine instead, with the password in"
             f" {PASSWORD}",
+            kind="schedule-needs-password",
         )
 
 
@@ -160,4 +163,5 @@ def _folders_of_others(run: Run, facts: Mapping[str, HostFacts]) -> Iterator[Ref
                 " their own folder",
                 "set backup.schedule.dir in config.yaml to another one, such as"
                 " /var/backups/etcd",
+                kind="folder-of-other-owner",
             )

@@ -134,7 +134,9 @@ class Rotation:
         verdict = check_health(run.config.names, views_of(facts))
         if not verdict:
             hint = "inv status; if certificates have expired: inv rotate-certs"
-            raise Refused(f"nothing was changed: {verdict}", hint=hint)
+            raise Refused(
+                f"nothing was changed: {verdict}", hint=hint, kind="unhealthy"
+            )
         refusals.refuse(tls_checks.hosts_without_forwarding(run))
         require_third_member(run, views_of(facts), run.names)
 

@@ -97,6 +97,7 @@ def plan(run: Run, goal: TlsStage) -> TlsChange:
                 "stop all writers; inv backup; change cluster.tls in config.yaml; inv"
                 " restore latest"
             ),
+            kind="two-members",
         )
     return change
 
@@ -118,7 +119,9 @@ def _find_failed(run: Run, facts: Answers[HostFacts]) -> dict[str, TlsStage]:
         if before is not None:
             return {down[0]: before}
     raise Refused(
-        f"the cluster is not healthy: {verdict}", hint="inv status; inv start"
+        f"the cluster is not healthy: {verdict}",
+        hint="inv status; inv start",
+        kind="unhealthy",
     )
 
 
@@ -134,17 +137,22 @@ def _reasons_against(change: TlsChange) -> Iterator[Refused]:
                 "inv upgrade first, to 3.4.25, 3.5.8 or newer; or stop all writers; inv"
                 " backup; change cluster.tls in config.yaml; inv restore latest"
             ),
+            kind="http-unreliable",
         )
     if ca_rollover.current_stage(config.resolve(config.pki.dir)):
         yield Refused(
-            "a rotation of the CAs is under way", hint="inv rotate-ca finishes it"
+            "a rotation of the CAs is under way",
+            hint="inv rotate-ca finishes it",
+            kind="rotation-under-way",
         )
     wants = [change.desired_host(name, stage) for name, stage in change.stages.items()]
     # a restart must bring nothing else, because that could not be taken back
     for want in wants:
         if want.facts.is_running and (why := desired.restart_reason(want)):
             yield want.facts.refused(
-                f"a restart would change more than TLS: {why}", "run inv deploy first"
+                f"a restart would change more than TLS: {why}",
+                "run inv deploy first",
+                kind="other-changes",
             )
     for want in wants:
         # unused certificates on members without TLS are replaced

@@ -231,7 +231,9 @@ def _look(run: Run) -> Facts:
     facts = run.fleet.all(lambda host: gather(host, folder, also=("schedule-status",)))
     health = check_health(run.config.names, views_of(facts).map(View.without_nospace))
     if not health:
-        raise Refused(f"the cluster is not healthy: {health}", hint="inv status")
+        raise Refused(
+            f"the cluster is not healthy: {health}", hint="inv status", kind="unhealthy"
+        )
     return facts
 
 

@@ -40,6 +40,7 @@ def cut_off_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
                 "set auth.user in config.yaml, for example to root; give its password"
                 f" in {PASSWORD}, or when asked"
             ),
+            kind="password-needed",
         )
     for fact in facts.values():
         if paths.BACKUP_SERVICE in fact.paths:
@@ -47,6 +48,7 @@ def cut_off_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
                 "its scheduled backups would fail: without TLS they need a password,"
                 " and etcdops stores none on a host",
                 "inv snapshot.unschedule, and run inv backup in cron instead",
+                kind="schedule-needs-password",
             )
 
 
@@ -63,6 +65,7 @@ def tasks_cut_off(
         yield Refused(
             "the password contains a space, and etcdctl only reads what is before it",
             hint="choose another",
+            kind="space-in-password",
         )
     for name, state in states.items():
         fact = facts[name]
@@ -71,18 +74,21 @@ def tasks_cut_off(
                 "etcd does not accept certificates here: it was started without"
                 " client-cert-auth",
                 "inv deploy",
+                kind="no-client-cert-auth",
             )
         elif needs_certificate and state.common_name != ROOT:
             yield fact.refused(
                 "the certificate of etcdctl on this host is for the user"
                 f" {state.common_name or '(none)'}, not {ROOT}",
                 "inv deploy",
+                kind="certificate-not-root",
             )
         is_scheduled = tls and paths.BACKUP_SERVICE in fact.paths
         if is_scheduled and diff(backup_units.resources(run.config, fact), fact):
             yield fact.refused(
                 "its scheduled backups would fail: what makes them is out of date",
                 "inv snapshot.schedule",
+                kind="schedule-outdated",
             )
 
 
@@ -147,6 +153,7 @@ def programs_cut_off(
                     f"inv client.add {name}, and give it the new files if it still"
                     " runs; without TLS: docs/access.md says how"
                 ),
+                kind="keys-without-role",
             )
     for client in used.applications:
         if client.name not in known.users:
@@ -157,6 +164,7 @@ def programs_cut_off(
                     f"inv client.add {client.name}; or, if it is gone: inv"
                     f" client.revoke {client.name}"
                 ),
+                kind="client-without-user",
             )
     for cluster in used.postgres:
         if not cluster.paused:
@@ -167,6 +175,7 @@ def programs_cut_off(
                     "patronictl pause; give Patroni its user and password, reload it;"
                     " docs/access.md has the steps"
                 ),
+                kind="patroni-cut-off",
             )
 
 

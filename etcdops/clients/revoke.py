@@ -130,16 +130,21 @@ def _reasons_against(
                 "add the certificate to that list yourself; or remove the setting, then"
                 " run inv deploy"
             ),
+            kind="own-revocation-list",
         )
     elif not resumes and not _is_as_configured(plan):
         yield Refused(
             "the hosts are not as in config.yaml, and this would change that, too",
             hint="run inv deploy first",
+            kind="other-changes",
         )
     elif not resumes:
         for host in plan.start:
             yield Refused(
-                "etcd does not run, or is just starting", host=host, hint="inv start"
+                "etcd does not run, or is just starting",
+                host=host,
+                hint="inv start",
+                kind="member-down",
             )
 
 

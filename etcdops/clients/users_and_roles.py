@@ -171,11 +171,13 @@ def reasons_against(wanted: Application, access: Access) -> Iterator[Refused]:
         yield Refused(
             f"etcd already has a user {name}, with the role {', '.join(others)}",
             hint=f"{hint}user delete {name}",
+            kind="user-exists",
         )
     if wanted.role == name and _has_other_rights(wanted, access):
         yield Refused(
             f"etcd already has a role {name}, with other rights",
             hint=f"{hint}role delete {name}",
+            kind="role-exists",
         )
 
 

@@ -72,6 +72,7 @@ class Canary:
                     "inv status; or run it without the canary: leave out --canary, or"
                     " add --no-canary"
                 ),
+                kind="canary-cannot-write",
             )
 
     def check(self) -> None:

@@ -195,12 +195,13 @@ def test_config(run: Run, changes: Changes) -> None:
             f" {explain_failure(error)}",
             host=name,
             hint="correct it under cluster.settings in config.yaml",
+            kind="config-rejected",
         )
         for name, error in errors.items()
         if error
     ]
     if reasons:
-        raise Refused("no member was changed", reasons=reasons)
+        raise Refused("no member was changed", reasons=reasons, kind="summary")
 
 
 def record_joined(

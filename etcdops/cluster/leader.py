@@ -87,5 +87,6 @@ def successor(views: Mapping[str, View], leader: str) -> str:
         raise Refused(
             f"{leader} is the leader, and no other member can take over",
             hint="inv status",
+            kind="no-successor",
         )
     return max(applied, key=lambda name: applied[name])

@@ -212,7 +212,7 @@ def _require_quorum_without(run: Run, views: Views, name: str) -> None:
     elif "reboot" in task:
         then = "reboot both hosts, which starts it again"
     hint = f"a cluster of two members must be stopped for this: inv stop, then {then}"
-    raise Refused(unsafe, host=name, hint=hint)
+    raise Refused(unsafe, host=name, hint=hint, kind="would-lose-quorum")
 
 
 def restart_and_wait(run: Run, name: str) -> None:

@@ -88,6 +88,7 @@ def hosts_without_forwarding(run: Run) -> list[Refused]:
             f"its ports cannot be tested: {error.message}",
             host=name,
             hint=NoForwarding.HINT,
+            kind="no-forwarding",
         )
         for name, error in run.fleet.try_all(connect).errors.items()
         if isinstance(error, NoForwarding)

@@ -57,6 +57,7 @@ def refuse_if_unsafe(run: Run, facts: Facts, restart: Collection[str]) -> None:
         raise Refused(
             f"a new cluster needs all of its hosts, also {away}",
             hint=f"take {away} out of {run.path.name}, and use inv add-member later",
+            kind="all-hosts-needed",
         )
     running = sum(fact.view.has_quorum for fact in facts.values())
     if restart and not may_stop_one(voters, running):
@@ -64,6 +65,7 @@ def refuse_if_unsafe(run: Run, facts: Facts, restart: Collection[str]) -> None:
             f"{', '.join(restart)} must be restarted, but without {away} only"
             f" {running} of {voters} members run, and {quorum(voters)} must always run",
             hint=f"bring {away} back, then the same command without --without",
+            kind="would-lose-quorum",
         )
 
 

@@ -267,4 +267,5 @@ def _changed(path: Path) -> Refused:
     return Refused(
         f"{path}: was changed while this ran, so it was not written",
         hint="run the same command again",
+        kind="config-changed",
     )

@@ -37,6 +37,7 @@ def write_new(path: Path, hosts: str) -> str:
         raise Refused(
             f"{path} exists already{named}",
             hint="to write another file: inv -f FILE init",
+            kind="config-exists",
         )
     addresses = [address.strip() for address in hosts.split(",") if address.strip()]
     template = Template(

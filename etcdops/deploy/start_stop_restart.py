@@ -169,6 +169,7 @@ def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> N
         raise Refused(
             f"without {', '.join(members)}, the cluster has no quorum",
             hint="inv stop stops the whole cluster",
+            kind="would-lose-quorum",
         )
     views = views_of(facts).map(View.without_nospace)
     _require_healthy(run, views.without(members), "stopped")
@@ -179,7 +180,7 @@ def _require_healthy(run: Run, views: Views, done: str) -> None:
     health = check_health(run.config.names, views)
     if not health:
         hint = health.hint("inv start", "then run the same command again")
-        raise Refused(f"nothing was {done}: {health}", hint=hint)
+        raise Refused(f"nothing was {done}: {health}", hint=hint, kind="unhealthy")
 
 
 def restart(run: Run, members: str = "") -> None:
@@ -238,7 +239,10 @@ def _require_deployed(run: Run, facts: Facts) -> None:
     cluster."""
     if not any(fact.unit.fragment for fact in facts.values()):
         raise Refused(
-            "nothing is deployed here", host=", ".join(run.names), hint="inv deploy"
+            "nothing is deployed here",
+            host=", ".join(run.names),
+            hint="inv deploy",
+            kind="not-deployed",
         )
     refusals.refuse_other_members(run.config, facts)
 

@@ -28,6 +28,7 @@ def verify(run: Run) -> NoReturn:
             f"{authority} is missing, and the checks compare the certificates on the"
             " hosts with those in its folder",
             hint=NEWEST_COPY,
+            kind="ca-missing",
         )
     run.ui.step(f"Verify {', '.join(run.names)}")
     # Every check would fail on hosts that do not answer, that have no cluster, or that
@@ -36,7 +37,11 @@ def verify(run: Run) -> NoReturn:
     if not facts:
         facts.raise_errors()
     if not any(fact.identity for fact in facts.values()):
-        raise Refused("there is no cluster here yet", hint="inv deploy creates one")
+        raise Refused(
+            "there is no cluster here yet",
+            hint="inv deploy creates one",
+            kind="no-cluster",
+        )
     if asking := [name for name in facts if run.fleet[name].open().password]:
         raise Refused(
             f"{', '.join(asking)}: sudo asks for a password, and the checks have none",
@@ -44,6 +49,7 @@ def verify(run: Run) -> NoReturn:
                 "allow sudo without a password, or set ssh.user in config.yaml to an"
                 " account that has it"
             ),
+            kind="sudo-needs-password",
         )
     run.close()
     os.environ["ETCDOPS_VERIFY"] = str(run.config.path)

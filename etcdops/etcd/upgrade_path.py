@@ -107,6 +107,7 @@ def downgrade_path(start: str, to: str) -> list[VersionStep]:
                 "set cluster.version to that release, then inv restore with a backup"
                 " from before the upgrade"
             ),
+            kind="no-downgrade",
         )
     first = SUPPORTED_MINORS.index(minor(to)) + 1
     last = SUPPORTED_MINORS.index(minor(start))
@@ -120,4 +121,8 @@ def _steps(stops: Sequence[str]) -> list[VersionStep]:
 
 def _refuse_data_loss_bug(version: str) -> None:
     if bad := data_loss_bug(version):
-        raise Refused(f"etcd {version} {bad}", hint=f"--to={NEWEST[minor(version)]}")
+        raise Refused(
+            f"etcd {version} {bad}",
+            hint=f"--to={NEWEST[minor(version)]}",
+            kind="bad-release",
+        )

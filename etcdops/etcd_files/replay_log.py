@@ -57,6 +57,7 @@ def write_log(entries: Iterable[LogEntry], first: int, last: int, target: Path) 
             raise Refused(
                 f"its log has no entry {expected}, and {last} is needed, too",
                 hint="another member may have all of them",
+                kind="log-has-gap",
             )
         file.write(log.end())
     return log.index
@@ -114,6 +115,7 @@ def _is_left_out(entry: LogEntry) -> bool:
             f"the log has a request of the unknown kind {request.kind} (entry"
             f" {entry.index})",
             hint="a newer etcdops may know it",
+            kind="unknown-request",
         )
     return not request or request.kind in LEFT_OUT
 

@@ -237,9 +237,9 @@ class HostFacts:
         current = self.paths.get(paths.CURRENT)
         return self.running_version or (current.target if current else "")
 
-    def refused(self, message: str, hint: str) -> Refused:
+    def refused(self, message: str, hint: str, *, kind: str) -> Refused:
         """A reason on this host to refuse a run."""
-        return Refused(message, host=self.name, hint=hint)
+        return Refused(message, host=self.name, hint=hint, kind=kind)
 
     def loaded_cas(self, path: str) -> frozenset[str]:
         """The fingerprints of the CAs that the running etcd has read from ``path``.
@@ -367,7 +367,9 @@ def gather(
     facts = read_facts(host, *more, also=also)
     if facts.manager not in ("", replaces):
         message = f"{facts.manager} runs this etcd, and only {facts.manager} changes it"
-        raise ManagedElsewhere(message, hint=facts.way_elsewhere)
+        raise ManagedElsewhere(
+            message, hint=facts.way_elsewhere, kind="managed-elsewhere"
+        )
     return facts
 
 

@@ -37,7 +37,9 @@ def require_root_on_debian() -> None:
     default_release()  # first: elsewhere root would not help
     if os.geteuid() != 0:
         raise Refused(
-            "the lab needs root", hint="run the same command as root (sudo ./inv ...)"
+            "the lab needs root",
+            hint="run the same command as root (sudo ./inv ...)",
+            kind="needs-root",
         )
 
 
@@ -57,6 +59,7 @@ def default_release() -> str:
         "the container lab needs Ubuntu or a Debian release on this machine, and this"
         f" is {name}",
         hint="use the virtual machines of the Vagrantfile instead",
+        kind="unsupported-system",
     )
 
 

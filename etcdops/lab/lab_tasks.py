@@ -129,6 +129,7 @@ def demo(run: Run) -> None:
                 "run this command there; or delete these hosts with inv lab.down, then"
                 " run it here again"
             ),
+            kind="lab-of-other-checkout",
         )
     _up(run, 3)
     with closing(Run(CONFIG, run.ui, command=run.command)) as cluster:

@@ -67,6 +67,7 @@ def up() -> None:
                     "give it another network, or take it down; ip address show dev"
                     f" {name}"
                 ),
+                kind="network-taken",
             )
     # This comes first, and is never removed: packets for a host that is down must not
     # leave by the default route.

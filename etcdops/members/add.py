@@ -197,4 +197,5 @@ def _require_healthy(join: Join) -> None:
         raise Refused(
             f"a member can only be added to a healthy cluster: {health}",
             hint=health.hint(*ways),
+            kind="unhealthy",
         )

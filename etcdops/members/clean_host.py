@@ -54,6 +54,7 @@ def leftovers(fact: HostFacts) -> str:
             " away",
             f"mount the disk at {paths.STATE_DIR}; or, if nobody needs the data: stop"
             " etcd there, and delete it",
+            kind="data-is-mount-point",
         )
     if fact.identity:
         return f"what is left of member {fact.identity.get('name')}"

@@ -154,6 +154,7 @@ def look(run: Run, changed: str) -> Survey:
         raise Refused(
             f"no other member can commit, so the membership cannot change: {health}",
             hint="inv status; if most members are lost for good: inv recover",
+            kind="no-quorum",
         )
     if quorum_and_leader.is_corrupt(views):
         _check_same_data(run, changed)
@@ -181,13 +182,14 @@ def _check_same_data(run: Run, changed: str) -> None:
         message = (
             f"the alarm CORRUPT is raised; of the members other than {changed}, {why}"
         )
-        raise Refused(message, hint=compare_data.DIFFERS_HINT)
+        raise Refused(message, hint=compare_data.DIFFERS_HINT, kind="data-differs")
     if changed in compare_data.compare(by_member, revision).bad:
         raise Refused(
             "the alarm CORRUPT is raised, and this member serves other data than"
             f" {', '.join(rest.good)}",
             host=changed,
             hint="on its host: systemctl stop etcd; then run the same command again",
+            kind="corrupt-alarm",
         )
     run.ui.warn(
         "the alarm CORRUPT stays; when inv check-data finds no difference: inv etcdctl"

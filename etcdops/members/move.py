@@ -269,6 +269,7 @@ def _find_listed(
             "is still a learner" if listed else "has been removed from the cluster",
             f"inv remove-member {name}, then inv add-member {name}"
             f" --address={member.address}",
+            kind="not-a-voter",
         )
     address = member.for_peers.host
     for other in members:
@@ -276,7 +277,7 @@ def _find_listed(
         stays = other.name not in facts or facts[other.name].has_address(address)
         if other != listed and url in other.peer_urls and stays:
             taken = f"{address} is the address of member {other.name_or_id}"
-            raise Refused(taken, host=name, hint="inv members")
+            raise Refused(taken, host=name, hint="inv members", kind="address-taken")
     voters = sum(not entry.learner for entry in members) or len(run.names)
     serving = sum(
         fact.view.has_quorum for other, fact in facts.items() if other != name

@@ -30,7 +30,9 @@ def move_leader(run: Run, to: str) -> None:
     if target not in quorum_and_leader.voters(views):
         reason = why_unhealthy.why_unhealthy(target, views)
         why = reason.message if reason else "it is still a learner"
-        raise Refused(f"{target} cannot lead: {why}", hint="inv status")
+        raise Refused(
+            f"{target} cannot lead: {why}", hint="inv status", kind="cannot-lead"
+        )
     change = f"etcdctl move-leader: {target} leads"
     step = Step.on([leader], change, lambda: hand_over(run, views, target))
     if (seconds := carry_out(run, [step])) is not None:

@@ -133,6 +133,7 @@ def remove_member(run: Run, name: str) -> None:
                 f"if that is {name}: inv remove-member {nameless.id:x}, then the same"
                 " command again"
             ),
+            kind="nameless-member",
         )
     elif revoke_member.has_keys(run, name):  # earlier releases did not revoke them
         removal = Removal(
@@ -183,6 +184,7 @@ def _plan(run: Run, name: str) -> Removal:
             "it is the only member",
             host=name,
             hint="inv stop ends the cluster; its data stays",
+            kind="only-member",
         )
     survey = member_list.look(run, name)
     member = member_list.find(config, survey.members, name)
@@ -262,6 +264,7 @@ def require_removable(
         f"must not be removed: {why}",
         host=name,
         hint="inv status; start the others first",
+        kind="would-lose-quorum",
     )
 
 

@@ -156,6 +156,7 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
                 "write the addresses of the new host there, then: inv replace-member"
                 f" {old}"
             ),
+            kind="several-addresses",
         )
     member = known.model_copy(
         update={
@@ -172,6 +173,7 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
             "it is the only member: no other has its data",
             host=old,
             hint="inv restore latest",
+            kind="only-member",
         )
     missing_writes.refuse_to_set_aside(run, old)
     new_run = run.with_config(edit.config) if edit else run
@@ -275,6 +277,7 @@ def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> 
                     f" {name}, then the same command again, then inv add-member"
                     f" {name} --address={address}"
                 ),
+                kind="other-member-down",
             )
 
 

@@ -127,17 +127,20 @@ def not_ready(config: Config, host: HostMetrics) -> Iterator[Refused]:
             f"start it with {ARGUMENT}=FOLDER (on Debian, only install"
             " prometheus-node-exporter), or set monitoring.textfiles to the folder that"
             " it reads",
+            kind="no-node-exporter",
         )
     elif not UNQUOTED_PATH.fullmatch(host.textfiles):
         yield host.refused(
             f"node-exporter reads {host.textfiles!r}, which no unit of ours can name",
             "start it with a folder of letters, digits, '.', '_' and '-' for"
             f" {ARGUMENT}",
+            kind="unusable-textfile-folder",
         )
     elif not host.exists:
         yield host.refused(
             f"{host.textfiles} does not exist",
             f"create it, and start node-exporter with {ARGUMENT}={host.textfiles}",
+            kind="no-textfile-folder",
         )
 
 

@@ -111,6 +111,7 @@ def _refuse_other_folder(path: Path, readme: bytes) -> None:
             f"{path}: has other files, and inv monitoring would replace those with the"
             " same names",
             hint="choose a new folder with --dir",
+            kind="folder-not-empty",
         )
 
 

@@ -48,6 +48,7 @@ def find_moment(
             f"{backups.store.where}: no backup is from after that moment, and no member"
             " runs",
             hint=newer_on_hosts(run),
+            kind="no-later-backup",
         )
     if not which:
         snapshot = replay.with_history(backups, wanted, snapshot)

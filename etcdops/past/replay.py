@@ -60,7 +60,11 @@ def with_history(
     views = run.fleet.try_all(health_gate.ask)
     running = statuses_of(views)
     if not running or different_clusters(views):
-        raise Refused(f"{DROPPED}, and no cluster runs whose log has it", hint=OTHERS)
+        raise Refused(
+            f"{DROPPED}, and no cluster runs whose log has it",
+            hint=OTHERS,
+            kind="no-log",
+        )
     cluster_id = cluster_id_of(views)
     times = create.recorded_times(run, cluster_id, ["times.compacted", "times"])
     known = moment.recorded_by_members(times)
@@ -86,7 +90,9 @@ def with_history(
         failed += answers.errors.values()
     reasons = "; ".join(map(str, failed))
     raise Refused(
-        f"{DROPPED}, and no log leads there from {backup.name}: {reasons}", hint=OTHERS
+        f"{DROPPED}, and no log leads there from {backup.name}: {reasons}",
+        hint=OTHERS,
+        kind="log-does-not-reach",
     )
 
 
@@ -96,7 +102,9 @@ def _refuse_different_data(run: Run, views: Views) -> None:
         compare_data.check_same(run, views)
     except Unhealthy as error:
         raise Refused(
-            f"{DROPPED}, and {error.message}", hint="inv check-data"
+            f"{DROPPED}, and {error.message}",
+            hint="inv check-data",
+            kind="data-differs",
         ) from None
 
 
@@ -119,7 +127,11 @@ def _last_backup_before(backups: Backups, revision: int, cluster_id: str) -> Sna
     of_cluster = [backup for backup in everywhere if backup.cluster_id == cluster_id]
     last = last_before(revision, of_cluster)
     if not last:
-        raise Refused(f"{DROPPED}, and no backup is from before it", hint=OTHERS)
+        raise Refused(
+            f"{DROPPED}, and no backup is from before it",
+            hint=OTHERS,
+            kind="no-earlier-backup",
+        )
     return backups.find(last.name)
 
 

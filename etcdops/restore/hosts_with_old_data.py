@@ -156,6 +156,7 @@ def read(run: Run) -> OldCluster:
         raise Refused(
             "some members have left kubeadm, and others are still static pods",
             hint="inv deploy --from-kubeadm moves them; then the same command again",
+            kind="partly-left-kubeadm",
         )
     errors = [*old.facts.errors.values()]
     if errors and all(isinstance(error, Unreachable) for error in errors):

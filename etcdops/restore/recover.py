@@ -194,6 +194,7 @@ def _refuse_if_any_answers(run: Run, lost: Sequence[str]) -> None:
         raise Refused(
             f"{', '.join(back)} can be reached again, and may have the old data",
             hint="inv status",
+            kind="lost-host-is-back",
         )
 
 
@@ -220,6 +221,7 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
                 "take hosts that are lost for good out of config.yaml, then inv"
                 " restore-undo"
             ),
+            kind="restore-cut-short",
         )
 
     def end() -> None:
@@ -334,6 +336,7 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
         has = Refused(
             f"{', '.join(hosts.with_quorum)} can commit: the cluster has its quorum",
             hint="inv status",
+            kind="has-quorum",
         )
         split = list(refusals.data.members_in_different_clusters(hosts.facts))
         yield from split or [has]
@@ -356,6 +359,7 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
                 "correct the cause, then inv start; or, to give up that data: take"
                 " these members out of config.yaml, then inv recover again"
             ),
+            kind="data-may-be-good",
         )
         return
     yield Refused(
@@ -368,6 +372,7 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
             " that inv add-member was adding: write them into config.yaml, then inv"
             " recover again"
         ),
+        kind="nothing-lost",
     )
 
 
@@ -375,7 +380,11 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
     """No host has data, or they have that of different clusters."""
     tokens = {name: hosts.facts[name].token for name in hosts.survivors}
     if not tokens:
-        yield Refused("no host that can be reached has data", hint="inv restore latest")
+        yield Refused(
+            "no host that can be reached has data",
+            hint="inv restore latest",
+            kind="no-data",
+        )
     elif len(set(tokens.values())) > 1:
         shown = ", ".join(
             f"{name}: {token or 'none'}" for name, token in tokens.items()
@@ -388,6 +397,7 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
                 " stop etcd; mv /var/lib/etcd/default.etcd"
                 " /var/lib/etcd/default.etcd.old"
             ),
+            kind="mixed-tokens",
         )
 
 

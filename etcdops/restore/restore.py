@@ -269,7 +269,11 @@ def undo(run: Run) -> None:
         hint = "inv status"
         if old.stopped:
             hint = f"etcd does not run on {', '.join(old.stopped)}: inv start"
-        raise Refused("no restore was cut short on any of these hosts", hint=hint)
+        raise Refused(
+            "no restore was cut short on any of these hosts",
+            hint=hint,
+            kind="nothing-to-undo",
+        )
     newer = (
         "; what was written since then is set aside on each host"
         if old.may_have_served
@@ -440,6 +444,7 @@ def _check_is_restored(run: Run, id_: str, snapshot: Snapshot) -> None:
         raise Refused(
             f"{snapshot.name} is another snapshot, and was not restored",
             hint="to restore it, run the same command again",
+            kind="other-snapshot",
         )
     _wait(
         run,

@@ -48,6 +48,7 @@ def snapshot_does_not_fit(
         yield Refused(
             f"the snapshot is of the cluster {manifest.cluster}, not of {expected}",
             hint=f"to restore it anyway: --of-cluster={manifest.cluster}",
+            kind="snapshot-of-other-cluster",
         )
     if info.auth_enabled and not (config.cluster.tls or config.auth.user):
         yield Refused(
@@ -57,6 +58,7 @@ def snapshot_does_not_fit(
                 "set auth.user in config.yaml to a user in the snapshot that has the"
                 " role root, such as root"
             ),
+            kind="password-needed",
         )
     yield from exceeds_quota(config, info.size)
     snapshot_version = etcd_version(info, manifest)
@@ -70,6 +72,7 @@ def snapshot_does_not_fit(
             f"the snapshot is of etcd {snapshot_version}, newer than {wanted}, which"
             " may not be able to read it",
             hint=f"set cluster.version to a 3.{theirs} release",
+            kind="snapshot-too-new",
         )
     elif theirs < ours - 1:
         yield Refused(
@@ -79,6 +82,7 @@ def snapshot_does_not_fit(
                 f"set cluster.version to 3.{theirs + 1}.x, restore, and upgrade from"
                 " there"
             ),
+            kind="snapshot-too-old",
         )
 
 
@@ -98,6 +102,7 @@ def exceeds_quota(config: Config, size: int) -> Iterator[Refused]:
                 "set quota-backend-bytes under cluster.settings in config.yaml, for"
                 f" example to {enough}"
             ),
+            kind="exceeds-quota",
         )
 
 
@@ -121,7 +126,11 @@ def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:
         if fact.mounted:
             message = f"{paths.DATA_DIR} is a mount point, and cannot be renamed"
             reasons.append(
-                fact.refused(message, f"mount the disk at {paths.STATE_DIR}")
+                fact.refused(
+                    message,
+                    f"mount the disk at {paths.STATE_DIR}",
+                    kind="data-not-replaceable",
+                )
             )
     return reasons
 
@@ -149,6 +158,7 @@ def running_members_not_in_config(run: Run, facts: Facts, query: str) -> list[Re
                 f"on its host: systemctl disable --now etcd; or add {name} to"
                 " config.yaml"
             ),
+            kind="not-in-config",
         )
         for names in running.values()
         for name in names

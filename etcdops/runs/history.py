@@ -146,6 +146,8 @@ def _time(past: PastRun) -> str:
 
 def _show_run(run: Run, folder: Path, past: PastRun, *, calls: bool) -> None:
     recorded = events(folder / f"{past.run}.jsonl")
+    for event in recorded:
+        event.pop("refused", None)  # for tests: what --json prints is a promise
 
     def show() -> None:
         run.ui.result(

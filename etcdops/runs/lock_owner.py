@@ -88,6 +88,7 @@ def refusal(held: Mapping[str, Held], command: str) -> Locked:
         return Locked(
             f"another run is about to change this cluster ({', '.join(held)})",
             hint="run the same command again",
+            kind="locked",
         )
     winner = max(known, key=lambda other: other.confirmed)
     owner = winner.owner
@@ -105,6 +106,7 @@ def refusal(held: Mapping[str, Held], command: str) -> Locked:
             f"wait until it ends; if it hangs: {command or 'the same command'}"
             " --break-lock"
         ),
+        kind="locked",
     )
 
 

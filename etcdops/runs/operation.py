@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from etcdops import __version__, paths
-from etcdops.errors import OpsError, exit_code
+from etcdops.errors import OpsError, exit_code, refusal_kinds
 from etcdops.output import error_lines
 from etcdops.runs.lock import Lock
 from etcdops.runs.lock_owner import Owner, minority_warning
@@ -105,6 +105,8 @@ class Operation:
         fields: dict[str, Any] = {}
         if isinstance(error, OpsError):
             fields["error"] = error_lines(error)
+            if kinds := refusal_kinds(error):
+                fields["refused"] = kinds
         elif error:
             fields["error"] = [repr(error)]
         self.lock.release(f"ended with {code} after {self.record.seconds:.1f} s")

@@ -184,6 +184,7 @@ class Run:
             raise Refused(
                 f"this must be confirmed, but there is no terminal: {what}",
                 hint=hint,
+                kind="no-terminal",
             )
         asked = "Go on? [yes/no]" if answer == "yes" else f"Type '{answer}' to go on:"
         question = printable(f"{with_typed_name(what)}. {asked} ")
@@ -196,7 +197,7 @@ class Run:
                 given = ""
         accepted = {"y", "yes"} if answer == "yes" else {answer.lower()}
         if given.strip().lower() not in accepted:
-            raise Refused(f"not confirmed; {otherwise}")
+            raise Refused(f"not confirmed; {otherwise}", kind="not-confirmed")
         self._refuse_changed_config("was changed since you were asked")
         if facts is None:
             return
@@ -205,11 +206,16 @@ class Run:
             raise Refused(
                 f"the hosts have changed since you were asked: {'; '.join(changes)}",
                 hint="inv status; then run the same command again",
+                kind="hosts-changed",
             )
 
     def _refuse_changed_config(self, what: str) -> None:
         if self._loaded and load_config(self.path) != self._loaded:
-            raise Refused(f"{self.path.name} {what}", hint="run the same command again")
+            raise Refused(
+                f"{self.path.name} {what}",
+                hint="run the same command again",
+                kind="config-changed",
+            )
 
     def set_canary(self, wanted: bool, max_gap: float) -> None:
         """Use a canary if it is ``wanted``; the run stops when its writes wait for more

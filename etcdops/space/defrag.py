@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from etcdops import paths
 from etcdops.cluster import health_gate, leader
-from etcdops.errors import OpsError, Refused
+from etcdops.errors import Refused
 from etcdops.etcd import messages
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
@@ -64,7 +64,9 @@ def read_databases(run: Run) -> dict[str, DatabaseSize]:
                 for name in lost
             ]
             hint = health.hint("inv start", *ways)
-        raise Refused(f"the cluster is not healthy: {health}", hint=hint)
+        raise Refused(
+            f"the cluster is not healthy: {health}", hint=hint, kind="unhealthy"
+        )
     return databases(facts)
 
 
@@ -86,10 +88,11 @@ def databases(facts: Mapping[str, HostFacts]) -> dict[str, DatabaseSize]:
 def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) -> None:
     """Defragment ``names``, each only while the whole cluster is healthy."""
     reasons = [
-        OpsError(
+        Refused(
             f"{sizes[name].free // MIB} MiB free on the disk,"
             f" {sizes[name].disk_needed // MIB} MiB needed",
             host=name,
+            kind="no-space",
         )
         for name in names
         if sizes[name].free < sizes[name].disk_needed
@@ -99,6 +102,7 @@ def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) ->
             "nothing was defragmented",
             reasons=reasons,
             hint="free some space there: df /var/lib/etcd",
+            kind="summary",
         )
     lines = [f"{name}  etcdctl defrag: {sizes[name]}" for name in in_order(run, names)]
     carry_out(run, [Step(lines, lambda: _shrink_in_turn(run, names))])

@@ -107,6 +107,7 @@ def _look(run: Run) -> tuple[dict[str, DatabaseSize], list[Alarm]]:
         raise Refused(
             "the alarm CORRUPT is raised: the members have different data",
             hint="inv check-data",
+            kind="corrupt-alarm",
         )
     databases = read_databases(run)
     kinds = {alarm.member: alarm.kind for alarm in raised}

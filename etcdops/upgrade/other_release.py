@@ -26,7 +26,11 @@ def translate_settings(config: Config, version: str) -> Translation:
         return Translation(dict(config.cluster.settings))
     translated = translate_flags(config.cluster.settings, version)
     refusals.refuse(
-        Refused(reason, hint="remove it from config.yaml, if you do not need it")
+        Refused(
+            reason,
+            hint="remove it from config.yaml, if you do not need it",
+            kind="setting-not-in-release",
+        )
         for reason in translated.reasons
     )
     return translated

@@ -126,6 +126,7 @@ def members_noted_as_removed(run: Run, ids: Collection[int]) -> list[Refused]:
                 "stop all writers; inv backup, then inv restore latest, which writes"
                 " the data anew"
             ),
+            kind="noted-as-removed",
         )
         for name, log in run.fleet.all(read).items()
         if (wrong := sorted(current.intersection(log.removed)))
@@ -150,6 +151,7 @@ def members_with_v2_data(run: Run) -> list[Refused]:
                 "copy what you need of it; then stop all writers; inv backup; inv"
                 " restore latest, which leaves it out"
             ),
+            kind="v2-data",
         )
         for name, done in answers.items()
         if done.rc != 0 and "detected custom" in done.stderr

@@ -189,6 +189,7 @@ class RollingUpgrade:
             raise Refused(
                 f"the cluster is not healthy: {health}",
                 hint=health.hint("inv start", "inv status"),
+                kind="unhealthy",
             )
         has_no_space = partial(refusals.host.not_enough_space, self.new.config)
         refusals.refuse_hosts(facts, has_no_space)
@@ -219,7 +220,12 @@ class RollingUpgrade:
             # A run changes snapshot-count itself, for new raft snapshots.
             if why and why != "snapshot-count":
                 message = f"a restart would change more than the release: {why}"
-                yield Refused(message, host=name, hint="run inv deploy first")
+                yield Refused(
+                    message,
+                    host=name,
+                    hint="run inv deploy first",
+                    kind="other-changes",
+                )
 
     def _require_possible(self, views: Views, due: Sequence[str]) -> None:
         """``Refused`` if a member, or the cluster, could not be used with the new
@@ -235,7 +241,7 @@ class RollingUpgrade:
                 "with two members: add a third one first (inv add-member), and remove"
                 " it afterwards"
             )
-            raise Refused(unsafe, host=due[0], hint=hint)
+            raise Refused(unsafe, host=due[0], hint=hint, kind="would-lose-quorum")
         if step.is_downgrade or not step.changes_minor:
             return
         if minor(step.start) == "3.4" and auth_state.is_on(run):
@@ -246,6 +252,7 @@ class RollingUpgrade:
                     "stop all writers; inv backup; set cluster.version in config.yaml;"
                     " inv restore latest"
                 ),
+                kind="auth-blocks-upgrade",
             )
         if minor(step.end) == "3.6":
             refusals.refuse(raft_log.members_with_v2_data(run))

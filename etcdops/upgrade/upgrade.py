@@ -51,6 +51,7 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
         raise Refused(
             f"some members run {newest} already",
             hint=f"inv upgrade --to={newest}, or inv downgrade",
+            kind="newer-release-runs",
         )
     _change(run, facts, target, upgrade_path(oldest, target), plan=plan)
 
@@ -137,12 +138,18 @@ def _look(run: Run) -> Facts:
     without_hosts.require_others(run, facts)
     refusals.refuse(refusals.for_upgrade(run.config, facts))
     refusals.refuse(
-        fact.refused(f"{paths.CURRENT} is missing", "run inv deploy first")
+        fact.refused(
+            f"{paths.CURRENT} is missing", "run inv deploy first", kind="not-deployed"
+        )
         for fact in facts.values()
         if not fact.installed_version
     )
     if not any(fact.has_data for fact in facts.values()):
-        raise Refused("there is no cluster here yet", hint="inv deploy creates one")
+        raise Refused(
+            "there is no cluster here yet",
+            hint="inv deploy creates one",
+            kind="no-cluster",
+        )
     return facts
 
 
@@ -241,6 +248,7 @@ def _require_usable_releases(
                 " and remove release.sha256 (the published SHA-256 is checked anyway);"
                 " or upgrade one step at a time"
             ),
+            kind="one-archive",
         )
     for step in path:
         # not written yet: it raises now if it cannot be written later

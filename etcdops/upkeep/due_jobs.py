@@ -106,7 +106,9 @@ def certificates_due(look: Look) -> str:
     if rotation := look.ca_rotation:
         if items:
             raise Refused(
-                f"{first(items)}; not finished: {rotation}", hint=rotation.hint
+                f"{first(items)}; not finished: {rotation}",
+                hint=rotation.hint,
+                kind="rotation-under-way",
             )
         return ""
     older = [

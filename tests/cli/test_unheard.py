@@ -36,7 +36,7 @@ def changes(run):
             run.ui.line("a detail")
         run.ui.result("a result")
         run.ui.table(["member"], [["etcd01"]])
-    raise Refused("the true end")
+    raise Refused("the true end", kind="unhealthy")
 
 sys.modules["tasks"] = types.SimpleNamespace(ns=Collection(changes))
 main()

@@ -4,13 +4,14 @@ changes on any host."""
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
 from etcdops.pki.ca import CA
-from tests.hosts import NAMES, NEW, VERSION, Hosts, Project, members
+from tests.hosts import NAMES, NEW, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.test_deploy import settled
 from tests.lab.test_rolling import PROCESS
@@ -24,54 +25,49 @@ FAKE = (
 )
 
 
-def refused(project: Project, *lines: str) -> None:
-    """``lines`` are how its refusals begin, all of them."""
+def refused(project: Project, kinds: Mapping[str, Sequence[str]]) -> None:
+    """deploy is refused for these ``kinds`` on these hosts, and for nothing else."""
     done = project.refuses(3)
-    said = [line for line in done.stderr.splitlines() if line.startswith("refused: ")]
-    assert said.pop() == "refused: nothing was changed"
+    assert project.refusal_kinds() == {kind: [*names] for kind, names in kinds.items()}
     assert done.stdout == ""
-    assert len(said) == len(lines), said
-    for line, expected in zip(said, lines, strict=True):
-        assert line.startswith(f"refused: {expected}"), (line, expected)
+    said = [line for line in done.stderr.splitlines() if line.startswith("refused: ")]
+    for line in said[:-1]:  # the last one sums them up
         assert "; " in line, f"{line} does not say what to do"
 
 
 TROUBLE = {
     "data of another cluster": (
         f"mkdir -p {WAL}",
-        (
-            "etcd02: /var/lib/etcd/default.etcd has data, but there is no"
-            " /etc/etcd/etcd.conf"
-        ),
+        "unknown-data",
     ),
     "leftover files": (
         "mkdir -p /var/lib/etcd/default.etcd; touch /var/lib/etcd/default.etcd/notes",
-        "etcd02: /var/lib/etcd/default.etcd contains files that are not etcd's",
+        "foreign-files",
     ),
     "port taken": (
         (
             "systemd-run --quiet --unit=test-thief --property=Type=notify"
             " /usr/sbin/sshd -D -p 2380"
         ),
-        "etcd02: port 2380 is taken by sshd (pid ",
+        "port-taken",
     ),
     "no room for the data": (
         "mkdir -p /var/lib/etcd && mount -t tmpfs -o size=64M tmpfs /var/lib/etcd",
-        "etcd02: 64 MiB free for /var/lib/etcd/default.etcd, 512 MiB needed",
+        "no-space",
     ),
     "no room for the release": (
         "mkdir -p /opt/etcd && mount -t tmpfs -o size=100M tmpfs /opt/etcd",
-        "etcd02: 100 MiB free for /opt/etcd, 256 MiB needed",
+        "no-space",
     ),
     "own etcd there": (
         "cp /usr/bin/true /usr/local/bin/etcdctl",
-        "etcd02: /usr/local/bin/etcdctl was not put there by etcdops",
+        "foreign-program",
     ),
 }
 
 
 @pytest.mark.parametrize(
-    ("trouble", "line"),
+    ("trouble", "kind"),
     [
         pytest.param(
             *values,
@@ -82,22 +78,22 @@ TROUBLE = {
         for name, values in TROUBLE.items()
     ],
 )
-def test_unfit_host(project: NewProject, hosts: Hosts, trouble: str, line: str) -> None:
+def test_unfit_host(project: NewProject, hosts: Hosts, trouble: str, kind: str) -> None:
     new = project()
     hosts.sh("etcd02", trouble)
-    refused(new, line)
+    refused(new, {kind: ["etcd02"]})
 
 
 @pytest.mark.parametrize(
-    ("program", "arguments", "answer", "line"),
+    ("program", "arguments", "answer", "kind"),
     [
         (
             "date",
             "+%s.%N",
             "/usr/bin/date -d '+3 seconds' +%s.%N",
-            "etcd02: its clock differs by at least ",
+            "clocks-differ",
         ),
-        ("systemctl", "--version", "exit 127", "etcd02: systemd does not run here"),
+        ("systemctl", "--version", "exit 127", "no-systemd"),
     ],
 )
 def test_unfit_machine(
@@ -106,12 +102,12 @@ def test_unfit_machine(
     program: str,
     arguments: str,
     answer: str,
-    line: str,
+    kind: str,
 ) -> None:
     new = project()
     text = FAKE.format(program=program, arguments=arguments, answer=answer)
     hosts.put("etcd02", f"/usr/local/sbin/{program}", text)
-    refused(new, line)
+    refused(new, {kind: ["etcd02"]})
 
 
 def test_every_reason_at_once(project: NewProject, hosts: Hosts) -> None:
@@ -123,24 +119,20 @@ def test_every_reason_at_once(project: NewProject, hosts: Hosts) -> None:
     hosts.put("etcd03", "/usr/local/sbin/uname", "#!/bin/sh\necho i686")
     refused(
         new,
-        "etcd01: /usr/local/bin/etcd was not put there by etcdops",
-        "etcd02: missing programs: tar; install tar",
-        "etcd02: /opt is read-only, and /opt/etcd/current must be written",
-        "etcd03: i686 has no supported etcd release",
-        "etcd01: /var/lib/etcd/default.etcd has data, but there is no"
-        " /etc/etcd/etcd.conf",
+        {
+            "foreign-program": ["etcd01"],
+            "missing-programs": ["etcd02"],
+            "read-only-folder": ["etcd02"],
+            "unsupported-machine": ["etcd03"],
+            "unknown-data": ["etcd01"],
+        },
     )
 
 
 def test_two_members_on_one_machine(project: NewProject) -> None:
     one, two, three = members()
     new = project(members=[one, {**two, "ssh": one["address"]}, three])
-    refused(
-        new,
-        f"etcd02: {two['address']} is not an address of this host, which has"
-        f" {one['address']}",
-        "etcd02: is the same machine as etcd01",
-    )
+    refused(new, {"not-own-address": ["etcd02"], "same-machine": ["etcd02"]})
 
 
 def test_address_that_the_host_does_not_have(project: NewProject) -> None:
@@ -148,18 +140,14 @@ def test_address_that_the_host_does_not_have(project: NewProject) -> None:
     new = project(
         members=[one, {**two, "address": "198.18.40.250", "ssh": two["address"]}, three]
     )
-    refused(
-        new,
-        "etcd02: 198.18.40.250 is not an address of this host, which has"
-        f" {two['address']}",
-    )
+    refused(new, {"not-own-address": ["etcd02"]})
 
 
 def test_release_that_loses_data(project: NewProject) -> None:
     new = project()
     new.config["cluster"]["version"] = "3.5.1"
     new.write()
-    refused(new, "etcd 3.5.1 loses data when a member is killed under load")
+    refused(new, {"bad-release": []})
 
 
 def test_host_of_another_cluster(
@@ -171,7 +159,7 @@ def test_host_of_another_cluster(
         hosts, tmp_path / "other", cluster={"name": "other"}, members=members("etcd03")
     )
     other.inv("deploy").ok()
-    refused(new, "etcd03: is a member of another cluster, other")
+    refused(new, {"other-cluster": ["etcd03"]})
 
 
 def test_one_member_begins_with_another_token(
@@ -200,15 +188,12 @@ def test_one_member_begins_with_another_token(
             "etcd02 is not a member of the cluster"
             in new.inv("status").failed(5).stderr
         )
-        refusal = new.inv("deploy").failed(
-            3,
-            "the hosts hold data of different clusters (etcd01: test-",
-            ", etcd02: other, ",
-        )
-        new.inv("start").failed(3, "the hosts hold data of different clusters")
-        new.inv("replace-member", "etcd02", "--yes").failed(
-            3, "etcd02: /var/lib/etcd/default.etcd holds data of another"
-        )
+        refusal = new.inv("deploy").failed(3)
+        assert "data-of-different-clusters" in new.refusal_kinds()
+        new.inv("start").failed(3)
+        assert "data-of-different-clusters" in new.refusal_kinds()
+        new.inv("replace-member", "etcd02", "--yes").failed(3)
+        assert new.refusal_kinds()["data-of-other-cluster"] == ["etcd02"]
         way_out = refusal.stderr.partition("on the hosts with the wrong data: ")[
             2
         ].partition(", if its data")[0]
@@ -227,14 +212,10 @@ def test_member_that_the_running_cluster_does_not_know(project: NewProject) -> N
     new.inv("deploy").ok()
     new.config["members"] = members()
     new.write()
-    refused(new, "etcd03: is in config.yaml, but not a member of the running cluster")
+    refused(new, {"not-a-member": ["etcd03"]})
     new.config["members"] = members("etcd01")
     new.write()
-    refused(
-        new,
-        "member etcd02 (https://198.18.40.102:2380) is in the running cluster, but not"
-        " in config.yaml",
-    )
+    refused(new, {"not-in-config": []})
 
 
 @pytest.mark.chaos
@@ -242,25 +223,14 @@ def test_plain_cluster_stays_plain(project: NewProject) -> None:
     new = project(tls=False)
     new.inv("deploy").ok()
     with new.changed("cluster", tls=True):
-        refused(
-            new,
-            "etcd01, etcd02, etcd03: runs with plain http, but config.yaml asks"
-            " for TLS",
-        )
+        refused(new, {"other-tls-mode": NAMES})
 
 
 def test_lost_pki_folder(cluster: Project) -> None:
     pki, away = cluster.folder / "pki", cluster.folder / "away"
     pki.rename(away)
     try:
-        refused(
-            cluster,
-            *(
-                f"etcd01, etcd02, etcd03: /etc/etcd/ssl/{ca}.pem does not contain the"
-                " CA in pki.dir on this machine"
-                for ca in ("ca", "peer-ca")
-            ),
-        )
+        refused(cluster, {"pki-of-other-cluster": NAMES})
         assert not pki.exists()
     finally:
         away.rename(pki)
@@ -278,13 +248,8 @@ def test_new_ca_that_no_member_has_read_yet(project: NewProject) -> None:
     (pki / "ca.pem").write_bytes((pki / "ca.pem").read_bytes() + ca.certificate_pem)
     new.inv("distribute").ok()
     (pki / "ca-key.pem").write_bytes(ca.key_pem or b"")
-    refused_by = (
-        "refused: etcd01, etcd02, etcd03: etcd was started with an older"
-        " /etc/etcd/ssl/ca.pem, without the CA"
-    )
-    new.refuses(
-        3, refused_by, "inv restart makes it read the new file", task=["distribute"]
-    )
+    new.refuses(3, task=["distribute"])
+    assert new.refusal_kinds() == {"new-ca-not-loaded": [*NAMES]}
     new.inv("restart").ok()
     assert "server.pem" in new.inv("distribute").ok().stderr
     new.healthy()
@@ -308,11 +273,7 @@ def test_first_start_fails_and_then_comes_another_ca(
     # as some editors save it
     (pki / "ca.pem").write_bytes(b"\xef\xbb\xbf" + ca.certificate_pem)
     (pki / "ca-key.pem").write_bytes(ca.key_pem or b"")
-    done = new.refuses(
-        3,
-        "if its first start has failed and no cluster has ever run: on each host"
-        " systemctl stop etcd",
-    )
+    done = new.refuses(3, kind="pki-of-other-cluster")
     command = done.stderr.partition(": on each host ")[2].splitlines()[0]
     hosts.each(command)
     for name in NAMES:
@@ -331,11 +292,7 @@ def test_hosts_on_which_nothing_is_deployed(project: NewProject) -> None:
         task=["etcdctl", "--", "member", "list"],
     )
     for task in (["stop", "--yes"], ["restart"]):
-        new.refuses(
-            3,
-            "refused: etcd01, etcd02, etcd03: nothing is deployed here; inv deploy",
-            task=task,
-        )
+        new.refuses(3, task=task, kind="not-deployed")
     pki = new.folder / "pki"
     pki.mkdir(mode=0o700)
     ca = [
@@ -370,13 +327,9 @@ def test_lost_data_directory_of_a_member(cluster: Project, hosts: Hosts) -> None
         "etcd02",
         "systemctl stop etcd; mv /var/lib/etcd/default.etcd /var/lib/etcd/away",
     )
-    refused(
-        cluster,
-        "etcd02: has been a member, but /var/lib/etcd/default.etcd is empty or not"
-        " mounted",
-    )
+    refused(cluster, {"data-gone": ["etcd02"]})
     for task in ("start", "configure", "install", "distribute", "restart"):
-        assert cluster.refuses(3, "has been a member, but", task=[task])
+        cluster.refuses(3, task=[task], kind="data-gone")
     # Nor does it start on the host itself, or at boot.
     assert "Assertion failed" in hosts.sh(
         "etcd02", "systemctl start etcd 2>&1", check=False
@@ -400,28 +353,34 @@ def test_lost_data_directory_of_a_member(cluster: Project, hosts: Hosts) -> None
 
 
 @pytest.mark.parametrize(
-    ("change", "line"),
+    ("change", "kind"),
     [
         pytest.param(
             {"name": "renamed"},
-            "is a member of another cluster, test",
+            "other-cluster",
             marks=pytest.mark.chaos,
         ),
-        ({"tls": False}, "runs with TLS, but config.yaml asks for plain http"),
-        ({"version": NEW}, f"runs etcd {VERSION}, but config.yaml asks for {NEW}"),
+        ({"tls": False}, "other-tls-mode"),
+        ({"version": NEW}, "other-minor"),
         pytest.param(
             {"version": "3.5.30"},
-            f"runs etcd {VERSION}, but config.yaml asks for 3.5.30",
+            "other-minor",
             marks=pytest.mark.chaos,
         ),
     ],
     ids=["name", "transport", "upgrade", "downgrade"],
 )
 def test_running_cluster_of_another_kind(
-    cluster: Project, change: dict[str, Any], line: str
+    cluster: Project, change: dict[str, Any], kind: str
 ) -> None:
     with cluster.changed("cluster", **change):
-        refused(cluster, f"etcd01, etcd02, etcd03: {line}")
+        refused(cluster, {kind: NAMES})
+
+
+def test_dry_run_is_refused_like_the_run(cluster: Project) -> None:
+    with cluster.changed("cluster", tls=False):
+        cluster.refuses(3, task=["deploy", "--dry-run"])
+    assert cluster.refusal_kinds() == {"other-tls-mode": [*NAMES]}
 
 
 def test_members_with_each_others_data(cluster: Project) -> None:
@@ -435,9 +394,8 @@ def test_members_with_each_others_data(cluster: Project) -> None:
     ]
     cluster.write()
     try:
-        cluster.refuses(
-            3, "is member etcd02 of this cluster", "is member etcd01 of this cluster"
-        )
+        cluster.refuses(3)
+        assert cluster.refusal_kinds()["other-member"] == ["etcd02", "etcd01"]
     finally:
         cluster.config["members"] = before
         cluster.write()

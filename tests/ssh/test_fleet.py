@@ -59,7 +59,7 @@ def test_expected_errors_are_results(idle: Fleet) -> None:
         if host.name == "m2":
             raise HostError("no space left")
         if host.name == "m4":
-            raise Refused("not now", host="etcd04")
+            raise Refused("not now", host="etcd04", kind="unhealthy")
         return "fine"
 
     results = idle.try_all(work)

@@ -74,16 +74,17 @@ ERRORS: dict[str, tuple[OpsError, list[str]]] = {
         ["error: c.yaml:1: a", "error: c.yaml:2: b; see docs"],
     ),
     "refused": (
-        Refused("not confirmed", hint="--yes"),
+        Refused("not confirmed", hint="--yes", kind="not-confirmed"),
         ["refused: not confirmed; --yes"],
     ),
     "refused, with every reason": (
         Refused(
             "nothing was changed",
             reasons=[
-                Refused("no room", host="etcd01", hint="free some"),
-                Refused("two clusters", hint="stop one"),
+                Refused("no room", host="etcd01", hint="free some", kind="no-space"),
+                Refused("two clusters", hint="stop one", kind="different-clusters"),
             ],
+            kind="summary",
         ),
         [
             "refused: etcd01: no room; free some",
@@ -95,11 +96,12 @@ ERRORS: dict[str, tuple[OpsError, list[str]]] = {
         Refused(
             "nothing was changed",
             reasons=[
-                Refused("no room", host="etcd01", hint="free some"),
-                Refused("runs plain", host="etcd02", hint="tls"),
-                Refused("no room", host="etcd03", hint="free some"),
-                Refused("no room", host="etcd02", hint="mount some"),
+                Refused("no room", host="etcd01", hint="free some", kind="no-space"),
+                Refused("runs plain", host="etcd02", hint="tls", kind="other-tls-mode"),
+                Refused("no room", host="etcd03", hint="free some", kind="no-space"),
+                Refused("no room", host="etcd02", hint="mount some", kind="no-space"),
             ],
+            kind="summary",
         ),
         [
             "refused: etcd01, etcd03: no room; free some",

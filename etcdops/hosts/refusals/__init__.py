@@ -27,7 +27,7 @@ from etcdops.hosts.refusals import (  # noqa: F401
 def refuse(reasons: Iterable[Refused]) -> None:
     """Raise one ``Refused`` that holds all ``reasons``, if there are any."""
     if given := tuple(reasons):
-        raise Refused("nothing was changed", reasons=given)
+        raise Refused("nothing was changed", reasons=given, kind="summary")
 
 
 def refuse_hosts(
@@ -75,10 +75,15 @@ def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
                 "no member has ever run here",
                 "inv deploy creates a cluster, with TLS or without, as cluster.tls in"
                 " config.yaml says",
+                kind="no-cluster",
             )
         # it holds the member's id, which a change of its peer URL needs
         elif not fact.identity:
-            yield fact.refused(f"{paths.IDENTITY} is missing", "inv deploy writes it")
+            yield fact.refused(
+                f"{paths.IDENTITY} is missing",
+                "inv deploy writes it",
+                kind="identity-missing",
+            )
     yield from _of_cluster(config, facts)
 
 

@@ -26,7 +26,9 @@ def same_machine(facts: Facts) -> Iterator[Refused]:
         other = first.setdefault((fact.boot_id, fact.addresses), name)
         if other != name:
             hint = "each member needs its own host: correct 'ssh'"
-            yield fact.refused(f"is the same machine as {other}", hint)
+            yield fact.refused(
+                f"is the same machine as {other}", hint, kind="same-machine"
+            )
 
 
 def is_copy(fact: HostFacts, facts: Facts) -> bool:
@@ -55,7 +57,9 @@ def wrong_dns_names(config: Config, facts: Facts) -> Iterator[Refused]:
                 hint = "correct it in the DNS, or in /etc/hosts of every host"
                 if not addresses:
                     yield fact.refused(
-                        f"cannot resolve {dns_name}, the address of {member.name}", hint
+                        f"cannot resolve {dns_name}, the address of {member.name}",
+                        hint,
+                        kind="unresolved-name",
                     )
                 # its own is often 127.0.1.1 in /etc/hosts
                 elif own and own != fact and not addresses & own.addresses:
@@ -64,7 +68,7 @@ def wrong_dns_names(config: Config, facts: Facts) -> Iterator[Refused]:
                         f"{dns_name} is {shown} here, and {member.name} does not have"
                         " that address"
                     )
-                    yield fact.refused(message, hint)
+                    yield fact.refused(message, hint, kind="wrong-dns-name")
 
 
 def clocks_differ(facts: Facts) -> Iterator[Refused]:
@@ -88,4 +92,5 @@ def clocks_differ(facts: Facts) -> Iterator[Refused]:
                 f"its clock differs by at least {apart:.1f} s from that of"
                 f" {right.name}",
                 "synchronise the clocks (chrony, systemd-timesyncd)",
+                kind="clocks-differ",
             )

@@ -61,7 +61,11 @@ def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
         # those that serve are the ones that were given up
         if serving and times[newest] > max(serving) and not facts[newest].is_running:
             hint = f"{newest} has the newer data; on it: systemctl start etcd"
-        yield Refused(f"the hosts hold data of different clusters ({shown})", hint=hint)
+        yield Refused(
+            f"the hosts hold data of different clusters ({shown})",
+            hint=hint,
+            kind="data-of-different-clusters",
+        )
     if not older:
         yield from members_in_different_clusters(facts)
 
@@ -79,14 +83,16 @@ def data_is_gone(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
         yield fact.refused(
             f"its write-ahead log in {fact.log_folder} is missing",
             f"mount the disk; if the log is lost: {way}",
+            kind="wal-missing",
         )
     elif fact.view.needs_new_data:
         what = "a part of its data is lost, and it must not start with the rest"
-        yield fact.refused(what, f"inv replace-member {fact.name}")
+        yield fact.refused(what, f"inv replace-member {fact.name}", kind="data-gone")
     elif fact.identity and fact.data in {"", "unfinished"}:
         yield fact.refused(
             f"has been a member, but {paths.DATA_DIR} is empty or not mounted",
             f"mount the disk; if the data is lost: {way}",
+            kind="data-gone",
         )
 
 
@@ -99,6 +105,7 @@ def still_in_older_cluster(facts: Facts) -> Iterator[Refused]:
             f"inv add-member {name} stops that, sets its data aside, and lets it join"
             " the new cluster; to keep the older one instead:"
             " docs/restore.md#when-old-hosts-come-back",
+            kind="older-cluster",
         )
 
 
@@ -112,7 +119,11 @@ def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
             "decide which one to keep; on the other hosts: systemctl disable --now"
             " etcd; then see docs/restore.md#when-old-hosts-come-back"
         )
-        yield Refused(f"the members run in different clusters ({shown})", hint=hint)
+        yield Refused(
+            f"the members run in different clusters ({shown})",
+            hint=hint,
+            kind="different-clusters",
+        )
 
 
 def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
@@ -140,12 +151,14 @@ def member_lost_its_data(config: Config, facts: Facts) -> Iterator[Refused]:
                 "is a member of the running cluster, but has no data here: it was lost"
                 " with the disk or the host",
                 f"do not start it without its data: inv replace-member {name}",
+                kind="data-lost",
             )
         elif live is None and joined:
             yield fact.refused(
                 "has no data, and the cluster is down, so it is not known whether this"
                 f" host was a member like {', '.join(joined)}",
                 f"mount its disk if it is not mounted; {way}",
+                kind="data-maybe-lost",
             )
 
 
@@ -157,7 +170,7 @@ def most_data_is_damaged(config: Config, facts: Facts) -> Iterator[Refused]:
         for name, fact in facts.items():
             reason = why_unhealthy(name, views) if fact.view.is_damaged else None
             if reason:
-                yield fact.refused(reason.message, reason.hint)
+                yield fact.refused(reason.message, reason.hint, kind="data-damaged")
 
 
 def empty_hosts(config: Config, facts: Facts) -> list[str]:
@@ -207,4 +220,5 @@ def stays_without_quorum(
         f"even with {name}, only {running} of {voters} members run, and"
         f" {quorum(voters)} must",
         hint=hint,
+        kind="stays-without-quorum",
     )

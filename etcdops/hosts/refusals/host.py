@@ -51,14 +51,18 @@ def unsuitable_host(
         yield facts.refused(
             f"{facts.machine} has no supported etcd release",
             "use a host with x86_64 or aarch64",
+            kind="unsupported-machine",
         )
     if not facts.systemd:
-        yield facts.refused("systemd does not run here", "use a host with systemd")
+        yield facts.refused(
+            "systemd does not run here", "use a host with systemd", kind="no-systemd"
+        )
     # one that runs has a system call filter of its own
     elif facts.systemd < OLDEST_SYSTEMD and not facts.is_ours:
         yield facts.refused(
             f"systemd {facts.systemd} is too old, {OLDEST_SYSTEMD} is needed",
             "use a host with a newer one",
+            kind="old-systemd",
         )
     yield from missing_programs(facts)
     own = ", ".join(sorted(facts.addresses - {"127.0.0.1", "::1"})) or "none"
@@ -68,6 +72,7 @@ def unsuitable_host(
                 f"{address} is not an address of this host, which has {own}",
                 f"correct it in config.yaml, or 'ssh' of {member.name} if this is"
                 " another host",
+                kind="not-own-address",
             )
     yield from folder_in_use(member, facts)
     yield from symlink_in_place_of_folder(facts)
@@ -81,6 +86,7 @@ def unsuitable_host(
             f" {facts.unit.fragment})",
             "if it belongs to this cluster: inv adopt; otherwise stop it, and move its"
             " unit and data directory away",
+            kind="foreign-etcd",
         )
 
 
@@ -92,6 +98,7 @@ def _foreign_programs(facts: HostFacts) -> Iterator[Refused]:
             yield facts.refused(
                 f"{path} was not put there by etcdops",
                 f"move it away: mv {path} {path}.old",
+                kind="foreign-program",
             )
 
 
@@ -106,12 +113,14 @@ def _ports_taken(config: Config, member: Member, facts: HostFacts) -> Iterator[R
                 f"port {listener.port} is taken by {listener.program}"
                 f" (pid {listener.pid})",
                 "stop it; etcd needs this port",
+                kind="port-taken",
             )
         else:
             yield facts.refused(
                 f"port {listener.port} is taken by a process that root cannot see",
                 "if it is not this member's etcd, stop it; in a container, root needs"
                 " CAP_SYS_PTRACE to see it",
+                kind="port-taken",
             )
 
 
@@ -131,7 +140,9 @@ def missing_programs(facts: HostFacts) -> Iterator[Refused]:
     packages = dict.fromkeys(PACKAGES.get(name, "coreutils") for name in missing)
     if missing:
         yield facts.refused(
-            f"missing programs: {', '.join(missing)}", f"install {', '.join(packages)}"
+            f"missing programs: {', '.join(missing)}",
+            f"install {', '.join(packages)}",
+            kind="missing-programs",
         )
 
 
@@ -158,6 +169,7 @@ def read_only_folders(facts: HostFacts, needed: Iterable[str]) -> Iterator[Refus
             f"{folder} is read-only, and {path if path != folder else 'it'} must be"
             " written",
             "mount it with rw, or mount a writable file system there",
+            kind="read-only-folder",
         )
 
 
@@ -182,11 +194,14 @@ def is_other_member(config: Config, facts: HostFacts) -> Iterator[Refused]:
         hint = "use another host, or correct cluster.name"
         if not facts.is_running:
             hint += f"; to give it up: rm {paths.IDENTITY}, {MOVE_DATA_AWAY}"
-        yield facts.refused(f"is a member of another cluster, {cluster}", hint)
+        yield facts.refused(
+            f"is a member of another cluster, {cluster}", hint, kind="other-cluster"
+        )
     elif name != facts.name:
         yield facts.refused(
             f"is member {name} of this cluster",
             "correct 'ssh' or 'name' in config.yaml",
+            kind="other-member",
         )
 
 
@@ -194,13 +209,16 @@ def data_of_unknown_origin(facts: HostFacts) -> Iterator[Refused]:
     """Nobody knows whether the files in the data directory are still needed."""
     if facts.data == "files":
         yield facts.refused(
-            f"{paths.DATA_DIR} contains files that are not etcd's", MOVE_DATA_AWAY
+            f"{paths.DATA_DIR} contains files that are not etcd's",
+            MOVE_DATA_AWAY,
+            kind="foreign-files",
         )
     elif facts.has_data and not facts.token:
         yield facts.refused(
             f"{paths.DATA_DIR} has data, but there is no {paths.CONF} that says of"
             " which cluster",
             MOVE_DATA_AWAY,
+            kind="unknown-data",
         )
 
 
@@ -224,7 +242,11 @@ def cannot_join(
         yield from unknown
     elif facts.has_data and facts.token not in tokens:
         hint = f"systemctl stop etcd; {MOVE_DATA_AWAY}"
-        yield facts.refused(f"{paths.DATA_DIR} holds data of another cluster", hint)
+        yield facts.refused(
+            f"{paths.DATA_DIR} holds data of another cluster",
+            hint,
+            kind="data-of-other-cluster",
+        )
 
 
 def has_not_moved(
@@ -240,6 +262,7 @@ def has_not_moved(
         yield facts.refused(
             "this host has no member's data",
             f"if it is lost: inv replace-member {member.name}",
+            kind="no-data",
         )
     moved = is_ip_address(member.address) and old.address != member.address
     if config.cluster.tls and moved and old.address in facts.addresses:
@@ -247,6 +270,7 @@ def has_not_moved(
             f"still has its old address {old.address}, and the other members reject"
             " connections from there",
             "remove that address from the host first",
+            kind="old-address",
         )
 
 
@@ -258,13 +282,18 @@ def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
     """
     id_ = facts.view.restore.unfinished
     if id_ == paths.RECOVERY:
-        yield facts.refused("inv recover was cut short here", "inv recover again")
+        yield facts.refused(
+            "inv recover was cut short here",
+            "inv recover again",
+            kind="recover-cut-short",
+        )
     elif id_:
         yield facts.refused(
             f"restore {id_} was cut short here",
             "inv restore with the same snapshot goes on from there; inv restore-undo"
             " puts the old data back; if it was inv recover, or a host is lost for"
             " good: inv recover again",
+            kind="restore-cut-short",
         )
 
 
@@ -278,6 +307,7 @@ def not_taken_over(facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             "was adopted, and still runs with its old setup",
             "run inv deploy first; if a member has lost its data: docs/adopt.md",
+            kind="not-taken-over",
         )
 
 
@@ -290,6 +320,7 @@ def data_of_container(facts: HostFacts) -> Iterator[Refused]:
             f" {folder}",
             "inv restore-keys restores keys there; for all data: stop its containers,"
             f" and replace {folder} by that of etcdutl snapshot restore",
+            kind="runs-in-container",
         )
 
 
@@ -307,7 +338,9 @@ def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
     for path, task in needed:
         if path not in facts.paths:
             yield facts.refused(
-                f"{path} is missing", f"run inv {task}, or inv deploy for all steps"
+                f"{path} is missing",
+                f"run inv {task}, or inv deploy for all steps",
+                kind="file-missing",
             )
 
 
@@ -336,12 +369,14 @@ def folder_in_use(member: Member, facts: HostFacts) -> Iterator[Refused]:
             " belongs",
             f"to have the data on that disk, write data_dir: {paths.STATE_DIR} for"
             f" {facts.name} in config.yaml; or unmount it, if it has no data",
+            kind="disk-in-the-way",
         )
     elif facts.in_the_way:
         yield facts.refused(
             f"{member.data_folder} is not empty: {facts.in_the_way}",
             "the data needs a folder of its own, such as data_dir:"
             f" {member.data_folder}/etcd",
+            kind="folder-not-empty",
         )
 
 
@@ -354,6 +389,7 @@ def symlink_in_place_of_folder(facts: HostFacts) -> Iterator[Refused]:
             " folder there",
             f"on that host: rm {paths.STATE_DIR}; and name that folder as data_dir in"
             " config.yaml",
+            kind="data-is-symlink",
         )
 
 
@@ -377,6 +413,7 @@ def data_in_other_folder(config: Config, facts: HostFacts) -> Iterator[Refused]:
             f" {config.path.name}",
             f"inv replace-member {facts.name}, one member after the other; or put the"
             f" old {key} back",
+            kind="data-in-other-folder",
         )
 
 
@@ -395,6 +432,7 @@ def not_enough_space(config: Config, facts: HostFacts) -> Iterator[Refused]:
             yield facts.refused(
                 f"{free >> 20} MiB free for {path}, {need >> 20} MiB needed",
                 "free some space or mount a larger file system there",
+                kind="no-space",
             )
 
 
@@ -409,6 +447,7 @@ def runs_other_minor(config: Config, facts: HostFacts) -> Iterator[Refused]:
             f"runs etcd {version}, but config.yaml asks for {config.cluster.version}",
             "to change the release, or to finish that: inv upgrade or inv downgrade;"
             f" else set cluster.version to a {minor(version)} release",
+            kind="other-minor",
         )
 
 
@@ -437,6 +476,7 @@ def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
             " after some starts",
             "first inv enable-tls --close-http, or inv disable-tls --close-https; or"
             " use a newer patch release",
+            kind="http-unreliable",
         )
 
 
@@ -456,4 +496,5 @@ def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
             " current members as removed",
             f"set cluster.version back to {before}, then inv upgrade --to={version},"
             " which begins new logs first",
+            kind="old-wal",
         )

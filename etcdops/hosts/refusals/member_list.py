@@ -96,6 +96,7 @@ def members_differ_from_config(config: Config, facts: Facts) -> Iterator[Refused
                 "is in config.yaml, but not a member of the running cluster",
                 host=name,
                 hint=f"inv add-member {name} adds it; or remove it from config.yaml",
+                kind="not-a-member",
             )
 
 
@@ -109,6 +110,7 @@ def _is_at_other_address(config: Config, name: str, listed: ClusterMember) -> Re
             "put the old one back into config.yaml; or, to change it in the cluster:"
             f" inv move-member {name} --address={member.address}"
         ),
+        kind="other-address",
     )
 
 
@@ -123,6 +125,7 @@ def _is_not_in_config(config: Config, listed: ClusterMember) -> Refused:
         hint=(
             f"{add}; or, to remove it for good: inv remove-member {listed.name_or_id}"
         ),
+        kind="not-in-config",
     )
 
 
@@ -141,6 +144,7 @@ def _initial_members_differ(config: Config, facts: Facts) -> Iterator[Refused]:
                 or "put the old members back into config.yaml and start the cluster;"
                 " change them while it runs"
                 + or_start_anew(fact),
+                kind="other-initial-members",
             )
 
 
@@ -253,4 +257,5 @@ def members_at_other_addresses(config: Config, facts: Facts) -> Iterator[Refused
                     " host is lost for good, take the member out of config.yaml, or"
                     " give the new host another name"
                 ),
+                kind="other-address",
             )

@@ -24,10 +24,10 @@ def known_bad_release(config: Config, facts: Facts) -> Iterator[Refused]:
     hint = "set cluster.version to a newer release"
     settled = [fact for fact in facts.values() if fact.is_running or fact.has_data]
     if not settled:
-        yield Refused(message, hint=hint)
+        yield Refused(message, hint=hint, kind="bad-release")
     for fact in settled:
         if not fact.runs_foreign_etcd and fact.installed_version != version:
-            yield fact.refused(message, hint)
+            yield fact.refused(message, hint, kind="bad-release")
 
 
 def would_never_compact(config: Config, facts: Facts) -> Iterator[Refused]:
@@ -56,4 +56,5 @@ def never_compacts(config: Config) -> Iterator[Refused]:
                 "in config.yaml, set cluster.settings.auto-compaction-retention to a"
                 " number, such as 10000"
             ),
+            kind="never-compacts",
         )

@@ -35,6 +35,7 @@ def speaks_other_scheme(config: Config, facts: HostFacts) -> Iterator[Refused]:
             f"runs with {was}, but config.yaml asks for {will}",
             f"inv {'enable' if tls else 'disable'}-tls changes that, one member at a"
             f" time; or set cluster.tls: {str(not tls).lower()}, as it was",
+            kind="other-tls-mode",
         )
 
 
@@ -60,6 +61,7 @@ def peers_use_other_scheme(facts: HostFacts) -> Iterator[Refused]:
             "for TLS: inv enable-tls; for plain http: inv disable-tls; if another host"
             f" is lost, both refuse: inv etcdctl member update {id_:x}"
             f" --peer-urls={','.join(urls)}",
+            kind="tls-change-cut-short",
         )
 
 
@@ -72,6 +74,7 @@ def between_http_and_tls(facts: HostFacts) -> Iterator[Refused]:
             "inv enable-tls or inv disable-tls --close-https finishes it; if both"
             " refuse, because a host has a new address already: inv replace-member with"
             " its --address",
+            kind="tls-change-unfinished",
         )
 
 
@@ -94,6 +97,7 @@ def connects_from_unnamed_address(
             " not name, so etcd rejects it",
             host=name,
             hint=f"add {source} to 'names' of {name} in config.yaml, then {then}",
+            kind="unnamed-source-address",
         )
 
 
@@ -107,6 +111,7 @@ def peer_port_without_tls(facts: HostFacts) -> Iterator[Refused]:
             " has no certificate to test",
             "finish the change to TLS first: inv enable-tls; or return to plain http:"
             " inv disable-tls",
+            kind="peer-port-without-tls",
         )
 
 
@@ -120,4 +125,5 @@ def revocation_list_lost(facts: HostFacts, here: bytes | None) -> Iterator[Refus
             " this machine lacks, and they would give access again",
             "use the newest copy of the pki folder; or copy the list of this host to"
             " pki.dir",
+            kind="revocation-list-lost",
         )

@@ -88,7 +88,7 @@ def other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
                 # `inv gen-server-cert` has made a CA for members, as for a new cluster
                 hint = ONE_CA
             message = f"{trust.path} does not contain the CA in pki.dir on this machine"
-            yield facts.refused(message, hint)
+            yield facts.refused(message, hint, kind="pki-of-other-cluster")
 
 
 def older_copy(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
@@ -113,6 +113,7 @@ def older_copy(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
                 f"inv rotate-ca has changed {trust.path} with a newer copy of pki.dir"
                 " than the one on this machine",
                 NEWEST_COPY,
+                kind="older-pki",
             )
 
 
@@ -136,6 +137,7 @@ def cut_off(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
             "is down, and has the CAs of an older copy of the pki folder: the other"
             " members refuse it",
             "inv deploy gives it the newer ones, and starts it",
+            kind="member-has-older-cas",
         )
 
 
@@ -173,4 +175,5 @@ def new_ca_not_loaded(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
                 " pki.dir on this machine",
                 "inv restart makes it read the new file; then run the same command"
                 " again",
+                kind="new-ca-not-loaded",
             )

@@ -173,6 +173,17 @@ def test_restart_takes_a_cluster_that_somebody_else_has_set_up() -> None:
     start_stop_restart.restart(run)
 
 
+@pytest.mark.parametrize("task", [start_stop_restart.stop, start_stop_restart.restart])
+def test_hosts_without_a_cluster_are_refused(task: Callable[[Run], None]) -> None:
+    run = Run(Path("config.yaml"), yes=True)
+    run.config = config()
+    run._fleet = Answering(three(fresh))
+    with pytest.raises(Refused) as caught:
+        task(run)
+    assert str(caught.value) == "etcd01, etcd02, etcd03: nothing is deployed here"
+    assert (caught.value.hint, caught.value.kind) == ("inv deploy", "not-deployed")
+
+
 def test_stop_leaves_hosts_alone_on_which_nothing_is_deployed(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

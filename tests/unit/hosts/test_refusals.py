@@ -1093,10 +1093,11 @@ def test_pki_folder_of_other_cluster(facts: HostFacts, paths: list[str]) -> None
         for path in paths
     ]
     assert all("pki folder" in reason.hint for reason in reasons)
-    assert all(
-        ("no cluster has ever run" in reason.hint) == (not facts.identity)
-        for reason in reasons
+    anew = (
+        "if its first start has failed and no cluster has ever run: on each host"
+        " systemctl stop etcd"
     )
+    assert all((anew in reason.hint) == (not facts.identity) for reason in reasons)
 
 
 def test_a_ca_for_members_that_the_cluster_does_not_have() -> None:
@@ -1154,7 +1155,8 @@ def test_new_ca_not_loaded(facts: HostFacts, paths: list[str]) -> None:
         " this machine"
         for path in paths
     ]
-    assert all("inv restart" in reason.hint for reason in reasons)
+    way = "inv restart makes it read the new file"
+    assert all(way in reason.hint for reason in reasons)
 
 
 def speaking(clients: str, peers: str) -> HostFacts:

@@ -328,7 +328,7 @@ def test_plan_to_move_a_member(alone: bool) -> None:
         ),
         (
             cut_short("etcd04", conf={"ETCD_INITIAL_CLUSTER_TOKEN": "x"}),
-            "/var/lib/etcd/default.etcd holds data of anot",
+            "/var/lib/etcd/default.etcd holds data of another cluster",
         ),
         (
             cut_short("etcd04", identity={**identity("etcd04"), "cluster": "b"}),

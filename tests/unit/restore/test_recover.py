@@ -126,7 +126,9 @@ def test_question_is_based_on_all_hosts(
 
     def confirm(what: str, facts: object, answer: str) -> None:
         assert facts is SURVIVOR.facts
-        raise Refused("the hosts have changed since you were asked")
+        raise Refused(
+            "the hosts have changed since you were asked", kind="hosts-changed"
+        )
 
     set_hosts(monkeypatch, SURVIVOR)
     monkeypatch.setattr(run, "confirm", confirm)

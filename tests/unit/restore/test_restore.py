@@ -386,7 +386,9 @@ def test_pki_folder_is_checked_again_after_the_question(
 ) -> None:
     """Somebody may have put another one there meanwhile, and new certificates would cut
     all clients off."""
-    other = Refused("ca.pem does not contain the CA in pki.dir")
+    other = Refused(
+        "ca.pem does not contain the CA in pki.dir", kind="pki-of-other-cluster"
+    )
     monkeypatch.setattr(restore, "_show", lambda *_: None)
     monkeypatch.setattr(
         restore.restore_refusals, "data_cannot_be_replaced", lambda *_: [other]

@@ -71,7 +71,7 @@ def test_a_run_warns_and_asks_and_then_does_the_steps_in_order() -> None:
 
 def test_no_step_is_done_if_the_operator_says_no() -> None:
     def say_no() -> None:
-        raise Refused("not confirmed")
+        raise Refused("not confirmed", kind="not-confirmed")
 
     done: list[str] = []
     with pytest.raises(Refused):

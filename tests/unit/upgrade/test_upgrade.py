@@ -158,8 +158,9 @@ def test_refusal_at_a_later_step_says_which_release_all_members_run(
     def refuse() -> None:
         raise Refused(
             "no member was changed",
-            reasons=[Refused("unknown flag", host="etcd01")],
+            reasons=[Refused("unknown flag", host="etcd01", kind="config-rejected")],
             hint="mend it",
+            kind="summary",
         )
 
     monkeypatch.setattr(

@@ -24,7 +24,7 @@ class LockedRun:
 
     def connect(self) -> None:
         self.tries += 1
-        raise Locked("another run has locked etcd01")
+        raise Locked("another run has locked etcd01", kind="locked")
 
     def close(self) -> None: ...
 
@@ -57,7 +57,7 @@ def test_somebody_is_told_if_it_cannot_begin(monkeypatch: pytest.MonkeyPatch) ->
     run: Any = SimpleNamespace(dry_run=False, config=config(), connect=connect)
     errors = [
         UsageError("etcd wants a password for root"),
-        Refused("config.yaml was changed"),
+        Refused("config.yaml was changed", kind="config-changed"),
     ]
     for _ in range(2):
         with pytest.raises(OpsError):
@@ -68,7 +68,7 @@ def test_somebody_is_told_if_it_cannot_begin(monkeypatch: pytest.MonkeyPatch) ->
 def test_a_job_that_is_refused_is_a_result(capsys: pytest.CaptureFixture[str]) -> None:
     def refuse(run: Any, state: Look) -> None:
         print("some progress")
-        raise Refused("the disk is full", hint="free some space")
+        raise Refused("the disk is full", hint="free some space", kind="no-space")
 
     run: Any = SimpleNamespace(ui=Reporter(), json=True)
     result = upkeep._do_if_due(

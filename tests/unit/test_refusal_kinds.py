@@ -1,0 +1,84 @@
+"""The kinds of refusals, which tests on real hosts assert in place of messages."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import HostError, HostsFailed, Refused, refusal_kinds
+from etcdops.paths import ROOT
+from etcdops.runs import history
+from etcdops.runs.record import folder_of
+from etcdops.runs.run import Run
+
+PINNED = Path(__file__).with_name("refusal_kinds.txt").read_text().split()
+MAKE_REFUSALS = {"Refused", "Locked", "ManagedElsewhere", "refused"}
+TWO_REASONS = Refused(
+    "nothing was changed",
+    reasons=[
+        Refused("port 2379 is taken", host="etcd02", kind="port-taken"),
+        Refused("port 2380 is taken", host="etcd02", kind="port-taken"),
+        Refused("port 2380 is taken", host="etcd03", kind="port-taken"),
+        Refused("etcd 3.5.1 loses data", kind="bad-release"),
+    ],
+    kind="summary",
+)
+THEIR_KINDS = {"port-taken": ["etcd02", "etcd03"], "bad-release": []}
+
+
+def kinds_in(path: Path) -> Iterator[str]:
+    """The kinds that are written in a file of the product."""
+    text = path.read_text()
+    if "kind=" not in text:
+        return
+    for call in ast.walk(ast.parse(text)):
+        if not isinstance(call, ast.Call):
+            continue
+        name = getattr(call.func, "id", None) or getattr(call.func, "attr", None)
+        if name in MAKE_REFUSALS:
+            for keyword in call.keywords:
+                if keyword.arg == "kind" and isinstance(keyword.value, ast.Constant):
+                    yield str(keyword.value.value)
+
+
+def test_the_kinds_are_those_of_the_list() -> None:
+    """Add a new kind to refusal_kinds.txt. Before you rename or remove one, search the
+    tests on real hosts for it."""
+    files = (ROOT / "etcdops").rglob("*.py")
+    assert {kind for path in files for kind in kinds_in(path)} == set(PINNED)
+
+
+def test_kinds_are_short_and_listed_once_in_order() -> None:
+    assert sorted(set(PINNED)) == PINNED
+    assert [kind for kind in PINNED if not re.fullmatch(r"[a-z0-9-]{3,28}", kind)] == []
+
+
+def test_a_summary_has_the_kinds_of_its_reasons() -> None:
+    assert refusal_kinds(TWO_REASONS) == THEIR_KINDS
+
+
+def test_a_refusal_is_found_among_the_failures_of_hosts() -> None:
+    away = HostError("no answer", host="etcd01")
+    assert refusal_kinds(away) == {}
+    assert refusal_kinds(HostsFailed([away, TWO_REASONS])) == THEIR_KINDS
+
+
+def test_kinds_are_in_the_record_and_history_does_not_show_them(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = Run(tmp_path / "config.yaml")
+    with pytest.raises(Refused), run.changing("deploy"):
+        run.record_plan([])
+        raise TWO_REASONS
+    (record,) = folder_of(run.path).glob("*.jsonl")
+    assert json.loads(record.read_text().splitlines()[-1])["refused"] == THEIR_KINDS
+    for as_json in (False, True):
+        history.history(Run(run.path, json=as_json), record.stem, 1, calls=False)
+        shown = capsys.readouterr().out
+        assert "port 2380 is taken" in shown
+        assert "port-taken" not in shown
