@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from etcdops.lab import image
+from etcdops.lab.image import SUDO_PASSWORD
 from tests import hosts as lab
 from tests.hosts import BARE, NEW, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
 from tests.lab.members import CLEAN, REMAINS
-from tests.lab.test_deploy import SUDO_PASSWORD
 from tests.lab.test_upgrade import archives
 
 PLAIN, HARDENED = "etcd04", "etcd05"

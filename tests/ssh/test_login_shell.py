@@ -13,7 +13,7 @@ import pytest
 from etcdops.errors import HostError
 from etcdops.ssh.sudo import command_line
 from tests.hosts import install
-from tests.ssh.test_sudo import PASSWORD, Ask, Sudo
+from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground

@@ -1,7 +1,18 @@
-"""``Keystore.update`` for the CAs alone, or for the certificates of some members."""
+"""For the tests of ``Keystore``: fill it, read its files, and kill what writes them."""
 
+import os
+from collections.abc import Callable
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from functools import partial
+
+from etcdops.config.settings import Member
+from etcdops.pki.keystore import FileAction, Keystore
+
+NOW = datetime.now(UTC).replace(microsecond=0)
+DAY = timedelta(days=1)
+YEAR = 365 * DAY
+ONE = [Member(name="etcd01", address="198.18.40.11")]
 
 
 def make_ca(store, now, mark="", *, is_new=False, dry_run=False):
@@ -15,3 +26,42 @@ def make_leaves(store, members, now, *, dry_run=False):
 
 plan_ca = partial(make_ca, dry_run=True)
 plan_leaves = partial(make_leaves, dry_run=True)
+
+
+def files(store: Keystore) -> dict[str, bytes]:
+    paths = sorted(path for path in store.folder.rglob("[!.]*") if path.is_file())
+    return {str(path.relative_to(store.folder)): path.read_bytes() for path in paths}
+
+
+def actions(items: list[FileAction]) -> dict[str, str]:
+    return {item.path: item.action for item in items}
+
+
+def killed(at: int, act: Callable[[], object], *names: str) -> bool:
+    """Run ``act`` in a process of its own, which dies at the ``at``-th step that
+    reaches the disk: one of ``names`` of the system's calls, else any."""
+    child = os.fork()
+    if child == 0:
+        steps = 0
+
+        def dying(function: Callable[..., object]) -> Callable[..., object]:
+            def step(*args: object, **options: object) -> object:
+                nonlocal steps
+                steps += 1
+                if steps == at:
+                    os._exit(9)
+                return function(*args, **options)
+
+            return step
+
+        status = 1
+        try:
+            for name in names or ("replace", "fsync", "mkdir"):
+                setattr(os, name, dying(getattr(os, name)))
+            act()
+            status = 0
+        finally:
+            os._exit(status)
+    status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    assert status in (0, 9)
+    return status == 9

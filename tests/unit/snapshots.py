@@ -10,11 +10,12 @@ import random
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from etcdops.backup.manifest import Manifest
 from etcdops.config.settings import Config
-from etcdops.etcd_files.verify import RecordedMember
+from etcdops.etcd_files.verify import RecordedMember, SnapshotInfo, verify_snapshot
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "snapshots"
 NAMES = sorted(path.name.removesuffix(".db.gz") for path in GOLDEN.glob("*.db.gz"))
@@ -87,3 +88,9 @@ def config(folder: Path, **backup: Any) -> Config:
         },
         context=folder / "config.yaml",
     )
+
+
+@cache
+def info(name: str = "3.6.16") -> SnapshotInfo:
+    with TemporaryDirectory() as folder:
+        return verify_snapshot(put(Path(folder) / "a.db", content(name)))

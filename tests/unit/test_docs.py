@@ -34,8 +34,8 @@ from etcdops.status.members import members
 from etcdops.status.status import status
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering
+from tests.unit.json_manual import ROOT, documented
 
-ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
 IMAGES = sorted((ROOT / "docs" / "images").glob("*.svg"))
 TASKS = set(tasks.ns.task_names)
@@ -240,15 +240,6 @@ def test_refusals_are_worded_as_in_the_code() -> None:
                 missing.append(f"{message}: {piece.strip()}")
     assert rows
     assert not missing
-
-
-def documented(section: str) -> str:
-    return (
-        (ROOT / "docs/json.md")
-        .read_text()
-        .partition(f"## `{section}`\n")[2]
-        .partition("\n## ")[0]
-    )
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from etcdops.etcd.why_down import ServiceFacts, find_cause
 from etcdops.hosts import facts
 from etcdops.hosts.facts import parse_conf
 from etcdops.hosts.refusals.host import data_of_container
-from tests.unit.adopt.test_adopt import FILE, NEW, guide, running
+from tests.unit.adopt.found_etcd import FILE, NEW, guide, running
 from tests.unit.build import serving
 
 MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"

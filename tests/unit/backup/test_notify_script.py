@@ -11,7 +11,7 @@ import pytest
 from etcdops import paths
 from etcdops.backup.schedule import FIND_CALLER
 from etcdops.hosts import backup_units
-from tests.unit.backup.test_schedule import config_with_schedule
+from tests.unit.backup.schedule_config import config_with_schedule
 from tests.unit.build import serving
 
 URL = "https://h.example/SECRET"

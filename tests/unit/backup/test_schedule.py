@@ -19,7 +19,8 @@ from etcdops.output import format_duration
 from etcdops.runs.run import Run
 from etcdops.ssh import Completed
 from tests.unit import golden
-from tests.unit.build import config, path, serving, three
+from tests.unit.backup.schedule_config import config_with_schedule
+from tests.unit.build import path, serving, three
 from tests.unit.fleet import FakeFleet, Fleet, run_of
 
 HOUR = timedelta(hours=1)
@@ -131,20 +132,6 @@ FILES = {
     paths.BACKUP_TIMER: "timer",
     paths.NOTIFY_SERVICE: "notify.service",
 }
-
-
-def config_with_schedule(
-    *, tls: bool = True, notify: dict[str, str] | None = None, **section: Any
-) -> Config:
-    plain = config(tls=tls).model_dump(exclude={"backup"})
-    cluster = {**plain["cluster"], "settings": {}, "unit": {}}
-    text = {
-        "cluster": cluster,
-        "members": plain["members"],
-        "backup": {"schedule": section},
-    }
-    text["notify"] = notify or {}
-    return Config.model_validate(text)
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from etcdops.backup.manifest import Manifest
 from etcdops.errors import Unreachable
 from etcdops.etcd.etcdctl_output import View
 from etcdops.status.status import backup_line
-from tests.unit.backup.test_backup_script import EVERY_S, Member
+from tests.unit.backup.scheduled_member import EVERY_S, Member
 
 NOW = 1_800_000_000
 TIMER_RUNS = "timer=active\n"

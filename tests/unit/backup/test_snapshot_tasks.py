@@ -25,8 +25,8 @@ from etcdops.etcd_files.verify import RecordedMember, verify_snapshot
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
+from tests.unit.json_manual import documented
 from tests.unit.snapshots import manifest, put
-from tests.unit.test_docs import documented
 
 WHOLE = snapshots.content("3.6.16")
 CONFIG = """

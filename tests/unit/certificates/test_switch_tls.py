@@ -28,7 +28,7 @@ from etcdops.runs.run import Run
 from etcdops.runs.steps import lines_of
 from tests.unit.build import NAMES, TOKEN, config, fresh, member, three, view
 from tests.unit.fleet import Answering, FakeFleet
-from tests.unit.hosts.test_tls_stage import at
+from tests.unit.tls_stages import at
 
 PLAIN, BOTH, PEERS, TLS = TlsStage
 FIRST = "etcd01"

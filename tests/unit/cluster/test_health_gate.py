@@ -22,6 +22,7 @@ from etcdops.etcd.quorum_and_leader import Views, quorum_lost_without
 from etcdops.etcd.why_unhealthy import unhealthy_members, why_unhealthy
 from etcdops.ssh import Completed
 from tests.unit.build import NAMES, config, member, silent, status, unstarted, view
+from tests.unit.clock import Clock
 
 FIVE = tuple(f"etcd0{number}" for number in range(1, 6))
 UNREACHABLE = HostError("cannot be reached: Connection refused", host="etcd03")
@@ -292,20 +293,6 @@ def test_require_quorum_names_one_next_step(member: View, said: str) -> None:
 
 def test_require_quorum_is_content_with_a_healthy_cluster() -> None:
     health_gate.require_quorum(make_run(views()))
-
-
-class Clock:
-    """Time that passes only while somebody sleeps."""
-
-    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.now = 1000.0
-        monkeypatch.setattr(health_gate, "time", self)
-
-    def monotonic(self) -> float:
-        return self.now
-
-    def sleep(self, seconds: float) -> None:
-        self.now += seconds
 
 
 def make_run(*looks: Views, timeout: float = 60) -> Any:

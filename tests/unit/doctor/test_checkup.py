@@ -18,7 +18,7 @@ from etcdops.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
 from etcdops.pki.handshake import Served
 from etcdops.ssh import Clock
 from tests.unit.build import NAMES, config, examined, fresh, serving
-from tests.unit.doctor.test_rules import FIGURES, GOOD
+from tests.unit.doctor.samples import FIGURES, GOOD
 from tests.unit.fleet import Answering
 
 JSON = Path(__file__).resolve().parents[3] / "docs" / "json.md"

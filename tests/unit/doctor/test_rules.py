@@ -7,7 +7,7 @@ import hashlib
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from itertools import permutations
 from typing import Any
 
@@ -20,7 +20,6 @@ from etcdops.config.settings import Config, NotifySection
 from etcdops.doctor.check_hosts import CHECK
 from etcdops.doctor.checkup import Checkup, Connection, HostCheckup
 from etcdops.doctor.doctor import DOCTOR
-from etcdops.doctor.etcd_metrics import Metrics, slowest_in_hundred
 from etcdops.doctor.findings_table import apply
 from etcdops.doctor.rules.rule import Finding, Rule
 from etcdops.errors import HostError, OpsError, UsageError
@@ -30,7 +29,7 @@ from etcdops.hosts import backup_units
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import WAYS_ELSEWHERE, HostFacts, UnitFact
 from etcdops.hosts.tls_stage import TlsStage
-from etcdops.pki.ca import CA, LeafRequest
+from etcdops.pki.ca import CA
 from etcdops.pki.handshake import Served
 from etcdops.pki.keystore import FileAction, MemberPki
 from etcdops.pki.read_certificate import inspect
@@ -55,11 +54,10 @@ from tests.unit.build import (
     status,
     view,
 )
-from tests.unit.hosts.test_tls_stage import settings
+from tests.unit.doctor.samples import DAY, FIGURES, GOOD, NOW, histogram, leaf
+from tests.unit.tls_stages import settings
 
-NOW = datetime(2026, 8, 20, 12, tzinfo=UTC)
 USUAL = config()
-DAY = timedelta(days=1)
 MIB = 1 << 20
 GIB = 1 << 30
 DATA = paths.DATA_DIR
@@ -71,26 +69,11 @@ SCRIPT = hashlib.sha256(backup_units.program().content or b"").hexdigest()
 CURRENT = {paths.CURRENT: path("link", 0o777, target=VERSION)}
 
 
-def leaf(
-    name: str = "etcd01",
-    start: timedelta = -DAY,
-    end: timedelta = 300 * DAY,
-    at: str = "",
-) -> str:
-    """A certificate (PEM) of one of the members, valid from and to so long from now."""
-    authority = CA.create("ca", "ecdsa-p256", 9999 * DAY, NOW - 1000 * DAY)
-    request = LeafRequest("server", name, (at or address(name),))
-    return authority.issue(
-        request, "ecdsa-p256", end - start, NOW + start
-    ).certificate_pem.decode()
-
-
 OF_KUBEADM = {
     "MANAGER": "kubeadm",
     "CERTIFICATE": "/etc/kubernetes/pki/etcd/server.crt",
     "ENDPOINT": "https://192.0.2.11:2379",
 }
-GOOD = {name: leaf(name) for name in NAMES}
 AUTHORITY = CA.create(
     "etcd client CA", "ecdsa-p256", 3650 * DAY, NOW - DAY
 ).certificate_pem.decode()
@@ -98,26 +81,6 @@ OTHER = CA.create("etcd client CA", "ecdsa-p256", 3650 * DAY, NOW - DAY).certifi
 OLD = CA.create(
     "etcd client CA", "ecdsa-p256", 3650 * DAY, NOW - 3500 * DAY
 ).certificate_pem.decode()
-
-
-def histogram(**counts: int) -> float:
-    """How long 99 of 100 events took. ``ms8=5``: five events that took up to 8 ms."""
-    total, buckets = 0, []
-    for name, count in counts.items():
-        total += count
-        buckets.append((int(name.removeprefix("ms")) / 1000, float(total)))
-    return slowest_in_hundred([*buckets, (float("inf"), float(total))]) or 0.0
-
-
-FIGURES = Metrics(
-    {
-        "wal fsync": histogram(ms1=200),
-        "backend commit": histogram(ms2=200),
-        "round trip to its peers": histogram(ms4=200),
-    },
-    leader_changes=1,
-    uptime=9000,
-)
 
 
 def host(facts: HostFacts, **known: Any) -> HostCheckup:

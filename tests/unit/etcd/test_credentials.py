@@ -36,7 +36,7 @@ from etcdops.restore import restore_refusals
 from etcdops.runs.steps import lines_of
 from etcdops.ssh import Completed, Fleet
 from tests.unit import build, snapshots
-from tests.unit.restore.test_restore_refusals import info
+from tests.unit.snapshots import info
 
 SECRET = 'a "b" \\ $HOME `id`'
 

@@ -2,28 +2,11 @@
 
 from __future__ import annotations
 
-import io
 from itertools import pairwise
 
 import pytest
 
-from etcdops.etcd_files.log_entries import (
-    LogEntry,
-    Request,
-    parse_request,
-    read_entries,
-)
-from tests.unit.etcd_files.test_wal import NAMES, ZEROS, log, said
-
-CLIENTS = [name for name in NAMES if name.startswith("clients-")]
-
-
-def read(name: str) -> list[LogEntry]:
-    return list(read_entries(io.BytesIO(log(name) + ZEROS)))
-
-
-def requests(name: str) -> list[Request]:
-    return [request for entry in read(name) if (request := parse_request(entry))]
+from tests.unit.wal_files import CLIENTS, NAMES, read, requests, said
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import lzma
 from pathlib import Path
 
 import pytest
@@ -12,14 +11,7 @@ from etcdops.etcd_files.log_entries import Request, last_entry_in, parse_request
 from etcdops.etcd_files.log_revisions import find_revisions
 from etcdops.etcd_files.protobuf import message
 from etcdops.etcd_files.verify import verify_snapshot
-from tests.unit.etcd_files.test_log_entries import CLIENTS, read
-from tests.unit.etcd_files.test_wal import GOLDEN, said
-
-
-def snapshot(folder: Path, name: str) -> Path:
-    path = folder / f"{name}.db"
-    path.write_bytes(lzma.decompress((GOLDEN / f"{name}.db.xz").read_bytes()))
-    return path
+from tests.unit.wal_files import CLIENTS, read, said, snapshot
 
 
 def requests_between(before: Path, after: Path, name: str) -> list[Request]:

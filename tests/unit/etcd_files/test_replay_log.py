@@ -15,8 +15,7 @@ from etcdops.etcd_files.crc32c import crc32c, difference_after
 from etcdops.etcd_files.log_entries import LogEntry, parse_request, read_entries
 from etcdops.etcd_files.protobuf import varint
 from etcdops.etcd_files.replay_log import write_log
-from tests.unit.etcd_files.test_log_entries import CLIENTS, read
-from tests.unit.etcd_files.test_wal import of
+from tests.unit.wal_files import CLIENTS, of, read
 
 FIRST = 15  # an entry in the middle
 

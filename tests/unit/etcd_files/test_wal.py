@@ -4,12 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import io
-import json
-import lzma
 import struct
-from functools import cache
-from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -17,23 +12,7 @@ from etcdops.etcd_files import wal
 from etcdops.etcd_files.crc32c import crc32c
 from etcdops.etcd_files.protobuf import read_fields, varint
 from etcdops.etcd_files.wal import Position
-
-GOLDEN = Path(__file__).parents[2] / "golden" / "wal"
-NAMES = sorted(path.name.removesuffix(".wal.xz") for path in GOLDEN.glob("*.wal.xz"))
-ZEROS = bytes(1 << 16)  # what follows the last record
-
-
-@cache
-def log(name: str) -> bytes:
-    return lzma.decompress((GOLDEN / f"{name}.wal.xz").read_bytes())
-
-
-def said(name: str) -> Any:
-    return json.loads((GOLDEN / f"{name}.json").read_text())
-
-
-def of(data: bytes) -> Position:
-    return wal.read(io.BytesIO(data)).position
+from tests.unit.wal_files import NAMES, ZEROS, log, of, said
 
 
 def read(records: list[bytes]) -> wal.Log:

@@ -14,7 +14,7 @@ import pytest
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.config.edit_config import Edit
-from etcdops.config.settings import Config, Member, PkiSection
+from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import OpsError, Refused, Unreachable
 from etcdops.etcd.etcdctl_output import ClusterMember, View
 from etcdops.hosts.facts import HostFacts
@@ -44,6 +44,7 @@ from tests.unit.build import (
 )
 from tests.unit.fleet import Answering
 from tests.unit.keystore import make_ca, make_leaves
+from tests.unit.members.runs import run_of
 
 NEW = Member(name="etcd04", address=address("etcd04"))
 EDIT = Edit(Path("config.yaml"), b"", b"", config())
@@ -70,13 +71,6 @@ def runs(name: str, **known: Any) -> HostFacts:
     }
     answer = view(name, members=tuple(plain(peer) for peer in NAMES))
     return serving(name, **{"running": running, "view": answer, **known})
-
-
-def run_of(*members: Any) -> Run:
-    run = Run(Path("config.yaml"))
-    made: Config = config(members=members or (*NAMES, "etcd04"), tls=False)
-    run.config = made
-    return run
 
 
 def survey_of(*facts: HostFacts, half: tuple[ClusterMember, ...] = ()) -> Survey:

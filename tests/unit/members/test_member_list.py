@@ -33,7 +33,7 @@ from tests.unit.build import (
     unstarted,
     view,
 )
-from tests.unit.cluster.test_health_gate import Clock
+from tests.unit.clock import Clock
 from tests.unit.keystore import make_ca, make_leaves
 
 BEFORE = tuple(member(name) for name in NAMES)

@@ -25,10 +25,8 @@ from etcdops.runs.run import Run
 from etcdops.ssh import Completed
 from tests.unit import snapshots
 from tests.unit.build import CLUSTER_ID, NAMES, config, member, status, view
-from tests.unit.etcd_files.test_log_entries import CLIENTS
-from tests.unit.etcd_files.test_log_revisions import snapshot
-from tests.unit.etcd_files.test_wal import log
 from tests.unit.fleet import FakeFleet
+from tests.unit.wal_files import CLIENTS, log, snapshot
 
 MEMBERS = {1: "etcd01", 2: "etcd02"}
 

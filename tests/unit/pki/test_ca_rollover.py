@@ -15,8 +15,18 @@ from etcdops.pki.ca import CA
 from etcdops.pki.ca_rollover import CA_STEMS, CaRollover
 from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.pki.read_certificate import inspect
-from tests.unit.keystore import make_ca, make_leaves, plan_ca, plan_leaves
-from tests.unit.pki.test_keystore import NOW, ONE, YEAR, actions, files, killed
+from tests.unit.keystore import (
+    NOW,
+    ONE,
+    YEAR,
+    actions,
+    files,
+    killed,
+    make_ca,
+    make_leaves,
+    plan_ca,
+    plan_leaves,
+)
 
 LATER = NOW + timedelta(days=3)
 RETIRED = f"retired-{LATER:%Y%m%dT%H%M%SZ}"

@@ -32,13 +32,21 @@ from etcdops.pki import revocation
 from etcdops.pki.ca import CA, LeafRequest, Pair
 from etcdops.pki.keystore import FileAction, Keystore
 from etcdops.pki.read_certificate import inspect, read_certificate
-from tests.unit.keystore import make_ca, make_leaves, plan_ca, plan_leaves
+from tests.unit.keystore import (
+    DAY,
+    NOW,
+    ONE,
+    YEAR,
+    actions,
+    files,
+    killed,
+    make_ca,
+    make_leaves,
+    plan_ca,
+    plan_leaves,
+)
 
-NOW = datetime.now(UTC).replace(microsecond=0)
-DAY = timedelta(days=1)
-YEAR = 365 * DAY
 ROLES = ("server", "peer", "client")  # of what a member has
-ONE = [Member(name="etcd01", address="198.18.40.11")]
 THREE = [
     *ONE,
     Member(name="etcd02", address="198.18.40.12"),
@@ -68,21 +76,12 @@ def hostile_umask(request: pytest.FixtureRequest) -> Iterator[None]:
     os.umask(before)
 
 
-def files(store: Keystore) -> dict[str, bytes]:
-    paths = sorted(path for path in store.folder.rglob("[!.]*") if path.is_file())
-    return {str(path.relative_to(store.folder)): path.read_bytes() for path in paths}
-
-
 def stamps(store: Keystore) -> dict[str, tuple[int, int]]:
     """What would change if a file were written again, even with the same content."""
     states = {path: path.stat() for path in store.folder.rglob("[!.]*")}
     return {
         str(path): (state.st_ino, state.st_mtime_ns) for path, state in states.items()
     }
-
-
-def actions(items: list[FileAction]) -> dict[str, str]:
-    return {item.path: item.action for item in items}
 
 
 def put(store: Keystore, **contents: bytes) -> None:
@@ -829,36 +828,6 @@ def test_file_instead_of_the_folder(tmp_path: Path) -> None:
 
 
 # Kills, failing disks, two runs at once
-
-
-def killed(at: int, act: Callable[[], object], *names: str) -> bool:
-    """Run ``act`` in a process of its own, which dies at the ``at``-th step that
-    reaches the disk: one of ``names`` of the system's calls, else any."""
-    child = os.fork()
-    if child == 0:
-        steps = 0
-
-        def dying(function: Callable[..., object]) -> Callable[..., object]:
-            def step(*args: object, **options: object) -> object:
-                nonlocal steps
-                steps += 1
-                if steps == at:
-                    os._exit(9)
-                return function(*args, **options)
-
-            return step
-
-        status = 1
-        try:
-            for name in names or ("replace", "fsync", "mkdir"):
-                setattr(os, name, dying(getattr(os, name)))
-            act()
-            status = 0
-        finally:
-            os._exit(status)
-    status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    assert status in (0, 9)
-    return status == 9
 
 
 def test_killed_run_can_be_repeated(tmp_path: Path) -> None:

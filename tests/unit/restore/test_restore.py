@@ -14,7 +14,7 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup import find
 from etcdops.backup.find import Backups, Snapshot
-from etcdops.errors import HostError, HostsFailed, Refused, Unhealthy, UsageError
+from etcdops.errors import HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts.facts import HostFacts, PathFact
@@ -25,7 +25,7 @@ from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, serving, status, three, view, with_restores
-from tests.unit.fleet import FakeFleet
+from tests.unit.restore.failing_hosts import Fleet
 
 USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
 SHA = "0badcafe"
@@ -236,21 +236,6 @@ def test_dry_run_finishes_nothing(
 
 
 # restore-undo
-
-
-class Fleet(FakeFleet):
-    """Hosts of which some fail whatever they are asked to do."""
-
-    def __init__(self, *broken: str) -> None:
-        super().__init__()
-        self.broken = broken
-
-    def _result(self, work: Callable[..., Any], name: str) -> Any:
-        return (
-            HostError("No space left on device", host=name)
-            if name in self.broken
-            else super()._result(work, name)
-        )
 
 
 @pytest.fixture

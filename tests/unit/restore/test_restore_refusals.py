@@ -3,27 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import cache
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import pytest
 
 from etcdops.backup.manifest import Manifest
-from etcdops.etcd_files.verify import SnapshotInfo, verify_snapshot
+from etcdops.etcd_files.verify import SnapshotInfo
 from etcdops.restore import restore_refusals
 from etcdops.restore.hosts_with_old_data import OldCluster
 from tests.unit import build, snapshots
 from tests.unit.build import NAMES, cut_short, three
-from tests.unit.members.test_join import run_of
-
-
-@cache
-def info(name: str = "3.6.16") -> SnapshotInfo:
-    with TemporaryDirectory() as folder:
-        return verify_snapshot(
-            snapshots.put(Path(folder) / "a.db", snapshots.content(name))
-        )
+from tests.unit.members.runs import run_of
+from tests.unit.snapshots import info
 
 
 def of(version: str, cluster: str = "etcd-cluster") -> Manifest:

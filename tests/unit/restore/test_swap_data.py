@@ -20,8 +20,8 @@ from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, serving, status, three, view
-from tests.unit.restore.test_restore import Fleet
-from tests.unit.restore.test_restore_refusals import info
+from tests.unit.restore.failing_hosts import Fleet
+from tests.unit.snapshots import info
 
 ID = "20261128T160450Z-0badcafe"
 

@@ -15,8 +15,7 @@ from etcdops.hosts import script_report
 from etcdops.status import slow_requests
 from etcdops.status.who import Client, waiting, writing
 from tests.unit.build import config
-from tests.unit.etcd_files.test_log_entries import CLIENTS, read, requests
-from tests.unit.etcd_files.test_wal import NAMES, ZEROS, log
+from tests.unit.wal_files import CLIENTS, NAMES, ZEROS, log, read, requests
 
 SINCE = "2026-12-20T14:31:02Z"
 

@@ -11,7 +11,6 @@ import pytest
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import FellBehind, Reached
 from etcdops.certificates.rotate_ca import CaRotation
 from etcdops.doctor.checkup import Checkup
@@ -25,36 +24,10 @@ from etcdops.upkeep.due_jobs import JOBS, Look
 from tests.unit.build import NAMES, config, examined, serving, status, view
 from tests.unit.fleet import FakeFleet, run_of
 from tests.unit.snapshots import NOW, manifest
+from tests.unit.upkeep.quiet_cluster import HOUR, MIB, at, look
 
 RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
-HOUR, MIB = timedelta(hours=1), 1 << 20
 KEEP_TWO: dict[str, Any] = {"backup": {"keep": {"last": 2}}}
-
-
-def at(hours: float) -> Manifest:
-    """A backup that is so many hours old."""
-    return manifest(taken=NOW - hours * HOUR)
-
-
-def look(
-    sections: dict[str, Any] | None = None,
-    cluster: dict[str, Any] | None = None,
-    **known: Any,
-) -> Look:
-    """A cluster in which nothing is due; ``known`` says what differs."""
-    usual = config()
-    changed = {
-        name: type(getattr(usual, name)).model_validate(section)
-        for name, section in (sections or {}).items()
-    }
-    settings = usual.model_copy(update=changed)
-    hosts = Answers({name: examined(serving(name)) for name in NAMES})
-    state = Checkup(settings, **{"hosts": hosts, "now": NOW, **(cluster or {})})
-    backups = known.get("backups", [at(1)])
-    done = {"drill": NOW - HOUR}
-    known = {"stored": [backup.name for backup in backups], "done": done, **known}
-    known["stored"] = {name: at(1) for name in known["stored"]}
-    return Look(**{**vars(state), "backups": backups, **known})
 
 
 def sized(size: int, used: int) -> dict[str, Any]:

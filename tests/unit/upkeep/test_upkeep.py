@@ -14,7 +14,8 @@ from etcdops.runs.upkeep_record import LastRun
 from etcdops.upkeep import upkeep
 from etcdops.upkeep.due_jobs import Job, Look
 from tests.unit.build import config
-from tests.unit.upkeep.test_due_jobs import NOW, look
+from tests.unit.snapshots import NOW
+from tests.unit.upkeep.quiet_cluster import look
 
 
 class LockedRun:

@@ -1,0 +1,24 @@
+"""A fleet in which some hosts fail."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from etcdops.errors import HostError
+from tests.unit.fleet import FakeFleet
+
+
+class Fleet(FakeFleet):
+    """Hosts of which some fail whatever they are asked to do."""
+
+    def __init__(self, *broken: str) -> None:
+        super().__init__()
+        self.broken = broken
+
+    def _result(self, work: Callable[..., Any], name: str) -> Any:
+        return (
+            HostError("No space left on device", host=name)
+            if name in self.broken
+            else super()._result(work, name)
+        )

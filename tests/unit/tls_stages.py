@@ -1,0 +1,37 @@
+"""Members at each stage of a switch of TLS."""
+
+from __future__ import annotations
+
+from etcdops.hosts.facts import HostFacts
+from etcdops.hosts.tls_stage import TlsStage
+from tests.unit.build import address, member, serving, view
+
+
+def urls(name: str, port: int, *schemes: str) -> str:
+    return ",".join(f"{scheme}://{address(name)}:{port}" for scheme in schemes)
+
+
+def settings(stage: TlsStage, name: str = "etcd01") -> dict[str, str]:
+    return {
+        "ETCD_LISTEN_CLIENT_URLS": urls(name, 2379, *stage.clients),
+        "ETCD_LISTEN_PEER_URLS": urls(name, 2380, stage.peers),
+        "ETCDOPS_STARTED_WITH": "0",
+    }
+
+
+def at(
+    stage: TlsStage, name: str = "etcd01", *, dialled: str = "", **known: object
+) -> HostFacts:
+    """A member that serves at ``stage``, which the others dial by the scheme
+    ``dialled``."""
+    own = member(name, peer_urls=(urls(name, 2380, dialled or stage.peers),))
+    running = settings(stage, name)
+    return serving(
+        name,
+        **{
+            "running": running,
+            "conf": running,
+            "view": view(name, members=(own,)),
+            **known,
+        },
+    )

@@ -1,0 +1,41 @@
+"""What `upkeep` sees of a cluster in which no job is due."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+from etcdops.answers import Answers
+from etcdops.backup.manifest import Manifest
+from etcdops.doctor.checkup import Checkup
+from etcdops.upkeep.due_jobs import Look
+from tests.unit.build import NAMES, config, examined, serving
+from tests.unit.snapshots import NOW, manifest
+
+HOUR, MIB = timedelta(hours=1), 1 << 20
+
+
+def at(hours: float) -> Manifest:
+    """A backup that is so many hours old."""
+    return manifest(taken=NOW - hours * HOUR)
+
+
+def look(
+    sections: dict[str, Any] | None = None,
+    cluster: dict[str, Any] | None = None,
+    **known: Any,
+) -> Look:
+    """A cluster in which nothing is due; ``known`` says what differs."""
+    usual = config()
+    changed = {
+        name: type(getattr(usual, name)).model_validate(section)
+        for name, section in (sections or {}).items()
+    }
+    settings = usual.model_copy(update=changed)
+    hosts = Answers({name: examined(serving(name)) for name in NAMES})
+    state = Checkup(settings, **{"hosts": hosts, "now": NOW, **(cluster or {})})
+    backups = known.get("backups", [at(1)])
+    done = {"drill": NOW - HOUR}
+    known = {"stored": [backup.name for backup in backups], "done": done, **known}
+    known["stored"] = {name: at(1) for name in known["stored"]}
+    return Look(**{**vars(state), "backups": backups, **known})

@@ -1,0 +1,51 @@
+"""The write-ahead logs of real releases (tests/golden/wal), and what is in them."""
+
+from __future__ import annotations
+
+import io
+import json
+import lzma
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from etcdops.etcd_files import wal
+from etcdops.etcd_files.log_entries import (
+    LogEntry,
+    Request,
+    parse_request,
+    read_entries,
+)
+from etcdops.etcd_files.wal import Position
+
+GOLDEN = Path(__file__).parents[1] / "golden" / "wal"
+NAMES = sorted(path.name.removesuffix(".wal.xz") for path in GOLDEN.glob("*.wal.xz"))
+ZEROS = bytes(1 << 16)  # what follows the last record
+CLIENTS = [name for name in NAMES if name.startswith("clients-")]
+
+
+@cache
+def log(name: str) -> bytes:
+    return lzma.decompress((GOLDEN / f"{name}.wal.xz").read_bytes())
+
+
+def said(name: str) -> Any:
+    return json.loads((GOLDEN / f"{name}.json").read_text())
+
+
+def of(data: bytes) -> Position:
+    return wal.read(io.BytesIO(data)).position
+
+
+def read(name: str) -> list[LogEntry]:
+    return list(read_entries(io.BytesIO(log(name) + ZEROS)))
+
+
+def requests(name: str) -> list[Request]:
+    return [request for entry in read(name) if (request := parse_request(entry))]
+
+
+def snapshot(folder: Path, name: str) -> Path:
+    path = folder / f"{name}.db"
+    path.write_bytes(lzma.decompress((GOLDEN / f"{name}.db.xz").read_bytes()))
+    return path
