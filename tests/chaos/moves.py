@@ -29,8 +29,8 @@ from tests.chaos.words import (
 )
 from tests.hosts import BARE
 from tests.lab import kept
+from tests.lab.addresses import CHANGE, FURTHER, new_address
 from tests.lab.members import address
-from tests.lab.test_move import CHANGE, FURTHER
 from tests.process import Process
 
 # Tasks on a whole cluster
@@ -80,7 +80,7 @@ def remove(walk: Walk) -> tuple[str, str]:
 def move(walk: Walk) -> tuple[str, str]:
     """A host gets another address, and its old one again."""
     name = walk.choose(walk.names)
-    here, there = address(name), elsewhere(name)
+    here, there = address(name), new_address(name)
     # One host has a further address, which no certificate names: etcd's connections
     # must not leave from there.
     further = walk.hosts.sh(
@@ -93,11 +93,6 @@ def move(walk: Walk) -> tuple[str, str]:
     if further:
         walk.hosts.sh(name, f"ip address add {FURTHER}")
     return "move-member, there and back", "done"
-
-
-def elsewhere(name: str) -> str:
-    """The other address that a host may have."""
-    return address(name).replace(".10", ".11")
 
 
 def lead(walk: Walk) -> tuple[str, str]:

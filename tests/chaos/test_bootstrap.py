@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.hosts import NAMES, Hosts
 from tests.lab.conftest import NewProject
-from tests.lab.test_deploy import settled
+from tests.lab.deployment import settled
 
 UNSURE = (
     "systemctl show -P ActiveState etcd; ls /etc/etcd/identity.json 2>/dev/null; true"

@@ -23,7 +23,8 @@ from tests.chaos.states import State
 from tests.hosts import NEW, VERSION, Hosts, Project
 from tests.lab import kept
 from tests.lab.members import FIVE, address
-from tests.lab.test_upgrade import archives
+from tests.lab.outages import lose_a_disk
+from tests.lab.releases import archives
 
 SAMPLE = int(os.environ.get("ETCDOPS_CRASH_SAMPLE") or 40)
 SEED = int(
@@ -35,12 +36,6 @@ OLD = VERSION
 def change_a_setting(project: Project) -> None:
     project.config["cluster"]["settings"] = {"snapshot-count": 5000}
     project.write()
-
-
-def lose_a_disk(project: Project) -> None:
-    project.hosts.sh(
-        "etcd02", "systemctl kill --signal=KILL etcd; rm -rf /var/lib/etcd/default.etcd"
-    )
 
 
 TASKS = {

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab.conftest import NewProject
+from tests.lab.deployment import settled
 from tests.lab.members import is_whole
-from tests.lab.test_deploy import settled
 from tests.lab.writer import Writer
 
 DATA = "/var/lib/etcd/default.etcd"

@@ -3,39 +3,13 @@
 from __future__ import annotations
 
 import itertools
-from datetime import UTC, datetime, timedelta
 
-from etcdops.pki.ca import CA, LeafRequest
-from tests.hosts import NAMES, Hosts, Project
+from tests.hosts import NAMES, Hosts
+from tests.lab.certificates import end, old_authorities
 from tests.lab.conftest import NewProject
-from tests.lab.test_deploy import settled
-from tests.lab.test_doctor import old_authorities
-from tests.lab.test_rolling import PROCESS
+from tests.lab.deployment import settled
+from tests.lab.restarts import PROCESS
 from tests.lab.writer import Writer
-
-
-def end(project: Project, name: str, role: str) -> None:
-    """A pair of the right CA that ended yesterday, in its place on the host, by one
-    rename."""
-    pki = project.folder / "pki"
-    stem = "peer-ca" if role == "peer" else "ca"
-    authority = CA.load(
-        (pki / f"{stem}.pem").read_bytes(), (pki / f"{stem}-key.pem").read_bytes()
-    )
-    address = next(
-        member["address"]
-        for member in project.config["members"]
-        if member["name"] == name
-    )
-    leaf = authority.issue(
-        LeafRequest(role, name, (address,)),
-        "ecdsa-p256",
-        timedelta(days=30),
-        datetime.now(UTC) - timedelta(days=31),
-    )
-    path = f"/etc/etcd/ssl/{role}.pem"
-    project.hosts.put(name, f"{path}.new", leaf.pem.decode(), 0o600)
-    project.hosts.sh(name, f"chown etcd: {path}.new; mv {path}.new {path}")
 
 
 def test_all_pairs_of_all_members_have_ended(project: NewProject, hosts: Hosts) -> None:

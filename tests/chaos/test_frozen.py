@@ -8,9 +8,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.chaos.test_network import away_from_the_others, in_turn
 from tests.hosts import NAMES, Hosts, Project
-from tests.lab.test_deploy import settled
+from tests.lab.deployment import settled
+from tests.lab.outages import away_from_the_others
+from tests.lab.restarts import in_turn
 from tests.lab.writer import Writer
 
 

@@ -8,20 +8,12 @@ import contextlib
 import pytest
 
 from tests.hosts import NAMES, Hosts, Project
+from tests.lab.deployment import settled
+from tests.lab.held_commands import AT_RESTART
 from tests.lab.members import address, cut_off
-from tests.lab.test_deploy import settled
-from tests.lab.test_rolling import PROCESS, leader
-from tests.lab.test_trouble import nothing_half_written
+from tests.lab.outages import away_from_the_others, nothing_half_written
+from tests.lab.restarts import PROCESS, in_turn
 from tests.lab.writer import Writer
-
-RESTARTS = '[ "$2" = systemctl ] && [ "$3" = restart ]'
-
-
-def in_turn(project: Project) -> tuple[str, str, str]:
-    """The members in the order in which they are restarted."""
-    led = leader(project)
-    first, second = sorted(set(NAMES) - {led})
-    return first, second, led
 
 
 def impatient(project: Project) -> contextlib.AbstractContextManager[None]:
@@ -42,7 +34,7 @@ def test_another_member_is_lost_while_one_restarts(
         impatient(cluster),
         Writer(cluster) as writer,
     ):
-        held = hosts.hold(first, "timeout", when=RESTARTS)
+        held = hosts.hold(first, "timeout", when=AT_RESTART)
         run = cluster.start("deploy")
         held.reached()
         (hosts.lab.off if fault == "off" else hosts.lab.cut)(second)
@@ -129,27 +121,6 @@ def test_member_that_sends_nothing_to_the_others(
     assert writer.lost() == {}
     cluster.inv("deploy").ok()
     settled(cluster)
-
-
-def away_from_the_others(cluster: Project, name: str, other: str) -> None:
-    """One member has no part in the cluster: it is told, nothing is begun that costs
-    another one, all else goes on."""
-    rows = cluster.inv("health", "--json").failed(5, f"error: {name}: ").json()
-    assert [row["member"] for row in rows if not row["healthy"]] == [name]
-    cluster.inv("put", "/away", name).ok()
-    assert cluster.inv("get", "/away").ok().stdout == name
-    # `restart` alone would restart a member that hangs
-    cluster.refuses(
-        3, f"refused: nothing was restarted: {name}: ", task=("restart", other)
-    )
-    words = (
-        f"{other}: must not be removed: only 1 of the 2 voters that would be left can"
-        " commit, and 2 must"
-    )
-    cluster.refuses(3, words, task=("remove-member", other, "--yes"))
-    cluster.refuses(3, f"the cluster is not healthy: {name}: ", task=("defrag",))
-    done = cluster.inv("backup", "--json").ok().json()
-    assert done["member"] != name
 
 
 def test_member_that_the_others_cannot_call(cluster: Project, hosts: Hosts) -> None:

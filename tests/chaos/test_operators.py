@@ -5,10 +5,10 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from tests.chaos.test_network import RESTARTS, in_turn
 from tests.hosts import Hosts, Project
-from tests.lab.test_deploy import settled
-from tests.lab.test_rolling import PROCESS
+from tests.lab.deployment import settled
+from tests.lab.held_commands import AT_RESTART
+from tests.lab.restarts import PROCESS, in_turn
 from tests.lab.writer import Writer
 
 
@@ -24,7 +24,7 @@ def test_second_one_is_refused_and_reading_goes_on(
         cluster.changed("cluster", settings={"snapshot-count": 9300}),
         Writer(cluster) as writer,
     ):
-        held = hosts.hold(first, "timeout", when=RESTARTS)
+        held = hosts.hold(first, "timeout", when=AT_RESTART)
         run = cluster.start("deploy")
         held.reached()
         for task in (

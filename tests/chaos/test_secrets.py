@@ -10,9 +10,9 @@ import pyrage
 
 from etcdops.lab.image import SUDO_PASSWORD
 from tests.hosts import NAMES, Done, Hosts
+from tests.lab.authentication import SECRET, WORD, every_task, joins_and_leaves
 from tests.lab.conftest import NewProject
-from tests.lab.test_auth import SECRET, WORD, every_task, joins_and_leaves
-from tests.lab.test_secrets import SLIP, unseen
+from tests.lab.leaks import SLIP, unseen
 from tests.ssh.conftest import free_port
 from tests.stores.conftest import BUCKET, KEY, S3Server
 from tests.stores.conftest import SECRET as OF_STORE

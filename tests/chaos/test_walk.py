@@ -23,11 +23,12 @@ import pytest
 from dev.tools import CHAOS
 from tests.chaos import leftovers
 from tests.chaos.clients import Clients
-from tests.chaos.moves import MOVES, elsewhere
+from tests.chaos.moves import MOVES
 from tests.chaos.walk import NEW, OLD, Walk
 from tests.hosts import Hosts, Project
+from tests.lab.addresses import new_address
 from tests.lab.members import FIVE, address
-from tests.lab.test_upgrade import archives
+from tests.lab.releases import archives
 
 SECONDS = float(os.environ.get("ETCDOPS_WALK_SECONDS") or 0)
 SEED = int(os.environ.get("ETCDOPS_WALK_SEED") or 0)
@@ -43,7 +44,7 @@ def known(hosts: Hosts, file: Path) -> Path:
     text = (hosts.folder / "lab/known_hosts").read_text()
     there = text
     for name in FIVE:
-        there = there.replace(address(name), elsewhere(name))
+        there = there.replace(address(name), new_address(name))
     file.write_text(text + there)
     return file
 

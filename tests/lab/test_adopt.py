@@ -9,20 +9,19 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
-from ruamel.yaml import YAML
 
 from etcdops.etcd.releases import NEWEST
-from tests.hosts import NAMES, Hosts, Project
+from tests.hosts import NAMES, Hosts
 from tests.lab import guide
+from tests.lab.adoption import reread, skeleton, taken_over
+from tests.lab.certificates import greet
 from tests.lab.conftest import NewProject
+from tests.lab.disks import BOTH, DISKS
 from tests.lab.kept import keys
-from tests.lab.test_disks import BOTH, DISKS
-from tests.lab.test_names import greet
-from tests.lab.test_rolling import leader
-from tests.lab.test_upgrade import archives
+from tests.lab.releases import archives
+from tests.lab.restarts import leader
 from tests.lab.writer import Writer
 
 VERSION = "3.5.30"
@@ -31,14 +30,6 @@ RUNS = (
     "systemctl show -P MainPID etcd member; stat -c %i"
     " /var/lib/etcd/default.etcd/member /data/etcd/member; true"
 )
-IS_OURS = r"""
-stat -c %U /var/lib/etcd/default.etcd/member/snap/db
-stat -c %U /proc/$(systemctl show -P MainPID etcd)
-systemctl is-enabled etcd
-readlink /proc/$(systemctl show -P MainPID etcd)/exe
-ls /etc/etcd/adopted.conf 2>/dev/null
-true
-"""
 # The script that is about to take a member over ends before it has touched it.
 CUT_SHORT = r"""
 held=$(pgrep -f /usr/local/sbin/cp | head -n 1)
@@ -64,23 +55,6 @@ def by_hand(hosts: Hosts) -> Iterator[Hosts]:
             yield hosts
 
 
-def skeleton(project: Project) -> None:
-    """A config.yaml that says how the hosts are reached, and no more; with comments
-    that must stay."""
-    ssh, release = project.config["ssh"], project.config["release"]
-    text = "# ours\nssh:\n" + "".join(
-        f"  {key}: {json.dumps(value)}\n" for key, value in ssh.items()
-    )
-    text += f"release:  # from here\n  archive: {json.dumps(release['archive'])}\n"
-    (project.folder / "config.yaml").write_text(text)
-
-
-def reread(project: Project) -> dict[str, Any]:
-    """What stands in config.yaml now."""
-    project.config = YAML(typ="safe").load((project.folder / "config.yaml").read_text())
-    return project.config
-
-
 def who(hosts: Hosts, command: str) -> tuple[str, dict[str, str], str]:
     """Of the cluster, as ``command`` (etcdctl with its flags) on the first host tells:
     id, members' ids, the leader."""
@@ -104,20 +78,6 @@ def who(hosts: Hosts, command: str) -> tuple[str, dict[str, str], str]:
         ids,
         names[statuses[0]["Status"]["leader"]],
     )
-
-
-def taken_over(project: Project, hosts: Hosts, version: str) -> None:
-    """Every member runs as one of ours, and nothing is left to do."""
-    expected = f"etcd\netcd\nenabled\n/opt/etcd/{version}/etcd"
-    assert hosts.each(IS_OURS) == dict.fromkeys(NAMES, expected)
-    project.healthy()
-    before = hosts.listing()
-    assert project.inv("deploy").ok().stdout.startswith("nothing to do in ")
-    again = project.inv("adopt").ok()
-    assert again.lines == [
-        "nothing to do: etcdops has already deployed etcd01, etcd02, etcd03"
-    ]
-    assert hosts.listing() == before
 
 
 def test_the_guide_s_cluster(

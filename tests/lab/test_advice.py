@@ -9,12 +9,11 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.chaos.test_expired import end
 from tests.hosts import BARE, NAMES, Hosts, Project, members
 from tests.lab.advice import follow
+from tests.lab.certificates import end, old_authorities
 from tests.lab.conftest import NewProject
 from tests.lab.members import FIVE, address
-from tests.lab.test_doctor import old_authorities
 from tests.lab.writer import Writer
 
 DATA = "/var/lib/etcd/default.etcd"

@@ -12,10 +12,10 @@ import pytest
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.folder import PkiFolder
 from tests.hosts import NAMES, VERSION, Hosts, Project
+from tests.lab.alarms import QUOTA, fill
 from tests.lab.conftest import NewProject
 from tests.lab.prometheus import Prometheus, start_exporter
-from tests.lab.test_space import QUOTA, fill
-from tests.lab.test_upgrade import archives
+from tests.lab.releases import archives
 
 pytestmark = pytest.mark.chaos
 

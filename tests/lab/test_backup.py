@@ -20,7 +20,8 @@ from etcdops.etcd_files.verify import verify_snapshot
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab import kept
 from tests.lab.conftest import NewProject
-from tests.lab.test_rolling import leader
+from tests.lab.held_commands import SENDS, let_go, reached
+from tests.lab.restarts import leader
 from tests.lab.writer import Writer
 from tests.unit.snapshots import content
 
@@ -167,28 +168,7 @@ def held(cluster: Project, program: str, when: str) -> list[str]:
     return names
 
 
-def reached(cluster: Project, names: list[str]) -> str:
-    """Who of ``names`` is held now."""
-    waiting: list[str] = []
-
-    def look() -> bool:
-        said = cluster.hosts.each("cat /run/etcdops-hold", names)
-        waiting[:] = [name for name, text in said.items() if "held" in text]
-        return bool(waiting)
-
-    cluster.hosts.eventually(look)
-    return waiting[0]
-
-
-def let_go(hosts: Hosts, program: str) -> None:
-    hosts.each(f"rm -f /run/etcdops-hold /usr/local/sbin/{program}")
-
-
 SAVES = 'case $* in *"snapshot save"*) true ;; *) false ;; esac'
-SENDS = (
-    "case $(readlink /proc/$$/fd/3) in *.etcdops-snapshot.*/db*) true ;; *) false ;;"
-    " esac"
-)
 
 
 @pytest.mark.chaos

@@ -14,7 +14,7 @@ from etcdops.doctor.check_hosts import CHECK
 from etcdops.pki.ca import CA
 from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab.conftest import NewProject
-from tests.lab.test_doctor import OFF_CLOCK, calm, findings, states
+from tests.lab.findings import OFF_CLOCK, calm, findings, states
 
 Fault = Callable[[Project], AbstractContextManager[None]]
 SSHD = (

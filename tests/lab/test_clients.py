@@ -9,11 +9,10 @@ import pytest
 
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
+from tests.lab.application import DENIED, shop
 from tests.lab.conftest import NewProject
 from tests.lab.gateway import Gateway
 
-FILES = ("ca.pem", "client.pem", "client-key.pem")
-DENIED = "permission denied"
 PROCESS = "systemctl show etcd --property=MainPID"
 
 
@@ -26,19 +25,6 @@ def open_(cluster: Project) -> Iterator[Project]:
     for name in ("patroni", "shop", "root"):
         cluster.inv("etcdctl", "--", "user", "delete", name)
         cluster.inv("etcdctl", "--", "role", "delete", name)
-
-
-def shop(project: Project, hosts: Hosts, command: str) -> str:
-    """What etcdctl says to the application on its host, with the environment that was
-    written for it."""
-    folder = project.folder / "pki/clients/shop"
-    for name in (*FILES, "etcd.env"):
-        hosts.put("etcd02", f"/etc/shop/{name}", (folder / name).read_text(), 0o600)
-    return hosts.sh(
-        "etcd02",
-        f"set -a; . /etc/shop/etcd.env; /usr/local/bin/etcdctl {command} 2>&1 | tail"
-        " -n 1",
-    )
 
 
 def test_who_has_written_what(open_: Project, hosts: Hosts) -> None:

@@ -15,8 +15,8 @@ import pytest
 from tests.compatibility.interface import fields, missing
 from tests.compatibility.stored import HERE, furnish, put_hosts, put_project
 from tests.hosts import NAMES, Hosts, Project
+from tests.lab.deployment import settled
 from tests.lab.members import keep_certificates, let_in
-from tests.lab.test_deploy import settled
 
 # they may find something about the machine that the tests run on
 LOOKS = {"doctor", "check"}

@@ -15,7 +15,7 @@ from tests import hosts as lab
 from tests.hosts import BARE, NEW, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
 from tests.lab.members import CLEAN, REMAINS
-from tests.lab.test_upgrade import archives
+from tests.lab.releases import archives
 
 PLAIN, HARDENED = "etcd04", "etcd05"
 BACKUPS = "/var/new/backups/etcd"

@@ -6,28 +6,11 @@ from __future__ import annotations
 import pytest
 
 from etcdops.lab.image import SUDO_PASSWORD
-from tests.hosts import NAMES, NEW, VERSION, Done, Hosts, Project, members
+from tests.hosts import NAMES, NEW, VERSION, Hosts, members
 from tests.lab.conftest import NewProject
+from tests.lab.deployment import settled, shown
 
 STEPS = ("gen-ca", "gen-server-cert", "install", "distribute", "configure", "start")
-
-
-def shown(done: Done) -> list[str]:
-    """``HOST  LINE`` for each change that a real run has shown, as --dry-run prints
-    them."""
-    by_host: dict[str, list[str]] = {"here": [], **{name: [] for name in NAMES}}
-    for line in done.stderr.splitlines():
-        text = line.removeprefix("    ")
-        if text == line:
-            continue
-        hosts = [word for word in text.split() if word in NAMES]
-        change = text.split("  ", 1)[-1].strip() if hosts else text
-        for name in hosts:
-            by_host[name].append(f"{name}  {change}")
-        if not hosts:
-            action, rest = text.split(maxsplit=1)
-            by_host["here"].append(f"here  {action} pki/{rest}")
-    return [line for lines in by_host.values() for line in lines]
 
 
 SAID = (
@@ -85,15 +68,6 @@ def test_from_nothing_to_a_cluster_and_then_nothing_to_do(
     one_answered_before_the_others_began(hosts)
     assert new.inv("deploy", "--dry-run").ok().lines == ["nothing to do"]
     settled(new)
-
-
-def settled(project: Project) -> None:
-    """Another deploy finds nothing to do, and touches nothing."""
-    before = project.hosts.listing()
-    again = project.inv("deploy").ok()
-    assert again.stdout.startswith("nothing to do in ")
-    assert shown(again) == []
-    assert project.hosts.listing() == before
 
 
 @pytest.mark.chaos

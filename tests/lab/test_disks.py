@@ -6,14 +6,8 @@ import pytest
 
 from tests.hosts import NAMES, Hosts
 from tests.lab.conftest import NewProject
+from tests.lab.disks import BOTH, DISKS
 from tests.lab.writer import Writer
-
-# On which file systems a member's database and its log are.
-DISKS = (
-    "cd /var/lib/etcd/default.etcd/member && df --output=target snap/ wal/ | tail -n 2"
-    " | tr '\\n' ' '"
-)
-BOTH = "/var/lib/etcd /disks/log"
 
 
 def test_from_the_first_deploy(project: NewProject, hosts: Hosts, disks: None) -> None:

@@ -13,19 +13,15 @@ import pytest
 from etcdops.backup.manifest import Manifest
 from etcdops.doctor.doctor import DOCTOR
 from etcdops.pki.ca import CA, LeafRequest
-from tests.hosts import NAMES, VERSION, Done, Hosts, Project
+from tests.hosts import NAMES, VERSION, Hosts, Project
+from tests.lab.certificates import old_authorities
 from tests.lab.conftest import NewProject
+from tests.lab.findings import MEASURED, OFF_CLOCK, calm, findings, states
 
 SSL = "/etc/etcd/ssl"
 # bytes: room for a database that is worth a defragmentation, and soon full
 QUOTA = 192 << 20
 MIB = 1 << 20
-OFF_CLOCK = (
-    "#!/bin/sh\n[ \"$*\" = +%s.%N ] && exec /usr/bin/date -d '+3 seconds' +%s.%N\nexec"
-    ' /usr/bin/date "$@"'
-)
-# as fast and as steady as the machine that the tests run on
-MEASURED = {"disk", "peers", "leader"}
 Fault = Callable[[Project], AbstractContextManager[None]]
 
 
@@ -53,50 +49,6 @@ def patient(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Project:
         hosts.cluster = known.deployed()
         known.inv("backup").ok()
     return known
-
-
-def old_authorities(pki: Path) -> None:
-    """CAs of two years ago, so that they can have signed what has ended since."""
-    pki.mkdir(mode=0o700)
-    for stem in ("ca", "peer-ca"):
-        made = CA.create(
-            stem,
-            "ecdsa-p256",
-            timedelta(days=3650),
-            datetime.now(UTC) - timedelta(days=730),
-        )
-        assert made.key_pem
-        for path, pem in (
-            (pki / f"{stem}.pem", made.certificate_pem),
-            (pki / f"{stem}-key.pem", made.key_pem),
-        ):
-            path.write_bytes(pem)
-            path.chmod(0o600)
-
-
-def findings(done: Done, check: str, level: str = "") -> list[tuple[str, str]]:
-    """What a check has found: the member, then words and way out."""
-    rows = [
-        row
-        for row in done.json()["findings"]
-        if row["check"] == check and level in {"", row["level"]}
-    ]
-    return [(row["member"], f"{row['found']}; {row['do']}") for row in rows]
-
-
-def states(done: Done) -> dict[str, str]:
-    return {row["check"]: row["state"] for row in done.json()["checks"]}
-
-
-def calm(done: Done) -> None:
-    """Nothing needs care, but for what the machine that the tests run on is too slow
-    for."""
-    ill = {
-        check for check, state in states(done).items() if state in {"error", "warning"}
-    }
-    assert ill <= MEASURED, done
-    assert done.json()["well"] is (not ill)
-    assert done.code == (5 if ill else 0), done
 
 
 def test_all_well(patient: Project, hosts: Hosts) -> None:

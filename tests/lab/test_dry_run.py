@@ -15,18 +15,18 @@ from pathlib import Path
 import pytest
 
 from etcdops.cli.tasks import ns
-from tests.chaos.test_crash import lose_a_disk
 from tests.hosts import BARE, NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project, members
 from tests.lab import guide, kept, kubeadm
+from tests.lab.addresses import CHANGE
+from tests.lab.adoption import skeleton
+from tests.lab.alarms import fill
 from tests.lab.conftest import NewProject
 from tests.lab.members import address, reread
-from tests.lab.test_adopt import skeleton
-from tests.lab.test_move import CHANGE
-from tests.lab.test_restore import killed
-from tests.lab.test_rolling import leader
-from tests.lab.test_space import fill
-from tests.lab.test_upgrade import archives
-from tests.lab.test_upkeep_timer import HOME, INV, OPERATOR, install_on_operators_host
+from tests.lab.operators_host import HOME, INV, OPERATOR, install_on_operators_host
+from tests.lab.outages import lose_a_disk
+from tests.lab.releases import archives
+from tests.lab.restarts import leader
+from tests.lab.restores import killed
 
 MOVED = "198.18.40.112"
 MEMBERS = (*NAMES, "etcd05")

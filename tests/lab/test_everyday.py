@@ -11,8 +11,8 @@ import pytest
 
 from etcdops import paths
 from tests.hosts import NAMES, VERSION, Hosts, Project
-from tests.lab.test_deploy import settled
-from tests.lab.test_rolling import PROCESS, leader, one_at_a_time
+from tests.lab.deployment import settled
+from tests.lab.restarts import PROCESS, leader, one_at_a_time
 
 RUNNING = "systemctl is-active etcd; true"
 LASTING = "pgrep -l 'etcdctl|journalctl'; true"

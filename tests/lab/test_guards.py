@@ -13,8 +13,8 @@ import pytest
 from etcdops.pki.ca import CA
 from tests.hosts import NAMES, NEW, Hosts, Project, members
 from tests.lab.conftest import NewProject
-from tests.lab.test_deploy import settled
-from tests.lab.test_rolling import PROCESS
+from tests.lab.deployment import settled
+from tests.lab.restarts import PROCESS
 from tests.lab.writer import Writer
 
 OTHERS = ("etcd01", "etcd03")

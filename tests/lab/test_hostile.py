@@ -9,7 +9,7 @@ import pytest
 
 from tests.hosts import VERSION, Hosts
 from tests.lab.conftest import NewProject
-from tests.lab.test_deploy import settled
+from tests.lab.deployment import settled
 
 WORST = (
     '-x it\'s "a" $(touch pwned) `touch pwned`; touch pwned & $HOME \\ ~ * ? # = {0}'

@@ -11,11 +11,11 @@ import pytest
 
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab import guide, kubeadm
+from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.api_server import ApiServer
 from tests.lab.conftest import NewProject
-from tests.lab.test_adopt import reread, skeleton, taken_over
-from tests.lab.test_moments import record
-from tests.lab.test_rolling import leader
+from tests.lab.moments import record
+from tests.lab.restarts import leader
 
 PODS = "pgrep -x 'etcd|kube-apiserver'"
 # as a power cut would end it

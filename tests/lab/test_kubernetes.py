@@ -15,10 +15,10 @@ import pytest
 
 from tests.hosts import NAMES, VERSION, Hosts, Project, mirrors
 from tests.lab import guide, kubeadm
+from tests.lab.adoption import skeleton, taken_over
 from tests.lab.conftest import NewProject
 from tests.lab.guide import ADDRESS
-from tests.lab.test_adopt import skeleton, taken_over
-from tests.lab.test_moments import record
+from tests.lab.moments import record
 
 KUBERNETES = "1.34.3"
 PROGRAMS = Path(f"/var/cache/etcdops-lab/kubernetes-{KUBERNETES}")

@@ -7,15 +7,9 @@ import re
 import pytest
 
 from tests.hosts import NAMES, Project
-from tests.lab.test_trouble import without
+from tests.lab.outages import without
+from tests.lab.restarts import leads
 from tests.lab.writer import Writer
-
-
-def leads(cluster: Project) -> str:
-    """Who leads, as every member says."""
-    rows = cluster.inv("status", "--json").json()["members"]
-    (leader,) = [row["member"] for row in rows if row["role"] == "leader"]
-    return str(leader)
 
 
 @pytest.mark.parametrize(

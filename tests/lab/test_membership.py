@@ -24,7 +24,7 @@ from tests.lab.members import (
     listed,
     reread,
 )
-from tests.lab.test_rolling import leader
+from tests.lab.restarts import leader
 from tests.lab.writer import Writer
 
 # mv, where data is set aside: the lock moves a file, too

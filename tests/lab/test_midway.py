@@ -11,10 +11,11 @@ import pytest
 
 from tests.hosts import NAMES, NEW, PATCH, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
-from tests.lab.test_deploy import settled
-from tests.lab.test_rolling import PROCESS, leader
-from tests.lab.test_trouble import LED
-from tests.lab.test_upgrade import AT_RESTART, BREAK, MEND, archives, goes
+from tests.lab.deployment import settled
+from tests.lab.held_commands import AT_RESTART
+from tests.lab.outages import LED
+from tests.lab.releases import BREAK, MEND, archives, goes
+from tests.lab.restarts import PROCESS, leader
 from tests.lab.writer import Writer
 from tests.process import Process
 

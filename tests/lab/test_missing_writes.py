@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.hosts import NAMES, Hosts, Project
-from tests.lab.test_schedule import one
+from tests.lab.scheduled_backups import one
 
 DATA, OLD = "/var/lib/etcd/default.etcd", "/var/tmp/old"
 OTHERS = ("etcd01", "etcd02")

@@ -18,8 +18,9 @@ from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
 from tests.lab.conftest import NewProject
 from tests.lab.kept import Moment
-from tests.lab.test_restore import is_restored, is_untouched
-from tests.lab.test_schedule import DIR, one
+from tests.lab.moments import back_to, record
+from tests.lab.restores import is_restored, is_untouched
+from tests.lab.scheduled_backups import DIR, one
 from tests.lab.writer import Writer
 
 LEADER = "/service/shop/leader"
@@ -32,17 +33,6 @@ MISTAKES = {  # what was typed into etcdctl, and how somebody looks for it
     ),
     f"changed {CONFIG}007": ([f"put {CONFIG}007 bad"], [f"--prefix={CONFIG}007"]),
 }
-
-
-def record(hosts: Hosts) -> str:
-    """Record the revision on each host, as happens every minute.
-
-    Returns the time of it, once that has passed.
-    """
-    hosts.each("systemctl start etcdops-times.service")
-    last = max(hosts.each("tail -n 1 /var/lib/etcdops/times").values()).split()[0]
-    hosts.eventually(lambda: hosts.sh(NAMES[0], "date -u +%Y-%m-%dT%H:%M:%SZ") > last)
-    return last
 
 
 @contextmanager
@@ -65,11 +55,6 @@ def writing(project: Project) -> Iterator[None]:
     finally:
         ended.set()
         thread.join()
-
-
-def back_to(said: str) -> int:
-    """The revision that a restore has chosen."""
-    return int(said.partition("back to revision ")[2].split()[0])
 
 
 def content(project: Project, name: str, revision: int = 0) -> list[dict[str, Any]]:

@@ -9,13 +9,12 @@ import pytest
 
 from tests.hosts import NAMES, Hosts, Project
 from tests.hosts import members as section
+from tests.lab.addresses import CHANGE, FURTHER, new_address
 from tests.lab.conftest import NewProject
 from tests.lab.members import address, is_whole, killed_at, members
 from tests.lab.writer import Writer
 
 NEW = "198.18.40.113"
-FURTHER = "198.18.40.3/24 dev host0"
-CHANGE = "ip address add {new}/24 dev host0; ip address del {old}/24 dev host0"
 
 
 @pytest.fixture
@@ -44,11 +43,6 @@ def moving(project: NewProject, hosts: Hosts) -> Iterator[NewProject]:
             name, CHANGE.format(new=address(name), old=new_address(name)), check=False
         )
     hosts.sh("etcd03", f"ip address add {FURTHER}", check=False)
-
-
-def new_address(name: str) -> str:
-    """Where a host is after a move."""
-    return address(name).replace(".10", ".11")
 
 
 def test_member_moves_with_its_data(moving: NewProject, hosts: Hosts) -> None:

@@ -3,31 +3,14 @@ show, without a restart."""
 
 from __future__ import annotations
 
-import socket
 import ssl
 
 import pytest
 
 from tests.hosts import NAMES, Project
+from tests.lab.certificates import greet
 
 PID = "systemctl show -P MainPID etcd"
-
-
-def greet(project: Project, name: str, dialled: str, port: int = 2379) -> None:
-    """Connect to a member as a client does that has dialled this name; raises if the
-    certificate does not have it."""
-    ca = project.folder / "pki" / ("ca.pem" if port == 2379 else "peer-ca.pem")
-    address = next(
-        member["address"]
-        for member in project.config["members"]
-        if member["name"] == name
-    )
-    context = ssl.create_default_context(cafile=str(ca))
-    with (
-        socket.create_connection((address, port), timeout=5) as link,
-        context.wrap_socket(link, server_hostname=dialled),
-    ):
-        pass
 
 
 @pytest.mark.chaos

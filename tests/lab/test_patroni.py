@@ -9,10 +9,10 @@ import pytest
 
 from tests.hosts import BARE, VERSION, Hosts, Project
 from tests.lab import kept
+from tests.lab.application import DENIED, shop
 from tests.lab.conftest import NewProject
 from tests.lab.postgres import Postgres
-from tests.lab.test_clients import DENIED, shop
-from tests.lab.test_upgrade import archives
+from tests.lab.releases import archives
 
 LONG = 400  # seconds for two restarts of every member, on a machine that is busy
 

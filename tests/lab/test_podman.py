@@ -12,8 +12,8 @@ import pytest
 from etcdops.lab.process import run
 from tests.hosts import VERSION, Hosts, Project, mirrors
 from tests.lab import guide
+from tests.lab.adoption import skeleton
 from tests.lab.members import address
-from tests.lab.test_adopt import skeleton
 
 HOST = "etcd04"  # which is deleted afterwards, with its packages
 URL = f"http://{address(HOST)}"

@@ -29,7 +29,7 @@ from tests.hosts import (
 from tests.lab import kept
 from tests.lab.advice import follow
 from tests.lab.conftest import NewProject
-from tests.lab.test_rolling import leader
+from tests.lab.restarts import leader
 from tests.lab.writer import Writer
 
 SURVIVOR = "etcd02"

@@ -11,7 +11,7 @@ import pytest
 
 from tests.hosts import Hosts, Project
 from tests.lab import kept
-from tests.lab.test_doctor import calm
+from tests.lab.findings import calm
 
 pytestmark = pytest.mark.chaos
 

@@ -9,12 +9,12 @@ import pytest
 
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
+from tests.lab.alarms import FLIP, UNLIKE
 from tests.lab.conftest import NewProject
 from tests.lab.kubernetes_client import KubernetesClient, differing
-from tests.lab.test_moments import back_to, record
-from tests.lab.test_schedule import one
-from tests.lab.test_space import FLIP, UNLIKE
-from tests.lab.test_upgrade import archives
+from tests.lab.moments import back_to, record
+from tests.lab.releases import archives
+from tests.lab.scheduled_backups import one
 
 MANY = 12  # moments that are compared
 

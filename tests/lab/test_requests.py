@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.hosts import Hosts, Project
+from tests.lab.certificates import issued, shown
 from tests.lab.conftest import NewProject
 from tests.lab.gateway import Gateway
-from tests.lab.test_rotate_certs import issued, shown
 
 SIGN = (
     "openssl x509 -req -in {} -CA {} -CAkey {} -days 300 -copy_extensions copyall"

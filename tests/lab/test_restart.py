@@ -4,35 +4,15 @@ from __future__ import annotations
 
 import json
 import signal
-from typing import Any
 
 import pytest
 
 from tests.hosts import NAMES, Hosts, Project
-from tests.lab.test_rolling import PROCESS, leader, one_at_a_time
-from tests.lab.test_trouble import without
+from tests.lab.outages import without
+from tests.lab.restarts import PROCESS, leader, left, one_at_a_time, watched
 from tests.lab.writer import Writer
 
-CANARY = "/etcdops/canary/"
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
-
-
-def left(project: Project, name: str = NAMES[0]) -> tuple[int, int]:
-    """How many keys and leases a canary has left."""
-    keys = json.loads(
-        project.etcdctl(name, f"get --prefix {CANARY} --keys-only --write-out=json")
-    )
-    leases = json.loads(project.etcdctl(name, "lease list --write-out=json"))
-    return keys.get("count", 0), len(leases.get("leases", ()))
-
-
-def watched(done: Any) -> dict[str, Any]:
-    """What the canary noticed: it wrote, and no write failed or was lost."""
-    canary: dict[str, Any] = done.ok().json()["canary"]
-    print(f"noticed: {canary}")
-    assert canary["writes"] > 0
-    assert (canary["failed"], canary["lost"]) == (0, 0), canary
-    return canary
 
 
 @pytest.mark.chaos

@@ -19,13 +19,21 @@ from etcdops.backup.manifest import Manifest
 from tests.hosts import NAMES, NEW, VERSION, Done, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.conftest import NewProject
+from tests.lab.held_commands import let_go, reached
 from tests.lab.kept import Moment
-from tests.lab.test_backup import SENDS, let_go, reached
-from tests.lab.test_deploy import settled
-from tests.lab.test_trouble import without
+from tests.lab.outages import without
+from tests.lab.restores import (
+    KILL_SCRIPTS,
+    LEFTOVERS,
+    MOMENTS,
+    held_at,
+    is_restored,
+    is_untouched,
+    killed,
+    nothing_staged,
+)
 from tests.lab.writer import Writer
 
-LEFTOVERS = "ls -d /var/lib/etcd/restore-* /var/lib/etcd/restoring 2>/dev/null; true"
 ASIDE = "ls -d /var/lib/etcd/aside-* 2>/dev/null; true"
 OTHERS = NAMES[1:]
 
@@ -59,39 +67,6 @@ def backup(project: Project) -> tuple[str, Moment, Moment]:
     kept.fill(project, "after")
     project.etcdctl(NAMES[0], f"put {kept.PREFIX}before/000 changed")
     return name, then, Moment.of(project)
-
-
-def nothing_staged(hosts: Hosts, names: tuple[str, ...] = NAMES) -> None:
-    """No trace of a restore, but for what it has set aside."""
-    assert set(hosts.each(LEFTOVERS, names).values()) == {""}
-
-
-def is_restored(project: Project, then: Moment, before: Moment | None) -> None:
-    """Another cluster than ``before``, healthy and settled, with every key of ``then``
-    on every member and no other."""
-    names = tuple(member["name"] for member in project.config["members"])
-    for name in names:
-        assert kept.keys(project, name) == then.keys, name
-    ids = {kept.cluster_id(project, name) for name in names}
-    assert len(ids) == 1
-    if before:
-        assert ids != {before.cluster}
-    tokens = {
-        json.loads(text)["token"]
-        for text in project.hosts.each("cat /etc/etcd/identity.json", names).values()
-    }
-    assert len(tokens) == 1
-    nothing_staged(project.hosts, names)
-    project.inv("health").ok()
-    settled(project)
-
-
-def is_untouched(project: Project, before: Moment) -> None:
-    """The very cluster that it was, with every key and its own data directories."""
-    nothing_staged(project.hosts)
-    project.inv("health").ok()
-    assert Moment.of(project) == before
-    settled(project)
 
 
 def restore(project: Project, *words: str) -> Done:
@@ -238,54 +213,7 @@ def test_newest_revisions_are_deletions_that_were_compacted(ours: Project) -> No
 
 # Moments of a restore
 
-MOMENTS: dict[str, tuple[str, str]] = {
-    "staging": ("chown", "case $* in *new/default.etcd*) true ;; *) false ;; esac"),
-    "last snapshot": ("dd", SENDS),
-    "stopping": ("systemctl", '[ "$1 $2" = "stop etcd.service" ]'),
-    "before the swap": ("tar", "case $* in *old/host.tar*) true ;; *) false ;; esac"),
-    "old data going": ("mv", "case $* in *old/default.etcd*) true ;; *) false ;; esac"),
-    "new data coming": (
-        "mv",
-        "case $* in *new/default.etcd*) true ;; *) false ;; esac",
-    ),
-    "configuration": ("mv", "case $* in *etcd.conf*) true ;; *) false ;; esac"),
-    "release": ("rm", '[ "$*" = "-f -- /var/lib/etcd/restoring" ]'),
-    "start": ("timeout", '[ "$2 $3" = "systemctl start" ]'),
-    "check": (
-        "etcdctl",
-        (
-            "ls /var/lib/etcd/restore-*/swapping >/dev/null 2>&1 && case $* in"
-            " *hashkv*) true ;; *) false ;; esac"
-        ),
-    ),
-    "joined": ("mv", "case $* in *identity.json*) true ;; *) false ;; esac"),
-    "setting aside": ("mv", "case $* in */aside-*) true ;; *) false ;; esac"),
-    "end": (
-        "rm",
-        'case $* in "-rf -- /var/lib/etcd/restore-"*) true ;; *) false ;; esac',
-    ),
-}
 BEFORE_THE_STOP = ("staging", "last snapshot")
-# What runs on a host for a task: the connection is gone with the task, and the script
-# is not.
-KILL_SCRIPTS = (
-    "for pid in $(pgrep -f '^timeout (-k 5|100) '); do kill -9 -$pid; done; true"
-)
-
-
-@contextlib.contextmanager
-def held_at(ours: Project, moment: str) -> Iterator[list[str]]:
-    """The hosts on which a restore waits when it comes to ``moment``."""
-    hosts = ours.hosts
-    program, when = MOMENTS[moment]
-    holders = list(NAMES) if moment == "last snapshot" else ["etcd02"]
-    if program == "etcdctl":
-        hosts.each("ln -sf /usr/local/bin/etcdctl /usr/bin/etcdctl")
-    for name in holders:
-        hosts.hold(name, program, when=when)
-    yield holders
-    let_go(hosts, program)
-    hosts.each("rm -f /usr/bin/etcdctl")
 
 
 # It fails
@@ -724,17 +652,6 @@ def test_alarm_that_comes_with_the_snapshot(
 
 
 # Killed at every step
-
-
-def killed(ours: Project, name: str, moment: str) -> None:
-    """A restore of ``name``, killed at ``moment`` with all that it runs on the
-    hosts."""
-    with held_at(ours, moment) as holders:
-        run = ours.start("restore", name, "--yes")
-        reached(ours, holders)
-        run.signal(signal.SIGKILL)
-        assert run.end().code == -signal.SIGKILL
-        ours.hosts.each(KILL_SCRIPTS)
 
 
 @pytest.mark.chaos

@@ -6,46 +6,13 @@ The hosts are containers of one kernel, so that their monotonic clocks are one c
 
 from __future__ import annotations
 
-from itertools import pairwise
-
 import pytest
 
 from tests.hosts import NAMES, PATCH, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
-from tests.lab.test_deploy import settled
+from tests.lab.deployment import settled
+from tests.lab.restarts import PROCESS, THIEF, leader, one_at_a_time
 from tests.lab.writer import Writer
-
-AWAY = (
-    "systemctl show etcd -P ActiveExitTimestampMonotonic; systemctl show etcd -P"
-    " ActiveEnterTimestampMonotonic"
-)
-PROCESS = "systemctl show etcd -P InvocationID"
-THIEF = (
-    "systemd-run --quiet --unit=test-thief --property=Type=notify /usr/sbin/sshd -D -p"
-    " 2380"
-)
-
-
-def leader(project: Project) -> str:
-    rows = project.inv("status", "--json").ok().json()["members"]
-    return next(row["member"] for row in rows if row["role"] == "leader")
-
-
-def away(hosts: Hosts) -> dict[str, tuple[int, int]]:
-    """When each member was last gone: from, to, in the microseconds of their common
-    clock."""
-    return {
-        name: (int(text.split()[0]), int(text.split()[1]))
-        for name, text in hosts.each(AWAY).items()
-    }
-
-
-def one_at_a_time(hosts: Hosts, last: str) -> None:
-    """Each member was back before the next one went, and ``last`` went last."""
-    gone = sorted(away(hosts).items(), key=lambda item: item[1])
-    for (one, (_, back)), (other, (left, _)) in pairwise(gone):
-        assert back < left, (one, other, gone)
-    assert gone[-1][0] == last
 
 
 @pytest.mark.chaos

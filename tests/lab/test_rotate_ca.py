@@ -14,10 +14,10 @@ import pytest
 from etcdops.hosts.facts import CA_VARIABLES, fingerprints
 from etcdops.pki.ca import CA
 from tests.hosts import NAMES, NEW, Held, Hosts, Project
+from tests.lab.certificates import SSL, expire, issued, shown
 from tests.lab.conftest import NewProject
 from tests.lab.members import killed_at
-from tests.lab.test_rolling import THIEF, leader
-from tests.lab.test_rotate_certs import SSL, expire, issued, shown
+from tests.lab.restarts import THIEF, leader
 from tests.lab.writer import Writer
 
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'

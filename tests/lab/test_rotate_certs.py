@@ -4,83 +4,22 @@ to clients that shake hands."""
 from __future__ import annotations
 
 import signal
-import ssl
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
-from pathlib import Path
 
 import pytest
 
-from etcdops.pki.ca import CA, LeafRequest, Role
-from etcdops.pki.read_certificate import inspect
-from tests.hosts import NAMES, Hosts, Project
+from tests.hosts import Hosts, Project
+from tests.lab.certificates import (
+    PID,
+    SSL,
+    expire,
+    issued,
+    serial,
+    shown,
+)
 from tests.lab.members import killed_at
 from tests.lab.writer import Writer
-
-SSL = "/etc/etcd/ssl"
-PORTS = {2379: "server", 2380: "peer"}
-PID = "systemctl show -P MainPID etcd"
-SECOND = timedelta(seconds=1)
-
-
-def shown(project: Project) -> dict[str, int]:
-    """The serials of what every port shows."""
-    serials = {}
-    for member in project.config["members"]:
-        for port, role in PORTS.items():
-            pem = ssl.get_server_certificate((member["address"], port), timeout=5)
-            serials[f"{member['name']}/{role}"] = inspect(pem.encode()).serial
-    return serials
-
-
-def issued(project: Project) -> dict[str, int]:
-    """The serials of what pki.dir has for them."""
-    folder = project.folder / "pki/members"
-    return {
-        f"{name}/{role}": serial(folder / name / f"{role}.pem")
-        for name in NAMES
-        for role in PORTS.values()
-    }
-
-
-def serial(path: Path) -> int:
-    return inspect(path.read_bytes()).serial
-
-
-def expire(project: Project, then: datetime | None = None) -> None:
-    """Every leaf that there is has ended, here and on the hosts, and every etcd begins
-    with that.
-
-    ``then``: when they were issued [a moment ago].
-    """
-    pki, then = project.folder / "pki", then or datetime.now(UTC) - 2 * SECOND
-    authorities = {
-        stem: CA.load(
-            (pki / f"{stem}.pem").read_bytes(), (pki / f"{stem}-key.pem").read_bytes()
-        )
-        for stem in ("ca", "peer-ca")
-    }
-    roles: dict[str, Role] = {"server": "server", "peer": "peer", "client": "client"}
-    for member in project.config["members"]:
-        for name, role in roles.items():
-            request = LeafRequest(role, member["name"], (member["address"],))
-            authority = authorities["peer-ca" if role == "peer" else "ca"]
-            leaf = authority.issue(request, "ecdsa-p256", SECOND, then)
-            stem = pki / "members" / member["name"] / name
-            stem.with_name(f"{name}.pem").write_bytes(leaf.certificate_pem)
-            stem.with_name(f"{name}-key.pem").write_bytes(leaf.key_pem)
-            path = f"{SSL}/{name}.pem"
-            project.hosts.sh(
-                member["name"],
-                f"cat >{path}.new <<'END'\n{leaf.pem.decode()}END\nchown etcd:"
-                f" {path}.new; chmod 600 {path}.new; mv {path}.new {path}",
-            )
-    before = project.hosts.each(PID)
-    project.hosts.each("systemctl restart --no-block etcd")
-    project.hosts.eventually(
-        lambda: not {*before.values(), "0"} & {*project.hosts.each(PID).values()}
-    )
 
 
 @contextmanager

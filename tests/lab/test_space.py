@@ -10,20 +10,13 @@ import pytest
 
 from tests.hosts import NAMES, NEW, VERSION, Hosts, Project, members
 from tests.lab import kept
+from tests.lab.alarms import CLIENT, FLIP, QUOTA, UNLIKE, fill
 from tests.lab.conftest import NewProject
-from tests.lab.test_leader import leads
-from tests.lab.test_trouble import without
+from tests.lab.outages import without
+from tests.lab.restarts import leads
 from tests.lab.writer import Writer
 
-QUOTA = 16 << 20  # bytes
-BIG = 200_000  # bytes of a value
 MIB = 1 << 20
-
-CLIENT = """
-ssl=/etc/etcd/ssl
-export PATH=/usr/local/bin:$PATH ETCDCTL_API=3 ETCDCTL_ENDPOINTS=https://127.0.0.1:2379
-export ETCDCTL_CACERT=$ssl/ca.pem ETCDCTL_CERT=$ssl/server.pem ETCDCTL_KEY=$ssl/server-key.pem
-"""
 
 
 # In front of etcdctl: notes each defrag; where it is so wanted, etcd stands still, for
@@ -42,19 +35,6 @@ case " $* " in
 esac
 exec /usr/local/bin/etcdctl "$@"
 """
-
-
-def fill(hosts: Hosts, key: str, count: int = 500, size: int = BIG) -> int:
-    """Put ``key`` until the quota is full, ``count`` times at most; how many times it
-    was. ``$n`` in it counts."""
-    script = f"""
-head -c {size} /dev/zero | tr '\\0' x >/run/big
-n=0
-while [ $n -lt {count} ] && etcdctl put "{key}" </run/big >/dev/null 2>&1; do n=$((n + 1)); done
-rm /run/big
-echo $n
-"""
-    return int(hosts.sh(NAMES[0], CLIENT + script))
 
 
 @pytest.fixture
@@ -398,18 +378,6 @@ def test_same_data_everywhere(cluster: Project) -> None:
             cluster.inv("check-data", "--json").failed(4, "etcd03: ").json()["members"]
         )
         assert [row["agrees"] for row in rows] == [True, True, None]
-
-
-# The value of a key, in the database of one member.
-FLIP = """
-systemctl stop etcd && cd /var/lib/etcd/default.etcd/member/snap || exit 1
-for at in $(grep -abo the-truth-and db | cut -d: -f1); do
-    printf T | dd of=db bs=1 seek=$at conv=notrunc status=none
-done
-systemctl start etcd
-"""
-# Else a member whose data differs does not start at all.
-UNLIKE = {"feature-gates": "InitialCorruptCheck=false"}
 
 
 @pytest.mark.chaos

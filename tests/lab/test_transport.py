@@ -12,9 +12,9 @@ import pytest
 
 from tests.hosts import NAMES, NEW, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
-from tests.lab.test_restart import left, watched
-from tests.lab.test_rolling import leader, one_at_a_time
-from tests.lab.test_upgrade import AT_RESTART, written
+from tests.lab.held_commands import AT_RESTART
+from tests.lab.releases import written
+from tests.lab.restarts import leader, left, one_at_a_time, watched
 from tests.lab.writer import Writer
 
 BOTH = ("http", "https")

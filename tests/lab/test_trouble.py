@@ -3,12 +3,11 @@ archives, runs cut short."""
 
 from __future__ import annotations
 
-import contextlib
 import shutil
 import signal
 import subprocess
 import tarfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -16,51 +15,13 @@ import pytest
 
 from tests.hosts import BARE, NAMES, VERSION, Held, Hosts, Project, members
 from tests.lab.conftest import NewProject
-from tests.lab.test_deploy import settled
+from tests.lab.deployment import settled
+from tests.lab.outages import nothing_half_written, without
 
 OTHERS = ("etcd01", "etcd03")
-LEFTOVERS = (
-    "ls -d /opt/.etcdops.*; find /etc /opt /usr/local /var/lib -name '*.etcdops-new';"
-    " true"
-)
-
-
-def nothing_half_written(hosts: Hosts) -> None:
-    hosts.eventually(lambda: set(hosts.each(LEFTOVERS).values()) == {""})
 
 
 # Hosts that cannot be reached
-
-
-# A linearizable read: it needs a leader that a quorum follows.
-LED = (
-    "cd /etc/etcd/ssl && ETCDCTL_API=3 /usr/local/bin/etcdctl"
-    " --endpoints=https://127.0.0.1:2379 --cacert=ca.pem --cert=server.pem"
-    " --key=server-key.pem --command-timeout=1s endpoint health >/dev/null 2>&1 && echo"
-    " yes || echo no"
-)
-
-
-@contextlib.contextmanager
-def without(name: str, fault: str, cluster: Project) -> Iterator[None]:
-    """A host off, or cut off, for a while, once the others have a leader; the cluster
-    is healthy again afterwards.
-
-    Where it led, the others need a second or more to elect: what is proposed meanwhile
-    gets lost, and times out.
-    """
-    lab = cluster.hosts.lab
-    (lab.off if fault == "off" else lab.cut)(name)
-    try:
-        others = [other for other in NAMES if other != name]
-        cluster.hosts.eventually(
-            lambda: set(cluster.hosts.each(LED, others).values()) == {"yes"}
-        )
-        with cluster.changed("ssh", connect_timeout=1):
-            yield
-    finally:
-        (lab.on if fault == "off" else lab.heal)(name)
-    cluster.hosts.eventually(lambda: cluster.inv("health").code == 0)
 
 
 @pytest.mark.chaos

@@ -2,70 +2,23 @@
 
 from __future__ import annotations
 
-import json
 import signal
 import subprocess
-from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests.hosts import NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
-from tests.lab.test_restart import left, watched
-from tests.lab.test_rolling import PROCESS, leader
+from tests.lab.held_commands import AT_RESTART
+from tests.lab.releases import BREAK, MEND, RUNS, archives, goes, on, written
+from tests.lab.restarts import PROCESS, leader, left
 from tests.lab.writer import Writer
 
-RUNS = "readlink /proc/$(systemctl show etcd -P MainPID)/exe"
-
-
-BREAK = (
-    "mv {0} {0}.good && printf '#!/bin/sh\\necho broken by hand >&2\\nexit 1\\n' >{0}"
-    " && chmod 755 {0}"
-)
-MEND = "mv {0}.good {0}; rm -f /usr/local/sbin/timeout"
 # etcd 3.5 leaves the second one out of its help.
 OLD_SETTINGS = {
     "experimental-compaction-batch-limit": 500,
     "experimental-snapshot-catchup-entries": 4000,
 }
-AT_RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
-
-
-def archives(hosts: Hosts, *versions: str) -> dict[str, str]:
-    """The release section for all of these."""
-    folders = {hosts.archive(version).parent for version in versions}
-    (folder,) = folders
-    return {"archive": f"{folder}/etcd-v{{version}}-linux-{{arch}}.tar.gz"}
-
-
-def on(hosts: Hosts) -> set[str]:
-    """The releases that run."""
-    return {Path(path).parent.name for path in hosts.each(RUNS).values()}
-
-
-def written(project: Project) -> Any:
-    """config.yaml as it stands now."""
-    return json.loads((project.folder / "config.yaml").read_text())
-
-
-def goes(project: Project, hosts: Hosts, task: str, to: str) -> None:
-    """One change of release under two kinds of writes: none fails for who tries again,
-    and none is lost."""
-    with Writer(project) as writer:
-        done = project.start(task, f"--to={to}", "--json").end(600)
-    watched(done)
-    print(
-        f"{task} to {to}: {done.seconds:.0f} s, {len(writer.acknowledged)} writes of a"
-        f" client\n{done.stderr}"
-    )
-    assert writer.lost() == {}
-    assert on(hosts) == {to}
-    assert written(project)["cluster"]["version"] == to
-    project.config["cluster"] = written(project)["cluster"]
-    project.healthy()
-    done = project.inv("deploy").ok()
-    assert "nothing to do" in done.stdout, done
 
 
 @pytest.mark.chaos

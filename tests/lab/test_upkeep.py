@@ -16,11 +16,11 @@ from etcdops.pki.keystore import Keystore
 from tests.chaos import leftovers
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
+from tests.lab.alarms import fill
+from tests.lab.certificates import old_authorities
 from tests.lab.conftest import NewProject
-from tests.lab.test_doctor import old_authorities
-from tests.lab.test_rolling import PROCESS
-from tests.lab.test_schedule import DIR, START
-from tests.lab.test_space import fill
+from tests.lab.restarts import PROCESS
+from tests.lab.scheduled_backups import DIR, START
 from tests.lab.writer import Writer
 from tests.unit.keystore import make_leaves
 

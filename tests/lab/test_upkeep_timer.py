@@ -5,99 +5,28 @@ from __future__ import annotations
 
 import json
 import shlex
-import subprocess
-import sys
-from collections.abc import Iterator, Sequence
-from copy import deepcopy
-from pathlib import Path
+from collections.abc import Iterator
 
 import pytest
 
-from etcdops.paths import ROOT
-from tests.hosts import VERSION, Hosts, Project
+from tests.hosts import Hosts
 from tests.lab.conftest import NewProject
+from tests.lab.operators_host import (
+    HOME,
+    INV,
+    OPERATOR,
+    install_on_operators_host,
+)
 
 pytestmark = pytest.mark.chaos
 
-OPERATOR = "etcd04"
-HOME = "/home/ops/100% of $HOME"  # where the project is there
-INV = f"'{HOME}/etcdops/inv' -f '{HOME}/operator.yaml'"
-PYTHON = f"python3.{sys.version_info.minor}"
-PACKAGES = f".venv/lib/{PYTHON}/site-packages"
 TIMER = "etcdops-upkeep-test-*.timer"
-LIBRARIES = (
-    r"find $0 $1 -name '*.so' -exec ldd {} + | sed -n 's/.* => \(\/[^ ]*\) .*/\1/p' |"
-    r" sort -u"
-)
 TRACES = (
     "find /etc /home/ops /run -xdev -name 'etcdops-upkeep-test*'; find /var -name"
     " 'stamp-etcdops*'"
 )
 # The hosts have no PAM module that would do this at a login.
 USER_MANAGER = "[Service]\nEnvironment=XDG_RUNTIME_DIR=/run/user/%i"
-
-
-def output(*argv: str | Path) -> list[str]:
-    return subprocess.run(
-        argv, capture_output=True, text=True, check=True, timeout=60
-    ).stdout.splitlines()
-
-
-def send(hosts: Hosts, folder: Path, names: Sequence[str | Path], to: str) -> None:
-    """Copy files of this machine to the operator's host."""
-    with subprocess.Popen(
-        ["tar", "-C", folder, "-ch", "--", *names], stdout=subprocess.PIPE
-    ) as tar:
-        argv = [
-            "nsenter",
-            "--target",
-            str(hosts.pid(OPERATOR)),
-            "--all",
-            "tar",
-            "-C",
-            to,
-            "-x",
-        ]
-        subprocess.run(argv, stdin=tar.stdout, check=True, timeout=120)
-
-
-def install_on_operators_host(new: Project) -> None:
-    hosts = new.hosts
-    archive = hosts.archive(VERSION)
-    config = deepcopy(new.config)
-    config["ssh"] |= {"key": "id_ed25519", "known_hosts": "known_hosts"}
-    config["release"]["archive"] = archive.name
-    (new.folder / "operator.yaml").write_text(json.dumps(config))
-    there = set(hosts.sh(OPERATOR, "find /lib/ /usr/lib -name '*.so*'").splitlines())
-    libraries = (
-        set(output("sh", "-c", LIBRARIES, f"/usr/lib/{PYTHON}", ROOT / PACKAGES))
-        - there
-    )
-    send(
-        hosts,
-        Path("/"),
-        [f"usr/bin/{PYTHON}", f"usr/lib/{PYTHON}", *libraries],
-        "/",
-    )
-    hosts.sh(OPERATOR, f"ldconfig; mkdir -p '{HOME}/etcdops'")
-    tracked = output(
-        "git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard"
-    )
-    send(
-        hosts,
-        ROOT,
-        [*tracked, PACKAGES, ".venv/requirements.lock", ".venv/bin/inv"],
-        f"{HOME}/etcdops",
-    )
-    hosts.sh(
-        OPERATOR,
-        f"cd '{HOME}/etcdops/.venv' && ln -s /usr/bin/{PYTHON} bin/python && :"
-        " >pyvenv.cfg",
-    )
-    send(hosts, hosts.folder / "lab", ["id_ed25519", "known_hosts"], HOME)
-    send(hosts, new.folder, ["pki", "operator.yaml"], HOME)
-    send(hosts, archive.parent, [archive.name], HOME)
-    hosts.sh(OPERATOR, f"chown -R ops '{HOME}'")
 
 
 @pytest.fixture

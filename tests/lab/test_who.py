@@ -6,8 +6,8 @@ import pytest
 
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
+from tests.lab.application import FILES
 from tests.lab.conftest import NewProject
-from tests.lab.test_clients import FILES
 
 # Each line: who, through which member, and what. Both clients send the same requests. A
 # condition is not met, and a deletion meets nothing.

@@ -1,0 +1,21 @@
+"""An application that uses the files that client.add has written."""
+
+from __future__ import annotations
+
+from tests.hosts import Hosts, Project
+
+FILES = ("ca.pem", "client.pem", "client-key.pem")
+DENIED = "permission denied"
+
+
+def shop(project: Project, hosts: Hosts, command: str) -> str:
+    """What etcdctl says to the application on its host, with the environment that was
+    written for it."""
+    folder = project.folder / "pki/clients/shop"
+    for name in (*FILES, "etcd.env"):
+        hosts.put("etcd02", f"/etc/shop/{name}", (folder / name).read_text(), 0o600)
+    return hosts.sh(
+        "etcd02",
+        f"set -a; . /etc/shop/etcd.env; /usr/local/bin/etcdctl {command} 2>&1 | tail"
+        " -n 1",
+    )

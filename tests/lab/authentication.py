@@ -1,0 +1,62 @@
+"""The password of etcd's root, and the tasks that must work with it."""
+
+from __future__ import annotations
+
+from tests.hosts import Hosts, Project
+from tests.lab.members import address, reread
+
+WORD = "ETCDOPS_ETCD_PASSWORD"
+SECRET = 'r00t:\\"$x`'
+
+
+def every_task(project: Project) -> None:
+    """The reading tasks and those that change something, one after the other."""
+    assert project.inv("status", "--json").ok().json()["healthy"]
+    for task in ("health", "members", "alarms", "check-data", "space", "keys"):
+        said = project.inv(task).ok().stderr.splitlines()
+        # some that can change something name the cluster first
+        others = [line for line in said if not line.startswith("==> Cluster test, ")]
+        assert others in ([], ["    all members have the same data"]), task
+    states = {
+        row["check"]: row["state"]
+        for row in project.inv("doctor", "--json").json()["checks"]
+    }
+    assert {
+        states[check]
+        for check in ("service", "membership", "leader", "alarms", "database")
+    } == {"ok"}
+    project.inv("put", "/auth/key", "value").ok()
+    assert project.inv("get", "/auth/key").ok().stdout == "value"
+    assert project.inv("keys", "--prefix=/auth/").ok().lines == ["/auth/key"]
+    assert project.inv("del", "/auth/key").ok().lines == ["1 deleted"]
+    assert (
+        project.inv("etcdctl", "--", "user", "get", "root").ok().lines[0]
+        == "User: root"
+    )
+    project.inv("backup").ok()
+    project.inv("doctor").ok()
+    assert (
+        project.inv("snapshot.verify", "latest", "--drill", "--json")
+        .ok()
+        .json()["drill"]["hash_as_in_cluster"]
+    )
+    project.inv("move-leader").ok()
+    project.inv("compact", "--keep=1").ok()
+    project.inv("defrag", "--force").ok()
+    project.inv("restart").ok()
+    assert project.inv("deploy", "--dry-run").ok().lines == ["nothing to do"]
+
+
+def joins_and_leaves(project: Project, hosts: Hosts) -> None:
+    """A fourth member for a while."""
+    with hosts.more(4):
+        done = project.inv(
+            "add-member", "etcd04", f"--address={address('etcd04')}"
+        ).ok()
+        assert "in sync after" in done.stderr
+        assert len(project.inv("health", "--json").ok().json()) == 4
+        assert hosts.sh("etcd04", "grep -c token /etc/etcd/identity.json") == "1"
+        project.inv("remove-member", "etcd04", "--yes").ok()
+    reread(project)
+    project.inv("health").ok()
+    project.adopt()

@@ -1,0 +1,32 @@
+"""What a `deploy` has changed, and that another one changes nothing."""
+
+from __future__ import annotations
+
+from tests.hosts import NAMES, Done, Project
+
+
+def shown(done: Done) -> list[str]:
+    """``HOST  LINE`` for each change that a real run has shown, as --dry-run prints
+    them."""
+    by_host: dict[str, list[str]] = {"here": [], **{name: [] for name in NAMES}}
+    for line in done.stderr.splitlines():
+        text = line.removeprefix("    ")
+        if text == line:
+            continue
+        hosts = [word for word in text.split() if word in NAMES]
+        change = text.split("  ", 1)[-1].strip() if hosts else text
+        for name in hosts:
+            by_host[name].append(f"{name}  {change}")
+        if not hosts:
+            action, rest = text.split(maxsplit=1)
+            by_host["here"].append(f"here  {action} pki/{rest}")
+    return [line for lines in by_host.values() for line in lines]
+
+
+def settled(project: Project) -> None:
+    """Another deploy finds nothing to do, and touches nothing."""
+    before = project.hosts.listing()
+    again = project.inv("deploy").ok()
+    assert again.stdout.startswith("nothing to do in ")
+    assert shown(again) == []
+    assert project.hosts.listing() == before

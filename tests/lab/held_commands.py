@@ -1,0 +1,28 @@
+"""Commands that a test holds up on a host: when, who waits, and how they go on."""
+
+from __future__ import annotations
+
+from tests.hosts import Hosts, Project
+
+SENDS = (
+    "case $(readlink /proc/$$/fd/3) in *.etcdops-snapshot.*/db*) true ;; *) false ;;"
+    " esac"
+)
+AT_RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
+
+
+def reached(cluster: Project, names: list[str]) -> str:
+    """Who of ``names`` is held now."""
+    waiting: list[str] = []
+
+    def look() -> bool:
+        said = cluster.hosts.each("cat /run/etcdops-hold", names)
+        waiting[:] = [name for name, text in said.items() if "held" in text]
+        return bool(waiting)
+
+    cluster.hosts.eventually(look)
+    return waiting[0]
+
+
+def let_go(hosts: Hosts, program: str) -> None:
+    hosts.each(f"rm -f /run/etcdops-hold /usr/local/sbin/{program}")

@@ -1,0 +1,21 @@
+"""Times that a restore can go back to."""
+
+from __future__ import annotations
+
+from tests.hosts import NAMES, Hosts
+
+
+def record(hosts: Hosts) -> str:
+    """Record the revision on each host, as happens every minute.
+
+    Returns the time of it, once that has passed.
+    """
+    hosts.each("systemctl start etcdops-times.service")
+    last = max(hosts.each("tail -n 1 /var/lib/etcdops/times").values()).split()[0]
+    hosts.eventually(lambda: hosts.sh(NAMES[0], "date -u +%Y-%m-%dT%H:%M:%SZ") > last)
+    return last
+
+
+def back_to(said: str) -> int:
+    """The revision that a restore has chosen."""
+    return int(said.partition("back to revision ")[2].split()[0])

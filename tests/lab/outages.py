@@ -1,0 +1,73 @@
+"""A host that is away or has lost its disk, and what must hold meanwhile."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from tests.hosts import NAMES, Hosts, Project
+
+LEFTOVERS = (
+    "ls -d /opt/.etcdops.*; find /etc /opt /usr/local /var/lib -name '*.etcdops-new';"
+    " true"
+)
+# A linearizable read: it needs a leader that a quorum follows.
+LED = (
+    "cd /etc/etcd/ssl && ETCDCTL_API=3 /usr/local/bin/etcdctl"
+    " --endpoints=https://127.0.0.1:2379 --cacert=ca.pem --cert=server.pem"
+    " --key=server-key.pem --command-timeout=1s endpoint health >/dev/null 2>&1 && echo"
+    " yes || echo no"
+)
+
+
+def nothing_half_written(hosts: Hosts) -> None:
+    hosts.eventually(lambda: set(hosts.each(LEFTOVERS).values()) == {""})
+
+
+@contextlib.contextmanager
+def without(name: str, fault: str, cluster: Project) -> Iterator[None]:
+    """A host off, or cut off, for a while, once the others have a leader; the cluster
+    is healthy again afterwards.
+
+    Where it led, the others need a second or more to elect: what is proposed meanwhile
+    gets lost, and times out.
+    """
+    lab = cluster.hosts.lab
+    (lab.off if fault == "off" else lab.cut)(name)
+    try:
+        others = [other for other in NAMES if other != name]
+        cluster.hosts.eventually(
+            lambda: set(cluster.hosts.each(LED, others).values()) == {"yes"}
+        )
+        with cluster.changed("ssh", connect_timeout=1):
+            yield
+    finally:
+        (lab.on if fault == "off" else lab.heal)(name)
+    cluster.hosts.eventually(lambda: cluster.inv("health").code == 0)
+
+
+def lose_a_disk(project: Project) -> None:
+    project.hosts.sh(
+        "etcd02", "systemctl kill --signal=KILL etcd; rm -rf /var/lib/etcd/default.etcd"
+    )
+
+
+def away_from_the_others(cluster: Project, name: str, other: str) -> None:
+    """One member has no part in the cluster: it is told, nothing is begun that costs
+    another one, all else goes on."""
+    rows = cluster.inv("health", "--json").failed(5, f"error: {name}: ").json()
+    assert [row["member"] for row in rows if not row["healthy"]] == [name]
+    cluster.inv("put", "/away", name).ok()
+    assert cluster.inv("get", "/away").ok().stdout == name
+    # `restart` alone would restart a member that hangs
+    cluster.refuses(
+        3, f"refused: nothing was restarted: {name}: ", task=("restart", other)
+    )
+    words = (
+        f"{other}: must not be removed: only 1 of the 2 voters that would be left can"
+        " commit, and 2 must"
+    )
+    cluster.refuses(3, words, task=("remove-member", other, "--yes"))
+    cluster.refuses(3, f"the cluster is not healthy: {name}: ", task=("defrag",))
+    done = cluster.inv("backup", "--json").ok().json()
+    assert done["member"] != name

@@ -1,0 +1,58 @@
+"""What several test files share stands once, in a module named by its subject."""
+
+from __future__ import annotations
+
+import ast
+from collections import defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+
+TESTS = Path(__file__).parents[1]
+
+
+def statements() -> Iterator[tuple[str, ast.stmt]]:
+    """Every statement below tests/, with its file and line."""
+    for source in sorted(TESTS.rglob("*.py")):
+        for node in ast.walk(ast.parse(source.read_text())):
+            if isinstance(node, ast.stmt):
+                yield f"{source.relative_to(TESTS)}:{node.lineno}", node
+
+
+def imported(node: ast.stmt) -> list[str]:
+    """Such as ``["tests.lab.kept.fill"]``."""
+    if isinstance(node, ast.ImportFrom):
+        return [f"{node.module}.{alias.name}" for alias in node.names]
+    if isinstance(node, ast.Import):
+        return [alias.name for alias in node.names]
+    return []
+
+
+def fixture_body(node: ast.stmt) -> list[str]:
+    """Its statements without the docstring; none if ``node`` is no fixture."""
+    if not isinstance(node, ast.FunctionDef):
+        return []
+    if not any("fixture" in ast.unparse(mark) for mark in node.decorator_list):
+        return []
+    body = node.body[1:] if ast.get_docstring(node) else node.body
+    return [ast.unparse(statement) for statement in body]
+
+
+def test_nothing_is_imported_from_a_test_file() -> None:
+    places = [
+        f"{place}: {name}"
+        for place, node in statements()
+        for name in imported(node)
+        if name.startswith("tests.") and ".test_" in name
+    ]
+    assert not places, "move these to a module that is named by its subject"
+
+
+def test_no_fixture_is_a_copy_of_another() -> None:
+    """One of a single statement may be: it is no longer than an import."""
+    places = defaultdict(list)
+    for place, node in statements():
+        body = fixture_body(node)
+        if len(body) > 1:
+            places[tuple(body)].append(place)
+    copies = [equal for equal in places.values() if len(equal) > 1]
+    assert not copies, "keep one of each, in a conftest.py"
