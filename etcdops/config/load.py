@@ -137,9 +137,18 @@ def member_from_options(
     cluster: ClusterSection, name: str, address: str, ssh: str = ""
 ) -> Member:
     """A member of ``cluster`` from the options of a task. ``UsageError`` if it is not
-    valid."""
+    valid.
+
+    ``ssh`` may end with a port: ``127.0.0.1:2201``.
+    """
+    port = 0
+    if with_port := re.fullmatch(r"([^:]+):([0-9]+)", ssh):
+        ssh, port = with_port[1], int(with_port[2])
+        if not 1 <= port <= 65535:
+            raise UsageError(f"--ssh: a port is 1 to 65535, not {port}")
     try:
-        return Member(name=name, address=address, ssh=ssh).with_defaults(cluster)
+        member = Member(name=name, address=address, ssh=ssh, port=port)
+        return member.with_defaults(cluster)
     except ValidationError as error:
         mistakes = [f"--{item['loc'][0]}: {_explain(item)}" for item in error.errors()]
         raise UsageError("; ".join(mistakes)) from None

@@ -160,7 +160,8 @@ def _new_member(
         return member, edit_config.add_member(run.config, member)
     known = run.config.member(name)
     given = member_from_options(run.config.cluster, name, address or known.address, ssh)
-    if given.address != known.address or given.ssh not in ("", known.ssh):
+    is_same_sshd = given.ssh in ("", known.ssh) and given.port in (0, known.port)
+    if given.address != known.address or not is_same_sshd:
         raise UsageError(
             f"{name} is in {run.config.path} already, at {known.address}",
             hint=(

@@ -162,7 +162,8 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
         update={
             "name": given.name,
             "address": given.address,
-            "ssh": ssh or ("" if is_other_host else known.ssh),
+            "ssh": given.ssh or ("" if is_other_host else known.ssh),
+            "port": given.port or known.port,
         }
     )
     edit = None

@@ -26,7 +26,7 @@ def move_leader(run: Run, to: str = "") -> None:
             "The IP address of its host [that in config.yaml, if the member is there"
             " already]"
         ),
-        "ssh": "Host name or address for SSH, if the IP address does not work for that",
+        "ssh": "HOST or HOST:PORT for SSH, if the IP address does not work for that",
     },
 )
 def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
@@ -81,7 +81,7 @@ def remove_member(run: Run, name: str) -> None:
         "old": "The name of the lost member",
         "with": "The name of the new member [the same]",
         "address": "The IP address of the new host [the same]",
-        "ssh": "Host name or address for SSH, if the IP address does not work for that",
+        "ssh": "HOST or HOST:PORT for SSH, if the IP address does not work for that",
     },
 )
 def replace_member(

@@ -12,7 +12,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdops.config.load import ConfigError, load_config, parse_config
+from etcdops.config.load import (
+    ConfigError,
+    load_config,
+    member_from_options,
+    parse_config,
+)
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import certificate_name
 from etcdops.config.typing_mistakes import UNKNOWN
@@ -1233,3 +1238,22 @@ def test_two_names_are_no_name_and_address() -> None:
         known.require_address("etcd05")
     for word in ("", "192.0.2.14", "db4.example.net"):
         known.require_address(word)
+
+
+@pytest.mark.parametrize(
+    ("option", "ssh", "port"),
+    [
+        ("jump", "jump", 0),
+        ("127.0.0.1:2201", "127.0.0.1", 2201),
+        ("fd00::22", "fd00::22", 0),
+    ],
+)
+def test_the_option_ssh_may_have_a_port(option: str, ssh: str, port: int) -> None:
+    member = member_from_options(config().cluster, "etcd04", "10.0.0.4", option)
+    assert (member.ssh, member.port) == (ssh, port)
+
+
+@pytest.mark.parametrize("port", [0, 65536])
+def test_the_option_ssh_takes_no_impossible_port(port: int) -> None:
+    with pytest.raises(UsageError, match=f"--ssh: .* not {port}"):
+        member_from_options(config().cluster, "etcd04", "10.0.0.4", f"jump:{port}")
