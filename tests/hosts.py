@@ -30,6 +30,7 @@ from etcdops.lab import debian, image, network
 from etcdops.lab.cgroup import ControlGroup
 from etcdops.lab.lab import Lab
 from etcdops.lab.machine import Machine
+from etcdops.lab.nspawn import Nspawn
 from etcdops.paths import ROOT
 from etcdops.runs import history
 from tests.launcher import CLOCK, REFUSALS
@@ -118,7 +119,7 @@ class Hosts:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.lab = Lab(folder / "lab", lambda text: None, PLACE)
+        self.lab = Lab(folder / "lab", lambda text: None, Nspawn(PLACE))
         self.home = folder / "home"
         self.home.mkdir()
         # one that tests share; None once the hosts have been bare

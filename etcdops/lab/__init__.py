@@ -1,2 +1,2 @@
-"""The lab: real Debian hosts on this machine, each a systemd-nspawn container on one
-bridge."""
+"""The lab: real Debian hosts on this machine, in containers of systemd-nspawn, Podman
+or Docker."""

@@ -27,13 +27,13 @@ from etcdops.etcd.releases import (
 from etcdops.hosts.release_archives import ReleaseArchives, open_url
 from etcdops.lab import apt
 from etcdops.lab.cache import CACHE, make_once
+from etcdops.lab.engine import Say
 from etcdops.lab.process import run
 
 RELEASES = CACHE / "releases"
 ANSWER_SECONDS = 3.0
 MAKE_SECONDS = 900.0
 
-Say = Callable[[str], None]
 # makes the programs of a version in a folder, and returns where they are
 Build = Callable[[str, Path], Path]
 
@@ -84,7 +84,7 @@ def obtain(version: str, say: Say, build: Build | None = None) -> Path:
 
 def _cached() -> list[str]:
     """The versions that are here, the oldest first."""
-    paths = RELEASES.glob(f"{top_folder('*', _arch())}.tar.gz")
+    paths = RELEASES.glob(f"{top_folder('*', own_architecture())}.tar.gz")
     versions = [path.name.split("-")[1].removeprefix("v") for path in paths]
     return sorted(versions, key=parse_version)
 
@@ -115,14 +115,15 @@ def _packages() -> dict[str, str]:
 @functools.cache
 def _official_answers() -> bool:
     """Whether the official server answers, so that nobody has to wait for long."""
-    url = ReleaseSection().url.format(version=NEWEST["3.7"], arch=_arch())
+    url = ReleaseSection().url.format(version=NEWEST["3.7"], arch=own_architecture())
     with contextlib.suppress(OpsError):
         open_url(url, ANSWER_SECONDS).close()
         return True
     return False
 
 
-def _arch() -> str:
+def own_architecture() -> str:
+    """etcd's name for this machine's processor, which the hosts have, too."""
     arch = architecture(platform.machine())
     if arch is None:
         raise UsageError(f"etcd is not released for {platform.machine()}")
@@ -130,7 +131,7 @@ def _arch() -> str:
 
 
 def _archive(version: str) -> Path:
-    return RELEASES / f"{top_folder(version, _arch())}.tar.gz"
+    return RELEASES / f"{top_folder(version, own_architecture())}.tar.gz"
 
 
 def _make(version: str, folder: Path, say: Say, build: Build | None) -> Path:
@@ -138,7 +139,7 @@ def _make(version: str, folder: Path, say: Say, build: Build | None) -> Path:
     if _official_answers():
         say(f"etcd {version}: downloading the official release")
         official = ReleaseArchives(ReleaseSection(), Path, RELEASES / "downloads")
-        return official.obtain(version, _arch()).path
+        return official.obtain(version, own_architecture()).path
     if package := _packages().get(version):
         say(f"etcd {version}: repacking Debian's packages")
         built = _unpack(package, folder)
@@ -151,7 +152,7 @@ def _make(version: str, folder: Path, say: Say, build: Build | None) -> Path:
     else:
         hint = f"it can get: {', '.join(_available()) or 'none'}"
         raise UsageError(f"this machine cannot get etcd {version}", hint=hint)
-    return pack(version, _arch(), built, folder)
+    return pack(version, own_architecture(), built, folder)
 
 
 def _unpack(package: str, folder: Path) -> Path:

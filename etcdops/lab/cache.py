@@ -3,6 +3,7 @@ lists of packages."""
 
 from __future__ import annotations
 
+import os
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -11,12 +12,21 @@ from pathlib import Path
 from etcdops.atomic_file import file_lock
 from etcdops.lab import overlay
 
-CACHE = Path("/var/cache/etcdops-lab")
+
+def _cache() -> Path:
+    if os.geteuid() == 0:
+        return Path("/var/cache/etcdops-lab")
+    return Path(
+        os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "etcdops-lab"
+    )
+
+
+CACHE = _cache()
 
 
 @contextmanager
 def locked_folder(folder: Path, seconds: float, holder: str) -> Iterator[None]:
-    """Make ``folder`` for root alone, and lock it as ``file_lock`` does."""
+    """Make ``folder`` for its owner alone, and lock it as ``file_lock`` does."""
     folder.mkdir(parents=True, exist_ok=True)
     # or users of this machine could run set-uid programs of an image or a host
     folder.chmod(0o700)

@@ -56,9 +56,9 @@ def default_release() -> str:
         return system["VERSION_CODENAME"]
     name = system.get("PRETTY_NAME", platform.system())
     raise Refused(
-        "the container lab needs Ubuntu or a Debian release on this machine, and this"
+        "systemd-nspawn needs Ubuntu or a Debian release on this machine, and this"
         f" is {name}",
-        hint="use the virtual machines of the Vagrantfile instead",
+        hint="use Podman or Docker: inv lab.up --engine=podman",
         kind="unsupported-system",
     )
 

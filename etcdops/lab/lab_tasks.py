@@ -17,41 +17,65 @@ from etcdops.deploy import deploy
 from etcdops.errors import Refused
 from etcdops.keys import key_tasks
 from etcdops.lab import archives
-from etcdops.lab.lab import HOSTS, Lab, config_text
-from etcdops.lab.machine import Machine
+from etcdops.lab.choose_engine import choose_engine
+from etcdops.lab.engine import LabHost
+from etcdops.lab.lab import Lab, config_text
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status import status as health
 
 CONFIG = paths.LAB / "config.yaml"
-COLUMNS = ("name", "address", "power", "release", "kind")  # of ``Machine``
+COLUMNS = ("name", "address", "power", "release", "kind")  # of ``LabHost``
 
 
-def open_lab(run: Run) -> Lab:
-    """The lab of this project, which reports its progress through ``run``."""
-    return Lab(paths.LAB, run.ui.line, HOSTS)
+def open_lab(run: Run, engine: str = "") -> Lab:
+    """The lab of this project, which reports its progress through ``run``.
+
+    ``engine`` is the name of one, or '' for the one that fits this machine.
+    """
+    if paths.LAB.exists() and not os.access(paths.LAB, os.W_OK):
+        raise Refused(
+            f"{paths.LAB} belongs to another user, such as root, who has made this lab",
+            kind="lab-of-other-user",
+            hint=(
+                "run the same command with sudo; or delete that lab: sudo inv lab.down;"
+                f" sudo rm -r {shlex.quote(str(paths.LAB))}"
+            ),
+        )
+    return Lab(paths.LAB, run.ui.line, choose_engine(engine))
 
 
-def up(run: Run, hosts: int, releases: str, *, plain: bool = False) -> None:
-    """Start the hosts, and write a config.yaml for them.
+def up(
+    run: Run, count: int, releases: str, *, plain: bool = False, engine: str = ""
+) -> None:
+    """Start so many hosts, and write a config.yaml for them.
 
     ``releases``: code names of Debian, separated by commas.
     """
-    machines = _up(run, hosts, re.findall(r"[^\s,]+", releases), plain=plain)
-    login = open_lab(run).login
-    run.ui.result(f"to log in to {machines[0].name}: {_sudo()}{login}")
+    lab = open_lab(run, engine)
+    hosts = _up(run, lab, count, re.findall(r"[^\s,]+", releases), plain=plain)
+    run.ui.result(f"to log in to {hosts[0].name}: {_sudo()}{lab.login}")
     run.ui.result(f"to use these hosts: {_command('deploy')}")
     listed = load_config(CONFIG).names
-    for machine in machines:
-        if machine.name not in listed:
-            add = f"inv add-member {machine.name} --address={machine.address}"
-            run.ui.result(f"{machine.name} is not in this file; {add}")
+    for host in hosts:
+        if host.name not in listed:
+            add = _command(f"add-member {host.name} {_member_options(host)}")
+            run.ui.result(f"{host.name} is not in this file; {add}")
+
+
+def _member_options(host: LabHost) -> str:
+    """The options with which add-member reaches this host."""
+    options = f"--address={host.address}"
+    if host.is_forwarded:
+        address, port = host.sshd
+        options += f" --ssh={address}:{port}"
+    return options
 
 
 def _sudo() -> str:
-    """What a command needs before it: the files in lab/ belong to root. sudo passes no
-    ETCDOPS_CONFIG on."""
-    return "sudo " if "SUDO_USER" in os.environ else ""
+    """What a command needs before it if the files in lab/ belong to root. sudo passes
+    no ETCDOPS_CONFIG on."""
+    return "sudo " if "SUDO_USER" in os.environ and os.geteuid() == 0 else ""
 
 
 def _command(task: str) -> str:
@@ -60,28 +84,27 @@ def _command(task: str) -> str:
 
 
 def _up(
-    run: Run, hosts: int, releases: Sequence[str] = (), *, plain: bool = False
-) -> list[Machine]:
-    run.ui.step("Start the lab")
-    lab = open_lab(run)
+    run: Run, lab: Lab, count: int, releases: Sequence[str] = (), *, plain: bool = False
+) -> Sequence[LabHost]:
+    run.ui.step(f"Start the lab with {lab.engine.name}")
     fresh = not lab.status()
-    machines = lab.up(hosts, releases, plain=plain)
+    hosts = lab.up(count, releases, plain=plain)
     if fresh or not CONFIG.exists():
-        _write_config(run, machines[:hosts])
+        _write_config(run, hosts[:count])
     # status would end with the errors of an earlier lab, and the demonstration with it
     if fresh:
         LastRun.path(load_config(CONFIG)).unlink(missing_ok=True)
-    for machine in machines:
-        run.ui.result("  ".join(_row(machine).values()))
-    return machines
+    for host in hosts:
+        run.ui.result("  ".join(_row(host).values()))
+    return hosts
 
 
-def _row(machine: Machine) -> dict[str, str]:
-    return {column: getattr(machine, column) for column in COLUMNS}
+def _row(host: LabHost) -> dict[str, str]:
+    return {column: getattr(host, column) for column in COLUMNS}
 
 
 def status(run: Run) -> None:
-    rows = [_row(machine) for machine in open_lab(run).status()]
+    rows = [_row(host) for host in open_lab(run).status()]
 
     def show() -> None:
         if rows:
@@ -119,10 +142,11 @@ def heal(run: Run, name: str) -> None:
     run.ui.result(f"{name} is connected to the network again")
 
 
-def demo(run: Run) -> None:
+def demo(run: Run, engine: str = "") -> None:
     """Start hosts, deploy a cluster, write and read a key, and make and verify a
     backup: each with the task that users have for it."""
-    if owner := open_lab(run).other_owner:
+    lab = open_lab(run, engine)
+    if owner := lab.other_owner:
         raise Refused(
             f"the lab on this machine, and the cluster on it, belong to {owner}",
             hint=(
@@ -131,7 +155,7 @@ def demo(run: Run) -> None:
             ),
             kind="lab-of-other-checkout",
         )
-    _up(run, 3)
+    _up(run, lab, 3)
     with closing(Run(CONFIG, run.ui, command=run.command)) as cluster:
         deploy.deploy(cluster)
         health.status(cluster)
@@ -145,9 +169,9 @@ def demo(run: Run) -> None:
     )
 
 
-def _write_config(run: Run, machines: Sequence[Machine]) -> None:
+def _write_config(run: Run, hosts: Sequence[LabHost]) -> None:
     run.ui.step("Get the newest etcd that need not be built")
     version, archive = archives.newest(run.ui.line)
     run.ui.line(f"etcd {version}")
-    text = config_text(machines, version, archive)
+    text = config_text(hosts, version, archive)
     atomic_file.write([NewFile(CONFIG, text.encode(), 0o644)])

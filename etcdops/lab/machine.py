@@ -1,5 +1,5 @@
-"""One host of the lab: a Debian that boots with systemd, in a container with its own
-network and disk.
+"""One host of systemd-nspawn: a Debian that boots with systemd, in a container with
+its own network and disk.
 
 A host is a folder. ``upper`` has every file that differs from the base image, so the
 host keeps its state while it is off. ``root`` is both together, and ``console.log`` the
@@ -9,12 +9,10 @@ output of its console.
 from __future__ import annotations
 
 import contextlib
-import socket
 import subprocess
 import uuid
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal
 
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import (
@@ -27,10 +25,9 @@ from cryptography.hazmat.primitives.serialization import (
 from etcdops.errors import OpsError
 from etcdops.lab import host_kind, image, network, overlay
 from etcdops.lab.cgroup import ControlGroup
+from etcdops.lab.engine import LabHost, Power
 from etcdops.lab.process import ENVIRONMENT
-from etcdops.ssh.completed import last_words
 
-BOOT_SECONDS = 60
 HOST_KEY = "etc/ssh/ssh_host_ed25519_key"
 
 # Exit code 133 of nspawn: the host asked for a reboot. This machine may have no
@@ -48,49 +45,48 @@ echo 0 > "$group/cgroup.procs" || exit
 
 
 @dataclass(frozen=True)
-class Machine:
-    """The host with this number, from 1, in the folder ``hosts``."""
+class Machine(LabHost):
+    """The host with this number in the folder ``hosts``."""
 
-    number: int
     hosts: Path
-
-    @property
-    def name(self) -> str:
-        """Its name, such as ``etcd01``."""
-        return f"etcd{self.number:02d}"
 
     @property
     def folder(self) -> Path:
         return self.hosts / self.name
 
     @property
-    def host_key(self) -> str:
-        """Its public SSH host key, such as ``ssh-ed25519 AAAA...``."""
-        public = (self.folder / f"upper/{HOST_KEY}.pub").read_text()
-        return " ".join(public.split()[:2])
+    def known_host(self) -> str:
+        key = (self.folder / f"upper/{HOST_KEY}.pub").read_text()
+        addresses = f"{self.address},{network.address6(self.number)}"
+        return " ".join([addresses, *key.split()[:2]])
 
     @property
     def address(self) -> str:
         return network.address(self.number)
 
     @property
-    def power(self) -> Literal["on", "off", "cut"]:
-        """``cut``: it runs without a network."""
+    def sshd(self) -> tuple[str, int]:
+        return self.address, 22
+
+    @property
+    def power(self) -> Power:
         if not self._group.populated():
             return "off"
         return "on" if network.cables().get(self.name, True) else "cut"
 
     @property
     def release(self) -> str:
-        """Its release of Debian, such as ``bookworm``."""
         return self._base.name.partition("-")[0]
 
     @property
     def kind(self) -> str:
-        """One of ``host_kind.KINDS``."""
         file = self.folder / "kind"
         # a host of an earlier release
         return file.read_text() if file.exists() else "plain"
+
+    @property
+    def console_hint(self) -> str:
+        return f"see {self.folder}/console.log"
 
     def create(self, base: Path, kind: str) -> None:
         """Make the host from the image ``base``, with its own names, addresses and
@@ -140,7 +136,6 @@ class Machine:
         }
 
     def admit(self, public_key: str) -> None:
-        """Let the owner of this key log in to every account of the host."""
         self._mount()
         for home in image.ACCOUNTS.values():
             keys = self.folder / "root" / home / ".ssh/authorized_keys"
@@ -149,7 +144,8 @@ class Machine:
                     file.write(f"{public_key}\n")
 
     def start(self) -> None:
-        """Power the host on, if it is off. ``ready`` says when it has booted."""
+        if self.power == "cut":
+            self.set_cable(plugged=True)
         if self._group.populated():
             return
         self._mount()
@@ -164,32 +160,23 @@ class Machine:
         )
 
     def ready(self) -> bool:
-        """Whether sshd answers. ``OpsError`` if the container has ended."""
         if not self._group.populated():
-            log = self.folder / "console.log"
-            last = last_words(log.read_text(errors="replace"), 1)
-            raise OpsError(
-                f"did not start: {last or 'its console is empty'}",
-                host=self.name,
-                hint=f"see {log}",
-            )
+            console = self.folder / "console.log"
+            raise self._did_not_start(console.read_text(errors="replace"))
         with contextlib.suppress(OSError):
             routes = Path(f"/proc/{self._group.init()}/net/route").read_text()
             # to connect before the host has its address would take a second (ARP)
-            if "host0" in routes:
-                address = (self.address, 22)
-                with socket.create_connection(address, timeout=0.2) as link:
-                    link.settimeout(1)
-                    return link.recv(4) == b"SSH-"
+            return "host0" in routes and self._sshd_answers()
         return False
 
     def power_off(self) -> None:
-        """Cut the power, if the host is on: all of its processes end at once."""
         self._group.kill()
         self._group.remove()
 
+    def set_cable(self, *, plugged: bool) -> None:
+        network.set_cable(self.name, plugged=plugged)
+
     def remove(self) -> None:
-        """Power the host off, and delete it with all its data."""
         self.power_off()
         overlay.remove(self.folder)
 

@@ -1,5 +1,5 @@
-"""The lab's network: a bridge on this machine that connects the hosts, without access
-to other networks.
+"""The network of systemd-nspawn: a bridge on this machine that connects the hosts,
+without access to other networks.
 
 198.18.0.0/15 is reserved for benchmarks (RFC 2544), so no real network uses it. The
 IPv6 prefix is a unique local one (RFC 4193).
@@ -116,12 +116,6 @@ def set_cable(name: str, *, plugged: bool) -> None:
 
     It goes on running.
     """
-    if name not in cables():
-        raise OpsError(
-            "is off, so it has no network to cut or connect",
-            host=name,
-            hint=f"inv lab.on {name}",
-        )
     _ip(f"link set vb-{name} {'up' if plugged else 'down'}")
 
 

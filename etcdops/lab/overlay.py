@@ -16,7 +16,9 @@ SECONDS = 5  # to wait for a program that still uses a mount
 
 def mounts_below(folder: Path) -> list[Path]:
     """All mount points in ``folder``, and itself if it is one, the innermost first."""
-    mounts = Path("/proc/self/mountinfo").read_text().splitlines()
+    table = Path("/proc/self/mountinfo")
+    # macOS has no such table, and the lab mounts nothing there
+    mounts = table.read_text().splitlines() if table.exists() else []
     points = [Path(mount.split()[4]) for mount in reversed(mounts)]
     return [point for point in points if point.is_relative_to(folder.resolve())]
 

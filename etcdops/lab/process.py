@@ -21,6 +21,8 @@ ENVIRONMENT = {
     "PATH": f"{os.environ.get('PATH', os.defpath)}:/usr/local/sbin:/usr/sbin:/sbin",
 }
 GRACE = 10  # seconds in which apt-get can complete its work on dpkg's database
+# apt and Docker begin the line with the cause like this, and print others after it
+_CAUSES = ("E: ", "Error response from daemon")
 
 
 def run(
@@ -59,8 +61,7 @@ def run(
     if process.returncode:
         code = f"exit code {process.returncode}"
         said = (err.strip() or out.strip() or code).splitlines()
-        # E: is apt
-        why = next((line for line in said if line.startswith("E: ")), said[-1])
+        why = next((line for line in said if line.startswith(_CAUSES)), said[-1])
         raise OpsError(
             f"{_short(words)}: {why}",
             hint=f"its whole output is in {log}" if log else "",

@@ -1,5 +1,5 @@
-"""The container lab, for real: hosts boot, lose power and network, reboot, and leave
-nothing behind.
+"""The lab on systemd-nspawn, for real: hosts boot, lose power and network, reboot, and
+leave nothing behind.
 
 This lab has a network namespace, a mount namespace and a folder of hosts of its own, so
 that it does not meet a lab that is up on this machine. It needs root.
@@ -23,6 +23,7 @@ from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.lab import image, network
 from etcdops.lab.cgroup import ControlGroup
 from etcdops.lab.lab import Lab, config_text
+from etcdops.lab.nspawn import Nspawn
 from tests.hosts import prepare
 from tests.namespaces import Namespaces
 
@@ -95,7 +96,7 @@ def place(namespaces: None) -> Iterator[Path]:
     file system."""
     folder = Path(f"/var/lib/etcdops-lab-test-{os.getpid()}")
     yield folder
-    Lab(folder / "unused", print, folder).down()
+    Lab(folder / "unused", print, Nspawn(folder)).down()
     (folder / "lock").unlink()
     folder.rmdir()
 
@@ -103,7 +104,7 @@ def place(namespaces: None) -> Iterator[Path]:
 @pytest.fixture(scope="module")
 def shared(place: Path, tmp_path_factory: pytest.TempPathFactory) -> Site:
     folder = tmp_path_factory.mktemp("project") / "lab"
-    return Site(Lab(folder, print, place), folder, place)
+    return Site(Lab(folder, print, Nspawn(place)), folder, place)
 
 
 @pytest.fixture
@@ -338,7 +339,9 @@ def test_config_fits_the_hosts(site: Site, tmp_path: Path) -> None:
 
 
 def test_second_project_gets_in_as_well(site: Site, tmp_path: Path) -> None:
-    other = Site(Lab(tmp_path / "lab", print, site.hosts), tmp_path / "lab", site.hosts)
+    other = Site(
+        Lab(tmp_path / "lab", print, Nspawn(site.hosts)), tmp_path / "lab", site.hosts
+    )
     before = site.pids()
     other.lab.up(2)
     assert site.pids() == before
@@ -403,17 +406,6 @@ def test_another_interface_in_the_labs_network_is_refused(site: Site) -> None:
         subprocess.run(["ip", "link", "delete", "lan0"], check=True)
 
 
-@pytest.mark.parametrize(
-    "act", [Lab.up, Lab.down, Lab.status, lambda lab: lab.off(ONE)]
-)
-def test_without_root_it_refuses(
-    site: Site, monkeypatch: pytest.MonkeyPatch, act: Callable[[Lab], object]
-) -> None:
-    monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    with pytest.raises(Refused, match="needs root"):
-        act(site.lab)
-
-
 def test_down_leaves_nothing_but_the_route_that_stops_packets(site: Site) -> None:
     site.lab.off(TWO)  # one on, one off
     known_hosts = (site.folder / "known_hosts").read_text()
@@ -436,7 +428,7 @@ def test_two_at_once_wait_for_each_other(site: Site) -> None:
     site.lab.down()
 
     def up(hosts: int) -> dict[str, int]:
-        machines = Lab(site.folder, print, site.hosts).up(hosts)
+        machines = Lab(site.folder, print, Nspawn(site.hosts)).up(hosts)
         return {machine.name: site.pid(machine.name) for machine in machines}
 
     with ThreadPoolExecutor() as pool:
@@ -452,7 +444,7 @@ def test_two_labs_on_one_bridge_leave_each_other_alone(
     site: Site, tmp_path: Path
 ) -> None:
     other = Site(
-        Lab(tmp_path / "lab", print, site.hosts / "other"),
+        Lab(tmp_path / "lab", print, Nspawn(site.hosts / "other")),
         tmp_path / "lab",
         site.hosts / "other",
     )

@@ -13,6 +13,7 @@ from etcdops.errors import OpsError, Refused
 from etcdops.lab import debian, network, overlay, process
 from etcdops.lab.cgroup import hierarchies
 from etcdops.lab.lab import Lab
+from etcdops.lab.nspawn import Nspawn
 from etcdops.lab.process import run
 
 
@@ -181,8 +182,8 @@ def test_a_lab_without_hosts_belongs_to_nobody(tmp_path: Path) -> None:
     """A run that was killed, or a folder that was deleted, may leave the name of its
     owner."""
     (tmp_path / "project").write_text("/somewhere/else/lab\n")
-    assert Lab(tmp_path / "lab", print, tmp_path).other_owner is None
+    assert Lab(tmp_path / "lab", print, Nspawn(tmp_path)).other_owner is None
     (tmp_path / "etcd01").mkdir()
-    assert Lab(tmp_path / "lab", print, tmp_path).other_owner == Path(
+    assert Lab(tmp_path / "lab", print, Nspawn(tmp_path)).other_owner == Path(
         "/somewhere/else/lab"
     )

@@ -16,14 +16,14 @@ CHECKS = {
     "ruff-check": ["ruff", "check", "--quiet", "--output-format=concise", "."],
     "ruff-format": ["ruff", "format", "--check", "."],
     "mypy": ["mypy"],
-    "mypy-macos": [  # which functions of Python are missing there; the lab needs Linux
+    "mypy-macos": [  # which functions of Python are missing there
         *(
             "mypy",
             "--platform=darwin",
             "--cache-dir=.mypy_cache/darwin",
             "--no-warn-unused-ignores",
         ),
-        *("--follow-imports=silent", "--exclude=^etcdops/lab/", "etcdops"),
+        *("--follow-imports=silent", "etcdops"),
     ],
     "import-linter": ["lint-imports", "--no-cache"],
     # nothing resolves it when it is installed

@@ -87,7 +87,7 @@ def test_a_task_that_is_named_exists(page: Path) -> None:
 
 
 def test_a_task_that_a_message_names_exists() -> None:
-    sources = [*paths.PACKAGE.rglob("*.py"), *paths.FILES.iterdir()]
+    sources = [*paths.PACKAGE.rglob("*.py"), *paths.FILES.rglob("*.*")]
     sources += paths.TEMPLATES.rglob("*.j2")
     text = "\n".join(source.read_text() for source in sources)
     named = set(re.findall(r"\binv ([a-z][a-z.-]*[a-z])", text))

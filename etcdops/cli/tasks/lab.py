@@ -4,32 +4,39 @@ from __future__ import annotations
 
 from etcdops.cli.task import Run, task
 
+ENGINE = (
+    "What runs the hosts of a new lab: nspawn, podman or docker [the first of these"
+    " that you can use]"
+)
+
 
 @task(
     help={
         "hosts": "How many hosts, 1 to 99 [3]",
         "release": (
             "Debian release of new hosts, or several in turn: bullseye,bookworm,trixie"
-            " [that of this machine]"
+            " [bookworm; with nspawn on Debian, that of this machine]"
         ),
         "plain": (
-            "New hosts as Debian installs them, instead of also a hardened and a"
-            " lived-in one"
+            "With nspawn: new hosts as Debian installs them, instead of also a hardened"
+            " and a lived-in one"
         ),
+        "engine": ENGINE,
     }
 )
-def up(run: Run, hosts: int = 3, release: str = "", plain: bool = False) -> None:
-    """Start practice hosts on this machine (needs root).
+def up(
+    run: Run, hosts: int = 3, release: str = "", plain: bool = False, engine: str = ""
+) -> None:
+    """Start practice hosts on this machine.
 
-    They are Debian containers with systemd and sshd: etcd01, etcd02 ... at
-    198.18.40.101 and up, without access to other networks. Installs what it needs
-    with apt, and writes lab/config.yaml. Then you can run
-    inv -f lab/config.yaml deploy. The hosts differ, as those of real users do:
-    one plain, one hardened, one that has been in use for years.
+    They are Debian containers with systemd and sshd: etcd01, etcd02 and so on.
+    Podman or Docker runs them. For root on Debian or Ubuntu, systemd-nspawn does,
+    which is installed with apt. Writes lab/config.yaml. Then you can run
+    inv -f lab/config.yaml deploy.
     """
     from etcdops.lab.lab_tasks import up
 
-    up(run, hosts, release, plain=plain)
+    up(run, hosts, release, plain=plain, engine=engine)
 
 
 @task()
@@ -48,12 +55,12 @@ def status(run: Run) -> None:
     status(run)
 
 
-@task()
-def demo(run: Run) -> None:
+@task(help={"engine": ENGINE})
+def demo(run: Run, engine: str = "") -> None:
     """Try everything: lab hosts, a cluster, keys, a backup."""
     from etcdops.lab.lab_tasks import demo
 
-    demo(run)
+    demo(run, engine)
 
 
 @task(help={"name": "The host, such as etcd02"})

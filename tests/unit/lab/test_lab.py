@@ -4,28 +4,35 @@ from __future__ import annotations
 
 import json
 import os
-import platform
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
-from typing import NoReturn
 
 import pytest
 
+from etcdops import paths
 from etcdops.errors import Refused
 from etcdops.lab import lab_tasks
-from etcdops.lab.lab import allow_inotify
+from etcdops.lab.containers import Podman
+from etcdops.lab.nspawn import allow_inotify
 from etcdops.runs.run import Run
 from tests.unit.build import config
 
 Act = Callable[[Run, str], None]
 HOST = SimpleNamespace(
-    name="etcd01", address="192.0.2.1", power="on", release="trixie", kind="plain"
+    name="etcd01",
+    address="192.0.2.1",
+    power="on",
+    release="trixie",
+    kind="plain",
+    is_forwarded=False,
 )
 
 
 class Lab:
     """Whose hosts do not exist."""
+
+    engine = Podman()
 
     def __init__(self) -> None:
         self.done: list[tuple[str, ...]] = []
@@ -40,7 +47,7 @@ class Lab:
 @pytest.fixture
 def lab(monkeypatch: pytest.MonkeyPatch) -> Lab:
     lab = Lab()
-    monkeypatch.setattr(lab_tasks, "open_lab", lambda run: lab)
+    monkeypatch.setattr(lab_tasks, "open_lab", lambda run, engine="": lab)
     return lab
 
 
@@ -77,28 +84,16 @@ def test_power_and_cables(
         ),
     ],
 )
-@pytest.mark.parametrize("user", [0, 1000])
-def test_elsewhere_each_task_says_first_that_the_lab_needs_debian(
-    monkeypatch: pytest.MonkeyPatch,
-    tmp_path: Path,
-    act: Callable[[Run], None],
-    user: int,
+def test_each_task_refuses_a_lab_that_root_has_made(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, act: Callable[[Run], None]
 ) -> None:
-    def no_such_file() -> NoReturn:
-        raise FileNotFoundError("/etc/os-release")
-
-    monkeypatch.setattr(platform, "freedesktop_os_release", no_such_file)
-    monkeypatch.setattr(platform, "system", lambda: "Darwin")
-    monkeypatch.setattr(os, "geteuid", lambda: user)
-    monkeypatch.setattr(lab_tasks, "HOSTS", tmp_path / "hosts")
-    # without the refusal, root would change this machine
-    for name in ("network", "ControlGroup"):
-        monkeypatch.setattr(f"etcdops.lab.lab.{name}", None)
-    with pytest.raises(
-        Refused, match="needs a Debian release on this machine, and this is Darwin"
-    ):
+    monkeypatch.setattr(paths, "LAB", tmp_path)
+    monkeypatch.setattr(os, "access", lambda path, mode: False)
+    # without the refusal, it would change this machine
+    monkeypatch.setattr(lab_tasks, "choose_engine", None)
+    with pytest.raises(Refused, match="belongs to another user") as caught:
         act(Run(Path("config.yaml")))
-    assert list(tmp_path.iterdir()) == []
+    assert "sudo" in caught.value.hint
 
 
 @pytest.mark.parametrize("as_json", [False, True])
@@ -163,7 +158,7 @@ def test_releases_are_parted_by_commas(
     assert lab.done == [(2, given, False)]
     said = capsys.readouterr().out
     assert "to log in to etcd01: " in said
-    assert "inv add-member etcd01 --address=192.0.2.1\n" in said
+    assert "config.yaml add-member etcd01 --address=192.0.2.1\n" in said
 
 
 @pytest.mark.parametrize(

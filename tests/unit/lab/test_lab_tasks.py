@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from etcdops.lab import lab_tasks
+from etcdops.lab.containers import Podman
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from tests.unit import snapshots
@@ -23,9 +24,10 @@ def test_new_hosts_have_no_upkeep_yet(
     now = datetime.now(UTC)
     last = LastRun(began=now, ended=now, exit_code=5, failed={"backup": "refused"})
     last.write(config)
-    lab = SimpleNamespace(status=lambda: old_hosts, up=lambda *_, **__: [])
-    monkeypatch.setattr(lab_tasks, "open_lab", lambda run: lab)
+    lab = SimpleNamespace(
+        status=lambda: old_hosts, up=lambda *_, **__: [], engine=Podman()
+    )
     monkeypatch.setattr(lab_tasks, "_write_config", lambda *_: None)
     monkeypatch.setattr(lab_tasks, "load_config", lambda path: config)
-    lab_tasks._up(Run(tmp_path / "config.yaml"), 3)
+    lab_tasks._up(Run(tmp_path / "config.yaml"), lab, 3)
     assert bool(LastRun.read(config)) == bool(old_hosts)

@@ -1,0 +1,152 @@
+"""A laptop on which an ordinary user has Podman or Docker, and a copy of the project.
+
+It is a set of namespaces on this machine, with its own processes, users, /run and
+network. So it meets no Podman or Docker that runs here, and no packet leaves it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import re
+import stat
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from dev import go_modules
+from etcdops.lab import containers, debian, image
+from etcdops.lab.cache import make_once
+from etcdops.lab.cgroup import ControlGroup
+from etcdops.lab.process import run
+from etcdops.paths import ROOT
+from tests.hosts import VERSION, install, mirrors
+from tests.process import Done, Process
+
+PACKAGES = {
+    "podman": ("podman", "crun", "netavark", "iptables", "slirp4netns", "uidmap"),
+    "docker": ("docker.io",),
+}
+HOME = "/dev/shm/home"  # not in /run, which Podman hides from its helpers
+ENVIRONMENT = {
+    "PATH": "/usr/bin:/bin:/usr/sbin:/sbin",
+    "HOME": HOME,
+    "XDG_RUNTIME_DIR": f"{HOME}/run",
+    "LANG": "C.UTF-8",
+}
+SECONDS = 800  # lab.demo builds the image
+
+_START_DOCKER = """
+mount --bind /dev/null /usr/bin/podman 2>/dev/null # the lab would prefer it
+echo {} >/run/daemon.json
+dockerd --config-file=/run/daemon.json --data-root=/run/docker-data \\
+    --exec-opt=native.cgroupdriver=cgroupfs >/run/dockerd.log 2>&1 &
+for try in $(seq 600); do
+    docker version >/dev/null 2>&1 && exit
+    sleep 0.2
+done
+cat /run/dockerd.log
+exit 1
+"""
+
+# Makes a repository of apt in the image, with the packages that {packages} need.
+_KEEP_PACKAGES = """
+set -eu
+mkdir -p "$1/opt/packages/partial"
+cd "$1/opt/packages"
+APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get -o Dir::Cache::archives="$PWD" \\
+    install --yes --download-only --no-install-recommends {packages}
+for file in *.deb; do
+    sum=$(sha256sum <"$file" | cut -c -64)
+    dpkg-deb --field "$file"
+    printf 'Filename: %s.deb\\nSize: %s\\nSHA256: %s\\n\\n' $sum $(wc -c <"$file") $sum
+    mv "$file" $sum.deb
+done >Packages
+"""
+
+
+class Laptop:
+    """Runs commands in the namespaces of the process ``pid``."""
+
+    def __init__(self, pid: int, group: ControlGroup) -> None:
+        session = group.folder / "session/cgroup.procs"
+        self._enter = [
+            *("sh", "-c", 'echo 0 >"$0" && exec "$@"', str(session)),
+            *("nsenter", f"--target={pid}", "--mount", "--net", "--cgroup"),
+            f"--pid=/proc/{pid}/ns/pid_for_children",
+        ]
+
+    def as_root(self, script: str) -> Done:
+        argv = [*self._enter, "sh", "-c", script]
+        return Process(argv, {**ENVIRONMENT, "HOME": "/run"}, b"").end(SECONDS)
+
+    def type(self, command: str, stdin: bytes = b"") -> Done:
+        """Run a command as the user, in the folder of the project."""
+        user = ("setpriv", "--reuid=laptop", "--regid=laptop", "--init-groups")
+        argv = [*self._enter, *user, "sh", "-c", f"cd ~/etcdops && {command}"]
+        return Process(argv, ENVIRONMENT, stdin).end(SECONDS)
+
+
+@contextlib.contextmanager
+def laptop_with(engine: str) -> Iterator[Laptop]:
+    """A laptop with this engine, Debian's image and an etcd archive, and no lab yet."""
+    install(["mmdebstrap", "iproute2", "openssh-client", *PACKAGES[engine]])
+    with mirrors():
+        base = _debian_image()
+        archive = go_modules.obtain_etcd(VERSION, print)
+    with _namespaces(archive) as laptop:
+        if engine == "docker":
+            laptop.as_root(_START_DOCKER).ok()
+        name = f"docker.io/library/debian:{debian.USUAL_RELEASE}"
+        laptop.as_root(f"install -m 644 {base} /run/debian.tar").ok()
+        laptop.type(f"{engine} import /run/debian.tar {name}").ok()
+        yield laptop
+
+
+@contextlib.contextmanager
+def _namespaces(archive: Path) -> Iterator[Laptop]:
+    group = ControlGroup(f"etcdops-laptop-{os.getpid()}")
+    group.create()
+    python = Path(sys.executable).resolve()
+    closed = [path for path in python.parents if not path.stat().st_mode & stat.S_IXOTH]
+    argv = [
+        *("sh", "-c", 'echo 0 >"$0" && exec "$@"', group.folder / "cgroup.procs"),
+        *("unshare", "--mount", "--net", "--cgroup", "--pid", "--fork", "--mount-proc"),
+        *("sh", Path(__file__).with_suffix(".sh"), ROOT, archive, *reversed(closed)),
+    ]
+    try:
+        with subprocess.Popen(
+            argv, env=ENVIRONMENT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        ) as first:
+            assert first.stdout.readline() == b"ready\n"
+            yield Laptop(first.pid, group)
+    finally:
+        group.kill()
+        group.remove()
+
+
+def _debian_image() -> Path:
+    """What stands in for Debian's image from the registry, as a tar file.
+
+    It is as bare, so the Containerfile really installs its packages. They come from a
+    repository in the image.
+    """
+    recipe = (containers.RECIPE / "Containerfile").read_text()
+    [packages] = re.findall(r"--no-install-recommends \\\n(.*)\\\n", recipe)
+    customize = _KEEP_PACKAGES.format(packages=packages.strip())
+    digest = hashlib.sha256(customize.encode()).hexdigest()[:12]
+
+    def build(work: Path) -> Path:
+        root = image.bootstrap(debian.USUAL_RELEASE, "apt", customize, work)
+        for sources in root.glob("etc/apt/sources.list.d/*"):
+            sources.unlink()
+        repository = "deb [trusted=yes] file:/opt/packages ./\n"
+        (root / "etc/apt/sources.list").write_text(repository)
+        packed = work / "debian.tar"
+        run(["tar", "-cf", packed, "--exclude=./dev/*", "-C", root, "."], seconds=300)
+        return packed
+
+    path = image.IMAGES / f"debian-{debian.USUAL_RELEASE}-{digest}.tar"
+    return make_once(path, image.BUILD_SECONDS, "Debian's image", build)

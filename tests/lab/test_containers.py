@@ -1,0 +1,130 @@
+"""The lab on Podman without root, and on Docker, as an ordinary user has it."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+import pytest
+
+from tests.lab.laptop import Laptop, laptop_with
+from tests.process import Done
+
+pytestmark = pytest.mark.chaos
+
+CLUSTER = "./inv -f lab/config.yaml"
+NAMES = ("etcd01", "etcd02", "etcd03")
+
+
+@dataclass
+class Demo:
+    """A laptop on which the user has typed ./inv lab.demo."""
+
+    laptop: Laptop
+    engine: str
+    done: Done
+
+    def type(self, command: str) -> Done:
+        return self.laptop.type(command)
+
+    def on_host(self, name: str, script: str) -> str:
+        command = f"{self.engine} exec etcdops-lab-{name} sh -c '{script}'"
+        return self.type(command).ok().stdout.strip()
+
+    def power(self) -> list[str]:
+        return [host["power"] for host in self.type("./inv lab.status --json").json()]
+
+    def eventually(self, command: str) -> None:
+        """Type the command until it ends with 0."""
+        until = time.monotonic() + 120
+        while (done := self.type(command)).code:
+            assert time.monotonic() < until, done
+
+
+@pytest.fixture(scope="module", params=["podman", "docker"])
+def demo(request: pytest.FixtureRequest) -> Iterator[Demo]:
+    """Each test leaves a healthy cluster of three, with the key of the demo."""
+    with laptop_with(request.param) as laptop:
+        yield Demo(laptop, request.param, laptop.type("./inv lab.demo").ok())
+
+
+def printed(done: Done, pattern: str) -> str:
+    """The command in the output that ``pattern`` has in brackets."""
+    [command] = re.findall(pattern, done.stdout)
+    return command
+
+
+def test_the_demo_leaves_a_healthy_cluster_and_a_tested_backup(demo: Demo) -> None:
+    assert demo.engine in demo.done.stderr
+    demo.type(printed(demo.done, r"to try the cluster: (.*?);")).ok()
+    assert demo.type(f"{CLUSTER} get /demo/hello").ok().lines == ["world"]
+    demo.type(f"{CLUSTER} snapshot.verify latest --drill").ok()
+    # etcd's ports are known as its own, so nothing is refused
+    demo.type(f"{CLUSTER} deploy").ok()
+    assert demo.on_host("etcd01", "systemctl is-system-running") == "running"
+    # the sandbox of the unit applies
+    mounts = "findmnt -N $(pgrep -x etcd) -no VFS-OPTIONS /"
+    assert demo.on_host("etcd01", mounts).startswith("ro,")
+    assert len({demo.on_host(name, "cat /etc/machine-id") for name in NAMES}) == 3
+
+
+def test_only_this_machine_gets_in_and_only_with_the_key(demo: Demo) -> None:
+    login = printed(demo.type("./inv lab.up").ok(), r"to log in to etcd01: (.*)")
+    assert demo.type(f"{login} hostname").ok().lines == ["etcd01"]
+    sudo = {"ops": "sudo -n id -u", "opspw": "echo lab-sudo | sudo -S id -u"}
+    for account, command in sudo.items():
+        as_account = login.replace("root@", f"{account}@")
+        assert demo.type(f"{as_account} '{command}'").ok().lines == ["0"]
+    without_key = login.replace("ssh ", "ssh -o PubkeyAuthentication=no ", 1)
+    demo.type(f"{without_key} true").failed(255, "(publickey)")
+    sockets = demo.type("ss -Hltn").ok().lines
+    assert {line.split()[3] for line in sockets} == {
+        f"127.0.0.1:{port}" for port in (22101, 22102, 22103)
+    }
+
+
+def test_power_and_cables(demo: Demo) -> None:
+    stop = 'ExecStop="/usr/bin/touch /root/stopped-in-order"'
+    demo.on_host("etcd03", f"touch /root/kept; systemd-run -p {stop} sleep infinity")
+    demo.type("./inv lab.off etcd03 && ./inv lab.cut etcd02").ok()
+    assert demo.power() == ["on", "cut", "off"]
+    assert demo.type(f"{CLUSTER} get /demo/hello").code != 0
+    demo.type("./inv lab.cut etcd03").failed(1, "lab.on etcd03")
+    demo.type("./inv lab.heal etcd02").ok()
+    demo.eventually(f"{CLUSTER} put /while/off 1")
+    # a host that lost its power while it was cut comes back with a network
+    demo.type("./inv lab.cut etcd02 && ./inv lab.off etcd02").ok()
+    demo.type("./inv lab.on etcd02 && ./inv lab.on etcd03").ok()
+    demo.eventually(f"{CLUSTER} health")
+    assert demo.on_host("etcd03", "ls /root") == "kept"
+
+
+def test_a_reboot_comes_back_and_a_shutdown_stays_off(demo: Demo) -> None:
+    boot = "cat /proc/sys/kernel/random/boot_id"
+    before = {demo.on_host(name, boot) for name in NAMES}
+    done = demo.type(f"{CLUSTER} reboot --yes --json").ok()
+    assert sorted(done.json()["rebooted"]) == list(NAMES)
+    assert len(before | {demo.on_host(name, boot) for name in NAMES}) == 6
+    demo.on_host("etcd01", "systemd-run --on-active=1 systemctl poweroff")
+    demo.type(f"timeout 120 {demo.engine} wait etcdops-lab-etcd01").ok()
+    assert demo.power() == ["off", "on", "on"]
+    demo.type("./inv lab.up").ok()
+    demo.eventually(f"{CLUSTER} health")
+
+
+def test_a_fourth_host_joins_and_the_lab_is_deleted(demo: Demo) -> None:
+    more = demo.type("./inv lab.up --hosts=4").ok()
+    demo.type(printed(more, r"etcd04 is not in this file; (.*)") + " --yes").ok()
+    demo.type(f"{CLUSTER} remove-member etcd04 --yes && ./inv lab.off etcd03").ok()
+    new_host = "198.18.41.104 --ssh=127.0.0.1:22104"
+    demo.type(f"{CLUSTER} replace-member etcd03 {new_host} --yes").ok()
+    demo.type(f"{CLUSTER} health").ok()
+    demo.type("./inv lab.up --engine=nspawn").failed(3, "lab.down")
+
+    demo.type(printed(demo.done, r"to delete it: (.*)")).ok()
+    assert demo.power() == []
+    left = demo.type(f"{demo.engine} ps --all; {demo.engine} network ls; ss -Hltn")
+    assert not re.search("etcdops|LISTEN", left.ok().stdout)
+    demo.type("./inv lab.demo").ok()

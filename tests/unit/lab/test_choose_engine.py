@@ -1,0 +1,169 @@
+"""Which engine runs the lab. Podman and Docker are scripts here, which only answer."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NoReturn
+
+import pytest
+
+from etcdops.errors import Refused, UsageError
+from etcdops.lab import choose_engine as module
+from etcdops.lab import containers
+from etcdops.lab.choose_engine import choose_engine
+from etcdops.lab.nspawn import Nspawn
+from etcdops.lab.process import ENVIRONMENT
+
+
+@dataclass
+class Computer:
+    """At first a Mac with Apple's processor, an ordinary user, and no programs."""
+
+    folder: Path
+    monkeypatch: pytest.MonkeyPatch
+
+    def install(self, program: str, script: str = "") -> None:
+        path = self.folder / "bin" / program
+        path.write_text(f"#!/bin/sh\n{script}\n")
+        path.chmod(0o755)
+
+    def install_engine(self, name: str, cgroups: int = 2) -> None:
+        info = {
+            "podman": {"host": {"cgroupVersion": f"v{cgroups}", "arch": "arm64"}},
+            "docker": {"CgroupVersion": str(cgroups), "Architecture": "aarch64"},
+        }
+        self.install(name, f"echo '{json.dumps(info[name])}'")
+
+    def install_stopped(self, name: str) -> None:
+        self.install(name, "echo Cannot connect >&2; exit 1")
+
+    def becomes(self, system: str, user: int) -> None:
+        release = {"ID": system, "VERSION_CODENAME": "bookworm"}
+        self.monkeypatch.setattr(platform, "freedesktop_os_release", lambda: release)
+        self.monkeypatch.setattr(os, "geteuid", lambda: user)
+
+    def has_lab(self, engine: str) -> None:
+        (self.folder / engine).mkdir()
+        (self.folder / engine / "project").write_text("/some/lab\n")
+
+
+@pytest.fixture
+def computer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Computer:
+    def no_such_file() -> NoReturn:
+        raise FileNotFoundError("/etc/os-release")
+
+    (tmp_path / "bin").mkdir()
+    monkeypatch.setitem(ENVIRONMENT, "PATH", str(tmp_path / "bin"))
+    monkeypatch.setattr(platform, "freedesktop_os_release", no_such_file)
+    monkeypatch.setattr(platform, "machine", lambda: "arm64")
+    monkeypatch.setattr(os, "geteuid", lambda: 501)
+    monkeypatch.setattr(containers, "CACHE", tmp_path)
+    monkeypatch.setattr(module, "Nspawn", lambda: Nspawn(tmp_path / "nspawn"))
+    return Computer(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("system", "user", "engine"),
+    [
+        ("debian", 0, "nspawn"),
+        ("ubuntu", 0, "nspawn"),
+        ("debian", 1000, "podman"),
+        ("fedora", 0, "podman"),
+    ],
+)
+def test_only_root_on_debian_or_ubuntu_gets_nspawn(
+    computer: Computer, system: str, user: int, engine: str
+) -> None:
+    computer.install_engine("podman")
+    computer.install_engine("docker")
+    computer.becomes(system, user)
+    assert choose_engine().name == engine
+
+
+def test_docker_is_taken_if_podman_does_not_answer(computer: Computer) -> None:
+    computer.install_stopped("podman")
+    computer.install_engine("docker")
+    assert choose_engine().name == "docker"
+
+
+def test_the_user_can_name_one(computer: Computer) -> None:
+    computer.install_engine("podman")
+    computer.install_engine("docker")
+    assert choose_engine("docker").name == "docker"
+    with pytest.raises(UsageError, match="no engine 'lxc'"):
+        choose_engine("lxc")
+    computer.becomes("debian", 1000)
+    with pytest.raises(Refused, match="needs root"):
+        choose_engine("nspawn")
+
+
+def test_a_lab_keeps_its_engine(computer: Computer) -> None:
+    computer.becomes("debian", 0)
+    computer.install_engine("podman")
+    computer.install_engine("docker")
+    computer.has_lab("docker")
+    assert choose_engine().name == choose_engine("docker").name == "docker"
+    with pytest.raises(Refused, match="docker runs it"):
+        choose_engine("podman")
+    # its hosts cannot be seen now, so no other engine may say that there are none
+    computer.install_stopped("docker")
+    with pytest.raises(Refused, match="Cannot connect") as caught:
+        choose_engine()
+    assert "start Docker" in caught.value.hint
+
+
+def test_the_lab_of_an_engine_that_was_removed_is_forgotten(computer: Computer) -> None:
+    computer.has_lab("docker")
+    computer.install_engine("podman")
+    assert choose_engine().name == "podman"
+
+
+@pytest.mark.parametrize(
+    ("manager", "hint"),
+    [
+        ("brew", "brew install podman && podman machine init"),
+        ("dnf", "sudo dnf install podman"),
+        ("apt-get", "sudo apt-get install podman"),
+        ("other", "https://podman.io"),
+    ],
+)
+def test_without_any_it_says_what_to_install(
+    computer: Computer, manager: str, hint: str
+) -> None:
+    computer.install(manager)
+    with pytest.raises(Refused, match="needs Podman or Docker") as caught:
+        choose_engine()
+    assert hint in caught.value.hint
+    assert [path.name for path in computer.folder.iterdir()] == ["bin"]
+
+
+@pytest.mark.parametrize("name", ["podman", "docker"])
+def test_cgroup_v1_is_refused(computer: Computer, name: str) -> None:
+    computer.install_engine(name, cgroups=1)
+    with pytest.raises(Refused, match="need cgroup v2"):
+        choose_engine()
+
+
+@pytest.mark.parametrize("name", ["podman", "docker"])
+def test_a_python_for_another_processor_is_refused(
+    computer: Computer, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    computer.install_engine(name)
+    monkeypatch.setattr(platform, "machine", lambda: "x86_64")
+    with pytest.raises(Refused, match="this Python on amd64"):
+        choose_engine()
+
+
+def test_image_and_hosts_get_this_machine_s_processor(computer: Computer) -> None:
+    calls = computer.folder / "calls"
+    computer.install("docker", f'echo "$@" >>{calls}')
+    docker = containers.Docker()
+    docker.folder.mkdir()
+    docker.create(1, "trixie", "plain", print)
+    _, build, create = map(str.split, calls.read_text().splitlines())
+    assert {"build", "--platform=linux/arm64", "--build-arg=RELEASE=trixie"} < {*build}
+    assert {"create", "--platform=linux/arm64"} < {*create}
