@@ -1,11 +1,10 @@
-"""The paths on this machine and on the hosts, and the shell scripts of files/.
+"""The paths on this machine and on the hosts.
 
 docs/design.md lists what is where on a host.
 """
 
 from __future__ import annotations
 
-import functools
 from pathlib import Path
 
 from etcdops import program_name
@@ -92,56 +91,8 @@ RECOVERY = "recover"  # its content while `inv recover` saves the data of a memb
 RELEASES = "/opt/etcd"  # one folder per version
 CURRENT = f"{RELEASES}/current"  # a symlink, which an upgrade changes
 BIN_DIR = "/usr/local/bin"
-# small scripts that serve another one: ``script_name`` leaves them out
-HELPERS = {
-    "common",
-    "client",
-    "data-folder",
-    "leave-kubeadm",
-    "report-member",
-    "wal-files",
-    "wal-folder",
-    "static-pods",
-    "takeover",
-    "wants-reboot",
-}
 PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 
 CLIENT_PORT = 2379
 PEER_PORT = 2380
 METRICS_PORT = 2381  # on loopback
-
-
-@functools.cache
-def _scripts() -> dict[str, str]:
-    return {path.stem: path.read_text(encoding="utf-8") for path in FILES.glob("*.sh")}
-
-
-def script(*names: str) -> str:
-    """One program of the shell scripts ``names`` in files/, in this order, after the
-    functions that all of them use."""
-    return parts("common", *names)
-
-
-def parts(*names: str) -> str:
-    """The shell scripts ``names`` alone, as a part of a program."""
-    return "\n".join(_scripts()[name] for name in names)
-
-
-def with_client(text: str, before: str = "") -> str:
-    """One program in which ``text`` can use what files/client.sh defines."""
-    return "\n".join((script(), before, parts("client"), text))
-
-
-def script_name(program: str) -> str:
-    """How the journal calls a program: by its scripts, as in
-    ``host-facts+etcd-status``, else by its first line."""
-    for name, text in _scripts().items():
-        program = program.replace(text, f"\n{name}\n")
-    lines = [
-        line
-        for line in map(str.strip, program.splitlines())
-        if line and line not in HELPERS and not line.startswith("#")
-    ]
-    names = [line for line in lines if line in _scripts()]
-    return "+".join(names or lines[:1])[:80]

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from etcdops import atomic_file, file_encoding, output, paths
+from etcdops import atomic_file, file_encoding, output, paths, programs
 from etcdops.adopt import certificates, config_yaml, differences, refusals
 from etcdops.adopt.certificates import FoundCertificates
 from etcdops.adopt.config_yaml import OldConfig
@@ -276,19 +276,19 @@ def _ask(run: Run, members: Sequence[Member]) -> list[RunningMember]:
 
 def _ask_host(host: Host) -> RunningMember:
     """What runs on a host; ``Refused`` if it cannot be asked about itself."""
-    report = parse_host(host.name, host.run(paths.script("find-etcd")).stdout)
+    report = parse_host(host.name, host.run(programs.FIND_ETCD).stdout)
     refuse(refusals.of_host(report))
     (process,) = report.processes
     files = process.tls_flags.replace("=/", f"={process.root}/")
     client = (
         f"{report.etcdctl} --endpoints={process.client_url} {files} --dial-timeout=4s"
     )
-    head = (
-        f"ROOT={process.root} QUERIES='health status members' WAIT={ANSWER_SECONDS}"
-        f" CLIENT='{client}'"
+    script = programs.INSPECT_ETCD.given(
+        ROOT=process.root,
+        QUERIES="health status members",
+        WAIT=ANSWER_SECONDS,
+        CLIENT=client,
     )
-    script = "\n".join((head, paths.script("inspect-etcd", "etcd-status")))
-    # Without files/client.sh, which only knows the etcd that is deployed or adopted.
     done = host.run(
         script,
         *process.folders_to_look_at,

@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.cluster import health_gate, tls_checks
 from etcdops.cluster.rolling_restart import Rollback
@@ -122,8 +122,7 @@ def command_for_kubeadm(urls: Sequence[str]) -> str:
 
 def _step(host: Host, function: str) -> str:
     """Call a function of files/leave-kubeadm.sh."""
-    script = paths.script("static-pods", "leave-kubeadm")
-    return host.run(f"set -eu\n{script}\n{function}", timeout=STEP_SECONDS).stdout
+    return host.run(programs.LEAVE_KUBEADM.then(function), timeout=STEP_SECONDS).stdout
 
 
 def _put_back(run: Run, names: Sequence[str]) -> None:

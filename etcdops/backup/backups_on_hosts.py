@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.backup.fetch_file import fetch_file, require_room
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.errors import HostError, HostsFailed, OpsError
@@ -30,7 +30,9 @@ def manifests_by_host(run: Run) -> dict[str, list[Manifest]]:
     """The manifests of the complete backups on each host that answers."""
 
     def read(host: Host) -> list[Manifest]:
-        text = host.run(paths.script() + LIST, run.config.backup.schedule.dir).stdout
+        text = host.run(
+            programs.COMMON.then(LIST), run.config.backup.schedule.dir
+        ).stdout
         manifests = []
         for name, document in script_report.texts(
             script_report.rows(text), "manifest"

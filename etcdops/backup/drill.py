@@ -16,7 +16,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from etcdops import atomic_file, paths
+from etcdops import atomic_file, programs
 from etcdops.answers import Answers
 from etcdops.atomic_file import read_chunks
 from etcdops.backup.find import Snapshot
@@ -74,10 +74,10 @@ def drill(run: Run, snapshot: Snapshot) -> dict[str, Any]:
     arguments = [str(START_TIMEOUT), str(info.revision)]
     if info.raw:
         arguments.append("--skip-hash-check")
-    if programs := _local_programs(run):
+    if folder := _local_programs(run):
         with workspace_for(run.config) as work:
             where = "this machine"
-            output = _run_here(programs, snapshot.path, work, arguments)
+            output = _run_here(folder, snapshot.path, work, arguments)
     else:
         where, output = _run_on_member(run, snapshot, arguments)
     restored = compare_data.parse(output)
@@ -152,14 +152,14 @@ def _local_programs(run: Run) -> Path | None:
     return folder
 
 
-def _run_here(programs: Path, snapshot: Path, work: Path, arguments: list[str]) -> str:
-    script = paths.script("temporary-etcd", "drill")
+def _run_here(folder: Path, snapshot: Path, work: Path, arguments: list[str]) -> str:
+    script = programs.DRILL.text
     environment = {
         "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
         "LC_ALL": "C",
     }
     with subprocess.Popen(
-        ["sh", "-c", script, "drill", programs, snapshot.absolute(), work, *arguments],
+        ["sh", "-c", script, "drill", folder, snapshot.absolute(), work, *arguments],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -208,8 +208,9 @@ def _run_on_member(
     if not views:
         views.raise_errors()
     name = min(views, key=lambda name: (not views[name].status, views[name].is_leader))
-    drill_script = paths.script("temporary-etcd", "drill")
-    script = f"DRILL=$(cat <<'END_OF_DRILL'\n{drill_script}\nEND_OF_DRILL\n)\n{ON_HOST}"
+    script = programs.DRILL.after("DRILL=$(cat <<'END_OF_DRILL'").then(
+        f"END_OF_DRILL\n)\n{ON_HOST}"
+    )
     stdin = chain((certificates(),), read_chunks(snapshot.path))
     size = str(snapshot.info.size)
     done = run.fleet.on(

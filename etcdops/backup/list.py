@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
+from etcdops import programs
 from etcdops.backup.how_far_back import describe_begin, how_far_back
 from etcdops.backup.latest import describe_age
 from etcdops.backup.manifest import Manifest
@@ -47,7 +48,7 @@ def list_(run: Run) -> None:
 
 def _back_to(run: Run, manifests: Sequence[Manifest]) -> datetime | None:
     """How far back a restore can go; None if no host answers."""
-    scripts = "schedule-status", "how-far-back"
+    scripts = programs.SCHEDULE_STATUS, programs.HOW_FAR_BACK
     try:
         views = run.fleet.try_all(lambda host: ask(host, "status", *scripts))
     except OpsError:  # such as a password that is wrong: it was not needed for the list

@@ -15,7 +15,7 @@ from datetime import datetime
 from operator import attrgetter
 from typing import ClassVar
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.backup import schedule_status
 from etcdops.backup.last_backup import LastBackup
 from etcdops.backup.manifest import Manifest
@@ -243,7 +243,7 @@ def refuse_to_set_aside(run: Run, name: str) -> None:
     """``Refused`` if the cluster lacks writes that the data of the member ``name`` may
     have."""
     views = run.fleet.try_all(
-        lambda host: health_gate.ask(host, "health status", "highest-revision")
+        lambda host: health_gate.ask(host, "health status", programs.HIGHEST_REVISION)
     )
     view = views.get(name)
     if not view or (view.has_quorum and not of_members_ahead(views)):
@@ -276,9 +276,8 @@ def _silent_members(run: Run, views: Views) -> list[Reached]:
 def data_of(host: Host) -> Reached | None:
     """How far the data of the member on ``host`` goes, whether it serves or not; None
     if that cannot be read."""
-    script = paths.parts("data-revision")
     values = script_report.values(
-        host.run_with_credentials(script, DATA_SECONDS).stdout
+        host.run_with_credentials(programs.DATA_REVISION, DATA_SECONDS).stdout
     )
     try:
         # metrics may have it as 1.2e+06

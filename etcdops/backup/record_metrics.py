@@ -6,7 +6,7 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Literal
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.etcd.quorum_and_leader import Views
 from etcdops.runs.run import Run
 
@@ -19,13 +19,14 @@ def record(
 ) -> None:
     """Record ``values`` on the hosts ``names`` (None: all), as far as they answer and
     export metrics."""
-    script = paths.script("record-metrics")
     numbers = [
         str(int(value.timestamp()) if isinstance(value, datetime) else value)
         for value in values
         if value is not None
     ]
-    run.fleet.try_all(lambda host: host.run(script, what, *numbers), names)
+    run.fleet.try_all(
+        lambda host: host.run(programs.RECORD_METRICS, what, *numbers), names
+    )
 
 
 def exporting(views: Views) -> list[str]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.backup import schedule_status
 from etcdops.cluster import host_timers
 from etcdops.cluster.host_changes import on_hosts
@@ -69,8 +69,8 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     if run.dry_run:
         return
     if run.config.notify.url:
-        programs = run.fleet.all(lambda host: host.run(FIND_CALLER))
-        if silent := [name for name, result in programs.items() if not result.stdout]:
+        callers = run.fleet.all(lambda host: host.run(FIND_CALLER))
+        if silent := [name for name, result in callers.items() if not result.stdout]:
             run.ui.warn(
                 f"{', '.join(silent)}: without curl or GNU wget, no backup made there"
                 " can call notify.url"
@@ -101,7 +101,7 @@ def unschedule(run: Run) -> None:
         run,
         "Remove the schedule from",
         lines,
-        lambda host: host.run(paths.script("remove-schedule"), *installed[host.name]),
+        lambda host: host.run(programs.REMOVE_SCHEDULE, *installed[host.name]),
     )
     carry_out(run, [step])
     if not run.dry_run:
@@ -119,7 +119,7 @@ def _read_hosts(run: Run) -> dict[str, HostFacts]:
     """
     folder = run.config.backup.schedule.dir
     facts = run.fleet.all(
-        lambda host: read_facts(host, folder, also=("schedule-status",))
+        lambda host: read_facts(host, folder, also=(programs.SCHEDULE_STATUS,))
     )
     refusals.refuse_other_members(run.config, facts)
     return facts

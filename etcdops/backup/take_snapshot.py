@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
-from etcdops import __version__, paths
+from etcdops import __version__, programs
 from etcdops.backup import temporary_certificates
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.manifest import Manifest
@@ -45,7 +45,7 @@ def take(
     """
     script = partial(
         host.run_with_credentials,
-        paths.parts("report-member", "snapshot"),
+        programs.SNAPSHOT,
         "l" if quorum else "s",
     )
     report, info = fetch(host, script, target, advance)
@@ -79,7 +79,7 @@ def save_stopped_member(
     """
     record = "".join(f"\\{byte:03o}" for byte in log.commit_record())
     arguments = (
-        paths.script("temporary-etcd", "save-stopped-member"),
+        programs.SAVE_STOPPED_MEMBER,
         str(temporary_certificates.START_TIMEOUT),
         str(log_end),
         record,

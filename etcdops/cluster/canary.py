@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, Self
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.errors import OpsError, Refused, Unhealthy
 from etcdops.runs.run import Run
 from etcdops.ssh import by_line
@@ -121,7 +121,6 @@ class Canary:
         )
 
     def _write(self) -> None:
-        script = paths.parts("canary")
         usual = "https" if self._run.config.cluster.tls else "http"
         now, later = map(self._endpoints, self._schemes or (usual, usual))
         # written from hosts that were lost; the script deletes them as well
@@ -132,7 +131,7 @@ class Canary:
                 key = f"{PREFIX}{secrets.token_hex(8)}"
                 try:
                     self._run.fleet[name].run_with_credentials(
-                        script,
+                        programs.CANARY,
                         later if self._switched.is_set() else now,
                         key,
                         str(PAUSE),

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import TypeVar
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
 from etcdops.etcd import etcdctl_output
 from etcdops.etcd.cluster_health import check_health
@@ -21,8 +21,9 @@ from etcdops.hosts import script_report
 from etcdops.hosts.facts import (
     parse_answers,
     parse_time,
-    status_script,
+    with_queries,
 )
+from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
 from etcdops.ssh import Host, retry_if_lost
 
@@ -51,14 +52,16 @@ def alarm_hint(kinds: Collection[str]) -> str:
     return "; ".join(way for kind, way in ALARM_HINTS.items() if kind in kinds)
 
 
-def ask(host: Host, queries: str = "health status members", *also: str) -> View:
+def ask(
+    host: Host, queries: str = "health status members", *also: ShellProgram
+) -> View:
     """Ask the member on ``host``, and run the scripts ``also``, in one round trip.
 
     ``Denied`` if etcd does not accept our user.
     """
     answer = retry_if_lost(
         lambda: host.run_with_credentials(
-            status_script(queries), before=paths.parts(*also)
+            with_queries(programs.STATUS.including(*also), queries)
         )
     ).stdout
     if ended := script_report.values(answer).get("ended"):

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.etcd.etcdctl_output import View
@@ -184,9 +184,10 @@ def test_config(run: Run, changes: Changes) -> None:
     }
     version = run.config.cluster.version
     program = f"{paths.RELEASES}/{version}/etcd"
-    script = paths.script("test-config")
     errors = run.fleet.all(
-        lambda host: host.run(script, program, stdin=confs[host.name]).stdout.strip(),
+        lambda host: host.run(
+            programs.TEST_CONFIG, program, stdin=confs[host.name]
+        ).stdout.strip(),
         confs,
     )
     reasons = [

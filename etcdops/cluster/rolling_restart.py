@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.cluster import compare_data, health_gate, host_changes, leader
 from etcdops.cluster.host_changes import Changes
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy, cause
@@ -190,7 +190,7 @@ def wait_until_safe(run: Run, name: str) -> None:
     if views[name].is_leader and len(views) > 1:
         leader.hand_over(run, views)
     # An upgrade that was killed may have left its temporary setting there.
-    run.fleet.on(name, lambda host: host.run(paths.script("raft-snapshot"), "end"))
+    run.fleet.on(name, lambda host: host.run(programs.RAFT_SNAPSHOT, "end"))
 
 
 def require_third_member(run: Run, views: Views, names: Sequence[str]) -> None:

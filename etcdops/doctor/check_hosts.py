@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from statistics import median_high
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.config.settings import Member
 from etcdops.doctor import checkup
 from etcdops.doctor.checkup import Checkup
@@ -39,7 +39,9 @@ CHECK = {
 def check(run: Run) -> None:
     """Check the hosts before there is a cluster; ``Unhealthy`` when something needs
     care."""
-    cluster = checkup.with_release_errors(run, checkup.collect(run, "disk-latency"))
+    cluster = checkup.with_release_errors(
+        run, checkup.collect(run, programs.DISK_LATENCY)
+    )
     report(run, CHECK, cluster, _host_row)
 
 

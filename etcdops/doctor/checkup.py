@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from operator import attrgetter
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.backup import last_backup, missing_writes
 from etcdops.backup.latest import is_ahead
@@ -50,6 +50,7 @@ from etcdops.pki.handshake import (
     try_connection,
 )
 from etcdops.pki.keystore import FileAction
+from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.ssh import Host
@@ -107,15 +108,14 @@ class HostCheckup(HostFacts):
     write_seconds: tuple[float, ...] = ()
 
 
-def examine(host: Host, config: Config, scripts: Sequence[str]) -> HostCheckup:
+def examine(host: Host, config: Config, scripts: Sequence[ShellProgram]) -> HostCheckup:
     """Ask the host of a member; ``scripts``: disk-latency or schedule-status, in
     addition."""
     member = config.member(host.name)
     text, facts = query(
         host,
         config.backup.schedule.dir,
-        also=("checkup", *scripts),
-        head=_targets(config, member),
+        also=(_checkup(config, member), *scripts),
     )
     state = replace(
         parse(text, facts), denied=host.credentials.denial(facts.view.error)
@@ -165,18 +165,15 @@ def parse(text: str, facts: HostFacts) -> HostCheckup:
     )
 
 
-def _targets(config: Config, member: Member) -> str:
-    """The ports that the host tries to reach.
-
-    Names and addresses are safe in a shell: ``config`` has checked them.
-    """
+def _checkup(config: Config, member: Member) -> ShellProgram:
+    """files/checkup.sh, with the ports that the host tries to reach."""
     lines = "\n".join(
         f"{other.name} {at.host} {at.port}"
         for other in config.members
         for at in (other.for_clients, other.for_peers)
         if other != member
     )
-    return f"PATIENCE={CONNECT_TIMEOUT} TARGETS='{lines}'"
+    return programs.CHECKUP.given(PATIENCE=CONNECT_TIMEOUT, TARGETS=lines)
 
 
 def _connection(exit_code: int, output: str, exchange: str = "") -> Connection:
@@ -328,7 +325,7 @@ class Checkup:
         )
 
 
-def collect(run: Run, *scripts: str) -> Checkup:
+def collect(run: Run, *scripts: ShellProgram) -> Checkup:
     """Ask every host, and compare it with config.yaml and pki.dir; ``scripts`` are run
     on the hosts in addition."""
     hosts = run.fleet.try_all(lambda host: examine(host, run.config, scripts))

@@ -6,7 +6,7 @@ of the table.
 
 from __future__ import annotations
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.config.settings import Member
 from etcdops.doctor import checkup
 from etcdops.doctor.check_hosts import HOSTS, _host_row
@@ -55,7 +55,7 @@ OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 def doctor(run: Run) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
     cluster = checkup.collect(
-        run, "schedule-status", "highest-revision", "slow-requests"
+        run, programs.SCHEDULE_STATUS, programs.HIGHEST_REVISION, programs.SLOW_REQUESTS
     )
     cluster = checkup.with_newest_backup(run, cluster)
     skipped = OF_DEPLOY if cluster.is_managed else set()

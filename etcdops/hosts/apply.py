@@ -12,7 +12,7 @@ import tarfile
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.atomic_file import read_chunks
 from etcdops.errors import HostError, Reason
 from etcdops.etcd import why_down
@@ -43,11 +43,9 @@ def push(
     # end of an etcd that is taken over; keepalive notices a dead connection.
     takes_over = any(isinstance(change.resource, TakenOver) for change in changes)
     limit = PUSH_SECONDS if archive or takes_over else None
-    helpers = ("static-pods", "leave-kubeadm", "takeover", "data-folder", "wal-folder")
-    script = paths.script(*helpers, "apply")
     retry_if_lost(
         lambda: host.run(
-            script,
+            programs.APPLY,
             stdin=_tar_stream(changes, archive, version, progress),
             timeout=limit,
         )
@@ -117,10 +115,9 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
     Returns whether etcd has said that it is ready. With a unit of another type than
     notify, it never does. If it fails, the ``HostError`` says why, and what helps.
     """
-    script = paths.script("static-pods", "service")
     done = retry_if_lost(
         lambda: host.run(
-            script, action, str(seconds), timeout=seconds + 240, check=False
+            programs.SERVICE, action, str(seconds), timeout=seconds + 240, check=False
         )
     )
     if done.rc != 0:
@@ -134,8 +131,7 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
 
 def _why_failed(host: Host, said: str) -> Reason:
     """Why etcd has not started or stopped; ``said``: what the script itself says."""
-    script = f"QUERIES= WAIT=1\n{paths.script('etcd-status')}"
-    report = host.run(script).stdout
+    report = host.run(programs.SERVICE_STATUS.given(QUERIES="", WAIT=1)).stdout
     service = why_down.parse(script_report.rows(report)) or why_down.ServiceFacts()
     if said:
         last = f"; its last message: {service.failure}" if service.failure else ""

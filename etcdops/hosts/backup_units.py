@@ -11,7 +11,7 @@ import hashlib
 import shlex
 from datetime import UTC, datetime, timedelta
 
-from etcdops import __version__, paths
+from etcdops import __version__, paths, programs
 from etcdops.config.settings import Config
 from etcdops.hosts import revision_times
 from etcdops.hosts.facts import HostFacts
@@ -78,8 +78,7 @@ def notices(config: Config, facts: HostFacts) -> list[File]:
         return []
     values = {**config.notify.urls("backup"), "command": config.notify.command}
     lines = [f"{name}={shlex.quote(value)}" for name, value in values.items()]
-    lines.append((paths.FILES / "notify.sh").read_text(encoding="utf-8"))
-    script = "\n".join(lines)
+    script = programs.NOTIFY.after("\n".join(lines)).text
     group = owner(facts).partition(":")[0]
     unit = render("etcdops-notify.service.j2", cluster=config.cluster.name)
     return [
@@ -91,7 +90,7 @@ def notices(config: Config, facts: HostFacts) -> list[File]:
 def program() -> File:
     """What makes one backup. It finds out by itself how to reach etcd."""
     # the unit of the first release starts it without a shell
-    script = f"#!/bin/sh\n{paths.script('client', 'backup')}"
+    script = programs.BACKUP.after("#!/bin/sh").text
     return File(paths.BACKUP, script.encode(), 0o755)
 
 

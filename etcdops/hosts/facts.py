@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.config.types import is_ip_address
 from etcdops.errors import ManagedElsewhere, Refused
@@ -25,6 +25,7 @@ from etcdops.etcd import restore_state, why_down
 from etcdops.etcd.etcdctl_output import View, parse_object, parse_view
 from etcdops.hosts import script_report
 from etcdops.paths import METRICS_PORT, STATE_DIR
+from etcdops.programs import ShellProgram
 from etcdops.ssh import Host, retry_if_lost
 
 # files/apply.sh gives a release this ending before it replaces that by another
@@ -360,7 +361,7 @@ def views_of(facts: Facts) -> Answers[View]:
 
 
 def gather(
-    host: Host, *more: str, also: tuple[str, ...] = (), replaces: str = ""
+    host: Host, *more: str, also: tuple[ShellProgram, ...] = (), replaces: str = ""
 ) -> HostFacts:
     """``read_facts`` for a run that may change how etcd runs; ``ManagedElsewhere`` if
     another tool does that, and this run does not replace it."""
@@ -373,7 +374,9 @@ def gather(
     return facts
 
 
-def read_facts(host: Host, *more: str, also: tuple[str, ...] = ()) -> HostFacts:
+def read_facts(
+    host: Host, *more: str, also: tuple[ShellProgram, ...] = ()
+) -> HostFacts:
     """The facts of one host, also about the paths ``more``; the scripts ``also`` add to
     the etcd status.
 
@@ -387,33 +390,28 @@ def read_facts(host: Host, *more: str, also: tuple[str, ...] = ()) -> HostFacts:
 
 
 def query(
-    host: Host, *more: str, also: tuple[str, ...] = (), head: str = ""
+    host: Host, *more: str, also: tuple[ShellProgram, ...] = ()
 ) -> tuple[str, HostFacts]:
     """Like ``read_facts``, but return the output of the scripts before the facts, and
-    ignore whether etcd rejects our user.
-
-    ``head`` sets shell variables for the scripts ``also``.
-    """
+    ignore whether etcd rejects our user."""
     member = host.member
     listeners = (
         *member.client_listeners(["http"]),
         member.peer_listener("http"),
         f"http://127.0.0.1:{METRICS_PORT}",
     )
-    listen = " ".join(listeners).replace("http://", "")
-    names = " ".join(host.dns_names)
-    variables = (
-        f"LISTEN='{listen}' NAMES='{names}'"
-        f" FOLDER='{member.data_folder}' LOG='{member.log_folder}' {head}"
+    program = programs.FACTS.including(*also).given(
+        LISTEN=" ".join(listeners).replace("http://", ""),
+        NAMES=" ".join(host.dns_names),
+        FOLDER=member.data_folder,
+        LOG=member.log_folder,
     )
-    scripts = paths.parts("data-folder", "host-facts", "wants-reboot", *also)
     script = partial(
         host.run_with_credentials,
-        status_script("health status members"),
+        with_queries(program, "health status members"),
         paths.DATA_DIR,
         *MANAGED_PATHS,
         *more,
-        before=f"{variables}\n{scripts}",
     )
     # connect first, so that this time does not count as a difference of the clocks
     host.open()
@@ -424,15 +422,11 @@ def query(
     return done.stdout, facts
 
 
-def status_script(queries: str) -> str:
-    """files/etcd-status.sh with these queries, and the time at which it has ended."""
-    return "\n".join(
-        (
-            f"QUERIES='{queries}' WAIT={ANSWER_SECONDS}",
-            paths.parts("etcd-status"),
-            'report ended "$(date +%s.%N)"',
-        )
-    )
+def with_queries(program: ShellProgram, queries: str) -> ShellProgram:
+    """``program``, in which files/etcd-status.sh asks these queries. It also reports
+    the time at which it has ended."""
+    asking = program.given(QUERIES=queries, WAIT=ANSWER_SECONDS)
+    return asking.then('report ended "$(date +%s.%N)"')
 
 
 def parse(name: str, text: str, *, asked: float, answered: float) -> HostFacts:

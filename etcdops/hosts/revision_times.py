@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.hosts.render import render
 from etcdops.hosts.resources import Directory, File, Resource, Symlink
 
@@ -24,8 +24,9 @@ def resources(*, in_container: bool = False) -> list[Resource]:
     """
     program, service, timer, enabled = paths.TIMES_FILES
     minute = timedelta(minutes=1)
-    kept = f"records={KEPT_FOR // PERIOD} minutes={KEPT_FOR // minute}\n"
-    script = kept + paths.script("client", "record-times")
+    script = programs.RECORD_TIMES.given(
+        records=KEPT_FOR // PERIOD, minutes=KEPT_FOR // minute
+    ).text
     return [
         Directory(paths.LIBRARY, 0o755),
         File(program, script.encode(), 0o755),

@@ -9,9 +9,10 @@ import threading
 from collections.abc import Iterable
 from typing import Any
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.cluster import health_gate
 from etcdops.etcd.credentials import Credentials
+from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
 from etcdops.ssh import Completed, Host
 
@@ -19,7 +20,7 @@ from etcdops.ssh import Completed, Host
 # etcdctl can be told to send more than 2 MiB, if etcd accepts more: 512 KiB are for the
 # rest of the message. Older ones warn that they do not know the variable, so only a
 # transaction gets it: KeyClient does not show the warning.
-SCRIPT = f"""{paths.parts("while-connected")}
+SCRIPT = programs.ETCDCTL.then("""
 if ! command -v etcdctl >/dev/null; then
     echo 'Error: nothing is deployed here; inv deploy' >&2
     exit 127
@@ -28,9 +29,9 @@ variable ETCD_MAX_REQUEST_BYTES
 case "$value $* " in
 [1-9]*' txn '*) export ETCDCTL_MAX_REQUEST_BYTES=$((value + 524288)) ;;
 esac
-"""
-ONCE = f'{SCRIPT}exec etcdctl $SECURE "$@"'
-LASTING = f'{SCRIPT}while_connected etcdctl $SECURE "$@"'
+""")
+ONCE = SCRIPT.then('exec etcdctl $SECURE "$@"')
+LASTING = SCRIPT.then('while_connected etcdctl $SECURE "$@"')
 # Succeeds if the host's member can commit. One that is cut off from the others would
 # never finish a write, and etcdctl would wait for one that does not run.
 CAN_COMMIT = """
@@ -73,7 +74,7 @@ def run_etcdctl(
     name: str,
     words: list[str],
     stdin: bytes | Iterable[bytes] = b"",
-    script: str = ONCE,
+    script: ShellProgram = ONCE,
     **how: Any,
 ) -> Completed:
     """Run etcdctl on host ``name``, with the endpoints of the whole cluster.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.config.settings import Config
 from etcdops.errors import HostsFailed, cause
 from etcdops.etcd.etcdctl_output import View
@@ -90,9 +90,7 @@ def clean(run: Run, name: str, fact: HostFacts) -> None:
         if not fact.paths.keys().isdisjoint(paths.BACKUP_FILES):
             run.fleet.on(
                 name,
-                lambda host: host.run(
-                    paths.script("remove-schedule"), *paths.BACKUP_FILES
-                ),
+                lambda host: host.run(programs.REMOVE_SCHEDULE, *paths.BACKUP_FILES),
             )
         if is_installed(fact):
             remove_member(run, name)
@@ -108,9 +106,7 @@ def remove_member(run: Run, name: str) -> None:
     id_ = f"{run.now():%Y%m%dT%H%M%SZ}-{name}"
     done = run.fleet.on(
         name,
-        lambda host: host.run(
-            paths.script("remove-metrics", "clean-host"), id_, *MEMBER_FILES
-        ),
+        lambda host: host.run(programs.CLEAN_HOST, id_, *MEMBER_FILES),
     )
     where = f"its data, if it had any, is in {paths.STATE_DIR}/aside-{id_} there"
     run.ui.line(done.stdout.strip() or where)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from urllib.parse import urlsplit
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.cluster import certificates, health_gate, host_changes
 from etcdops.cluster.start_order import start_members
@@ -225,8 +225,8 @@ def _rejected_connections(
     The old address is left out: if the host still has it, that is a reason of its own.
     """
     others = [other for other in run.config.members if other.name != member.name]
-    script = (
-        paths.script() + '\nfor each; do report "$each" "$(source_to "$each")"; done'
+    script = programs.COMMON.then(
+        'for each; do report "$each" "$(source_to "$each")"; done'
     )
     done = run.fleet.on(
         member.name,

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.cluster import host_timers
 from etcdops.cluster.host_changes import on_hosts
 from etcdops.cluster.host_timers import HostTimer
@@ -86,9 +86,11 @@ def remove(run: Run) -> None:
         for name, host in _read_hosts(run).items()
         if paths.METRICS_SERVICE in host.paths
     }
-    script = paths.script("remove-metrics")
     step = on_hosts(
-        run, "Remove the metrics from", lines, lambda host: host.run(script)
+        run,
+        "Remove the metrics from",
+        lines,
+        lambda host: host.run(programs.REMOVE_METRICS),
     )
     carry_out(run, [step])
     if not run.dry_run:
@@ -99,10 +101,8 @@ def remove(run: Run) -> None:
 
 def _read_hosts(run: Run) -> dict[str, HostMetrics]:
     """Look at every host. ``Refused`` if one belongs to another cluster."""
-    head = f"TEXTFILES={run.config.monitoring.textfiles}"
-    hosts = run.fleet.all(
-        lambda host: parse(*query(host, *MANAGED, also=("metrics-state",), head=head))
-    )
+    state = programs.METRICS_STATE.given(TEXTFILES=run.config.monitoring.textfiles)
+    hosts = run.fleet.all(lambda host: parse(*query(host, *MANAGED, also=(state,))))
     refusals.refuse_other_members(run.config, hosts)
     return hosts
 
@@ -156,7 +156,7 @@ def resources(config: Config, member: str, textfiles: str) -> list[Resource]:
     )
     return [
         Directory(paths.LIBRARY, 0o755),
-        File(paths.METRICS, paths.script("client", "metrics").encode(), 0o755),
+        File(paths.METRICS, programs.METRICS.text.encode(), 0o755),
         File(paths.METRICS_SERVICE, service),
         File(paths.METRICS_TIMER, render("etcdops-metrics.timer.j2", cluster=cluster)),
         Directory(paths.ENABLED_TIMERS, 0o755),

@@ -15,7 +15,7 @@ from functools import partial
 from itertools import chain
 from pathlib import Path
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.atomic_file import read_chunks
 from etcdops.backup import create, moment, temporary_certificates
 from etcdops.backup.fetch_file import fetch_file
@@ -149,9 +149,8 @@ def _repeat_log(
     new_log = work / f"{host.name}.new"
     repeated = work / f"{host.name}.all"
     first = last_entry_in(backup.path) + 1
-    send_wal = paths.parts("report-member", "wal-files", "replay-memory", "send-wal")
     report = fetch_file(
-        host, partial(host.run_with_credentials, send_wal, str(first)), log
+        host, partial(host.run_with_credentials, programs.SEND_WAL, str(first)), log
     )
     member = compare_data.from_fields(report)
     revision = member.revision or 0
@@ -166,7 +165,7 @@ def _repeat_log(
     compared = (member.revision, _compacted_to(member))
     script = partial(
         host.run,
-        paths.script("temporary-etcd", "replay-memory", "replay"),
+        programs.REPLAY,
         *map(str, (START_TIMEOUT, *sizes, last, *compared)),
         stdin=chain(
             (temporary_certificates.certificates(),),

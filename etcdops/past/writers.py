@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Snapshot
@@ -171,8 +171,8 @@ def _read_log(
     ``words`` are those of files/wal-since.sh. ``path`` is for the log, until it is
     read.
     """
-    script = paths.script("wal-files", "wal-since")
-    report = fetch_file(host, partial(host.run, script, *map(str, words)), path)
+    script = partial(host.run, programs.WAL_SINCE, *map(str, words))
+    report = fetch_file(host, script, path)
     revision, before = map(int, report["start"].split())
     requests = []
     with path.open("rb") as stream:

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.atomic_file import read_chunks
 from etcdops.backup.find import Snapshot
 from etcdops.etcd.releases import parse_version
@@ -111,7 +111,7 @@ def step(
     if name in {"halt", "undo"}:
         timeout = STOP_TIMEOUT
     return host.run(
-        paths.script("wal-folder", "static-pods", "restore"),
+        programs.RESTORE,
         name,
         *words,
         stdin=stdin,

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Backups, Snapshot, open_backups
 from etcdops.backup.manifest import Manifest
@@ -484,7 +484,7 @@ def _read_wal(host: Host, path: Path) -> tuple[wal.Log, int]:
 
     It is copied to ``path`` first, as it may have hundreds of MB.
     """
-    script = partial(host.run, paths.script() + READ_WAL)
+    script = partial(host.run, programs.COMMON.then(READ_WAL))
     report = fetch_file(host, script, path)
     with path.open("rb") as stream:
         log = wal.read(stream)

@@ -26,7 +26,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.errors import HostError, LockLost, OpsError
 from etcdops.runs.lock_owner import Held, Owner, refusal
 from etcdops.runs.record import RunRecord
@@ -71,7 +71,7 @@ class Lock:
         run that has it."""
         self.owner = owner
         # goes before each command of the run
-        self.check_script = f"LOCK={owner.run}\n{paths.script('check-lock')}"
+        self.check_script = programs.CHECK_LOCK.given(LOCK=owner.run).text
         self._record = record
         self._say = say
         self._command = command
@@ -299,7 +299,7 @@ class HostLock:
         relay = (by_line(self._read_line), self._read_stderr)
         try:
             self._session.execute(
-                paths.script("lock"), args, self._stdin(owner), LONGEST, relay
+                programs.LOCK.text, args, self._stdin(owner), LONGEST, relay
             )
         except HostError as error:
             self._stderr = self._stderr or str(error).encode()

@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from etcdops import __version__, paths
+from etcdops import __version__
 from etcdops.errors import OpsError, exit_code, refusal_kinds
 from etcdops.output import error_lines
+from etcdops.programs import ShellProgram
 from etcdops.runs.lock import Lock
 from etcdops.runs.lock_owner import Owner, minority_warning
 from etcdops.runs.record import RunRecord, folder_of
@@ -82,17 +83,17 @@ class Operation:
         self,
         host: Host,
         session: Session,
-        script: str,
+        program: ShellProgram,
         args: Sequence[str],
         execute: Callable[[str], Completed],
     ) -> Completed:
-        """Call ``execute`` with the script while this run has the lock on ``host``;
+        """Call ``execute`` with the program while this run has the lock on ``host``;
         ``LockLost`` if another has it."""
         self.lock.hold(host, session)
         if self._interrupts.planned:
             self._interrupts.touched = True
-        with self.record.call(host.name, paths.script_name(script), args) as end:
-            output = execute(f"{self.lock.check_script}\n{script}")
+        with self.record.call(host.name, program.name, args) as end:
+            output = execute(program.after(self.lock.check_script).text)
             end["rc"] = None if output.rc < 0 else output.rc
         if output.rc == LOCK_LOST and output.stderr.startswith("lock\t"):
             _, run, *about = output.stderr.split("\t")

@@ -10,8 +10,9 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.errors import ConnectionLost, HostError
+from etcdops.programs import ShellProgram
 from etcdops.ssh.completed import Completed, last_words, saying
 from etcdops.ssh.sudo import Session, become_root
 
@@ -35,11 +36,11 @@ class CommandHooks(Protocol):
         self,
         host: Host,
         session: Session,
-        script: str,
+        program: ShellProgram,
         args: Sequence[str],
         execute: Callable[[str], Completed],
     ) -> Completed:
-        """Call ``execute`` with the script, while this run has the lock on ``host``."""
+        """Call ``execute`` with the program while this run has locked ``host``."""
 
     def record_call(self, host: str, what: str) -> AbstractContextManager[object]:
         """Record the beginning and the end of another action on a host, such as a new
@@ -89,7 +90,7 @@ class Host:
 
     def run(
         self,
-        script: str,
+        script: ShellProgram | str,
         *args: str,
         stdin: bytes | Iterable[bytes] = b"",
         timeout: float | None = None,
@@ -114,15 +115,16 @@ class Host:
         with the last lines that the script wrote.
         """
         limit = timeout or self._fleet.ssh.command_timeout
+        program = ShellProgram().then(script) if isinstance(script, str) else script
         with self._name_in_errors():
             session = self.open()
             execute = partial(
                 session.execute, args=args, stdin=stdin, limit=limit, relay=relay
             )
             if self._hooks:
-                output = self._hooks.run(self, session, script, args, execute)
+                output = self._hooks.run(self, session, program, args, execute)
             else:
-                output = execute(script)
+                output = execute(program.text)
             if output.was_ended and output.seconds >= limit:
                 raise HostError(
                     f"stopped, because it took longer than {limit:g} s"
@@ -145,9 +147,8 @@ class Host:
 
     def run_with_credentials(
         self,
-        script: str,
+        script: ShellProgram | str,
         *args: str,
-        before: str = "",
         user: Credentials | None = None,
         stdin: bytes | Iterable[bytes] = b"",
         timeout: float | None = None,
@@ -156,12 +157,11 @@ class Host:
     ) -> Completed:
         """``run`` a script that talks to the member on this host.
 
-        It comes after files/client.sh, which defines ``client`` and logs in to etcd as
-        ``user`` (default: the user of this run). ``before``: a script that comes before
-        both.
+        files/client.sh defines ``client`` and logs in to etcd as ``user`` (default: the
+        user of this run). A program includes it; other commands are put after it.
         """
         return self.run(
-            paths.with_client(script, before),
+            programs.CLIENT.then(script) if isinstance(script, str) else script,
             *args,
             stdin=(user or self.credentials).prepend_to(stdin),
             timeout=timeout,

@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from operator import itemgetter
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.errors import UsageError
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
@@ -17,22 +17,18 @@ from etcdops.ssh import Host, by_line, endless_input
 
 # In UTC, so that the lines of all hosts are in one order. With `exec`, while_connected
 # ends journalctl itself, and not only a shell around it.
-JOURNAL = f"""{paths.script("while-connected")}
+JOURNAL = programs.JOURNAL.then("""
 manager=$(adopted MANAGER 2>/dev/null)
 [ -z "$manager" ] || give_up "etcd runs in a container, and $manager has its log"
 service=$(adopted UNIT 2>/dev/null)
-journal() {{
-    exec journalctl --unit="${{service:-etcd.service}}" --utc --output=short-iso \\
+journal() {
+    exec journalctl --unit="${service:-etcd.service}" --utc --output=short-iso \\
         --no-hostname --no-pager --quiet "$@"
-}}
-"""
+}
+""")
 # The newest come first, so that it need not read more than it prints.
-NEWEST = f"""{JOURNAL}
-journal --reverse "--since=$1" | grep -v -e "$2" | head -n "$3"
-"""
-FOLLOW = f"""{JOURNAL}
-while_connected journal --follow "$@"
-"""
+NEWEST = JOURNAL.then('journal --reverse "--since=$1" | grep -v -e "$2" | head -n "$3"')
+FOLLOW = JOURNAL.then('while_connected journal --follow "$@"')
 USUAL = '"level":"[id]'  # info and debug
 NOTHING = "^$"
 ALL = 1_000_000  # lines

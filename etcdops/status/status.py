@@ -12,7 +12,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.backup import missing_writes, schedule_status
 from etcdops.backup.how_far_back import describe_begin, how_far_back
@@ -68,9 +68,9 @@ def status(run: Run) -> None:
         lambda host: health_gate.ask(
             host,
             "health status members listens certificate",
-            "schedule-status",
-            "highest-revision",
-            "how-far-back",
+            programs.SCHEDULE_STATUS,
+            programs.HIGHEST_REVISION,
+            programs.HOW_FAR_BACK,
         ),
     )
     if different_clusters(views):

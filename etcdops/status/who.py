@@ -7,7 +7,6 @@ took a request says that it was slow, and that names only the client's address.
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -15,7 +14,7 @@ from datetime import datetime
 from operator import attrgetter
 from typing import Any
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.backup import moment
 from etcdops.cluster import health_gate
@@ -94,14 +93,15 @@ def _sum_log(
     """The first member whose log can be read, and what files/who-writes.sh reports
     there."""
     time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
-    script = paths.script("wal-files", "who-writes")
     program = (paths.FILES / "who-writes.awk").read_bytes()
 
     def sum_log(host: Host) -> str:
         status = views[host.name].status
         assert status, "only members that have told their status are asked"
         words = str(status.cluster_id), time, prefix.hex()
-        report = host.run(script, *words, stdin=program, timeout=TIMEOUT).stdout
+        report = host.run(
+            programs.WHO_WRITES, *words, stdin=program, timeout=TIMEOUT
+        ).stdout
         if missing := script_report.values(report).get("missing"):
             raise HostError(f"its log has no entry {missing}", host=host.name)
         return report
@@ -124,8 +124,9 @@ def _slow_requests(
     """By the member that took them."""
     # A script cannot have a NUL, and no key in the journal has one.
     text = prefix.replace(b"\0", b"\xff").decode(errors="replace")
-    head = f"SLOW_SINCE=@{since.timestamp():.0f} SLOW_PREFIX={shlex.quote(text)}\n"
-    script = head + paths.script("slow-requests")
+    script = programs.SLOW_REQUESTS.given(
+        SLOW_SINCE=f"@{since.timestamp():.0f}", SLOW_PREFIX=text
+    )
     answers = run.fleet.try_all(lambda host: host.run(script, timeout=TIMEOUT))
     return {name: slow_requests.parse(done.stdout) for name, done in answers.items()}
 

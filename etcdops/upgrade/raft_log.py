@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.cluster import health_gate
 from etcdops.cluster.rolling_restart import one_by_one, restart_member
@@ -37,7 +37,7 @@ class RaftLog:
 
 
 def read(host: Host) -> RaftLog:
-    return parse(host.run_with_credentials(paths.parts("raft-snapshot"), "look").stdout)
+    return parse(host.run_with_credentials(programs.RAFT_LOG, "look").stdout)
 
 
 def parse(text: str) -> RaftLog:
@@ -81,7 +81,6 @@ def new_snapshots(run: Run, restarted: Collection[str]) -> Iterator[None]:
     members that are ``restarted`` within the block take part. If the block fails, the
     operator is told to restart the others.
     """
-    script = paths.parts("raft-snapshot")
     changed: list[str] = []
     try:
         names = [
@@ -94,14 +93,16 @@ def new_snapshots(run: Run, restarted: Collection[str]) -> Iterator[None]:
             def prepare(name: str = name) -> None:
                 changed.append(name)
                 run.fleet.on(
-                    name, lambda host: host.run(paths.script("raft-snapshot"), "begin")
+                    name, lambda host: host.run(programs.RAFT_SNAPSHOT, "begin")
                 )
 
             run.ui.step(
                 f"Restart {name} with its old release, so that it begins a new log"
             )
             restart_member(run, name, rest, prepare)
-            run.fleet.on(name, lambda host: host.run_with_credentials(script, "wait"))
+            run.fleet.on(
+                name, lambda host: host.run_with_credentials(programs.RAFT_LOG, "wait")
+            )
         yield
     except BaseException:
         if changed:

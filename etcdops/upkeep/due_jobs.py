@@ -12,6 +12,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from itertools import chain
 
+from etcdops import programs
 from etcdops.backup import create
 from etcdops.backup.backups_on_hosts import manifests_by_host
 from etcdops.backup.collect import collect
@@ -73,7 +74,7 @@ def take_look(run: Run, *, backups_on_hosts: bool = True) -> Look:
     Without ``backups_on_hosts``, only those in the store count.
     """
     cluster = checkup.collect(
-        run, "schedule-status", "how-far-back", "highest-revision"
+        run, programs.SCHEDULE_STATUS, programs.HOW_FAR_BACK, programs.HIGHEST_REVISION
     )
     look = Look(
         **vars(checkup.with_store(run, cluster)),

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 
 SYNC = """
 sync() {
@@ -21,7 +21,7 @@ sync() {
 def run(script: str, folder: Path, program: str = "") -> str:
     """What the functions print in this folder."""
     return subprocess.run(
-        ["sh", "-c", f"{paths.script()}\n{script}"],
+        ["sh", "-c", f"{programs.COMMON.text}\n{script}"],
         cwd=folder,
         env={"PATH": "/usr/bin:/bin", "PROGRAM": program},
         capture_output=True,

@@ -10,14 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import paths, programs
+from tests.unit.shell import ALL
 
-SCRIPTS = sorted(path.stem for path in paths.FILES.glob("*.sh"))
+SCRIPTS = {path.stem: path.read_text() for path in sorted(paths.FILES.glob("*.sh"))}
 SHELLS = [shell for shell in ("sh", "dash", "bash", "busybox") if shutil.which(shell)]
-TOGETHER = [(name,) for name in SCRIPTS if name != "common"] + [
-    ("host-facts", "checkup", "disk-latency", "client", "etcd-status"),
-    ("takeover", "apply"),
-]
 
 
 def test_scripts_are_found() -> None:
@@ -26,11 +23,11 @@ def test_scripts_are_found() -> None:
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-@pytest.mark.parametrize("names", TOGETHER, ids="+".join)
-def test_syntax(shell: str, names: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("name", ALL)
+def test_syntax(shell: str, name: str) -> None:
     argv = [shell, "sh", "-n"] if shell == "busybox" else [shell, "-n"]
     done = subprocess.run(
-        argv, input=paths.script(*names), capture_output=True, text=True, timeout=60
+        argv, input=ALL[name].text, capture_output=True, text=True, timeout=60
     )
     assert (done.returncode, done.stderr) == (0, "")
 
@@ -45,7 +42,7 @@ BASHISMS = (
 
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_posix_features_only(name: str) -> None:
-    code = re.sub(r"(^|\s)#.*", "", paths.script(name), flags=re.MULTILINE)
+    code = re.sub(r"(^|\s)#.*", "", SCRIPTS[name], flags=re.MULTILINE)
     assert re.findall(BASHISMS, code) == []
 
 
@@ -53,12 +50,12 @@ def test_posix_features_only(name: str) -> None:
 def test_no_here_documents(name: str) -> None:
     """bash before 5.1 writes them to /tmp, which is read-only for a scheduled backup,
     and may be full on any host."""
-    assert re.findall(r"<<-?\s*['\"\\]?[A-Za-z_]", paths.script(name)) == []
+    assert re.findall(r"<<-?\s*['\"\\]?[A-Za-z_]", SCRIPTS[name]) == []
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_no_long_options_that_busybox_lacks(name: str) -> None:
-    code = re.sub(r"(^|\s)#.*", "", paths.script(name), flags=re.MULTILINE)
+    code = re.sub(r"(^|\s)#.*", "", SCRIPTS[name], flags=re.MULTILINE)
     assert re.findall(r"\b(?:date|du|head|stat|tail) [^|;&)\n]*--[a-z]+", code) == []
 
 
@@ -100,40 +97,37 @@ def test_programs_of_the_scripts_are_looked_for_on_each_host() -> None:
     anything is changed."""
     (listed,) = re.findall(
         r"^for each in (base64 .*?); do",
-        paths.script("host-facts"),
+        SCRIPTS["host-facts"],
         re.DOTALL | re.MULTILINE,
     )
     code = re.sub(
         r"(^|\s)#.*|'[^'\n]*'",
         "",
-        "\n".join(map(paths.script, SCRIPTS)),
+        "\n".join(SCRIPTS.values()),
         flags=re.MULTILINE,
     )
     before = r"(?:^\s*|[|&;({!]\s*|\b(?:if|then|else|do|exec|timeout \S+) )"
     called = set(
         re.findall(before + r"([a-z][a-z0-9-]+)\b(?![=)(])", code, re.MULTILINE)
     )
-    programs = {name for name in called if f"/{name}" in (shutil.which(name) or "")}
+    installed = {name for name in called if f"/{name}" in (shutil.which(name) or "")}
     assert (
-        programs - OPTIONAL - NO_PROGRAMS - set(listed.replace("\\", "").split())
+        installed - OPTIONAL - NO_PROGRAMS - set(listed.replace("\\", "").split())
         == set()
     )
 
 
 @pytest.mark.parametrize(
     "name",
-    [
-        name
-        for name in SCRIPTS
-        if re.search(r"\$\(mktemp|/run/\S*\$\$", paths.script(name))
-    ],
+    [name for name in SCRIPTS if re.search(r"\$\(mktemp|/run/\S*\$\$", SCRIPTS[name])],
 )
 def test_temporary_files_are_deleted_after_a_signal(name: str) -> None:
     """A shell that dies of a signal runs no trap for EXIT."""
     # that one runs without a line
     signals = "HUP INT TERM" if name == "backup" else "HUP INT TERM PIPE"
-    temporary = ("temporary-etcd",) if name in ("drill", "replay") else ()
-    text = paths.script(*temporary, name)
+    text = {"drill": programs.DRILL.text, "replay": programs.REPLAY.text}.get(
+        name, SCRIPTS[name]
+    )
     assert re.search(rf"trap 'exit \d+' {signals}$", text, flags=re.MULTILINE)
 
 

@@ -25,7 +25,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from ruamel.yaml import YAML
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.adopt import (
     adopt,
     certificates,
@@ -54,6 +54,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.facts import parse_conf
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
+from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
 from tests.unit.adopt.found_etcd import (
     _CA,
@@ -73,6 +74,7 @@ from tests.unit.adopt.found_etcd import (
 )
 from tests.unit.build import NAMES, address, member, number, status, view
 from tests.unit.keystore import plan_leaves
+from tests.unit.shell import functions_of
 
 _PEER_CA = CA.create("other ca", "ecdsa-p256", timedelta(days=3650), NOW)
 KEY = {"/root/ca-key.pem": _CA.key_pem or b""}
@@ -363,12 +365,12 @@ def test_a_symlink_is_reported_and_not_followed(tmp_path: Path, link: str) -> No
             text=True,
         )
 
-    reachable = f"{paths.script('takeover')}\ndata=$1 new=$1 reachable"
+    reachable = f"{functions_of(programs.APPLY)}\ndata=$1 new=$1 reachable"
     assert sh(reachable, str(data)).returncode == 0
     path = Path(f"{data}{link}")
     path.rename(real)
     path.symlink_to(real)
-    told = sh(paths.script("inspect-etcd"), str(data), "--").stdout
+    told = sh(functions_of(programs.INSPECT_ETCD), str(data), "--").stdout
     assert parse_member(EtcdHost("h", (), "e"), process({}), told).links == {
         str(path): str(real)
     }
@@ -1245,11 +1247,11 @@ def test_a_host_is_asked_about_its_etcd_by_two_scripts() -> None:
     report = "process\t700\t/usr/bin/etcd\troot\t/\tetcd.service\nunit\t700\tMainPID\t700\netcdctl\t/usr/bin/etcdctl\n"
     report += f"argv\t700\t{b64(chr(0).join((*running().argv, '')))}\n"
 
-    def run(script: str, *args: str, stdin: bytes = b"") -> SimpleNamespace:
+    def run(script: ShellProgram, *args: str, stdin: bytes = b"") -> SimpleNamespace:
         if not args:
             return SimpleNamespace(stdout=report)
         assert stdin == b"root\nsecret\n"
-        sent.append((script, args))
+        sent.append((script.text, args))
         return SimpleNamespace(stdout="complaint\thealth\t\n")
 
     host = SimpleNamespace(name="h", run=run, credentials=Credentials("root", "secret"))

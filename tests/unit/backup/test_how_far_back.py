@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.backup.how_far_back import how_far_back
 from etcdops.backup.manifest import Manifest
 from etcdops.etcd.etcdctl_output import View
@@ -63,7 +63,7 @@ def test_how_far_back(
 
 def reported(folder: Path) -> str:
     """What a host says whose files are in ``folder``."""
-    script = paths.script("how-far-back").replace("/var/lib/etcdops", str(folder))
+    script = programs.HOW_FAR_BACK.text.replace("/var/lib/etcdops", str(folder))
     done = subprocess.run(
         ["sh", "-c", script.replace("/var/lib/etcd/default.etcd", str(folder))],
         capture_output=True,

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.backup import schedule_status
 from etcdops.backup.manifest import Manifest
@@ -199,11 +199,9 @@ def run_status_script(member: Member) -> View:
         f"Environment=ETCDOPS_EVERY={EVERY_S}\n"
     )
     member.program("systemctl", SYSTEMCTL)
-    script = (
-        paths.script("schedule-status")
-        .replace("/etc/systemd/system", str(units))
-        .replace("/var/lib/etcd/default.etcd", str(member.place / "data"))
-    )
+    script = programs.SCHEDULE_STATUS.text.replace(
+        "/etc/systemd/system", str(units)
+    ).replace("/var/lib/etcd/default.etcd", str(member.place / "data"))
     env = {
         "PATH": f"{member.place}/bin:{os.environ['PATH']}",
         "FAKE": str(member.place),

@@ -12,7 +12,7 @@ from typing import Any, cast
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.backup import create, take_snapshot
 from etcdops.backup.take_snapshot import fetch
 from etcdops.errors import HostError, OpsError
@@ -25,7 +25,7 @@ SNAPSHOT = CONTENT + hashlib.sha256(CONTENT).digest()
 
 # etcdctl writes $bytes of the snapshot, and the rest when `sleep` has been called
 # $pauses times. `stat` of the growing file starts no process, which would be slow.
-SCRIPT = paths.script("client", "report-member", "snapshot")
+SCRIPT = programs.SNAPSHOT.text
 HARNESS = r"""
 main_pid=$$
 mktemp() { echo "$2" >"$FAKE/place" && mkdir "$FAKE/work" && echo "$FAKE/work"; }

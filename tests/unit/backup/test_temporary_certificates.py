@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.backup import temporary_certificates
 from etcdops.pki.read_certificate import inspect
+from tests.unit.shell import functions_of
 
 # What etcd logs with --force-new-cluster if its database has entries that its log lacks
 PANIC = '{"level":"panic","ts":"2026-12-20T17:35:50.785459Z","logger":"raft","caller":"v3@v3.6.0/raft.go:2035","msg":"'
@@ -38,7 +39,7 @@ def start(folder: Path, logged: str) -> subprocess.CompletedProcess[str]:
         (folder / name).write_text(f"#!/bin/sh\n{body}\n")
         (folder / name).chmod(0o700)
     (folder / "work").mkdir()
-    body = f"programs=$1 seconds=20\n{paths.script('temporary-etcd')}\nwork=$1/work\n"
+    body = f"programs=$1 seconds=20\n{functions_of(programs.DRILL)}\nwork=$1/work\n"
     return subprocess.run(
         [
             "/bin/sh",

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.cluster import auth_state
 from etcdops.errors import HostsFailed, Refused
 from etcdops.etcd.credentials import Credentials
@@ -44,7 +44,7 @@ def run(tmp_path: Path) -> Run:
             program.chmod(0o755)
             environ = {**os.environ, "PATH": f"{program.parent}:{os.environ['PATH']}"}
             done = subprocess.run(
-                ["sh", "-c", paths.with_client(script)],
+                ["sh", "-c", programs.CLIENT.then(script).text],
                 input="\n\n",
                 env=environ,
                 capture_output=True,

@@ -618,7 +618,7 @@ def test_every_look_tells_the_time_of_the_host(fraction: str) -> None:
     host: Any = SimpleNamespace(
         credentials=Credentials(),
         record_time=ahead.append,
-        run_with_credentials=lambda script, before: Completed(0, said, "", 0.0),
+        run_with_credentials=lambda script: Completed(0, said, "", 0.0),
     )
     health_gate.ask(host)
     assert ahead == [pytest.approx(3600, abs=5)]

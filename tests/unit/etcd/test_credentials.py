@@ -16,7 +16,7 @@ from typing import Any, cast
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.backup import temporary_certificates
 from etcdops.clients import auth
 from etcdops.clients.application import Application
@@ -36,6 +36,7 @@ from etcdops.restore import restore_refusals
 from etcdops.runs.steps import lines_of
 from etcdops.ssh import Completed, Fleet
 from tests.unit import build, snapshots
+from tests.unit.shell import functions_of
 from tests.unit.snapshots import info
 
 SECRET = 'a "b" \\ $HOME `id`'
@@ -111,7 +112,7 @@ def test_user_and_password_reach_etcdctl_in_its_environment_and_the_rest_of_stdi
     given = who.prepend_to(iter([b"the ", b"value"]) if chunks else b"the value")
     stdin = given if isinstance(given, bytes) else b"".join(given)
     done = subprocess.run(
-        ["/bin/sh", "-c", f"{paths.script('client')}\nclient put /a"],
+        ["/bin/sh", "-c", f"{programs.CLIENT.text}\nclient put /a"],
         env={"PATH": str(tmp_path)},
         input=stdin,
         capture_output=True,
@@ -454,7 +455,7 @@ def test_a_snapshot_with_authentication(tls: bool, user: str, refused: bool) -> 
 def test_certificates_of_a_throw_away_etcd(tmp_path: Path) -> None:
     """Two lines, which files/temporary-etcd.sh makes files of."""
     body = (
-        f'programs=x seconds=1\n{paths.script("temporary-etcd")}\necho "$ca" | base64'
+        f'programs=x seconds=1\n{functions_of(programs.DRILL)}\necho "$ca" | base64'
         ' -d; echo "$pair" | base64 -d\n'
     )
     done = subprocess.run(

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.etcd import messages
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.facts import parse_answers
@@ -32,7 +32,7 @@ def ask(folder: Path, start: int, answer: int, killed: str = "") -> tuple[View, 
     (folder / "etcdctl").write_text(ETCDCTL)
     (folder / "etcdctl").chmod(0o755)
     (folder / "uptime").write_text("100.00 0\n")
-    script = paths.script("etcd-status")
+    script = programs.SERVICE_STATUS.text
     script = script.replace("/proc/uptime", "uptime").replace("/run/", "./")
     done = subprocess.run(
         ["sh", "-c", f"pid=$$ QUERIES=status WAIT=4\n{script}"],

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.etcd.why_down import ServiceFacts, find_cause, parse
 from etcdops.hosts import script_report
 
@@ -151,7 +151,7 @@ def test_last_failure(
         (tmp_path / program).write_text("\n".join(lines))
         (tmp_path / program).chmod(0o755)
     env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "QUERIES": "", "WAIT": "1"}
-    argv = ["sh", "-c", paths.script("etcd-status")]
+    argv = ["sh", "-c", programs.SERVICE_STATUS.text]
     done = subprocess.run(
         argv, capture_output=True, text=True, env=env, timeout=60, check=True
     )
@@ -169,16 +169,16 @@ def test_only_the_main_process_of_a_unit_stands_for_it(
     own = os.getpid()
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        programs = {
+        fakes = {
             "systemctl": f"""case $2 in
                 ssh.service) echo {own if is_main else 1} ;;
                 *) echo ActiveState=failed Result=exit-code ;; esac""",
             "journalctl": f"echo 'listen tcp :{port}: bind: address already in use'",
         }
-        for program, text in programs.items():
+        for program, text in fakes.items():
             (tmp_path / program).write_text(f"#!/bin/sh\n{text}\n")
             (tmp_path / program).chmod(0o755)
-        script = paths.script("etcd-status").replace("/proc/$each/cgroup", str(cgroup))
+        script = programs.SERVICE_STATUS.text.replace("/proc/$each/cgroup", str(cgroup))
         env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "QUERIES": "", "WAIT": "1"}
         done = subprocess.run(
             ["sh", "-c", script], capture_output=True, text=True, env=env, timeout=60
@@ -198,7 +198,7 @@ def test_an_adopted_etcd_has_a_unit_of_its_own(tmp_path: Path) -> None:
     drop_in = tmp_path / "my-etcd.service.d/flags.conf"
     drop_in.parent.mkdir()
     drop_in.touch()
-    script = paths.script("etcd-status").replace("/etc/etcd/adopted.conf", str(record))
+    script = programs.SERVICE_STATUS.text.replace("/etc/etcd/adopted.conf", str(record))
     script = script.replace("/etc/systemd/system", str(tmp_path))
     env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "QUERIES": "", "WAIT": "1"}
     done = subprocess.run(
@@ -241,7 +241,7 @@ def reported(state: str, journal: str = "") -> ServiceFacts | None:
     systemctl() {{ printf '%s\n' {state}; }}
     journalctl() {{ printf %s "$JOURNAL"; }}
     QUERIES= WAIT=1
-    {paths.script("etcd-status")}
+    {programs.SERVICE_STATUS.text}
     """
     done = subprocess.run(
         ["sh", "-c", program],

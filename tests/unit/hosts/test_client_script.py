@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.keys.cluster_etcdctl import CAN_COMMIT
 
 GROUPS = "/sys/fs/cgroup/system.slice"
@@ -34,7 +34,7 @@ def find_process(folder: Path, processes: Sequence[str] | None) -> str:
         (folder / "etcd.service/cgroup.procs").write_text(
             "".join(f"{process}\n" for process in processes)
         )
-    script = paths.script("client")
+    script = programs.CLIENT.text
     assert GROUPS in script
     program = (
         f"systemctl() {{ echo {OF_SYSTEMD};"
@@ -63,7 +63,7 @@ def test_systemd_is_asked_in_all_other_cases(tmp_path: Path, etcd: str) -> None:
 def test_etcdctl_is_started_only_where_etcd_runs(
     tmp_path: Path, process: str, asked: bool
 ) -> None:
-    script = paths.with_client(CAN_COMMIT).replace(GROUPS, str(tmp_path))
+    script = programs.CLIENT.then(CAN_COMMIT).text.replace(GROUPS, str(tmp_path))
     program = (
         f"systemctl() {{ echo {process}; }}\netcdctl() {{ : >{tmp_path}/asked;"
         f" }}\n{script}"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.hosts.facts import (
     MANAGED_PATHS,
     HostFacts,
@@ -24,6 +24,7 @@ from etcdops.hosts.facts import (
 )
 from tests.unit.build import ACTIVE, TOKEN, fresh
 from tests.unit.golden import GOLDEN
+from tests.unit.shell import functions_of
 
 FIB_TRIE = """\
 Main:
@@ -56,7 +57,9 @@ fe80000000000000505400fffe123456 02 40 20 80     eth0
 """
 
 
-HEAD = "LISTEN=127.0.0.1:2379 FOLDER=/var/lib/etcd LOG="
+FACTS = programs.FACTS.given(
+    LISTEN="127.0.0.1:2379", FOLDER="/var/lib/etcd", LOG="", QUERIES="", WAIT=1
+)
 
 
 def b64(text: str) -> str:
@@ -169,13 +172,18 @@ def test_scripts_on_this_machine(tmp_path: Path) -> None:
     (tmp_path / "broken").symlink_to("nowhere")
     data = tmp_path / "default.etcd"
     (data / "member" / "wal").mkdir(parents=True)
-    head = f"{HEAD} QUERIES='health status members' WAIT=1"
-    script = f"{head}\n{paths.script('data-folder', 'host-facts', 'wants-reboot', 'etcd-status')}"
     names = ("file", "link", "broken", "missing", "default.etcd")
     before = time.time()
     done = subprocess.run(
-        ["sh", "-s", "--", str(data), *(str(tmp_path / name) for name in names)],
-        input=script,
+        [
+            "sh",
+            "-c",
+            FACTS.text,
+            "sh",
+            str(data),
+            *(str(tmp_path / name) for name in names),
+        ],
+        input="",
         capture_output=True,
         text=True,
         check=True,
@@ -244,10 +252,9 @@ def test_content_of_the_data_directory(
             with path.open("wb") as file:
                 # without blocks of its own, as a file system may have it
                 file.truncate(int(size))
-    script = f"{HEAD}\n{paths.script('data-folder', 'host-facts')}"
     done = subprocess.run(
-        ["sh", "-s", "--", str(tmp_path)],
-        input=script,
+        ["sh", "-c", FACTS.text, "sh", str(tmp_path)],
+        input="",
         capture_output=True,
         text=True,
         check=True,
@@ -265,10 +272,9 @@ def test_content_of_the_data_directory(
 @pytest.mark.parametrize("mounted", [False, True])
 def test_data_directory_as_mount_point(tmp_path: Path, mounted: bool) -> None:
     where = Path("/proc") if mounted else tmp_path
-    script = f"{HEAD}\n{paths.script('data-folder', 'host-facts')}"
     done = subprocess.run(
-        ["sh", "-s", "--", str(where)],
-        input=script,
+        ["sh", "-c", FACTS.text, "sh", str(where)],
+        input="",
         capture_output=True,
         text=True,
         check=True,
@@ -293,7 +299,7 @@ def test_only_our_own_mount_is_compared_with_data_dir(
         f"{'# Written by etcdops: ...' if ours else '[Unit]'}\n[Mount]\nWhat={disk}\n"
     )
     script = (
-        paths.script("data-folder")
+        functions_of(programs.APPLY)
         .replace(paths.MOUNT, str(unit))
         .replace(paths.STATE_DIR, str(home))
     )
@@ -312,7 +318,9 @@ def test_adopted_data_may_be_in_data_dir_but_nothing_of_others(
         (tmp_path / "disk" / name).mkdir(parents=True)
     adopted = tmp_path / "adopted.conf"
     adopted.write_text(f"DATA_DIR={tmp_path}/disk\nWAL_DIR={tmp_path}/disk/wal\n")
-    script = paths.script("data-folder").replace("/etc/etcd/adopted.conf", str(adopted))
+    script = functions_of(programs.APPLY).replace(
+        "/etc/etcd/adopted.conf", str(adopted)
+    )
     script += f"\nFOLDER={tmp_path}/disk data={tmp_path}/none\nlook_at_data_folder"
     done = subprocess.run(
         ["sh", "-c", script], capture_output=True, text=True, check=True, timeout=60

@@ -374,7 +374,7 @@ def test_an_empty_prefix_deletes_nothing(requests: list[tuple[Any, ...]]) -> Non
 def test_host_without_etcdctl_hints_at_deploy(tmp_path: Path) -> None:
     (tmp_path / "sh").symlink_to("/bin/sh")
     done = subprocess.run(
-        ["sh", "-c", paths.with_client(cluster_etcdctl.ONCE)],
+        ["sh", "-c", cluster_etcdctl.ONCE.text],
         env={"PATH": str(tmp_path)},
         capture_output=True,
         text=True,
@@ -399,7 +399,7 @@ def test_etcdctl_of_an_adopted_host_is_found(tmp_path: Path) -> None:
     argv = [
         "/bin/sh",
         "-c",
-        paths.with_client(cluster_etcdctl.ONCE).replace(paths.ADOPTED, str(record)),
+        cluster_etcdctl.ONCE.text.replace(paths.ADOPTED, str(record)),
         "etcdops",
         "get",
         "/a",
@@ -417,7 +417,7 @@ def test_arguments_reach_etcdctl_unchanged(tmp_path: Path) -> None:
     argv = [
         "/bin/sh",
         "-c",
-        paths.with_client(cluster_etcdctl.ONCE),
+        cluster_etcdctl.ONCE.text,
         "etcdops",
         "put",
         "a  b",
@@ -450,7 +450,7 @@ def test_etcdctl_may_send_what_etcd_accepts(
     words = [
         "/bin/sh",
         "-c",
-        paths.with_client(cluster_etcdctl.ONCE),
+        cluster_etcdctl.ONCE.text,
         "etcdops",
         "--endpoints=x",
         command,

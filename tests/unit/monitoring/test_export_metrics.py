@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.monitoring.export_metrics import not_ready, parse
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import inspect
@@ -72,7 +72,7 @@ def test_dates_of_a_certificate(tmp_path: Path, days: int) -> None:
             "other", "rsa-2048", timedelta(1), datetime.now(UTC)
         ).certificate_pem
     )
-    functions = paths.script("metrics").partition("\ncertificates() {")[0]
+    functions = programs.METRICS.text.partition("\ncertificates() {")[0]
     done = subprocess.run(
         ["sh", "-c", f'{functions}{DATE}dates "$1"', "sh", tmp_path / "ca.pem"],
         capture_output=True,

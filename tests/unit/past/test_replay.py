@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError
 from etcdops.past import replay
@@ -96,9 +96,7 @@ def send(
             (member / path / name).write_text(f"{path}/{name} ")
     (folder / "etcdctl").write_text(ETCDCTL)
     (folder / "etcdctl").chmod(0o755)
-    script = paths.script(
-        "client", "report-member", "wal-files", "replay-memory", "send-wal"
-    )
+    script = programs.SEND_WAL.text
     script = script.replace("/proc/meminfo", str(folder / "meminfo"))
     return subprocess.run(
         [

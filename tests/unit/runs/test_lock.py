@@ -19,7 +19,7 @@ from typing import Any, cast
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.errors import HostError, LockLost, OpsError, Refused, Unreachable
 from etcdops.runs import history, record
@@ -601,7 +601,7 @@ def test_running_canary_does_not_block_the_next_run(
 ) -> None:
     first = run("A")
     first.take()
-    text = f"{first.lock.check_script}\nCLIENT=false\n{paths.script('canary')}"
+    text = f"{first.lock.check_script}\netcdctl() {{ false; }}\n{programs.CANARY.text}"
     canary = subprocess.Popen(
         [
             "sh",
@@ -617,6 +617,8 @@ def test_running_canary_does_not_block_the_next_run(
         stdout=subprocess.DEVNULL,
     )
     try:
+        assert canary.stdin
+        os.write(canary.stdin.fileno(), b"\n\n")  # no user, and no password
         time.sleep(0.5)
         first.lock.release()
         said: list[str] = []

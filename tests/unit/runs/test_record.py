@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from etcdops import paths
 from etcdops.errors import OpsError, UsageError
 from etcdops.runs import history as reader
 from etcdops.runs import record
@@ -296,21 +295,6 @@ def test_history_without_records(
     )
     with pytest.raises(UsageError):
         history(Run(tmp_path / "config.yaml"), "latest", 20, calls=False)
-
-
-def test_the_name_of_a_script() -> None:
-    command = 'client --command-timeout=10s move-leader "$1"'
-    programs = {
-        "QUERIES='health'\n"
-        + paths.script("host-facts", "client", "etcd-status"): "host-facts+etcd-status",
-        f"{paths.script('client')}\n{command}": command,
-        "# a comment\nsystemctl restart etcdops-backup.timer": (
-            "systemctl restart etcdops-backup.timer"
-        ),
-        paths.script("takeover", "apply"): "apply",
-        "": "",
-    }
-    assert {program: paths.script_name(program) for program in programs} == programs
 
 
 def test_record_has_the_output_and_the_error(tmp_path: Path) -> None:

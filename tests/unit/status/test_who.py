@@ -9,12 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.etcd_files.log_entries import parse_request
 from etcdops.hosts import script_report
 from etcdops.status import slow_requests
 from etcdops.status.who import Client, waiting, writing
 from tests.unit.build import config
+from tests.unit.shell import functions_of
 from tests.unit.wal_files import CLIENTS, NAMES, ZEROS, log, read, requests
 
 SINCE = "2026-12-20T14:31:02Z"
@@ -38,7 +39,7 @@ def sum_log(folder: Path, name: str, prefix: str = "") -> str:
     wal = folder / "member" / "wal"
     wal.mkdir(parents=True)
     (wal / "0-0.wal").write_bytes(log(name) + ZEROS)
-    script = paths.script("wal-files", "who-writes")
+    script = programs.WHO_WRITES.text
     program = (paths.FILES / "who-writes.awk").read_text()
     return run(folder, script, "1", SINCE, prefix.encode().hex(), stdin=program)
 
@@ -128,7 +129,7 @@ def test_where_to_begin(
     (tmp_path / "times.applied").write_text(RECORDS)
     (tmp_path / "times.cluster").write_text("7\n")
     first, second = run(
-        tmp_path, f"{paths.script('wal-files')}\n{BEGIN}", *words
+        tmp_path, f"{functions_of(programs.WHO_WRITES)}\n{BEGIN}", *words
     ).splitlines()
     assert first.split()[2] == str(entry)
     assert second == files
@@ -140,7 +141,7 @@ def test_records_of_the_cluster_before_a_restore_do_not_count(tmp_path: Path) ->
     (wal / "0-0.wal").touch()
     (tmp_path / "times.applied").write_text(RECORDS)
     (tmp_path / "times.cluster").write_text("6\n")
-    script = f"{paths.script('wal-files')}\n{BEGIN}"
+    script = f"{functions_of(programs.WHO_WRITES)}\n{BEGIN}"
     assert run(tmp_path, script, "7", "2", "39", "0", "9").split() == ["0-0.wal"]
 
 
@@ -153,7 +154,7 @@ def test_a_log_is_sent_if_a_record_is_from_before_the_backup(
     (wal / "0-a.wal").touch()
     (tmp_path / "times.applied").write_text("2026-12-20T14:30:00Z 20 15\n")
     (tmp_path / "times.cluster").write_text("7\n")
-    script = f"({paths.script('wal-files', 'wal-since')}); echo $?"
+    script = f"({programs.WAL_SINCE.text}); echo $?"
     assert run(tmp_path, script, "7", "2", "1", newest) == f"{code}\n"
 
 
@@ -167,7 +168,7 @@ SLOW = (
 
 
 def slow(folder: Path, prefix: str = "") -> slow_requests.SlowRequests:
-    script = f"SLOW_PREFIX='{prefix}'\n{paths.script('slow-requests')}"
+    script = f"SLOW_PREFIX='{prefix}'\n{programs.SLOW_REQUESTS.text}"
     return slow_requests.parse(run(folder, script))
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from etcdops import paths
+from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.cluster import compare_data, health_gate, rolling_restart
 from etcdops.errors import HostError, HostsFailed
@@ -211,16 +211,16 @@ def ask_script(
         ' /bin/date "$@"\n'
     )
     cut = f"#!/bin/sh\necho {UP + 100}\n"
-    programs = {
+    fakes = {
         "systemctl": SYSTEMCTL,
         "stat": f"#!/bin/sh\necho {STARTED + 60}\n",
         "date": now,
         "cut": cut,
     }
-    for name, text in programs.items():
+    for name, text in fakes.items():
         (place / name).write_text(text)
         (place / name).chmod(0o755)
-    script = paths.script("raft-snapshot") + '\n: "${started:-}"'
+    script = programs.RAFT_SNAPSHOT.text + '\n: "${started:-}"'
     argv = ["sh", "-c", "client() { :; }; rm() { :; }\n" + script, "sh", word]
     environment = {
         **os.environ,

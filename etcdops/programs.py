@@ -1,0 +1,139 @@
+"""The programs that run on the hosts, and the scripts of files/ that each consists of.
+
+The scripts of a program share their functions and variables, so their order counts.
+"""
+
+from __future__ import annotations
+
+import functools
+import shlex
+from dataclasses import dataclass, replace
+
+from etcdops import paths
+
+# They only serve other scripts, so the name of a program leaves them out.
+HELPERS = {
+    "client",
+    "common",
+    "data-folder",
+    "leave-kubeadm",
+    "report-member",
+    "static-pods",
+    "takeover",
+    "wal-files",
+    "wal-folder",
+    "wants-reboot",
+}
+
+
+@functools.cache
+def _read(script: str) -> str:
+    return (paths.FILES / f"{script}.sh").read_text(encoding="utf-8")
+
+
+@dataclass(frozen=True)
+class ShellProgram:
+    """Scripts of files/, between the lines of shell ``head`` and ``tail``."""
+
+    scripts: tuple[str, ...] = ()
+    head: tuple[str, ...] = ()
+    tail: tuple[str, ...] = ()
+
+    @property
+    def text(self) -> str:
+        return "\n".join((*self.head, *map(_read, self.scripts), *self.tail))
+
+    @property
+    def name(self) -> str:
+        """What the record of a run calls it: its scripts, as in
+        ``host-facts+etcd-status``, or else its first command."""
+        names = [script for script in self.scripts if script not in HELPERS]
+        lines = map(str.strip, "\n".join(self.head + self.tail).splitlines())
+        commands = (line for line in lines if line and not line.startswith("#"))
+        return ("+".join(names) or next(commands, ""))[:80]
+
+    def after(self, commands: str) -> ShellProgram:
+        return replace(self, head=(commands, *self.head))
+
+    def then(self, commands: str) -> ShellProgram:
+        return replace(self, tail=(*self.tail, commands))
+
+    def given(self, **variables: object) -> ShellProgram:
+        """This program with shell variables set, whatever characters they have."""
+        words = (f"{name}={shlex.quote(str(text))}" for name, text in variables.items())
+        return self.after(" ".join(words))
+
+    def including(self, *others: ShellProgram) -> ShellProgram:
+        """This program with the scripts of ``others`` before client.sh, and with their
+        variables."""
+        place = self.scripts.index("client")
+        added = (script for other in others for script in other.scripts)
+        scripts = (*self.scripts[:place], *added, *self.scripts[place:])
+        head = (line for program in (self, *others) for line in program.head)
+        return ShellProgram(tuple(dict.fromkeys(scripts)), tuple(head), self.tail)
+
+
+def _program(*scripts: str) -> ShellProgram:
+    return ShellProgram(("common", *scripts))
+
+
+# Only functions, for commands that the caller adds with ``then``
+COMMON = _program()
+CLIENT = _program("client")
+ETCDCTL = _program("client", "while-connected")
+JOURNAL = _program("while-connected")
+LEAVE_KUBEADM = _program("static-pods", "leave-kubeadm").after("set -eu")
+
+# The lock
+LOCK = _program("lock")
+CHECK_LOCK = _program("check-lock")
+
+# Questions to a host
+FACTS = _program("data-folder", "host-facts", "wants-reboot", "client", "etcd-status")
+STATUS = _program("client", "etcd-status")
+SERVICE_STATUS = _program("etcd-status")
+DATA_REVISION = _program("client", "data-revision")
+FIND_ETCD = _program("find-etcd")
+# without client.sh, which only knows an etcd that is deployed or adopted
+INSPECT_ETCD = _program("inspect-etcd", "etcd-status")
+TEST_CONFIG = _program("test-config")
+WHO_WRITES = _program("wal-files", "who-writes")
+
+# Questions that FACTS or STATUS can include
+SCHEDULE_STATUS = _program("schedule-status")
+HIGHEST_REVISION = _program("highest-revision")
+HOW_FAR_BACK = _program("how-far-back")
+SLOW_REQUESTS = _program("slow-requests")
+# These need the variables of FACTS.
+CHECKUP = _program("checkup")
+DISK_LATENCY = _program("disk-latency")
+METRICS_STATE = _program("metrics-state")
+
+# Copies of the data
+SNAPSHOT = _program("client", "report-member", "snapshot")
+SAVE_STOPPED_MEMBER = _program("temporary-etcd", "save-stopped-member")
+DRILL = _program("temporary-etcd", "drill")
+SEND_WAL = _program("client", "report-member", "wal-files", "replay-memory", "send-wal")
+WAL_SINCE = _program("wal-files", "wal-since")
+REPLAY = _program("temporary-etcd", "replay-memory", "replay")
+
+# Changes
+APPLY = _program(
+    "static-pods", "leave-kubeadm", "takeover", "data-folder", "wal-folder", "apply"
+)
+SERVICE = _program("static-pods", "service")
+RESTORE = _program("wal-folder", "static-pods", "restore")
+CANARY = _program("client", "canary")
+RAFT_LOG = _program("client", "raft-snapshot")  # for the steps that ask etcd
+RAFT_SNAPSHOT = _program("raft-snapshot")  # for the others
+RECORD_METRICS = _program("record-metrics")
+REMOVE_METRICS = _program("remove-metrics")
+REMOVE_SCHEDULE = _program("remove-schedule")
+CLEAN_HOST = _program("remove-metrics", "clean-host")
+
+# Installed on the hosts, where systemd runs them. After a change of their text, the
+# hosts have an old copy until it is installed again.
+BACKUP = _program("client", "backup")
+METRICS = _program("client", "metrics")
+RECORD_TIMES = _program("client", "record-times")
+NOTIFY = ShellProgram(("notify",))

@@ -1,0 +1,19 @@
+"""Parts of the programs for the hosts, for tests that run them on this machine."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from etcdops import programs
+from etcdops.programs import ShellProgram
+
+ALL = {
+    name: program
+    for name, program in vars(programs).items()
+    if isinstance(program, ShellProgram)
+}
+
+
+def functions_of(program: ShellProgram) -> str:
+    """The program without its last script, which calls the functions of the others."""
+    return replace(program, scripts=program.scripts[:-1]).text

@@ -1,0 +1,66 @@
+"""The table of the programs for the hosts."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from etcdops import paths, programs
+from etcdops.programs import ShellProgram
+from tests.unit.shell import ALL
+
+
+def test_each_script_belongs_to_a_program() -> None:
+    used = {script for program in ALL.values() for script in program.scripts}
+    assert used == {path.stem for path in paths.FILES.glob("*.sh")}
+    assert used >= programs.HELPERS
+
+
+# as the records of earlier releases have them
+NAMES = {
+    "apply": programs.APPLY,
+    "restore": programs.RESTORE,
+    "service": programs.SERVICE,
+    "snapshot": programs.SNAPSHOT,
+    "etcd-status": programs.STATUS.given(QUERIES="health").then("report ended 1"),
+    "host-facts+etcd-status": programs.FACTS,
+    "host-facts+schedule-status+etcd-status": programs.FACTS.including(
+        programs.SCHEDULE_STATUS
+    ),
+    "inspect-etcd+etcd-status": programs.INSPECT_ETCD,
+    "remove-metrics+clean-host": programs.CLEAN_HOST,
+    "replay-memory+send-wal": programs.SEND_WAL,
+    "temporary-etcd+drill": programs.DRILL,
+    "temporary-etcd+replay-memory+replay": programs.REPLAY,
+    "while-connected": programs.ETCDCTL.then("exec etcdctl"),
+    "set -eu": programs.LEAVE_KUBEADM.then("back_to_container"),
+    'client move-leader "$1"': programs.CLIENT.then('\n  client move-leader "$1"\n:'),
+    "systemctl reboot": ShellProgram().then("# a comment\nsystemctl reboot"),
+    "x" * 80: ShellProgram().then("x" * 81),
+    "": ShellProgram(),
+}
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_the_name_in_the_record_of_a_run(name: str) -> None:
+    assert NAMES[name].name == name
+
+
+@pytest.mark.parametrize("text", ["", "a  b", "it's", "$(echo x) `echo y`", "a\nb"])
+def test_a_variable_reaches_the_program_as_text(text: str) -> None:
+    program = programs.COMMON.given(TEXT=text).then('printf %s "$TEXT"')
+    assert subprocess.check_output(["sh", "-c", program.text], text=True) == text
+
+
+def test_included_programs_come_before_the_client_with_their_variables() -> None:
+    slow = programs.SLOW_REQUESTS.given(SLOW_SINCE="@1")
+    program = programs.STATUS.including(slow, programs.HOW_FAR_BACK)
+    assert program.scripts[-4:] == (
+        "slow-requests",
+        "how-far-back",
+        "client",
+        "etcd-status",
+    )
+    assert program.scripts.count("common") == 1
+    assert program.text.startswith("SLOW_SINCE=@1\n")
