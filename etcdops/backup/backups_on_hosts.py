@@ -9,7 +9,7 @@ from pathlib import Path
 
 from etcdops import programs
 from etcdops.backup.fetch_file import fetch_file, require_room
-from etcdops.backup.manifest import Manifest, by_age
+from etcdops.backup.manifest import Manifest
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.etcd_files.verify import SnapshotInfo, verify_snapshot
 from etcdops.hosts import script_report
@@ -42,20 +42,6 @@ def manifests_by_host(run: Run) -> dict[str, list[Manifest]]:
         return manifests
 
     return run.fleet.try_all(read)
-
-
-def warn_of_newer(run: Run, latest: Manifest) -> None:
-    """Say so if a host has a backup with later writes than the ``latest`` one in the
-    store."""
-    newer = [
-        manifest
-        for manifests in manifests_by_host(run).values()
-        for manifest in manifests
-        if manifest.taken >= latest.taken and manifest.revision > latest.revision
-    ]
-    if newer:
-        name = max(newer, key=by_age).name
-        run.ui.warn(f"a host has a newer backup than the store; inv restore {name}")
 
 
 def copy(

@@ -14,6 +14,7 @@ from etcdops.backup import backups_on_hosts
 from etcdops.backup.latest import latest_backup, warn_of_doubts
 from etcdops.backup.manifest import FILE_NAME, Manifest, NoManifest, manifest_path
 from etcdops.backup.of_this_cluster import own_backups
+from etcdops.backup.stored import Backup, File, Latest, Stored
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.encrypted import EncryptedStore
 from etcdops.backup.stores.folder import FolderStore, keep
@@ -32,16 +33,6 @@ class Snapshot:
     path: Path
     info: SnapshotInfo
     manifest: Manifest | None
-
-
-def named(which: str | None) -> str:
-    """The name that the user gave for a backup, '' for None.
-
-    ``UsageError`` for '', as from an unset variable.
-    """
-    if which is not None and not which.strip("/."):
-        raise UsageError(f"'{which}' names no backup", hint="inv snapshot.list")
-    return which or ""
 
 
 @dataclass
@@ -70,59 +61,24 @@ class Backups:
         """Those of this cluster, also the data that restores have replaced."""
         return own_backups(self.run, self.manifests, self.id_, rescues=True)
 
-    def find_for_restore(self, which: str) -> Snapshot:
-        """``find``, with a warning if 'latest' may not be the newest backup, or may be
-        another cluster's."""
-        snapshot = self.find(which)
-        if which == "latest" and snapshot.manifest:
+    def find_for_restore(self, stored: Stored) -> Snapshot:
+        """``find``, with a warning if the latest backup may not be the newest, or may
+        be another cluster's."""
+        snapshot = self.find(stored)
+        if stored == Latest() and snapshot.manifest:
             warn_of_doubts(self.run, self.manifests, snapshot.manifest, self.id_)
         return snapshot
 
-    def find(self, which: str) -> Snapshot:
-        """Verify the snapshot ``which``: a file, the name of a backup, or 'latest'."""
-        self.run.ui.step(f"Verify {named(which)}")
-        try:
-            path = Path(which).expanduser()
-            is_file = path.is_file()
-        except (OSError, RuntimeError):
-            # the name is too long, or has the home of an unknown user
-            raise UsageError(f"'{which}' is not a valid file name") from None
-        if "/" in which and not path.exists():
-            raise OpsError(
-                f"{which}: No such file or directory",
-                hint=(
-                    "inv snapshot.list shows the backups; inv restore-keys PREFIX"
-                    " brings back deleted keys"
-                ),
-            )
-        if "/" in which and path.is_dir():
-            files = sorted(map(str, path.glob("*.db*")))
-            example = f", such as {files[-1]}" if files else ""
-            raise UsageError(
-                f"{which} is a folder", hint=f"name the file in it{example}"
-            )
-        if which != "latest" and (is_file or "/" in which):
-            return self._from_file(path.absolute())
-        manifests = self.manifests
-        damaged = self.store.damaged
-        if which == "latest":
-            for what in damaged:
-                self.run.ui.warn(f"{what}; ignored")
-            return self._from_store(
-                latest_backup(self.run, self.store, manifests, self.id_)
-            )
-        for manifest in manifests:
-            if which in (manifest.name, manifest.file):
-                return self._from_store(manifest)
-        for what in damaged:
-            if which in what:
-                raise OpsError(f"{self.store.where}: {what}", hint="inv snapshot.list")
-        if on_host := self._from_host(which.removesuffix(".db")):
-            return on_host
-        raise UsageError(
-            f"there is no file {which} here and no such backup in {self.store.where}",
-            hint="inv snapshot.list",
-        )
+    def find(self, stored: Stored) -> Snapshot:
+        """Fetch a snapshot if necessary, and verify it."""
+        self.run.ui.step(f"Verify {stored.word}")
+        match stored:
+            case File():
+                return self._from_file(_existing(stored))
+            case Backup(name):
+                return self._by_name(name)
+            case Latest():
+                return self._latest()
 
     def add_rescue(self, path: Path, manifest: Manifest) -> Manifest:
         """Store a snapshot of data that is about to be replaced. It is never
@@ -133,6 +89,27 @@ class Backups:
         self.manifests.insert(0, manifest)
         self.run.ui.line(f"{manifest.file} in {self.store.where}")
         return manifest
+
+    def _latest(self) -> Snapshot:
+        manifests = self.manifests  # the store finds the damaged ones as it lists them
+        for what in self.store.damaged:
+            self.run.ui.warn(f"{what}; ignored")
+        latest = latest_backup(self.run, self.store, manifests, self.id_)
+        return self._from_store(latest)
+
+    def _by_name(self, name: str) -> Snapshot:
+        for manifest in self.manifests:
+            if name in (manifest.name, manifest.file):
+                return self._from_store(manifest)
+        for what in self.store.damaged:
+            if name in what:
+                raise OpsError(f"{self.store.where}: {what}", hint="inv snapshot.list")
+        if on_host := self._from_host(name.removesuffix(".db")):
+            return on_host
+        raise UsageError(
+            f"there is no file {name} here and no such backup in {self.store.where}",
+            hint="inv snapshot.list",
+        )
 
     def _from_host(self, name: str) -> Snapshot | None:
         """The scheduled backup of this name, if the host of a member has it."""
@@ -194,6 +171,25 @@ class Backups:
         config = self.run.config
         path = keep(path, config.resolve(config.backup.dir), self.work)
         return Snapshot(name, path, info, manifest)
+
+
+def _existing(file: File) -> Path:
+    """The absolute path of a file; an error if it is missing, or a folder."""
+    if not file.path.exists():
+        raise OpsError(
+            f"{file.word}: No such file or directory",
+            hint=(
+                "inv snapshot.list shows the backups; inv restore-keys PREFIX brings"
+                " back deleted keys"
+            ),
+        )
+    if file.path.is_dir():
+        files = sorted(map(str, file.path.glob("*.db*")))
+        example = f", such as {files[-1]}" if files else ""
+        raise UsageError(
+            f"{file.word} is a folder", hint=f"name the file in it{example}"
+        )
+    return file.path.absolute()
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Finds the revision that a cluster had at a time.
+"""What is known of the revisions that a cluster had at earlier times.
 
 etcd's data has no times. So each member records its revision once a minute, and every
 backup takes these records along in its manifest. Where there are none, only the times
@@ -10,19 +10,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
-from itertools import pairwise
+from datetime import UTC, datetime
 from operator import attrgetter
 
 from etcdops.backup.manifest import Manifest
-from etcdops.errors import Refused
 from etcdops.hosts.revision_times import PERIOD
-from etcdops.output import format_duration
 from etcdops.runs.typed_times import show
 
 # a record counts for this long; then nobody knows what was written after it
 MAX_GAP = 5 * PERIOD
-OTHER_WAY = "inv snapshot.changes shows what happened when; then use --revision=N"
 
 by_revision = attrgetter("revision")
 
@@ -36,29 +32,6 @@ class Moment:
 
     def __str__(self) -> str:
         return f"revision {self.revision} at {show(self.time)}"
-
-
-def first_after(wanted: datetime | int, backups: Iterable[Manifest]) -> Manifest | None:
-    """The first of the ``backups`` after a moment.
-
-    If that one has no history of it any more, a later one may: what a log has given for
-    an earlier restore.
-    """
-    position = attrgetter("revision" if isinstance(wanted, int) else "taken")
-    later = [backup for backup in backups if position(backup) >= wanted]
-    later.sort(key=position)
-    for backup in later:
-        if backup.cluster_id == later[0].cluster_id and _goes_back_to(wanted, backup):
-            return backup
-    return later[0] if later else None
-
-
-def _goes_back_to(wanted: datetime | int, backup: Manifest) -> bool:
-    """Whether the manifest shows that the history of a backup has this moment."""
-    known = recorded(backup)
-    # A scheduled backup does not say where its history begins, but its records do.
-    oldest = backup.compact_revision or known[0].revision
-    return not is_compacted(wanted, known, oldest)
 
 
 def recorded(
@@ -151,102 +124,6 @@ def _parse_records(lines: Iterable[str]) -> list[Moment]:
             utc = datetime.fromisoformat(when).astimezone(UTC)
             moments.append(Moment(utc, int(revision)))
     return moments
-
-
-def is_compacted(
-    wanted: datetime | int, known: Sequence[Moment], oldest: int | None
-) -> bool:
-    """Whether a moment is from before the revision ``oldest``, to which the history was
-    compacted; None if it never was."""
-    if isinstance(wanted, int):
-        return wanted < (oldest or 1)
-    if oldest is None:
-        return False
-    return all(moment.time > wanted for moment in known if moment.revision >= oldest)
-
-
-def choose(
-    wanted: datetime | int, known: Sequence[Moment], oldest: int, newest: int
-) -> int:
-    """The revision to go back to. ``Refused`` if it is not in the history, or if nobody
-    knows it.
-
-    ``oldest`` and ``newest`` are the revisions between which the history is complete,
-    ``known`` the ``recorded`` times. For a time, it is the last recorded revision
-    before it: nothing that was written later is in it.
-    """
-    covered = [moment for moment in known if oldest <= moment.revision <= newest]
-    if isinstance(wanted, int):
-        if oldest <= wanted <= newest:
-            return wanted
-        times = ""
-        if covered:
-            times = f" ({show(covered[0].time)} to {show(covered[-1].time)})"
-        raise Refused(
-            f"revision {wanted} is not in this history, which has the revisions"
-            f" {oldest} to {newest}{times}",
-            hint="choose one of these, or another backup: inv snapshot.list",
-            kind="revision-not-in-history",
-        )
-    matching = _revisions_at(wanted, covered)
-    # The last time is that of the backup, which also has what was written right after.
-    if covered and wanted == covered[-1].time:
-        matching = _revisions_at(wanted - timedelta(seconds=1), covered)
-        matching = matching or {covered[-1].revision}
-    if len(matching) == 1:
-        return matching.pop()
-    raise Refused(
-        f"it is unknown which revision the cluster had at {show(wanted)};"
-        f" {_nearest(wanted, known, covered)}",
-        hint=OTHER_WAY,
-        kind="revision-unknown",
-    )
-
-
-def _nearest(
-    wanted: datetime, known: Sequence[Moment], covered: Sequence[Moment]
-) -> str:
-    """The known moments before and after a time, in words. ``covered``: those that the
-    history still has."""
-    by_time = sorted(known, key=attrgetter("time"))
-    before = [moment for moment in by_time if moment.time <= wanted]
-    after = [moment for moment in by_time if moment.time > wanted]
-    nearest = [
-        str(moment) if moment in covered else f"{moment} (compacted since)"
-        for moment in (*before[-1:], *after[:1])
-    ]
-    if not nearest:
-        return "no time is known of this snapshot"
-    verb = "are" if len(nearest) > 1 else "is"
-    return f"the nearest known {verb} {' and '.join(nearest)}"
-
-
-def _revisions_at(wanted: datetime, known: Sequence[Moment]) -> set[int]:
-    """The last known revision before a time; several if a clock went backwards."""
-    revisions = set()
-    for before, after in pairwise(known):
-        is_recent = wanted - before.time <= MAX_GAP
-        is_unchanged = before.revision == after.revision
-        if before.time <= wanted < after.time and (is_recent or is_unchanged):
-            revisions.add(before.revision)
-    return revisions
-
-
-def describe(revision: int, wanted: datetime | int, known: Sequence[Moment]) -> str:
-    """The revision that ``choose`` has returned, and how exact its time is, in
-    words."""
-    if isinstance(wanted, int):
-        return f"revision {revision}"
-    when = max(
-        moment.time
-        for moment in known
-        if moment.revision == revision and moment.time <= wanted
-    )
-    early = format_duration(wanted - when)
-    return (
-        f"revision {revision} (as it was at {show(when)}, {early} before the time asked"
-        " for)"
-    )
 
 
 def time_of(revision: int, known: Sequence[Moment]) -> datetime | None:

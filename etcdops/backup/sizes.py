@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from etcdops.backup import find
+from etcdops.backup.stored import parse_stored
 from etcdops.errors import OpsError
 from etcdops.etcd.key_format import (
     on_one_line,
@@ -26,7 +27,7 @@ def sizes(run: Run, which: str, prefix: str, *, in_hex: bool = False) -> None:
     names, the largest first."""
     start = parse_key(prefix, in_hex)
     with find.open_backups(run) as backups:
-        snapshot = backups.find(which)
+        snapshot = backups.find(parse_stored(which))
         by_prefix = usage(snapshot.path, start)
         while len(by_prefix) == 1:  # one row says nothing, so look into it
             (only,) = by_prefix

@@ -10,6 +10,7 @@ from etcdops.backup import find
 from etcdops.backup.drill import drill
 from etcdops.backup.find import Snapshot
 from etcdops.backup.latest import describe_age
+from etcdops.backup.stored import parse_stored
 from etcdops.errors import OpsError
 from etcdops.etcd_files.read_keys import count_keys
 from etcdops.output import count, format_size
@@ -17,13 +18,13 @@ from etcdops.runs.run import Run
 
 
 def verify(run: Run, which: str, id_: str = "", *, with_drill: bool = False) -> None:
-    """Verify the snapshot ``which``, as ``Backups.find`` knows it; ``with_drill`` also
+    """Verify the snapshot ``which``, as ``parse_stored`` reads it; ``with_drill`` also
     by a restore.
 
     ``id_`` is the id of this cluster, if known.
     """
     with find.open_backups(run, id_) as backups:
-        snapshot = backups.find(which)
+        snapshot = backups.find(parse_stored(which))
         keys = _count_keys(snapshot)
         drilled = drill(run, snapshot) if with_drill else None
     manifest = snapshot.manifest

@@ -13,6 +13,7 @@ from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.moment import MAX_GAP, Moment
 from etcdops.backup.of_this_cluster import own_backups
+from etcdops.backup.stored import Latest, parse_stored
 from etcdops.cluster import health_gate
 from etcdops.errors import OpsError, Refused
 from etcdops.etcd.key_format import (
@@ -26,6 +27,7 @@ from etcdops.etcd.quorum_and_leader import statuses_of
 from etcdops.etcd_files.change_groups import Group, group, worst
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.past import replay
+from etcdops.past.wanted_moment import AtRevision, AtTime, Wanted
 from etcdops.past.writers import UNKNOWN, find_writers, one_for_each_client
 from etcdops.program_name import with_typed_name
 from etcdops.runs import typed_times
@@ -43,13 +45,9 @@ def changes(
 
     ``since`` is a time or a revision; '' means all that the backup has.
     """
-    named = find.named(which)
+    named = None if which is None else parse_stored(which)
     start = parse_key(prefix, in_hex)
-    wanted: datetime | int | None = None
-    if since.isdecimal():
-        wanted = int(since)
-    elif since:
-        wanted = typed_times.parse_since(run, since)
+    wanted = _parse_since(run, since)
     with find.open_backups(run) as backups:
         manifests = backups.manifests
         snapshot = backups.find_for_restore(named) if named else _newest(backups)
@@ -61,16 +59,17 @@ def changes(
         known = moment.recorded(snapshot.manifest, manifests)
         oldest = snapshot.info.compact_revision or 0
         after = oldest
-        if isinstance(wanted, int):
-            after = max(oldest, wanted - 1)
-        elif wanted:
-            # 21:50 means yesterday until it is 21:50 today
-            run.ui.line(f"since {typed_times.show(wanted)}")
-            before = [record.revision for record in known if record.time <= wanted]
-            after = max([oldest, *before])
-            begin = moment.time_of(oldest, known)
-            if begin and begin > wanted:
-                run.ui.line(where_older(begin, manifests))
+        match wanted:
+            case AtRevision(revision):
+                after = max(oldest, revision - 1)
+            case AtTime(time):
+                # 21:50 means yesterday until it is 21:50 today
+                run.ui.line(f"since {typed_times.show(time)}")
+                before = [record.revision for record in known if record.time <= time]
+                after = max([oldest, *before])
+                begin = moment.time_of(oldest, known)
+                if begin and begin > time:
+                    run.ui.line(where_older(begin, manifests))
         writers = find_writers(run, snapshot, after, backups.work)
         groups = group(
             read_changes(snapshot.path),
@@ -121,7 +120,7 @@ def changes(
             run.ui.result(f"to go back to before revision {mistake.first}:")
             # what a log has given is not stored, and restore gets it in the same way
             is_stored = snapshot.manifest in manifests
-            name = named or (snapshot.name if is_stored else "")
+            name = which or (snapshot.name if is_stored else "")
             for command in ways_back(mistake, name):
                 run.ui.data(f"    {command}")
         elif any(group.kind == "deleted" and not group.leased for group in largest):
@@ -130,6 +129,13 @@ def changes(
             )
 
     run.emit(document, show)
+
+
+def _parse_since(run: Run, since: str) -> Wanted | None:
+    """None for '' and for revision 0, which leave nothing out."""
+    if since.isdecimal():
+        return AtRevision(int(since)) if int(since) else None
+    return AtTime(typed_times.parse_by_hosts(run, since, "--since")) if since else None
 
 
 def where_older(begin: datetime, manifests: Sequence[Manifest]) -> str:
@@ -155,7 +161,7 @@ def _newest(backups: find.Backups) -> Snapshot:
             return create.snapshot_with_history(run, views, backups.work)
         except OpsError as error:
             run.ui.warn(f"{error}; so this is what the latest backup has")
-    return backups.find_for_restore("latest")
+    return backups.find_for_restore(Latest())
 
 
 def _lines(groups: Sequence[Group], known: Sequence[Moment], in_hex: bool) -> list[str]:

@@ -6,13 +6,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable
-from datetime import datetime
 from itertools import takewhile
 from pathlib import Path
 
 from etcdops.atomic_file import file_errors
 from etcdops.backup import find
 from etcdops.backup.find import Snapshot
+from etcdops.backup.stored import Latest, Stored
 from etcdops.cluster import health_gate
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd import messages
@@ -30,7 +30,7 @@ from etcdops.keys.key_tasks import show_all, show_value
 from etcdops.output import MIB
 from etcdops.past.changes import ROWS, ways_back
 from etcdops.past.find_moment import find_moment
-from etcdops.runs import typed_times
+from etcdops.past.wanted_moment import Wanted, parse_wanted
 from etcdops.runs.run import Run
 
 MAX_SIZE = 256 * MIB  # bytes of keys and values, which this machine has in memory
@@ -46,10 +46,9 @@ def get_at(
     """Print the value that a key had at a time; with ``prefix`` those of all keys that
     began with ``key``. ``revision`` must be 0: it excludes a time."""
     name = parse_key(key, in_hex)
-    now = typed_times.time_of_hosts(run)
-    wanted = typed_times.parse(at, str(revision) if revision else None, now)
+    wanted = parse_wanted(run, None, at, str(revision) if revision else None)
     id_ = KeyClient(run).cluster_id()
-    source, keys, _ = read_backup(run, id_, "", wanted, name)
+    source, keys, _ = read_backup(run, id_, wanted, name)
     if prefix:
         run.ui.line(f"from {source}")
         show_all(run, [keys[one] for one in sorted(keys)], in_hex=in_hex)
@@ -111,10 +110,9 @@ def read_history(
 
 
 def read_backup(
-    run: Run, id_: str, which: str, wanted: datetime | int | None, prefix: bytes
+    run: Run, id_: str, source: Stored | Wanted | None, prefix: bytes
 ) -> tuple[str, dict[bytes, KeyValue], str]:
-    """The keys in the backup ``which``. If it is '', the first one after the ``wanted``
-    moment, or the latest.
+    """The keys in a backup or at a moment; for None, in the latest backup.
 
     Returns the name of the backup, its keys, and how to take them from elsewhere.
 
@@ -123,7 +121,7 @@ def read_backup(
     """
     with find.open_backups(run, id_) as backups:
         elsewhere = ELSEWHERE
-        if wanted is None and not which and not backups.manifests:
+        if not source and not backups.manifests:
             raise OpsError(
                 f"{backups.store.where}: there is no backup",
                 hint=(
@@ -131,19 +129,18 @@ def read_backup(
                     " takes the keys from the cluster's own history"
                 ),
             )
-        if wanted is None:
-            snapshot = backups.find_for_restore(which or "latest")
+        if isinstance(source, Wanted):
+            views = run.fleet.try_all(health_gate.ask)
+            snapshot, revision, moment_in_words = find_moment(backups, source, views)
+            is_stored = source.backup or snapshot.manifest in backups.manifests
+            origin = snapshot.name if is_stored else "the running cluster"
+            name = f"{origin} at {moment_in_words}"
+        else:
+            snapshot = backups.find_for_restore(source or Latest())
             name = snapshot.name
             revision = snapshot.info.revision
-            elsewhere = _before_backup(snapshot, which or name, prefix)
-        else:
-            views = run.fleet.try_all(health_gate.ask)
-            snapshot, revision, moment_in_words = find_moment(
-                backups, which, wanted, views
-            )
-            is_stored = which or snapshot.manifest in backups.manifests
-            source = snapshot.name if is_stored else "the running cluster"
-            name = f"{source} at {moment_in_words}"
+            word = source.word if source else name
+            elsewhere = _before_backup(snapshot, word, prefix)
         changes = takewhile(
             lambda change: change.changed <= revision, read_changes(snapshot.path)
         )

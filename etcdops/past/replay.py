@@ -10,7 +10,6 @@ like any other.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from datetime import datetime
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -21,6 +20,7 @@ from etcdops.backup import create, moment, temporary_certificates
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.stored import Backup
 from etcdops.backup.take_snapshot import fetch, manifest_of
 from etcdops.cluster import compare_data, health_gate
 from etcdops.cluster.compare_data import MemberData
@@ -36,6 +36,7 @@ from etcdops.etcd_files.cut_at_revision import cut
 from etcdops.etcd_files.log_entries import last_entry_in, read_entries
 from etcdops.etcd_files.replay_log import write_log
 from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.past.wanted_moment import Wanted
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -44,9 +45,7 @@ DROPPED = "etcd has dropped the history of that moment"
 OTHERS = "inv snapshot.list shows the backups; inv restore NAME uses one as it is"
 
 
-def with_history(
-    backups: Backups, wanted: datetime | int, snapshot: Snapshot
-) -> Snapshot:
+def with_history(backups: Backups, wanted: Wanted, snapshot: Snapshot) -> Snapshot:
     """``snapshot`` if its history goes back to the ``wanted`` moment, else one of the
     running cluster that does.
 
@@ -55,7 +54,7 @@ def with_history(
     """
     run = backups.run
     known = moment.recorded(snapshot.manifest, backups.own)
-    if not moment.is_compacted(wanted, known, snapshot.info.compact_revision):
+    if not wanted.is_before(snapshot.info.compact_revision, known):
         return snapshot
     views = run.fleet.try_all(health_gate.ask)
     running = statuses_of(views)
@@ -68,10 +67,10 @@ def with_history(
     cluster_id = cluster_id_of(views)
     times = create.recorded_times(run, cluster_id, ["times.compacted", "times"])
     known = moment.recorded_by_members(times)
-    if not isinstance(wanted, int) and not any(at.time <= wanted for at in known):
+    if wanted.is_before(0, known):  # before all records of the members
         return snapshot  # what is known of its own times says more
     newest = max(status.revision for status in running.values())
-    revision = moment.choose(wanted, known, 1, newest)
+    revision, _ = wanted.choose(known, 1, newest)
     backup = _last_backup_before(backups, revision, cluster_id)
     _refuse_different_data(run, views)
     failed: list[OpsError] = []
@@ -132,7 +131,7 @@ def _last_backup_before(backups: Backups, revision: int, cluster_id: str) -> Sna
             hint=OTHERS,
             kind="no-earlier-backup",
         )
-    return backups.find(last.name)
+    return backups.find(Backup(last.name))
 
 
 def _repeat_log(

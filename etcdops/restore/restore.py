@@ -6,15 +6,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import datetime
-from itertools import filterfalse
-from pathlib import Path
+from itertools import chain, filterfalse
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.backup import backups_on_hosts, create, find
+from etcdops.backup import create, find
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.latest import describe_age
+from etcdops.backup.manifest import by_age
+from etcdops.backup.stored import Backup, File, Latest
 from etcdops.cluster import auth_state, certificates
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.etcd import quorum_and_leader
@@ -25,6 +25,7 @@ from etcdops.hosts import connected_clients, refusals
 from etcdops.hosts.facts import read_facts, views_of
 from etcdops.output import count, format_size
 from etcdops.past.find_moment import find_moment
+from etcdops.past.wanted_moment import AtRevision, AtTime, Wanted
 from etcdops.restore import (
     hosts_with_old_data,
     on_host,
@@ -33,6 +34,7 @@ from etcdops.restore import (
 )
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.recover import restart_survivors, save_survivors
+from etcdops.restore.source import OfMember, Source
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
@@ -52,31 +54,10 @@ RESTART_KUBELETS = (
 SAVE_LAST = "save a last snapshot of the cluster as it is"
 
 
-def restore(
-    run: Run,
-    which: str | None,
-    *,
-    at: str | None,
-    revision: str | None,
-    raw: bool,
-    of_cluster: str,
-) -> None:
-    """Replace what the cluster holds by the snapshot ``which``: a file, the name of a
-    backup, or 'latest'; or by what the member of this name holds. A time counts as
-    ``at``.
-
-    ``at`` and ``revision``: as the cluster was at an earlier moment, which is in the
-    history of a snapshot. Then ``which`` may be None.
-    """
-    which = find.named(which)
-    if at is None and typed_times.is_time(which) and not Path(which).exists():
-        at = which
-        which = ""
-    # a mistake in it is said before the hosts are asked for their time
-    typed_times.parse(at, revision, None)
+def restore(run: Run, source: Source, *, raw: bool, of_cluster: str) -> None:
+    """Replace all data of the cluster by that of ``source``."""
     old = hosts_with_old_data.read(run)
-    _refuse_other_time(old, at)
-    wanted = typed_times.parse(at, revision, run.now())
+    _refuse_other_time(old, source)
     finished = _finish_interrupted(run, old)
     if finished and run.dry_run:
         return
@@ -90,13 +71,15 @@ def restore(
             else:
                 _replace_data(backups, old, snapshot, of_cluster)
 
-        if wanted:
-            restore_from(snapshot_at(backups, old, which, wanted))
-        # a file of this name is a snapshot
-        elif which in run.names and not Path(which).is_file():
-            _with_data_of_member(backups, old, which, restore_from)
-        else:
-            restore_from(_find_backup(backups, which))
+        match source:
+            case File() | Backup():
+                restore_from(backups.find(source))
+            case Latest():
+                restore_from(_latest_backup(backups))
+            case OfMember(name):
+                _with_data_of_member(backups, old, name, restore_from)
+            case AtTime() | AtRevision():
+                restore_from(snapshot_at(backups, old, source))
 
 
 def _with_data_of_member(
@@ -113,10 +96,20 @@ def _with_data_of_member(
     carry_out(run, [Step(lines, lambda: then(_data_of_member(backups, old, name)))])
 
 
-def _find_backup(backups: Backups, which: str) -> Snapshot:
-    snapshot = backups.find_for_restore(which)
-    if which == "latest" and snapshot.manifest:
-        backups_on_hosts.warn_of_newer(backups.run, snapshot.manifest)
+def _latest_backup(backups: Backups) -> Snapshot:
+    """The latest backup in the store, with a warning if a host has later writes."""
+    snapshot = backups.find_for_restore(Latest())
+    latest = snapshot.manifest
+    newer = [
+        backup
+        for backup in chain(*backups.on_hosts.values())
+        if latest and backup.taken >= latest.taken and backup.revision > latest.revision
+    ]
+    if newer:
+        name = max(newer, key=by_age).name
+        backups.run.ui.warn(
+            f"a host has a newer backup than the store; inv restore {name}"
+        )
     return snapshot
 
 
@@ -137,10 +130,11 @@ def _replace_data(
     hosts_with_old_data.warn_of_given_up(run, old)
 
 
-def _refuse_other_time(old: OldCluster, at: str | None) -> None:
+def _refuse_other_time(old: OldCluster, source: Source) -> None:
     """``UsageError`` if the same command means another moment than it did when it was
     cut short."""
-    if old.unfinished_swap and at and typed_times.AGO.fullmatch(at.strip()):
+    at = source.typed if isinstance(source, AtTime) else ""
+    if old.unfinished_swap and typed_times.AGO.fullmatch(at.strip()):
         raise UsageError(
             f"restore {old.unfinished_swap} was cut short, and --at={at} means a later"
             " time now than it did then",
@@ -227,18 +221,15 @@ def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
     return Snapshot(manifest.name, path, verify_snapshot(path), manifest)
 
 
-def snapshot_at(
-    backups: Backups, old: OldCluster, which: str, wanted: datetime | int
-) -> Snapshot:
-    """The cluster as it was at a time or right after a revision; ``which``: as for
-    ``find_moment``."""
+def snapshot_at(backups: Backups, old: OldCluster, wanted: Wanted) -> Snapshot:
+    """The cluster as it was at a time or right after a revision."""
     run = backups.run
     source, revision, moment_in_words = find_moment(
-        backups, which, wanted, views_of(old.facts)
+        backups, wanted, views_of(old.facts)
     )
     manifest = source.manifest
     # the cluster may drop this history at any time
-    is_new = not which and manifest not in backups.manifests
+    is_new = not wanted.backup and manifest not in backups.manifests
     if is_new and manifest and not run.dry_run:
         backups.add_rescue(source.path, manifest)
     run.ui.step(f"Take a copy of {source.name} back to {moment_in_words}")

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from etcdops.backup import find
+from etcdops.backup.stored import parse_stored
 from etcdops.errors import HostsFailed, OpsError, UsageError, extended
 from etcdops.etcd.key_format import (
     KeyValue,
@@ -27,7 +27,7 @@ from etcdops.past.past_keys import (
     read_document,
     read_history,
 )
-from etcdops.runs import typed_times
+from etcdops.past.wanted_moment import AtRevision, parse_wanted
 from etcdops.runs.run import Run
 
 BATCH = 100  # keys in one transaction; etcd allows 128
@@ -88,34 +88,33 @@ def restore_keys(
     ``overwrite`` is set. ``exact``: only the key ``prefix`` itself.
     """
     start = parse_key(prefix, in_hex)
-    snapshot = find.named(which)
+    stored = None if which is None else parse_stored(which)
     if to == "":
         raise UsageError(
             "--to is empty",
             hint="to write the keys under their own names, leave it out",
         )
     target = parse_key(to, in_hex) if to else start
-    now = typed_times.time_of_hosts(run) if at else None
-    wanted = typed_times.parse(at, revision, now)
+    wanted = parse_wanted(run, stored, at, revision)
     client = KeyClient(run)
     old = None
     elsewhere = ELSEWHERE
-    if isinstance(wanted, int) and not snapshot:
-        source = f"revision {wanted}"
+    if isinstance(wanted, AtRevision) and not stored:
+        source = f"revision {wanted.revision}"
         run.ui.step(f"Read the keys at {source}")
-        old = read_history(client, start, wanted)
-    elif snapshot.endswith(".json"):
-        if wanted is not None:
+        old = read_history(client, start, wanted.revision)
+    elif which and which.endswith(".json"):
+        if wanted:
             raise UsageError(
-                f"{snapshot} has the keys of one moment only",
+                f"{which} has the keys of one moment only",
                 hint="leave out --at and --revision, or name a backup",
             )
-        source = snapshot
-        old = read_document(Path(snapshot), in_hex)
+        source = which
+        old = read_document(Path(which), in_hex)
         old = {key: entry for key, entry in old.items() if key.startswith(start)}
     if old is None:
         source, old, elsewhere = read_backup(
-            run, client.cluster_id(), snapshot, wanted, start
+            run, client.cluster_id(), wanted or stored, start
         )
     selection = Selection(start, target, exact, in_hex)
     run.ui.step("Compare them with the cluster")

@@ -28,37 +28,13 @@ def is_time(text: str) -> bool:
     return bool(begins or AGO.fullmatch(text))
 
 
-def parse(
-    at: str | None, revision: str | None, now: datetime | None
-) -> datetime | int | None:
-    """What the user asks for with --at or --revision: a time or a revision; None
-    without them.
-
-    ``UsageError`` if it is neither, also if it is '': a script may have set no time,
-    and does not mean the latest one. ``now`` is None if only the clock of this machine
-    is known, which may be wrong. Then a time may be in the future.
-    """
-    if at is not None and revision is not None:
-        raise UsageError(
-            "--at and --revision exclude each other",
-            hint="a revision is more exact than a time",
-        )
-    if at is not None:
-        return parse_time(at, now)
-    if revision is None:
-        return None
-    if not re.fullmatch("[1-9][0-9]{0,18}", revision):
-        raise UsageError(
-            f"--revision is the number of a revision, such as 4711, not {revision!r}"
-        )
-    return int(revision)
-
-
-def parse_time(text: str, now: datetime | None, flag: str = "--at") -> datetime:
+def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
     """``text`` as a time in UTC, such as '14:31' (the last time that it was 14:31 here)
     or '10m' (ten minutes ago).
 
-    ``UsageError`` names the ``flag`` that it was given with.
+    ``UsageError`` names the ``flag`` that it was given with. ``now`` is None if only
+    the clock of this machine is known, which may be wrong. Then a time may be in the
+    future.
     """
     present = now or datetime.now(UTC)
     try:
@@ -76,16 +52,13 @@ def parse_time(text: str, now: datetime | None, flag: str = "--at") -> datetime:
     return parsed
 
 
-def parse_since(run: Run, text: str, names: Sequence[str] | None = None) -> datetime:
-    """The time of ``--since`` by the clocks of these hosts, or of all."""
-    parse_time(text, None, "--since")  # a mistake is said before any host is asked
-    return parse_time(text, time_of_hosts(run, names), "--since")
-
-
-def time_of_hosts(run: Run, names: Sequence[str] | None = None) -> datetime:
-    """``run.now`` in a run that has not asked any host yet."""
+def parse_by_hosts(
+    run: Run, text: str, flag: str, names: Sequence[str] | None = None
+) -> datetime:
+    """``parse_time`` by the clocks of these hosts, or of all."""
+    parse_time(text, None, flag)  # a mistake is said before any host is asked
     run.fleet.try_all(_ask_for_time, names)
-    return run.now()
+    return parse_time(text, run.now(), flag)
 
 
 def _ask_for_time(host: Host) -> None:

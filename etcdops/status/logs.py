@@ -55,7 +55,7 @@ def logs(
     names = members or run.names
     begin = "@0"
     if since:
-        time = typed_times.parse_since(run, since, names)
+        time = typed_times.parse_by_hosts(run, since, "--since", names)
         begin = f"@{time.timestamp():.0f}"
     if follow:
         which = f"--since={begin}" if since else f"--lines={lines}"

@@ -16,6 +16,7 @@ from etcdops.backup.find import Backups
 from etcdops.backup.list import list_
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.prune import prune, prune_store
+from etcdops.backup.stored import Backup, Latest, parse_stored
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.folder import FolderStore
 from etcdops.backup.verify import verify
@@ -319,12 +320,12 @@ def test_restore_warns_if_a_backup_of_before_may_be_newer(
         run, 5, cluster_id="b", revision=1_000_000_036, members=at("192.0.2.1")
     )
     store(run, 3, cluster_id="a", members=at("192.0.2.1"))
-    backups(run).find_for_restore("latest")
+    backups(run).find_for_restore(Latest())
     assert (
         f"{restored.name} has an older date, but a higher revision"
         in capsys.readouterr().err
     )
-    backups(run, "a").find_for_restore("latest")
+    backups(run, "a").find_for_restore(Latest())
     assert "higher revision" not in capsys.readouterr().err
 
 
@@ -335,17 +336,17 @@ def test_restore_warns_that_hosts_may_have_newer_backups(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(OpsError, match="has no backup of 'prod'") as caught:
-        backups(run).find_for_restore("latest")
+        backups(run).find_for_restore(Latest())
     assert HOSTS in caught.value.hint
     old = store(run, 7)
-    backups(run).find_for_restore("latest")
+    backups(run).find_for_restore(Latest())
     assert f"warning: {old.name} is 7 h old; " in (said := capsys.readouterr().err)
     assert HOSTS in said
-    backups(run).find_for_restore(old.name)
+    backups(run).find_for_restore(Backup(old.name))
     # without that warning: it changes nothing, and may run every night
     verify(run, "latest")
     store(run, 5)
-    backups(run).find_for_restore("latest")
+    backups(run).find_for_restore(Latest())
     assert HOSTS not in capsys.readouterr().err
 
 
@@ -353,12 +354,12 @@ def test_restore_warns_if_latest_is_of_other_addresses(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     new = store(run, 1, members=at("198.51.100.1"))
-    source = backups(run).find_for_restore("latest")
+    source = backups(run).find_for_restore(Latest())
     assert source.name == new.name
     words = "was made when the members had other addresses than in config.yaml: 198"
     assert f"{new.name} {words}" in capsys.readouterr().err
     near = store(run, 0.5, members=at("192.0.2.1"))
-    source = backups(run).find_for_restore("latest")
+    source = backups(run).find_for_restore(Latest())
     assert source.name == near.name
     assert "other addresses" not in capsys.readouterr().err
 
@@ -380,7 +381,9 @@ def test_a_backup_in_use_stays_when_another_run_deletes_it(
     if not has_links:
         monkeypatch.setattr("os.link", Mock(side_effect=OSError(errno.EPERM, "")))
     with open_store(run.config) as store_, workspace(run.config.resolve(at)) as work:
-        chosen = Backups(run, store_, work).find(which.format(old=old.name))
+        chosen = Backups(run, store_, work).find(
+            parse_stored(which.format(old=old.name))
+        )
         store_.remove(old)
         assert chosen.path.read_bytes() == WHOLE
 
@@ -607,4 +610,4 @@ def test_no_name_is_no_backup(run: Run, which: str) -> None:
     """Such as from a script whose variable is not set."""
     store(run, 1)
     with pytest.raises(UsageError, match="names no backup"):
-        backups(run).find(which)
+        backups(run).find(parse_stored(which))

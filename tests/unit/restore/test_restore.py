@@ -14,20 +14,24 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup import find
 from etcdops.backup.find import Backups, Snapshot
+from etcdops.backup.stored import Backup
 from etcdops.errors import HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts.facts import HostFacts, PathFact
 from etcdops.past import find_moment
+from etcdops.past.wanted_moment import AtRevision
 from etcdops.restore import restore, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
+from etcdops.restore.source import parse_source
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, serving, status, three, view, with_restores
+from tests.unit.fleet import Answering
 from tests.unit.restore.failing_hosts import Fleet
 
-USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
+USUAL: dict[str, Any] = {"raw": False, "of_cluster": ""}
 SHA = "0badcafe"
 ID = f"20261128T160450Z-{SHA}"
 
@@ -93,15 +97,17 @@ def restore_again(
         backups = SimpleNamespace(
             run=run,
             manifests=[],
+            on_hosts={},
             work=Path(),
-            find_for_restore=lambda which: source,
+            find=lambda stored: source,
+            find_for_restore=lambda stored: source,
         )
         monkeypatch.setattr(
             restore.find, "open_backups", lambda run, id_, raw: nullcontext(backups)
         )
         monkeypatch.setattr(restore.restore_refusals, "check", check)
         monkeypatch.setattr(swap_data, "wait_for_quorum", wait_for_quorum)
-        restore.restore(run, which, **USUAL)
+        restore.restore(run, parse_source(run, which, None, None), **USUAL)
 
     return restore_again
 
@@ -130,6 +136,21 @@ def test_restore_that_had_succeeded_is_finished(
 ) -> None:
     restore_again(SUCCEEDED[case])
     assert output == FINISHED
+
+
+def test_latest_warns_of_a_newer_backup_on_a_host(run: Run, output: list[str]) -> None:
+    stored, same, newer = (snapshots.manifest(revision=one) for one in (7, 7, 9))
+    backups: Any = SimpleNamespace(
+        run=run,
+        find_for_restore=lambda latest: SimpleNamespace(manifest=stored),
+        on_hosts={"etcd01": [same]},
+    )
+    restore._latest_backup(backups)
+    assert output == []
+    backups.on_hosts["etcd02"] = [newer]
+    restore._latest_backup(backups)
+    (warning,) = output
+    assert warning.endswith(f"newer backup than the store; inv restore {newer.name}")
 
 
 def test_a_file_called_like_a_member_is_a_snapshot(
@@ -201,28 +222,25 @@ def test_a_mistyped_moment_is_refused_before_a_host_is_asked(
 ) -> None:
     run._fleet = None
     with pytest.raises(UsageError, match=r"--at|--revision"):
-        restore.restore(run, None, **USUAL | {"at": at, "revision": revision})
+        parse_source(run, None, at, revision)
 
 
-def test_a_time_is_in_the_future_only_by_the_clocks_of_the_hosts(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_time_is_in_the_future_only_by_the_clocks_of_the_hosts(run: Run) -> None:
     """This machine may be hours behind."""
-    monkeypatch.setattr(
-        restore.hosts_with_old_data, "read", lambda run: OldCluster(three(serving))
-    )
+    run._fleet = Answering({})
     with pytest.raises(UsageError, match="in the future"):
-        restore.restore(run, None, **USUAL | {"at": "2999-01-01 14:31"})
+        parse_source(run, None, "2999-01-01 14:31", None)
 
 
 def test_ten_minutes_ago_is_another_time_when_it_is_typed_again(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By now it may be after the mistake."""
+    run._fleet = Answering({})
     old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
     monkeypatch.setattr(restore.hosts_with_old_data, "read", lambda run: old)
     with pytest.raises(UsageError, match="--at=10m means a later time now"):
-        restore.restore(run, None, **USUAL | {"at": "10m"})
+        restore.restore(run, parse_source(run, None, "10m", None), **USUAL)
 
 
 def test_dry_run_finishes_nothing(
@@ -408,8 +426,8 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         source = Snapshot("source", path, verify_snapshot(path, raw=raw), None)
         asked = [""]
 
-        def find_for_restore(backups: Backups, which: str) -> Snapshot:
-            asked[0] = which
+        def find_for_restore(backups: Backups, stored: Backup) -> Snapshot:
+            asked[0] = stored.word
             return source
 
         monkeypatch.setattr(find, "own_backups", lambda *_, **__: manifests)
@@ -422,7 +440,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         store: Any = SimpleNamespace(manifests=lambda: manifests)
         (tmp_path / "work").mkdir()
         chosen = Backups(Run(Path("config.yaml")), store, tmp_path / "work", "b")
-        snapshot = restore.snapshot_at(chosen, old, "", wanted)
+        snapshot = restore.snapshot_at(chosen, old, AtRevision(wanted))
         return asked[0], snapshot
 
     return choose

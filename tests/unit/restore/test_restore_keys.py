@@ -172,7 +172,7 @@ def restore(
     monkeypatch.setattr(
         restore_keys,
         "read_backup",
-        lambda run, id_, which, wanted, prefix: (
+        lambda run, id_, source, prefix: (
             "latest",
             newest(old),
             restore_keys.ELSEWHERE,
@@ -247,7 +247,7 @@ def test_ten_minutes_ago_is_a_time_of_the_hosts(
     monkeypatch.setattr(
         restore_keys,
         "read_backup",
-        lambda *words: wanted.append(words[3]) or ("", {}, ""),
+        lambda *words: wanted.append(words[2].time) or ("", {}, ""),
     )
     with pytest.raises(OpsError, match="has no key"):
         call(run, at="10m")

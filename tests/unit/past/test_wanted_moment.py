@@ -4,21 +4,16 @@ from __future__ import annotations
 
 import time
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 
-from etcdops.backup.moment import (
-    choose,
-    completed,
-    describe,
-    first_after,
-    is_compacted,
-    recorded,
-    recorded_by_members,
-    time_of,
-)
+from etcdops.backup.moment import completed, recorded, recorded_by_members, time_of
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.runs.typed_times import parse
+from etcdops.past.wanted_moment import AtRevision, AtTime, first_after, parse_wanted
+from etcdops.runs.run import Run
+from etcdops.runs.typed_times import parse_time
+from tests.unit.fleet import Answering
 from tests.unit.snapshots import manifest
 
 NOW = datetime(2026, 12, 20, 13, 45, tzinfo=UTC)  # 14:45 in Berlin
@@ -62,7 +57,7 @@ def berlin(monkeypatch):
     }.items(),
 )
 def test_a_time(text, expected):
-    assert f"{parse(text, None, NOW):%Y-%m-%d %H:%M:%S}" == expected
+    assert f"{parse_time(text, NOW, '--at'):%Y-%m-%d %H:%M:%S}" == expected
 
 
 @pytest.mark.parametrize(
@@ -85,9 +80,11 @@ def test_a_time(text, expected):
         (None, "latest", "is the number of a revision"),
     ],
 )
-def test_no_time_and_no_revision(at, revision, message):
+def test_no_time_and_no_revision(at, revision, message, monkeypatch):
+    run = Run(Path("config.yaml"), _fleet=Answering({}))
+    monkeypatch.setattr(run, "now", lambda: NOW)
     with pytest.raises(UsageError, match=message):
-        parse(at, revision, NOW)
+        parse_wanted(run, None, at, revision)
 
 
 @pytest.mark.parametrize(
@@ -112,9 +109,12 @@ def test_the_hint_for_an_hour_that_comes_twice_names_both_times(
     monkeypatch.setenv("TZ", zone)
     time.tzset()
     with pytest.raises(UsageError) as refused:
-        parse(typed, None, None)
+        parse_time(typed, None, "--at")
     assert refused.value.hint.split("'")[1::2] == ways
-    assert [f"{parse(way, None, None):%H:%M}" for way in ways] == ["05:30", "06:30"]
+    assert [f"{parse_time(way, None, '--at'):%H:%M}" for way in ways] == [
+        "05:30",
+        "06:30",
+    ]
 
 
 def moments(times: str, **more):
@@ -186,27 +186,27 @@ def test_the_revision_at_a_time(times, at, oldest, expected):
     known = moments(times)
     wanted = datetime.fromisoformat(f"2026-12-20T{at}Z")
     if isinstance(expected, int):
-        assert choose(wanted, known, oldest, 900) == expected
+        assert AtTime(wanted).choose(known, oldest, 900)[0] == expected
         return
     with pytest.raises(Refused, match=expected) as refused:
-        choose(wanted, known, oldest, 900)
+        AtTime(wanted).choose(known, oldest, 900)
     assert "--revision" in refused.value.hint
 
 
 def test_a_snapshot_without_times():
     with pytest.raises(Refused, match="no time is known of this snapshot"):
-        choose(NOW, [], 1, 900)
+        AtTime(NOW).choose([], 1, 900)
 
 
 def test_a_revision():
     known = moments("30/100 31/110")
-    assert choose(105, known, 100, 900) == 105
+    assert AtRevision(105).choose(known, 100, 900)[0] == 105
     for outside in (99, 901):
         with pytest.raises(
             OpsError,
             match=r"has the revisions 100 to 900 \(2026-12-20 14:30:00 CET to ",
         ):
-            choose(outside, known, 100, 900)
+            AtRevision(outside).choose(known, 100, 900)
 
 
 def test_it_says_how_exact_a_time_is():
@@ -216,7 +216,7 @@ def test_it_says_how_exact_a_time_is():
         "revision 100 (as it was at 2026-12-20 14:30:00 CET, 53 s before the time asked"
         " for)"
     )
-    assert describe(choose(wanted, known, 1, 900), wanted, known) == said
+    assert AtTime(wanted).choose(known, 1, 900) == (100, said)
     assert time_of(105, known) == datetime(2026, 12, 20, 13, 31, tzinfo=UTC)
     assert time_of(901, known) is None
 
@@ -254,7 +254,9 @@ def test_records_of_other_backups_fill_a_gap() -> None:
     # only where there is a gap does the clock of the other one count
     for minute in range(12, 60):
         wanted = datetime(2026, 12, 20, 13, minute, 10, tzinfo=UTC)
-        assert choose(wanted, known, 1, 90) == min(minute - (31 <= minute < 50), 40)
+        assert AtTime(wanted).choose(known, 1, 90)[0] == min(
+            minute - (31 <= minute < 50), 40
+        )
 
 
 def test_a_backup_proves_its_revision_to_one_from_a_member_that_was_down() -> None:
@@ -262,7 +264,10 @@ def test_a_backup_proves_its_revision_to_one_from_a_member_that_was_down() -> No
     proof = manifest(taken=taken, revision=16, times=["2026-12-20T13:40:01Z 11"])
     times = ["2026-12-20T13:39:01Z 5", "2026-12-20T13:40:01Z 11"]
     new = manifest(taken=taken + timedelta(minutes=2), revision=17, times=times)
-    assert choose(taken + timedelta(seconds=90), recorded(new, [proof]), 1, 17) == 16
+    assert (
+        AtTime(taken + timedelta(seconds=90)).choose(recorded(new, [proof]), 1, 17)[0]
+        == 16
+    )
 
 
 def test_each_backup_fills_what_the_others_lack() -> None:
@@ -289,7 +294,9 @@ def test_each_backup_fills_what_the_others_lack() -> None:
     )
     for minute in (*range(32), *range(40, 60)):
         assert (
-            choose(day.replace(hour=12, minute=minute, second=9), known, 1, 170)
+            AtTime(day.replace(hour=12, minute=minute, second=9)).choose(known, 1, 170)[
+                0
+            ]
             == 100 + minute
         )
 
@@ -306,22 +313,30 @@ def test_what_was_written_right_after_a_backup_had_begun_is_not_from_before() ->
         revision=200,
         times=["2026-12-20T14:30:00Z 150"],
     )
-    assert choose(begun + timedelta(seconds=2), recorded(new, [old]), 1, 200) == 100
+    assert (
+        AtTime(begun + timedelta(seconds=2)).choose(recorded(new, [old]), 1, 200)[0]
+        == 100
+    )
 
 
 def test_the_first_backup_after_a_moment() -> None:
     backups = [
         manifest(age=timedelta(hours=age), revision=900 - age) for age in (1, 20, 30)
     ]
-    assert first_after(875, backups) == backups[1]
-    assert first_after(880, backups) == backups[1]
-    assert first_after(900, backups) is None
-    assert first_after(backups[1].taken - timedelta(seconds=1), backups) == backups[1]
-    assert first_after(backups[0].taken + timedelta(seconds=1), backups) is None
+    assert first_after(AtRevision(875), backups) == backups[1]
+    assert first_after(AtRevision(880), backups) == backups[1]
+    assert first_after(AtRevision(900), backups) is None
+    assert (
+        first_after(AtTime(backups[1].taken - timedelta(seconds=1)), backups)
+        == backups[1]
+    )
+    assert first_after(AtTime(backups[0].taken + timedelta(seconds=1)), backups) is None
 
 
-@pytest.mark.parametrize("wanted", [1400, datetime(2026, 12, 20, 14, 25, tzinfo=UTC)])
-def test_what_a_log_has_given_is_used_again(wanted: datetime | int) -> None:
+@pytest.mark.parametrize(
+    "wanted", [AtRevision(1400), AtTime(datetime(2026, 12, 20, 14, 25, tzinfo=UTC))]
+)
+def test_what_a_log_has_given_is_used_again(wanted: AtRevision | AtTime) -> None:
     """After a restore to 14:31, somebody tries 14:25. The old cluster's log is gone."""
     hour = datetime(2026, 12, 20, 15, tzinfo=UTC)
     scheduled = manifest(taken=hour, revision=2000, times=["2026-12-20T14:58:00Z 1990"])
@@ -331,7 +346,7 @@ def test_what_a_log_has_given_is_used_again(wanted: datetime | int) -> None:
         times=["2026-12-20T14:01:00Z 1010", "2026-12-20T14:24:00Z 1400"],
     )
     assert first_after(wanted, [scheduled, repeated]) == repeated
-    assert first_after(1995, [scheduled, repeated]) == scheduled
+    assert first_after(AtRevision(1995), [scheduled, repeated]) == scheduled
 
 
 def test_a_backup_of_a_new_member_has_the_records_of_the_others_before_it_came() -> (
@@ -368,9 +383,11 @@ def test_a_backup_of_a_new_member_has_the_records_of_the_others_before_it_came()
 )
 def test_a_moment_that_was_compacted(wanted, oldest, expected):
     if isinstance(wanted, str):
-        wanted = datetime.fromisoformat(f"2026-12-20T{wanted}Z")
+        wanted = AtTime(datetime.fromisoformat(f"2026-12-20T{wanted}Z"))
+    else:
+        wanted = AtRevision(wanted)
     known = moments("30/100 31/110 32/120")
-    assert is_compacted(wanted, known, oldest) is expected
+    assert wanted.is_before(oldest, known) is expected
 
 
 def test_what_members_have_recorded_together():

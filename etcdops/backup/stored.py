@@ -1,0 +1,50 @@
+"""The three ways to name a stored snapshot on the command line."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from etcdops.errors import UsageError
+
+
+@dataclass(frozen=True)
+class File:
+    """A file on this machine, which may not exist. ``word`` is what was typed."""
+
+    word: str
+    path: Path
+
+
+@dataclass(frozen=True)
+class Backup:
+    """A backup in the store or on a host, by its name or that of its file."""
+
+    word: str
+
+
+@dataclass(frozen=True)
+class Latest:
+    """The latest backup of this cluster."""
+
+    word = "latest"
+
+
+Stored = File | Backup | Latest
+
+
+def parse_stored(word: str) -> Stored:
+    """A word is a file if one has that name, or if it has a slash.
+
+    ``UsageError`` for '', as from an unset variable.
+    """
+    if not word.strip("/."):
+        raise UsageError(f"'{word}' names no backup", hint="inv snapshot.list")
+    if word == Latest.word:
+        return Latest()
+    try:
+        path = Path(word).expanduser()
+        return File(word, path) if path.is_file() or "/" in word else Backup(word)
+    except (OSError, RuntimeError):
+        # the name is too long, or has the home of an unknown user
+        raise UsageError(f"'{word}' is not a valid file name") from None

@@ -1,0 +1,46 @@
+"""What `inv restore` restores: one of six cases, read from the command line."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from etcdops.backup.stored import Stored, parse_stored
+from etcdops.errors import UsageError
+from etcdops.past.wanted_moment import Wanted, parse_wanted
+from etcdops.runs import typed_times
+from etcdops.runs.run import Run
+
+
+@dataclass(frozen=True)
+class OfMember:
+    """The data that one member holds now."""
+
+    name: str
+
+
+# File | Backup | Latest | OfMember | AtTime | AtRevision
+Source = Stored | OfMember | Wanted
+
+
+def parse_source(
+    run: Run, word: str | None, at: str | None, revision: str | None
+) -> Source:
+    """``word`` may be a time or the name of a member, unless a file has that name.
+
+    With ``at`` or ``revision``, it names the backup whose history is used, or is None.
+    """
+    if word and at is None and typed_times.is_time(word) and not Path(word).exists():
+        at = word
+        word = None
+    stored = None if word is None else parse_stored(word)
+    if wanted := parse_wanted(run, stored, at, revision):
+        return wanted
+    if stored is None:
+        raise UsageError(
+            "missing: 'snapshot'",
+            hint="such as latest, or a time such as --at=14:31; inv restore --help",
+        )
+    if stored.word in run.names and not Path(stored.word).is_file():
+        return OfMember(stored.word)
+    return stored
