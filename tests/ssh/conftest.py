@@ -2,7 +2,10 @@
 users, where a test wants one.
 
 It runs in a mount namespace in which /etc/passwd is ours: so there are users to log in
-as, and no shell start-up file of this machine has a say. That takes root.
+as, and no shell start-up file of this machine has a say.
+
+Without root, that takes a user namespace, and sshd cannot change its user. So all users
+have our uid, and the shell of root and toor enters a namespace in which that is 0.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import contextlib
 import os
 import pwd
 import random
+import shlex
 import shutil
 import socket
 import socketserver
@@ -37,6 +41,40 @@ USERS = (
     ("operator", 64001, "/bin/sh"),
     ("ghost", 64002, "/bin/false"),
 )
+IS_ROOT = os.geteuid() == 0
+# ssh refuses what its ssh_config includes if that is not root's, as in a user namespace
+BIND = """
+mount --bind "$1" /etc/passwd && mount --bind /dev/null /etc/ssh/ssh_config &&
+    shift && exec "$@"
+"""
+
+
+def with_passwd(file: Path) -> list[str]:
+    """The words before a command that runs as root, with ``file`` as /etc/passwd."""
+    user = [] if IS_ROOT else ["--map-root-user"]
+    return ["unshare", *user, "--mount", "sh", "-c", BIND, "sh", str(file)]
+
+
+def passwd(home: Path, shell: str) -> str:
+    """The text of /etc/passwd with ``USERS``, who have ``shell`` for /bin/sh."""
+    lines = []
+    for name, uid, usual in USERS:
+        login = usual.replace("/bin/sh", shell)
+        if IS_ROOT:
+            lines.append(f"{name}:x:{uid}:65534::{home}:{login}\n")
+        else:
+            login = as_root(login, home) if uid == 0 else login
+            lines.append(f"{name}:x:{os.geteuid()}:0::{home}:{login}\n")
+    return "".join(lines) + "sshd:x:64000:65534::/run/sshd:/usr/sbin/nologin\n"
+
+
+def as_root(shell: str, folder: Path) -> str:
+    """Write a program of the same name that runs ``shell`` with the uid 0."""
+    program = folder / Path(shell).name
+    unshare = shutil.which("unshare")
+    program.write_text(f'#!/bin/sh\nexec {unshare} --map-root-user {shell} "$@"\n')
+    program.chmod(0o755)
+    return str(program)
 
 
 def keygen(path: Path, kind: str = "ed25519", passphrase: str = "") -> Path:
@@ -139,35 +177,17 @@ class Ground:
             "LogLevel DEBUG1",
         ]
         (folder / "config").write_text("\n".join(lines) + "\n")
-        users = [(name, uid, own.replace("/bin/sh", shell)) for name, uid, own in USERS]
-        passwd = "".join(
-            f"{name}:x:{uid}:65534::{folder}:{own}\n" for name, uid, own in users
-        )
         for name in (".bashrc", ".zshenv", ".cshrc", ".config/fish/config.fish"):
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(rc)
-        (folder / "passwd").write_text(
-            passwd + "sshd:x:64000:65534::/run/sshd:/usr/sbin/nologin\n"
-        )
-        Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
-        command = [
-            *(
-                "unshare",
-                "--mount",
-                "sh",
-                "-c",
-                'mount --bind "$1" /etc/passwd && shift && exec "$@"',
-                "sh",
-            ),
-            *(
-                str(folder / "passwd"),
-                "/usr/sbin/sshd",
-                "-D",
-                "-f",
-                str(folder / "config"),
-            ),
-            *("-E", str(folder / "log")),
-        ]
+        (folder / "passwd").write_text(passwd(folder, shell))
+        command = with_passwd(folder / "passwd")
+        if IS_ROOT:
+            Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
+        else:  # as root, it would try to change its user
+            command += ["unshare", f"--map-user={os.geteuid()}", "--map-group=0"]
+        command += ["/usr/sbin/sshd", "-D", "-f", str(folder / "config")]
+        command += ["-E", str(folder / "log")]
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL)
         server = Sshd(folder, port, host_keys[0], process)
         self.started.append(server)
@@ -230,14 +250,12 @@ def user_config(
     reads it, and once paramiko."""
     home = ground.folder / "home"
     if request.param == "ssh":  # which looks for the home folder in /etc/passwd only
-        passwd = ground.folder / "home-passwd"
-        passwd.write_text(f"root:x:0:0::{home}:/bin/sh\n")
+        users = ground.folder / "home-passwd"
+        users.write_text(f"root:x:0:0::{home}:/bin/sh\n")
         program = ground.folder / "bin" / "ssh"
         program.parent.mkdir()
-        bind = f'mount --bind {passwd} /etc/passwd && exec {shutil.which("ssh")} "$@"'
-        program.write_text(
-            f"#!/bin/sh\nexec unshare --mount sh -c '{bind}' sh \"$@\"\n"
-        )
+        command = [*with_passwd(users), str(shutil.which("ssh"))]
+        program.write_text(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n')
         program.chmod(0o755)
         monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
         monkeypatch.setattr(

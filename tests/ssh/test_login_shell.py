@@ -46,6 +46,14 @@ ODD = [
 ]
 
 
+def cases(shells: list[str]) -> list[object]:
+    """Only root can install a shell that is missing."""
+    return [
+        pytest.param(shell, marks=() if shutil.which(shell) else pytest.mark.root)
+        for shell in shells
+    ]
+
+
 def path_of(shell: str) -> str:
     if not shutil.which(shell):
         install(SHELLS)  # all at once: apt takes seconds each time
@@ -54,7 +62,7 @@ def path_of(shell: str) -> str:
     return path
 
 
-@pytest.mark.parametrize("shell", SHELLS[:3])
+@pytest.mark.parametrize("shell", cases(SHELLS[:3]))
 def test_only_the_script_is_heard(ground: Ground, shell: str) -> None:
     rc = NOISY if shell == "fish" else f"{NOISY}set -x\n"
     server = ground.sshd(shell=path_of(shell), rc=rc)
@@ -76,7 +84,7 @@ def test_only_the_script_is_heard(ground: Ground, shell: str) -> None:
     assert (b"".join(heard[0]), b"".join(heard[1])) == (payload, b"err\n")
 
 
-@pytest.mark.parametrize("shell", SHELLS)
+@pytest.mark.parametrize("shell", cases(SHELLS))
 @pytest.mark.parametrize("mode", ["free", "asks"])
 def test_sudo_is_not_confused(ground: Ground, shell: str, mode: str) -> None:
     sudo = Sudo(

@@ -81,6 +81,7 @@ def test_a_relative_path_starts_in_the_home_folder(
     store.close()
 
 
+@pytest.mark.root
 def test_login_in_a_chroot(ground: Ground, tmp_path: Path) -> None:
     """sshd accepts only a folder that belongs to root, with all folders above it: so it
     is in /run."""
@@ -191,6 +192,7 @@ def test_folder_without_permission(ground: Ground, tmp_path: Path) -> None:
     store.close()
 
 
+@pytest.mark.root
 @pytest.mark.parametrize(
     "size", [9_000_000, 3_000_000], ids=["while it is sent", "among the last requests"]
 )

@@ -417,13 +417,15 @@ def test_address_that_is_used_elsewhere_is_left_to_the_user(tmp_path: Path) -> N
 def test_file_keeps_mode_owner_and_link(tmp_path: Path) -> None:
     config = written(tmp_path, HEAD + STYLES["block"][0])
     config.path.chmod(0o640)
-    os.chown(config.path, 12, 34)
+    # only root can give a file away
+    owner = (12, 34) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
+    os.chown(config.path, *owner)
     (tmp_path / "other").mkdir()
     link = tmp_path / "other" / "link.yaml"
     link.symlink_to("../config.yaml")
     edit_config.remove_member(load_config(link), "b").write()
     known = config.path.stat()
-    assert (stat.S_IMODE(known.st_mode), known.st_uid, known.st_gid) == (0o640, 12, 34)
+    assert (stat.S_IMODE(known.st_mode), known.st_uid, known.st_gid) == (0o640, *owner)
     assert link.is_symlink()
     assert sorted(path.name for path in tmp_path.iterdir()) == ["config.yaml", "other"]
     assert [member.name for member in load_config(link).members] == ["a", "d"]
@@ -435,10 +437,14 @@ def test_file_with_a_group_of_others_can_be_edited(
     """On macOS, new files have the group of their folder, which the user may not be
     in."""
     config = written(tmp_path, HEAD + STYLES["block"][0])
-    os.chown(config.path, 12, 34)
-    monkeypatch.setattr(os, "geteuid", lambda: 12)
+
+    def refuse(*_: int) -> None:
+        raise PermissionError
+
+    monkeypatch.setattr(os, "fchown", refuse)
     edit_config.remove_member(config, "b").write()
-    monkeypatch.setattr(os, "geteuid", lambda: 13)
+    assert list(load_config(config.path).names) == ["a", "d"]
+    monkeypatch.setattr(os, "geteuid", lambda: config.path.stat().st_uid + 1)
     with pytest.raises(UsageError, match="cannot be written by this user"):
         edit_config.remove_member(load_config(config.path), "a")
 
