@@ -47,7 +47,7 @@ main()
     params=[
         "its reader goes",
         "its terminal goes",
-        "the disk is full",
+        pytest.param("the disk is full", marks=pytest.mark.linux),
         "closed from the beginning",
     ]
 )

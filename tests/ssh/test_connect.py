@@ -29,6 +29,8 @@ from tests.macos import remove_what_is_missing
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
+pytestmark = pytest.mark.linux
+
 
 def refused(fleet: Fleet, name: str = "m1") -> HostError:
     with fleet, pytest.raises(HostError) as caught:

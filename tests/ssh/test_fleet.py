@@ -21,6 +21,8 @@ from etcdops.ssh import Fleet, Host
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
+pytestmark = pytest.mark.linux
+
 
 @pytest.fixture
 def idle(ground: Ground) -> Fleet:

@@ -22,6 +22,8 @@ from etcdops.ssh import Fleet, Host, sudo
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
+pytestmark = pytest.mark.linux
+
 MB = 1_000_000
 # the sshd above: its child `timeout` is our parent
 SESSION = 'session=$(cut -d" " -f4 "/proc/$PPID/stat")'

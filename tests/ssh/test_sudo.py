@@ -24,6 +24,8 @@ from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
+pytestmark = pytest.mark.linux
+
 
 @pytest.fixture
 def sudo(ground: Ground) -> Sudo:

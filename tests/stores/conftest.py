@@ -162,11 +162,11 @@ def age(tmp_path: Path) -> AgeSection:
         "folder",
         "s3",
         "s3-prefix",
-        "sftp",
-        "sftp-only",
+        pytest.param("sftp", marks=pytest.mark.linux),
+        pytest.param("sftp-only", marks=pytest.mark.linux),
         "age-folder",
         "age-s3",
-        "age-sftp",
+        pytest.param("age-sftp", marks=pytest.mark.linux),
     ]
 )
 def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:

@@ -17,6 +17,8 @@ from tests.unit.snapshots import manifest
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground
 
+pytestmark = pytest.mark.linux
+
 SIZE = 200_000_000
 LIMIT = 200  # MiB; the file has 191, and Python with its libraries needs about 80
 

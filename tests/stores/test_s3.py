@@ -115,6 +115,7 @@ def kernel_holds() -> int:
     return sum(int(limit.read_text().split()[-1]) for limit in limits)
 
 
+@pytest.mark.linux
 def test_server_dies_during_a_transfer(s3: S3Server, tmp_path: Path) -> None:
     store = S3Store(s3.section())
     manifest = make(tmp_path / "source", 30_000_000 + kernel_holds())

@@ -22,6 +22,8 @@ from tests.unit.snapshots import make, no_progress
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
+pytestmark = pytest.mark.linux
+
 SUBSYSTEM = SFTP_ONLY[0]
 
 

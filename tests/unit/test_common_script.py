@@ -11,6 +11,8 @@ import pytest
 
 from etcdops import programs
 
+pytestmark = pytest.mark.linux
+
 SYNC = """
 sync() {
     case "$*" in --version) echo "$PROGRAM" ;; *) echo "$*" ;; esac

@@ -251,6 +251,7 @@ GONE = {
 }
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("gone", GONE.values(), ids=GONE.keys())
 @pytest.mark.parametrize("name", ["stdout", "stderr"])
 def test_changing_run_goes_on_when_output_cannot_be_written(

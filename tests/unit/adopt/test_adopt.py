@@ -76,6 +76,8 @@ from tests.unit.build import NAMES, address, member, number, status, view
 from tests.unit.keystore import plan_leaves
 from tests.unit.shell import functions_of
 
+pytestmark = pytest.mark.linux
+
 _PEER_CA = CA.create("other ca", "ecdsa-p256", timedelta(days=3650), NOW)
 KEY = {"/root/ca-key.pem": _CA.key_pem or b""}
 

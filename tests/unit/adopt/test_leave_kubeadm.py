@@ -23,6 +23,8 @@ from etcdops.runs.run import Run
 from tests.unit.build import VERSION, config, serving, three
 from tests.unit.fleet import FakeFleet
 
+pytestmark = pytest.mark.linux
+
 POD = {"MANAGER": "kubeadm", "DATA_DIR": paths.STATE_DIR, "VERSION": VERSION}
 IN_POD = "/usr/local/bin/etcd"
 LINK = PathFact("link", 0o777, "root:root", target="/data/etcd")

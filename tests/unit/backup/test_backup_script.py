@@ -22,6 +22,8 @@ from tests.unit.backup.scheduled_member import (
     status,
 )
 
+pytestmark = pytest.mark.linux
+
 # As etcdctl logs why it has got no answer.
 LOGGED = r"""{"level":"warn","error":"rpc error: code = DeadlineExceeded desc = latest balancer error: desc = \"%s\""}"""
 

@@ -25,6 +25,8 @@ from etcdops.runs.run import Run
 from tests.unit import build, snapshots
 from tests.unit.fleet import Answering
 
+pytestmark = pytest.mark.linux
+
 WHOLE = snapshots.content("3.6.16")
 ID = f"{build.CLUSTER_ID:x}"
 

@@ -16,6 +16,8 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.facts import parse_answers
 from tests.unit.snapshots import manifest
 
+pytestmark = pytest.mark.linux
+
 
 def hour(number: int) -> datetime:
     return datetime(2026, 12, 20, number, tzinfo=UTC)

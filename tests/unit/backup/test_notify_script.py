@@ -14,6 +14,8 @@ from etcdops.hosts import backup_units
 from tests.unit.backup.schedule_config import config_with_schedule
 from tests.unit.build import serving
 
+pytestmark = pytest.mark.linux
+
 URL = "https://h.example/SECRET"
 JOURNAL = """it's "full": $(touch pwned) `id`\n  Größe: 100 % \\n"""
 RECORD = (

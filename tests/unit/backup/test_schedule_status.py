@@ -20,6 +20,8 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.status.status import backup_line
 from tests.unit.backup.scheduled_member import EVERY_S, Member
 
+pytestmark = pytest.mark.linux
+
 NOW = 1_800_000_000
 TIMER_RUNS = "timer=active\n"
 

@@ -19,6 +19,8 @@ from etcdops.errors import HostError, OpsError
 from etcdops.ssh import Completed, Host
 from tests.unit import snapshots
 
+pytestmark = pytest.mark.linux
+
 SIZE = 4096  # of the database
 CONTENT = bytes(SIZE)
 SNAPSHOT = CONTENT + hashlib.sha256(CONTENT).digest()

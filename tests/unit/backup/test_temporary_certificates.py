@@ -15,6 +15,8 @@ from etcdops.backup import temporary_certificates
 from etcdops.pki.read_certificate import inspect
 from tests.unit.shell import functions_of
 
+pytestmark = pytest.mark.linux
+
 # What etcd logs with --force-new-cluster if its database has entries that its log lacks
 PANIC = '{"level":"panic","ts":"2026-12-20T17:35:50.785459Z","logger":"raft","caller":"v3@v3.6.0/raft.go:2035","msg":"'
 SHORT_LOG = {

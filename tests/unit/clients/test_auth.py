@@ -25,6 +25,8 @@ from etcdops.upgrade import rolling_upgrade
 from tests.unit.build import NAMES, config, view
 from tests.unit.fleet import FakeFleet
 
+pytestmark = pytest.mark.linux
+
 DENIED = "Error: etcdserver: authentication failed, invalid user ID or password"
 LATE = "Error: context deadline exceeded"
 

@@ -18,6 +18,8 @@ from etcdops.pki.keystore import Keystore
 from etcdops.ssh import Clock, Completed
 from tests.unit.build import config
 
+pytestmark = pytest.mark.linux
+
 KUBERNETES = ["/registry/pods/a"]
 SERVICE = ["/service/demo/config"]
 MILVUS = ["by-dev/meta/x", "woodpecker/version"]

@@ -39,6 +39,8 @@ from tests.unit import build, snapshots
 from tests.unit.shell import functions_of
 from tests.unit.snapshots import info
 
+pytestmark = pytest.mark.linux
+
 SECRET = 'a "b" \\ $HOME `id`'
 
 

@@ -12,6 +12,8 @@ from etcdops.etcd import messages
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.facts import parse_answers
 
+pytestmark = pytest.mark.linux
+
 NEVER = 1000
 # Takes $START seconds to start, for an etcd that takes $ANSWER seconds. The seconds
 # pass on the clock in the file `uptime`, so that no test has to wait for them.

@@ -17,6 +17,8 @@ from etcdops import programs
 from etcdops.etcd.why_down import ServiceFacts, find_cause, parse
 from etcdops.hosts import script_report
 
+pytestmark = pytest.mark.linux
+
 DROP_IN = "/etc/systemd/system/etcd.service.d/override.conf"
 SHADOWED = "environment variable is shadowed by corresponding command-line flag"
 

@@ -31,6 +31,8 @@ from etcdops.hosts.resources import (
 )
 from etcdops.ssh import Completed
 
+pytestmark = pytest.mark.linux
+
 SECRET = b"-----BEGIN PRIVATE KEY-----\n"
 PEM = File(paths.SERVER, SECRET, 0o600, ETCD_OWNER)
 

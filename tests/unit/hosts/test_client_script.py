@@ -13,6 +13,8 @@ import pytest
 from etcdops import programs
 from etcdops.keys.cluster_etcdctl import CAN_COMMIT
 
+pytestmark = pytest.mark.linux
+
 GROUPS = "/sys/fs/cgroup/system.slice"
 OF_SYSTEMD = "4711"
 

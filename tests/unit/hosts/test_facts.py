@@ -26,6 +26,8 @@ from tests.unit.build import ACTIVE, TOKEN, fresh
 from tests.unit.golden import GOLDEN
 from tests.unit.shell import functions_of
 
+pytestmark = pytest.mark.linux
+
 FIB_TRIE = """\
 Main:
   +-- 0.0.0.0/0 3 0 5

@@ -15,6 +15,8 @@ from etcdops import paths
 from etcdops.hosts import revision_times
 from etcdops.hosts.resources import File
 
+pytestmark = pytest.mark.linux
+
 # Its cluster is at revision $NOW and was compacted at $OLDEST. Like etcd, it names its
 # present revision in each answer.
 ETCDCTL = """#!/bin/sh

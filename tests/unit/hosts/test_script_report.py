@@ -11,6 +11,8 @@ import pytest
 from etcdops import programs
 from etcdops.hosts import script_report
 
+pytestmark = pytest.mark.linux
+
 
 def b64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()

@@ -25,6 +25,8 @@ from etcdops.ssh import Completed
 from tests.unit.build import config
 from tests.unit.fleet import Answer, Fleet, ended, run_of
 
+pytestmark = pytest.mark.linux
+
 LOST = HostError(
     "the connection was lost while a command ran", hint="look", host="etcd01"
 )

@@ -15,6 +15,8 @@ from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import inspect
 from tests.unit.build import config, serving
 
+pytestmark = pytest.mark.linux
+
 FOLDER = "textfiles\t/srv/metrics"
 CASES = {
     "exporter\tprometheus-node\nexists\tyes\n" + FOLDER: "",

@@ -17,6 +17,8 @@ from etcdops.past import replay
 from etcdops.past.replay import last_before
 from tests.unit import snapshots
 
+pytestmark = pytest.mark.linux
+
 HOURLY = [
     snapshots.manifest(age=timedelta(hours=age), revision=1000 - 100 * age)
     for age in range(4)

@@ -29,6 +29,8 @@ from etcdops.runs.lock_owner import Held, Owner, minority_warning, refusal
 from etcdops.runs.run import Run
 from etcdops.ssh import Fleet, Host, Session
 
+pytestmark = pytest.mark.linux
+
 ALICE = Owner("R1-restart", "alice@laptop", 4711, "restart")
 
 

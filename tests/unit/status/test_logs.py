@@ -10,6 +10,8 @@ import pytest
 
 from etcdops.status.logs import FOLLOW, by_line, readable
 
+pytestmark = pytest.mark.linux
+
 START = "2026-12-22T05:17:38+0000 "
 
 

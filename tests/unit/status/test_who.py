@@ -18,6 +18,8 @@ from tests.unit.build import config
 from tests.unit.shell import functions_of
 from tests.unit.wal_files import CLIENTS, NAMES, ZEROS, log, read, requests
 
+pytestmark = pytest.mark.linux
+
 SINCE = "2026-12-20T14:31:02Z"
 
 

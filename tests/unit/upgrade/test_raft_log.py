@@ -24,6 +24,8 @@ from etcdops.upgrade.raft_log import RaftLog
 from tests.unit.build import NAMES, config, view
 from tests.unit.fleet import Answering, FakeFleet
 
+pytestmark = pytest.mark.linux
+
 USUAL = RaftLog(
     started=1000, snapshot=None, removed=(), cluster_version="3.5", unknown_settings=""
 )
