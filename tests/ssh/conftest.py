@@ -44,15 +44,17 @@ USERS = (
 IS_ROOT = os.geteuid() == 0
 # ssh refuses what its ssh_config includes if that is not root's, as in a user namespace
 BIND = """
-mount --bind "$1" /etc/passwd && mount --bind /dev/null /etc/ssh/ssh_config &&
-    shift && exec "$@"
+mount --bind "$1" /etc/passwd && mount --bind "$2" /etc/shadow &&
+    mount --bind /dev/null /etc/ssh/ssh_config && shift 2 && exec "$@"
 """
 
 
 def with_passwd(file: Path) -> list[str]:
     """The words before a command that runs as root, with ``file`` as /etc/passwd."""
+    shadow = file.with_name("shadow")  # on this machine, root may be locked
+    shadow.write_text("root:*:::::::\n")
     user = [] if IS_ROOT else ["--map-root-user"]
-    return ["unshare", *user, "--mount", "sh", "-c", BIND, "sh", str(file)]
+    return ["unshare", *user, "--mount", "sh", "-c", BIND, "sh", str(file), str(shadow)]
 
 
 def passwd(home: Path, shell: str) -> str:
