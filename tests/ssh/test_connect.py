@@ -180,10 +180,9 @@ def test_too_many_keys(ground: Ground, agent: Callable[[Path], None]) -> None:
 
 
 def test_a_login_that_hangs(ground: Ground) -> None:
-    server = ground.sshd(
-        "AuthorizedKeysCommand /bin/sleep 20", "AuthorizedKeysCommandUser root"
-    )
-    (server.folder / "authorized_keys").write_text("")
+    banner = ground.folder / "banner"
+    os.mkfifo(banner)  # sshd waits to read it, until its grace time is over
+    server = ground.sshd(f"Banner {banner}", "LoginGraceTime 20")
     error = refused(ground.fleet(server.port, connect_timeout=0.8))
     assert error.message == f"login as root with {ground.key}: no answer within 0.8 s"
 

@@ -136,8 +136,9 @@ def test_quotes_that_every_shell_reads_the_same_way() -> None:
     assert command_line(words, csh=True) == f"{start}'x\\\ny\\!'"
 
 
-def test_csh_does_not_run_lines_of_a_script(ground: Ground) -> None:
-    server = ground.sshd(shell=path_of("tcsh"))
+@pytest.mark.parametrize("shell", cases(["tcsh"]))
+def test_csh_does_not_run_lines_of_a_script(ground: Ground, shell: str) -> None:
+    server = ground.sshd(shell=path_of(shell))
     with ground.fleet(server.port) as fleet, pytest.raises(HostError) as caught:
         fleet["m1"].run(f"true\ntouch {ground.folder}/ran\ntrue")
     assert (
