@@ -110,8 +110,8 @@ class Refused(OpsError):
         self.kind = kind
 
 
-class ManagedElsewhere(Refused):
-    """Another tool runs the etcd of this cluster, so no run may change how it runs."""
+class WrongRuntime(Refused):
+    """The task does not work with what runs this etcd, such as kubeadm."""
 
 
 class Locked(Refused):

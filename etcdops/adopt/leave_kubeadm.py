@@ -11,7 +11,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from functools import partial
 
 from etcdops import paths, programs
 from etcdops.answers import Answers
@@ -22,13 +21,12 @@ from etcdops.config.types import HostPort
 from etcdops.deploy.deploy import deploy
 from etcdops.errors import Reason, Refused, Unhealthy
 from etcdops.hosts import refusals, script_report
-from etcdops.hosts.facts import HostFacts, gather
+from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.pki import handshake
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
 
-look = partial(gather, replaces="kubeadm")
 STEP_SECONDS = 240  # systemd may take 90 s to stop etcd
 IS_READY = b"GET /readyz HTTP/1.0\r\n\r\n"
 # With 401, an API server tells nobody without a login whether it is ready.
@@ -49,8 +47,8 @@ def leave_kubeadm(run: Run) -> None:
         step = Step.on(cut_short, f"{change}; then look again", put_back)
         if carry_out(run, [step]) is None:
             return
-    facts = run.fleet.all(look)
-    pods = [name for name, fact in facts.items() if fact.manager]
+    facts = run.fleet.all(read_facts)
+    pods = [name for name, fact in facts.items() if fact.runtime.in_container]
     refusals.refuse(
         reason
         for name in pods
@@ -67,7 +65,7 @@ def leave_kubeadm(run: Run) -> None:
         # deploy would start a member that is down as a service, without a way back
         health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
         _wait_for_api_servers(run, api_ports)
-    deploy(run, look, {name: _rollback(run, name, api_ports) for name in pods})
+    deploy(run, {name: _rollback(run, name, api_ports) for name in pods})
     if run.dry_run:
         return
     run.fleet.all(lambda host: _step(host, "stay_outside"))
@@ -138,7 +136,7 @@ def cannot_move(facts: HostFacts, members: int) -> Iterator[Refused]:
             "add a third one first: kubeadm join --control-plane",
             kind="two-members",
         )
-    folder = facts.adopted.get("DATA_DIR", "")
+    folder = facts.runtime.data_dir
     home = facts.paths.get(paths.STATE_DIR)
     if home and home.kind == "link":
         folder = home.target

@@ -126,10 +126,10 @@ def _read_hosts(run: Run) -> dict[str, HostFacts]:
 
 
 def _not_ready(config: Config, facts: HostFacts) -> Iterator[Refused]:
-    yield from refusals.host.not_taken_over(facts)
     yield from refusals.host.nothing_to_start(config, facts)
     yield from refusals.host.missing_programs(facts)
-    if config.cluster.tls and not (facts.manager or paths.CLIENT in facts.paths):
+    has_certificate = facts.runtime.in_container or paths.CLIENT in facts.paths
+    if config.cluster.tls and not has_certificate:
         yield facts.refused(
             f"{paths.CLIENT} does not exist yet", "inv distribute", kind="not-deployed"
         )

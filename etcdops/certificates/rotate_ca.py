@@ -29,7 +29,7 @@ from etcdops.errors import HostError, Refused
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.hosts import desired, refusals
-from etcdops.hosts.facts import Facts, fingerprints, gather, views_of
+from etcdops.hosts.facts import Facts, fingerprints, read_facts, views_of
 from etcdops.hosts.resources import File, diff
 from etcdops.pki.ca_rollover import CA_STEMS, STAGES, CaRollover, RolloverStage
 from etcdops.pki.folder import CLIENT_CA
@@ -202,7 +202,7 @@ class Rotation:
             self._begin(stage)
         began = time.monotonic()
         run.ui.step(f"Stage {describe(stage)}")
-        is_running = any(fact.is_running for fact in run.fleet.all(gather).values())
+        is_running = any(fact.is_running for fact in run.fleet.all(read_facts).values())
         with running_canary(run) if is_running else nullcontext():
             if stage == "trust":
                 self._trust_both()
@@ -249,7 +249,7 @@ class Rotation:
 
     def _check_stage(self) -> None:
         """``HostError`` if a member still lacks something that this stage brings."""
-        if missing := self._find_missing(self.run.fleet.all(gather)):
+        if missing := self._find_missing(self.run.fleet.all(read_facts)):
             raise HostError(
                 "; ".join(f"{name}: {what}" for name, what in missing.items()),
                 hint=health_gate.resume_hint(self.run),
@@ -314,7 +314,7 @@ class Rotation:
 
         Returns the facts of the hosts, what each lacks, and the changes that bring it.
         """
-        facts = self.run.fleet.all(gather)
+        facts = self.run.fleet.all(read_facts)
         certificates.issue(self.run, facts)
         wanted = host_changes.desired_states(self.run, facts)
         changes = host_changes.changes_for(wanted, desired.distribute)

@@ -64,7 +64,6 @@ def look_at_cluster(run: Run) -> Facts:
             hint="inv deploy creates one, with its CAs and certificates",
             kind="no-cluster",
         )
-    refusals.refuse_hosts(facts, refusals.host.not_taken_over)
     refusals.refuse_hosts(facts, refusals.tls.peer_port_without_tls)
     return facts
 

@@ -35,7 +35,7 @@ from etcdops.errors import Refused
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.hosts import desired, refusals, tls_stage
-from etcdops.hosts.facts import HostFacts, gather, views_of
+from etcdops.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.hosts.resources import Change, diff
 from etcdops.hosts.tls_stage import HTTP, HTTPS, TlsStage
 from etcdops.members import member_list
@@ -83,7 +83,7 @@ def disable_tls(run: Run, *, close_https: bool) -> None:
 def plan(run: Run, goal: TlsStage) -> TlsChange:
     """Look at every host; ``Refused`` with every reason against the change."""
     run.announce_look()
-    facts = run.fleet.all(gather)
+    facts = run.fleet.all(read_facts)
     refusals.refuse(refusals.for_tls_change(run.config, facts))
     change = TlsChange(run, goal, facts, _find_failed(run, facts))
     refusals.refuse(_reasons_against(change))
@@ -307,7 +307,7 @@ class TlsChange:
         return f"{name}  etcdctl member update --peer-urls={url}"
 
     def _look_again(self) -> None:
-        self.facts = self.run.fleet.all(gather)
+        self.facts = self.run.fleet.all(read_facts)
 
     def _restore_failed(self, name: str, old: TlsStage) -> None:
         """Start a member that an interrupted change has left down, with the stage that
@@ -406,7 +406,7 @@ class TlsChange:
 
     def _can_commit(self, name: str, stage: TlsStage) -> bool:
         """Whether the member runs with ``stage`` and has a quorum."""
-        fact = self.run.fleet.try_all(gather, [name]).get(name)
+        fact = self.run.fleet.try_all(read_facts, [name]).get(name)
         return bool(fact and fact.view.can_commit and tls_stage.of_host(fact) is stage)
 
     def _put_back(self, name: str, stage: TlsStage) -> None:
@@ -414,7 +414,7 @@ class TlsChange:
         alone = len(run.names) == 1
         if not alone:
             self._set_peer_url(name, stage)
-        self.facts = Answers({**self.facts, name: run.fleet.on(name, gather)})
+        self.facts = Answers({**self.facts, name: run.fleet.on(name, read_facts)})
         host_changes.push(run, {name: self.config_changes(name, stage)})
         if not self._can_commit(name, stage):  # if it can, it was not restarted yet
             restart_and_wait(run, name)

@@ -64,6 +64,7 @@ NOT_GIVEN = "\0"
 class OpsTask(Task[Any]):
     """A task, and which argument may stand without its flag, or be left out."""
 
+    row = ""  # its name in hosts/task_table.py, whatever another project calls it
     optional_positional = ""
     takes_several = False  # this argument gets all further words
 
@@ -121,6 +122,7 @@ def task(
                 config_path(context, makes_config=makes_config),
                 words=_words(),
                 command=shlex.join([program_name.NAME, *sys.argv[1:]]),
+                task=task_.row,
                 warn_of_restarts=_warn_of_restarts,
                 **{flag: given.pop(flag) for flag in flags},
             )

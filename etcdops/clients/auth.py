@@ -23,7 +23,7 @@ from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.credentials import ROOT, Credentials
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import refusals
-from etcdops.hosts.facts import Facts, gather, views_of
+from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.hosts.run_etcdctl import etcdctl
 from etcdops.runs.run import Run, password_prompt
 from etcdops.runs.steps import Step, carry_out, within
@@ -229,7 +229,7 @@ def _look(run: Run) -> Facts:
     """Look at every host; ``Refused`` unless the cluster is healthy."""
     folder = run.config.backup.schedule.dir
     facts = run.fleet.all(
-        lambda host: gather(host, folder, also=(programs.SCHEDULE_STATUS,))
+        lambda host: read_facts(host, folder, also=(programs.SCHEDULE_STATUS,))
     )
     health = check_health(run.config.names, views_of(facts).map(View.without_nospace))
     if not health:

@@ -9,7 +9,7 @@ state.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from etcdops import paths
@@ -31,7 +31,7 @@ from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.etcd.why_down import changed_unit
 from etcdops.etcd.why_unhealthy import hanging_members
 from etcdops.hosts import desired, refusals, tls_stage
-from etcdops.hosts.facts import Facts, HostFacts, gather, views_of
+from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.hosts.resources import (
     Change,
     Directory,
@@ -41,12 +41,10 @@ from etcdops.hosts.resources import (
 from etcdops.output import count
 from etcdops.runs.run import Run
 from etcdops.runs.steps import host_lines
-from etcdops.ssh import Host
 
 
 def deploy(
     run: Run,
-    look: Callable[[Host], HostFacts] = gather,
     rollbacks: Mapping[str, Rollback] = {},
 ) -> bool:
     """Bring every host to what config.yaml says. True: a new, empty cluster runs.
@@ -55,7 +53,7 @@ def deploy(
     restart.
     """
     began = time.monotonic()
-    facts = look_and_check(run, look, skip_empty=True)
+    facts = look_and_check(run, skip_empty=True)
     plan = decide(run, facts)
     without_hosts.refuse_if_unsafe(run, facts, plan.restart)
     plan = issue_certificates(run, plan)
@@ -102,7 +100,7 @@ class Plan:
         late = {}
         for name in self.restart:
             changes = self.changes[name]
-            adopted = self.facts[name].adopted
+            adopted = self.facts[name].runtime.is_adopted
             late[name] = [
                 change for change in changes if not _is_early(change, changes, adopted)
             ]
@@ -129,7 +127,6 @@ class Plan:
 
 def look_and_check(
     run: Run,
-    look: Callable[[Host], HostFacts] = gather,
     *,
     skip_silent: bool = False,
     skip_empty: bool = False,
@@ -142,7 +139,7 @@ def look_and_check(
     serve without them.
     """
     run.announce_look()
-    facts = run.fleet.try_all(look)
+    facts = run.fleet.try_all(read_facts)
     if not (skip_silent and facts):
         without_hosts.require_others(run, facts)
     if skip_empty and (empty := refusals.data.empty_hosts(run.config, facts)):
@@ -221,7 +218,8 @@ def _restart_reason(want: desired.DesiredHost, changes: Sequence[Change]) -> str
 def _is_new(facts: Facts) -> bool:
     """Whether no member has certificates yet."""
     return not any(
-        fact.has_data or fact.adopted or fact.ca_files for fact in facts.values()
+        fact.has_data or fact.runtime.is_adopted or fact.ca_files
+        for fact in facts.values()
     )
 
 
@@ -317,9 +315,7 @@ def change_hosts(run: Run, plan: Plan) -> None:
     host_changes.test_config(run, untested)
 
 
-def _is_early(
-    change: Change, changes: Sequence[Change], adopted: Collection[str]
-) -> bool:
+def _is_early(change: Change, changes: Sequence[Change], adopted: bool) -> bool:
     """Whether a running member may get this change before its restart: a release, or
     certificates of the same CAs.
 
@@ -423,7 +419,6 @@ def change_files(run: Run, step: desired.Step, *, skip_silent: bool = False) -> 
     began = time.monotonic()
     facts = look_and_check(run, skip_silent=skip_silent)
     plan = decide(run, facts, step)
-    refusals.refuse_hosts(facts, refusals.host.not_taken_over)
     if step is desired.distribute:
         plan = issue_certificates(run, plan, step)
     if plan_only(run, plan):

@@ -22,7 +22,7 @@ from etcdops.errors import HostError, HostsFailed, Reason, Unhealthy, cause
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.hosts import refusals
-from etcdops.hosts.facts import Facts, gather, views_of
+from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.output import count
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, within
@@ -51,7 +51,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     each host just before, such as an upgrade of its packages.
     """
     chosen = run.config.chosen(members)
-    facts = run.fleet.try_all(gather)
+    facts = run.fleet.try_all(read_facts)
     without_hosts.require_others(run, facts)
     refusals.refuse(refusals.between_hosts.same_machine(facts))
     names = chosen or run.names
@@ -135,7 +135,7 @@ class Reboots:
 
     def _reboot(self, name: str) -> None:
         run = self.run
-        if self.if_needed and not run.fleet.on(name, gather).wants_reboot:
+        if self.if_needed and not run.fleet.on(name, read_facts).wants_reboot:
             run.ui.line(f"{name} needs no reboot")
             return
         wait_until_safe(run, name)  # the operator's command may have taken hours

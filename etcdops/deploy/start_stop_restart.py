@@ -29,7 +29,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views, leader_last, quorum
 from etcdops.etcd.why_unhealthy import hanging_members
 from etcdops.hosts import apply, desired, refusals
-from etcdops.hosts.facts import Facts, gather, views_of
+from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.output import count
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, within
@@ -47,12 +47,12 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     began = time.monotonic()
     run.announce_look()
     try:
-        facts = run.fleet.all(gather)
+        facts = run.fleet.all(read_facts)
         _require_data(facts)
     except HostsFailed as error:
         start_others(run, {failure.host for failure in error.reasons})
         raise
-    if any(fact.adopted for fact in facts.values()):
+    if any(fact.runtime.is_adopted for fact in facts.values()):
         # Adopted members start with their old setup, as they did before.
         start_others(run, ())
         if not run.dry_run:
@@ -101,7 +101,7 @@ def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) 
     Only members that have been in the cluster before: a first start needs all hosts.
     One that hangs is restarted. Returns whether there was any of these.
     """
-    facts = run.fleet.all(gather, [name for name in run.names if name not in away])
+    facts = run.fleet.all(read_facts, [name for name in run.names if name not in away])
     refusals.refuse_other_members(run.config, facts)
     refusals.refuse_hosts(facts, refusals.host.interrupted_restore)
     members = {name: fact for name, fact in facts.items() if fact.may_serve}
@@ -138,7 +138,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
             f"This stops etcd on {', '.join(run.names)}: cluster"
             f" {run.config.cluster.name} is down until inv start"
         )
-    facts = run.fleet.all(gather)
+    facts = run.fleet.all(read_facts)
     _require_deployed(run, facts)
     if members:
         _require_quorum_without(run, members, facts)
@@ -190,7 +190,7 @@ def restart(run: Run, members: str = "") -> None:
     ``members``: only these, with commas between them, each by its name or address.
     """
     chosen = run.config.chosen(members)
-    facts = run.fleet.try_all(gather)
+    facts = run.fleet.try_all(read_facts)
     without_hosts.require_others(run, facts, restarts=True)
     _require_deployed(run, facts)
     without_hosts.refuse_if_unsafe(run, facts, restart=facts)

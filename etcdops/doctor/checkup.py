@@ -309,7 +309,7 @@ class Checkup:
     @property
     def is_managed(self) -> bool:
         """Whether another tool, such as kubeadm, runs the members."""
-        return any(fact.manager for fact in self.hosts.values())
+        return any(fact.runtime.in_container for fact in self.hosts.values())
 
     @property
     def is_new(self) -> bool:

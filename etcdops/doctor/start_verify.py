@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from etcdops.errors import Refused, UsageError
-from etcdops.hosts.facts import gather
+from etcdops.hosts.facts import read_facts
 from etcdops.hosts.refusals.trusted_cas import NEWEST_COPY
 from etcdops.pki.folder import CLIENT_CA
 from etcdops.runs.run import Run
@@ -33,7 +33,7 @@ def verify(run: Run) -> NoReturn:
     run.ui.step(f"Verify {', '.join(run.names)}")
     # Every check would fail on hosts that do not answer, that have no cluster, or that
     # let the checks do nothing.
-    facts = run.fleet.try_all(gather)
+    facts = run.fleet.try_all(read_facts)
     if not facts:
         facts.raise_errors()
     if not any(fact.identity for fact in facts.values()):

@@ -55,7 +55,7 @@ def resources(config: Config, facts: HostFacts) -> list[Resource]:
         Directory(paths.ENABLED_TIMERS, 0o755),
         Symlink(paths.BACKUP_ENABLED, paths.BACKUP_TIMER),
     ]
-    if facts.manager:  # all other members have got these from `inv deploy`
+    if facts.runtime.in_container:  # all other members have these from `inv deploy`
         times = revision_times.resources(in_container=True)
         files += [resource for resource in times if resource not in files]
     return files
@@ -63,13 +63,13 @@ def resources(config: Config, facts: HostFacts) -> list[Resource]:
 
 def installed_paths(facts: HostFacts) -> list[str]:
     """Those files of ``resources`` that are on a host."""
-    ours = [*paths.BACKUP_FILES, *(paths.TIMES_FILES if facts.manager else ())]
-    return [path for path in ours if path in facts.paths]
+    times = paths.TIMES_FILES if facts.runtime.in_container else ()
+    return [path for path in paths.BACKUP_FILES + times if path in facts.paths]
 
 
 def owner(facts: HostFacts) -> str:
     """Whose the backups are: only root can read what etcd has in a container."""
-    return ROOT_OWNER if facts.manager else ETCD_OWNER
+    return ROOT_OWNER if facts.runtime.in_container else ETCD_OWNER
 
 
 def notices(config: Config, facts: HostFacts) -> list[File]:
@@ -99,7 +99,7 @@ def _service(config: Config, facts: HostFacts) -> File:
     content = render(
         "etcdops-backup.service.j2",
         cluster=config.cluster.name,
-        in_container=bool(facts.manager),
+        in_container=facts.runtime.in_container,
         schedule=settings,
         every=int(settings.every.total_seconds()),
         offset=int(backup_offset(config).total_seconds()),

@@ -18,6 +18,7 @@ from etcdops import paths
 from etcdops.config.settings import Config, Member
 from etcdops.etcd.flags import flag_of, shown
 from etcdops.etcd.releases import architecture, programs
+from etcdops.etcd.runtime import OWN
 from etcdops.hosts import backup_units, revision_times, tls_stage
 from etcdops.hosts.facts import (
     CA_VARIABLES,
@@ -140,7 +141,7 @@ def revocation_list(want: DesiredHost) -> bytes | None:
     if (
         want.pki.revoked
         or has_own
-        or not (_is_new(want) or CLIENTS_LIST in want.facts.conf)
+        or not (_is_new(want.facts) or CLIENTS_LIST in want.facts.conf)
     ):
         return want.pki.revoked
     return revocation.empty()
@@ -153,24 +154,24 @@ def _members_have_list(want: DesiredHost) -> bool:
     port would let in.
     """
     listed = revocation_list(want)
-    if listed is None or _is_new(want) or MEMBERS_LIST in want.facts.conf:
+    if listed is None or _is_new(want.facts) or MEMBERS_LIST in want.facts.conf:
         return listed is not None
     return revocation.is_for_members(listed)
 
 
-def _is_new(want: DesiredHost) -> bool:
+def _is_new(facts: HostFacts) -> bool:
     """Whether no member of etcdops has ever run there.
 
     An adopted one is restarted anyway.
     """
-    return bool(want.facts.adopted) or not (want.facts.identity or want.facts.has_data)
+    return facts.runtime.is_adopted or not (facts.identity or facts.has_data)
 
 
 def configure(want: DesiredHost) -> list[Resource]:
     """etcd.conf and etcd.service; and identity.json if the member has joined."""
     return [
         User(),
-        *([TakenOver()] if want.facts.adopted else []),
+        *([TakenOver()] if want.facts.runtime.is_adopted else []),
         Directory(paths.CONF_DIR, 0o755),
         *_data_folder(want),
         Directory(paths.STATE_DIR, 0o700, ETCD_OWNER),
@@ -191,8 +192,8 @@ def configure(want: DesiredHost) -> list[Resource]:
 def _scheduled_backups(want: DesiredHost) -> list[Resource]:
     """What changes about them: the program of an earlier release only knows the port
     and the scheme of its time, and those of a container are root's."""
-    if want.facts.manager:
-        return backup_units.resources(want.config, replace(want.facts, adopted={}))
+    if want.facts.runtime.in_container:
+        return backup_units.resources(want.config, replace(want.facts, runtime=OWN))
     return [backup_units.program()]
 
 
@@ -317,7 +318,7 @@ def restart_reason(want: DesiredHost) -> str:
     if it need not be."""
     facts = want.facts
     version = want.config.cluster.version
-    if facts.adopted:
+    if facts.runtime.is_adopted:
         return "adopted"
     if facts.executable.endswith("(deleted)") or REPLACED in facts.executable:
         return "its program was replaced"

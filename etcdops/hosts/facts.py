@@ -20,10 +20,11 @@ from urllib.parse import urlsplit
 from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.config.types import is_ip_address
-from etcdops.errors import ManagedElsewhere, Refused
-from etcdops.etcd import restore_state, why_down
+from etcdops.errors import Refused
+from etcdops.etcd import restore_state, runtime, why_down
 from etcdops.etcd.etcdctl_output import View, parse_object, parse_view
-from etcdops.hosts import script_report
+from etcdops.etcd.runtime import Runtime
+from etcdops.hosts import script_report, task_table
 from etcdops.paths import METRICS_PORT, STATE_DIR
 from etcdops.programs import ShellProgram
 from etcdops.ssh import Host, retry_if_lost
@@ -33,15 +34,6 @@ from etcdops.ssh import Host, retry_if_lost
 REPLACED = ".etcdops-old"
 # in paths.TRUST
 CA_VARIABLES = {paths.CLIENT_CA: "ETCDOPS_CLIENT_CA", paths.PEER_CA: "ETCDOPS_PEER_CA"}
-
-# What to type on the hosts of an etcd that another tool runs
-WAYS_ELSEWHERE = {
-    "kubeadm": (
-        "on its hosts, kubeadm upgrade changes the release and renews the certificates,"
-        " and kubeadm join and reset change the members; to run etcd with systemd"
-        " instead: inv deploy --from-kubeadm"
-    )
-}
 
 ANSWER_SECONDS = 4  # a member without quorum does not answer at all
 
@@ -129,8 +121,7 @@ class HostFacts:
     unit: UnitFact
     # of the member, without the keys, by path
     certificates: Mapping[str, str]
-    # adopted.conf, until `inv deploy` takes the member over
-    adopted: Mapping[str, str]
+    runtime: Runtime  # who runs the member
     # the variables that the running etcd was started with
     running: Mapping[str, str]
     executable: str  # of the running etcd
@@ -166,26 +157,14 @@ class HostFacts:
         unknown."""
         program = rf"{paths.RELEASES}/([^/]+?)({REPLACED})?/etcd( \(deleted\))?"
         match = re.fullmatch(program, self.executable)
-        return match[1] if match else self.adopted.get("VERSION", "")
-
-    @property
-    def manager(self) -> str:
-        """The tool that runs its container, such as kubeadm; '' if it is in none."""
-        return self.adopted.get("MANAGER", "")
-
-    @property
-    def way_elsewhere(self) -> str:
-        """What to type on the host to change how etcd runs there, if ``manager`` does
-        that."""
-        usual = f"on its hosts, change and restart its container with {self.manager}"
-        return WAYS_ELSEWHERE.get(self.manager, usual) if self.manager else ""
+        return match[1] if match else self.runtime.version
 
     @property
     def token(self) -> str:
         """The token of the cluster that the host was set up for, '' if there is
         none."""
         return (
-            self.adopted.get("TOKEN", "")
+            self.runtime.token
             or self.conf.get("ETCD_INITIAL_CLUSTER_TOKEN", "")
             or str(self.identity.get("token", ""))
         )
@@ -196,7 +175,7 @@ class HostFacts:
 
         Only ours is kept up to date.
         """
-        if self.adopted:
+        if self.runtime.is_adopted:
             return []
         return re.findall("([^=,]+)=([^,]*)", self.conf.get("ETCD_INITIAL_CLUSTER", ""))
 
@@ -208,7 +187,7 @@ class HostFacts:
         address = urlsplit(url).hostname or ""
         return (
             self.has_data
-            and not self.adopted
+            and not self.runtime.is_adopted
             and bool(address)
             and not self.has_address(address)
         )
@@ -229,7 +208,7 @@ class HostFacts:
     def runs_foreign_etcd(self) -> bool:
         """Whether an etcd runs that was neither deployed nor adopted by this
         project."""
-        return self.is_running and not (self.is_ours or self.adopted)
+        return self.is_running and not (self.is_ours or self.runtime.is_adopted)
 
     @property
     def installed_version(self) -> str:
@@ -360,26 +339,13 @@ def views_of(facts: Facts) -> Answers[View]:
     return Answers({name: fact.view for name, fact in facts.items()})
 
 
-def gather(
-    host: Host, *more: str, also: tuple[ShellProgram, ...] = (), replaces: str = ""
-) -> HostFacts:
-    """``read_facts`` for a run that may change how etcd runs; ``ManagedElsewhere`` if
-    another tool does that, and this run does not replace it."""
-    facts = read_facts(host, *more, also=also)
-    if facts.manager not in ("", replaces):
-        message = f"{facts.manager} runs this etcd, and only {facts.manager} changes it"
-        raise ManagedElsewhere(
-            message, hint=facts.way_elsewhere, kind="managed-elsewhere"
-        )
-    return facts
-
-
 def read_facts(
     host: Host, *more: str, also: tuple[ShellProgram, ...] = ()
 ) -> HostFacts:
     """The facts of one host, also about the paths ``more``; the scripts ``also`` add to
     the etcd status.
 
+    ``WrongRuntime`` if the task of this run does not work with the member there.
     ``Denied`` if etcd rejects our user.
     """
     _, facts = query(host, *more, also=also)
@@ -419,7 +385,14 @@ def query(
     done = retry_if_lost(script)
     facts = parse(host.name, done.stdout, asked=before, answered=time.time())
     host.record_time(sum(facts.clock) / 2)
+    task_table.require(host.task, facts.runtime)
     return done.stdout, facts
+
+
+def read_runtime(host: Host) -> Runtime:
+    """Who runs the member, for a task that must not wait for the answers of etcd."""
+    record = host.run(f"[ ! -e {paths.ADOPTED} ] || cat {paths.ADOPTED}").stdout
+    return runtime.parse(parse_conf(record))
 
 
 def with_queries(program: ShellProgram, queries: str) -> ShellProgram:
@@ -467,7 +440,7 @@ def parse(name: str, text: str, *, asked: float, answered: float) -> HostFacts:
             pid=int(unit.get("MainPID") or 0),
             drop_ins=tuple(path for (path,) in of_kind("drop_in")),
         ),
-        adopted=adopted,
+        runtime=runtime.parse(adopted),
         # In the environment of a process, quotes are part of a value. So parse_conf
         # would be wrong here.
         running=dict(

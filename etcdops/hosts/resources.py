@@ -196,13 +196,14 @@ class TakenOver:
     command = ("take-over",)
 
     def why(self, facts: HostFacts) -> str:
-        if not facts.adopted:
+        runtime = facts.runtime
+        if not runtime.is_adopted:
             return ""
         steps = ["stop it"]
-        if (place := facts.adopted.get("DATA_DIR", "")) != paths.DATA_DIR:
-            steps.append(f"move its data from {place}")
-        if (user := facts.adopted.get("USER", "")) != paths.USER:
-            steps.append(f"change the owner from {user} to {paths.USER}")
+        if runtime.data_dir != paths.DATA_DIR:
+            steps.append(f"move its data from {runtime.data_dir}")
+        if runtime.user != paths.USER:
+            steps.append(f"change the owner from {runtime.user} to {paths.USER}")
         steps.append(f"keep its old configuration in {paths.CONF_DIR}/adopted/")
         return ", ".join(steps)
 

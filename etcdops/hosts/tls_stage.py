@@ -75,10 +75,10 @@ def from_settings(settings: Mapping[str, str]) -> TlsStage | None:
 def of_host(facts: HostFacts) -> TlsStage | None:
     """The stage of the running member, or of the one that would start; None if there is
     none."""
-    if facts.adopted and not facts.is_ours:
+    if facts.runtime.is_adopted and not facts.is_ours:
         return (
             TlsStage.PLAIN
-            if facts.adopted.get("ENDPOINT", "").startswith(f"{HTTP}:")
+            if facts.runtime.endpoint.startswith(f"{HTTP}:")
             else TlsStage.TLS
         )
     return from_settings(facts.running or facts.conf)

@@ -156,7 +156,7 @@ def demo(run: Run, engine: str = "") -> None:
             kind="lab-of-other-checkout",
         )
     _up(run, lab, 3)
-    with closing(Run(CONFIG, run.ui, command=run.command)) as cluster:
+    with closing(Run(CONFIG, run.ui, command=run.command, task="deploy")) as cluster:
         deploy.deploy(cluster)
         health.status(cluster)
         cluster.ui.step("Write a key, and read it")

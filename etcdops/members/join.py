@@ -25,7 +25,7 @@ from etcdops.etcd import messages
 from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus
 from etcdops.etcd.known_bugs import known_bugs
 from etcdops.hosts import apply, desired, refusals, tls_stage
-from etcdops.hosts.facts import Facts, HostFacts, gather
+from etcdops.hosts.facts import Facts, HostFacts, read_facts
 from etcdops.hosts.resources import Change, Enabled, diff
 from etcdops.members import clean_host, member_list
 from etcdops.members.join_state import Entry, find_entry, runs_as
@@ -462,7 +462,7 @@ def _look(host: Host) -> tuple[HostFacts, int]:
     """
     database = f"{paths.DATA_DIR}/member/snap"
     size = host.run('du -sk -- "$1" 2>/dev/null || true', database).stdout.split()
-    return gather(host), int(size[0]) << 10 if size else 0
+    return read_facts(host), int(size[0]) << 10 if size else 0
 
 
 def connection_error(host: Host, at: HostPort) -> str:

@@ -31,8 +31,8 @@ from etcdops.hosts.facts import (
     Facts,
     HostFacts,
     different_names,
-    gather,
     parse_conf,
+    read_facts,
     views_of,
 )
 from etcdops.hosts.resources import Change, File, diff
@@ -140,12 +140,11 @@ def look(run: Run, changed: str) -> Survey:
     hold different data.
     """
     run.announce_look()
-    facts = run.fleet.try_all(gather)
+    facts = run.fleet.try_all(read_facts)
     older = {*refusals.member_list.hosts_of_older_cluster(facts)} - {changed}
     facts = facts.without(older)
     others = facts.without([changed])
     refusals.refuse_other_members(run.config, others)
-    refusals.refuse_hosts(facts, refusals.host.not_taken_over)
     refusals.refuse_hosts(facts, refusals.host.interrupted_restore)
     views = views_of(others)
     survey = Survey(facts, listed(views))

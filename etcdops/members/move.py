@@ -24,7 +24,7 @@ from etcdops.errors import HostsFailed, Refused
 from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.hosts import desired, refusals, script_report
-from etcdops.hosts.facts import Facts, HostFacts, gather, views_of
+from etcdops.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.hosts.resources import Change, diff
 from etcdops.members import member_list
 from etcdops.runs.run import Run
@@ -199,7 +199,7 @@ def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) 
     """Look at every host; ``Refused`` with every reason at once."""
     name = member.name
     run.announce_look()
-    facts = run.fleet.try_all(gather)
+    facts = run.fleet.try_all(read_facts)
     if error := facts.errors.get(name):
         way = f"if its address is another: inv move-member {name} --address=IP"
         raise HostsFailed(

@@ -23,7 +23,7 @@ from etcdops.etcd import why_unhealthy
 from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.etcd.releases import adds_members_only_if_all_run
 from etcdops.hosts import refusals
-from etcdops.hosts.facts import HostFacts, gather
+from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.members import add, clean_host, member_list
 from etcdops.members.join import Join
 from etcdops.members.join_state import runs_with_quorum
@@ -124,7 +124,7 @@ class Replacement:
         old member's."""
         run = self.old_run
         name = self.old.name
-        fact = run.fleet.try_all(gather, [name]).get(name)
+        fact = run.fleet.try_all(read_facts, [name]).get(name)
         if fact is None:
             clean_host.warn_unreachable(run, f"{name} at {self.old.address}")
         elif why := self.why_not_clean(fact):
@@ -190,7 +190,7 @@ def _plan(
         way = f"to use another host: inv replace-member {old.name} ADDRESS"
         raise HostsFailed([error], hint=way)
     fact = survey.facts[member.name]
-    own = old_run.fleet.try_all(gather, [old.name]).get(old.name)
+    own = old_run.fleet.try_all(read_facts, [old.name]).get(old.name)
     was = (old.name, member_list.peer_url(run.config, old))
     will_be = (member.name, member_list.peer_url(run.config, member))
     moves = any(

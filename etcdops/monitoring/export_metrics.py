@@ -119,7 +119,6 @@ def parse(text: str, facts: HostFacts) -> HostMetrics:
 
 
 def not_ready(config: Config, host: HostMetrics) -> Iterator[Refused]:
-    yield from refusals.host.not_taken_over(host)
     yield from refusals.host.nothing_to_start(config, host)
     if not host.textfiles:
         yield host.refused(

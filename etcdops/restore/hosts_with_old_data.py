@@ -3,7 +3,6 @@ restores have left there."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from etcdops import paths
@@ -13,10 +12,10 @@ from etcdops.errors import HostsFailed, Refused, Unreachable
 from etcdops.etcd.etcdctl_output import EndpointStatus
 from etcdops.etcd.quorum_and_leader import leader_last, quorum, statuses_of
 from etcdops.etcd.restore_state import RestoreState
-from etcdops.hosts import refusals
-from etcdops.hosts.facts import HostFacts, gather, read_facts, views_of
+from etcdops.etcd.runtime import KubeadmPods
+from etcdops.hosts import refusals, task_table
+from etcdops.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.runs.run import Run
-from etcdops.ssh import Host
 
 
 @dataclass(frozen=True)
@@ -32,7 +31,9 @@ class OldCluster:
     @property
     def is_kubeadm(self) -> bool:
         """Whether its members are static pods, which kubeadm has set up."""
-        return any(fact.manager for fact in self.facts.values())
+        return any(
+            isinstance(fact.runtime, KubeadmPods) for fact in self.facts.values()
+        )
 
     @property
     def statuses(self) -> dict[str, EndpointStatus]:
@@ -150,9 +151,13 @@ def read(run: Run) -> OldCluster:
 
     None may be missing: it would come back later with the old data.
     """
-    old = _read(run, read_facts)
-    refusals.refuse_hosts(old.facts, refusals.host.data_of_container)
-    if len({fact.manager for fact in old.facts.values()}) > 1:
+    old = _read(run)
+    runtimes = [fact.runtime for fact in old.facts.values()]
+    for runtime in runtimes:
+        # files/restore.sh can swap only what is there
+        if runtime.in_container and runtime.data_dir != paths.STATE_DIR:
+            raise task_table.refusal("restore", runtime)
+    if len({runtime.manager for runtime in runtimes}) > 1:
         raise Refused(
             "some members have left kubeadm, and others are still static pods",
             hint="inv deploy --from-kubeadm moves them; then the same command again",
@@ -206,7 +211,7 @@ def read_reachable(run: Run) -> OldCluster:
 
     ``HostsFailed`` if one answers but refuses the login: it is not lost.
     """
-    old = _read(run, gather)
+    old = _read(run)
     if failed := [
         error
         for error in old.facts.errors.values()
@@ -224,6 +229,6 @@ def read_reachable(run: Run) -> OldCluster:
     return old
 
 
-def _read(run: Run, ask: Callable[[Host], HostFacts]) -> OldCluster:
+def _read(run: Run) -> OldCluster:
     run.announce_look()
-    return OldCluster(run.fleet.try_all(ask))
+    return OldCluster(run.fleet.try_all(read_facts))

@@ -35,7 +35,7 @@ from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts import refusals
-from etcdops.hosts.facts import gather
+from etcdops.hosts.facts import read_facts
 from etcdops.restore import hosts_with_old_data, on_host, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.restore_refusals import (
@@ -167,7 +167,7 @@ class Recovery:
             snapshot = save_survivors(part, hosts.survivors, backups)
             refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
             do_all(new_keys)
-            old = replace(hosts, facts=part.fleet.all(gather))
+            old = replace(hosts, facts=part.fleet.all(read_facts))
             seen = swap_data.newest_revision(run, backups.manifests, [])
             swap = DataSwap.plan(part, old, snapshot, seen)
             swap.prepare()

@@ -534,21 +534,16 @@ def _changes(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
     ]
     if old.statuses:
         lines.append(f"here  {SAVE_LAST}")
-    stop = "systemctl stop etcd  (on all hosts at once)"
-    start = "systemctl start etcd"
-    if old.is_kubeadm:
-        pods = "the manifests of etcd and the API server"
-        stop = f"move {pods} away"
-        start = f"move {pods} back"
     for name, changes in swap.changes.items():
-        aside = "set the old data aside and " if old.facts[name].data else ""
+        fact = old.facts[name]
+        aside = "set the old data aside and " if fact.data else ""
         steps = [
             *filter(swap_data.is_early, changes),
             "send the snapshot and restore it beside the old data",
-            *([stop] if old.facts[name].is_running else []),
+            *([fact.runtime.stop] if fact.is_running else []),
             f"{aside}put the restored data in its place",
             *filterfalse(swap_data.is_early, changes),
-            start,
+            fact.runtime.start,
         ]
         lines += host_lines({name: steps})
     # The token is among the changes of etcd.conf, and a run makes another one than the

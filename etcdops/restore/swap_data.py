@@ -97,7 +97,7 @@ class DataSwap:
                 resource
                 for resource in desired.resources(replace(want, stage=stage))
                 if not isinstance(resource, LogFolder)
-                and (not want.facts.manager or is_program(resource))
+                and (not want.facts.runtime.in_container or is_program(resource))
             ]
             changes[name] = diff(resources, old.facts[name])
         return cls(run, old, snapshot, id_, token, bump, changes)

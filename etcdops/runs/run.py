@@ -47,6 +47,7 @@ class Run:
     without: str | None = None
     words: tuple[str, ...] = ()  # of the command line, after `--`
     command: str = ""  # as the operator typed it, for hints
+    task: str = ""  # its row in hosts/task_table.py
     # seconds that the canary's writes may wait; 0: there is no canary
     max_gap: float = 0.0
     # raises if the canary's writes have waited for longer
@@ -99,6 +100,7 @@ class Run:
             hooks=operation,
             shared=shared,
             clock=self._clock,
+            task=self.task,
         )
         self._fleets.append(fleet)
         if operation and not shared:

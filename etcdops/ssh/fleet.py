@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Self, TypeVar
 
 from etcdops.answers import Answers
 from etcdops.config.settings import Member, SshSection
-from etcdops.errors import HostError, LockLost, ManagedElsewhere, OpsError
+from etcdops.errors import HostError, LockLost, OpsError, WrongRuntime
 from etcdops.etcd.credentials import Credentials, Denied
 from etcdops.ssh.clock import Clock
 from etcdops.ssh.host import CommandHooks, Host
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from etcdops.ssh.connect import Connector
     from etcdops.ssh.link import Link
 
-OF_ALL = (Denied, LockLost, ManagedElsewhere)  # errors that all hosts have, if one has
+OF_ALL = (Denied, LockLost, WrongRuntime)  # errors that all hosts have, if one has
 
 T = TypeVar("T")
 Call = Callable[[], None]
@@ -43,6 +43,7 @@ class Fleet:
     ``shared``: another fleet, whose connections are used for the hosts that both have.
         They stay open when this one is closed.
     ``clock``: is told the time of the hosts.
+    ``task``: what the run does, as hosts/task_table.py names it.
     """
 
     def __init__(
@@ -56,10 +57,12 @@ class Fleet:
         hooks: CommandHooks | None = None,
         shared: Fleet | None = None,
         clock: Clock | None = None,
+        task: str = "",
     ) -> None:
         self.ssh = ssh
         self.credentials = credentials
         self.hooks = hooks
+        self.task = task
         self.clock = clock or Clock()
         self.password = Password(ask)
         self.dns_names = frozenset(

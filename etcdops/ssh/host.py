@@ -81,6 +81,7 @@ class Host:
         # of all members, which this host must be able to resolve
         self.dns_names = fleet.dns_names
         self.credentials = fleet.credentials
+        self.task = fleet.task
         self._fleet = fleet
         self._hooks = fleet.hooks
         self._lock = threading.Lock()

@@ -10,7 +10,9 @@ from functools import partial
 from operator import itemgetter
 
 from etcdops import programs
-from etcdops.errors import UsageError
+from etcdops.errors import HostError, UsageError
+from etcdops.hosts import task_table
+from etcdops.hosts.facts import read_runtime
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
 from etcdops.ssh import Host, by_line, endless_input
@@ -18,11 +20,10 @@ from etcdops.ssh import Host, by_line, endless_input
 # In UTC, so that the lines of all hosts are in one order. With `exec`, while_connected
 # ends journalctl itself, and not only a shell around it.
 JOURNAL = programs.JOURNAL.then("""
-manager=$(adopted MANAGER 2>/dev/null)
-[ -z "$manager" ] || give_up "etcd runs in a container, and $manager has its log"
-service=$(adopted UNIT 2>/dev/null)
+unit=$1
+shift
 journal() {
-    exec journalctl --unit="${service:-etcd.service}" --utc --output=short-iso \\
+    exec journalctl --unit="$unit" --utc --output=short-iso \\
         --no-hostname --no-pager --quiet "$@"
 }
 """)
@@ -65,7 +66,7 @@ def logs(
     left_out = USUAL if errors else NOTHING
     most = ALL if since else lines
     answers = run.fleet.try_all(
-        lambda host: host.run(NEWEST, begin, left_out, str(most)), names
+        lambda host: host.run(NEWEST, _unit(host), begin, left_out, str(most)), names
     )
     entries = []
     for name, done in answers.items():
@@ -76,13 +77,23 @@ def logs(
     answers.raise_errors()
 
 
+def _unit(host: Host) -> str:
+    """The unit whose journal has the log. Without one, only this host fails."""
+    runtime = read_runtime(host)
+    if not task_table.works("logs", runtime):
+        raise HostError(f"etcd runs in a container, and {runtime.manager} has its log")
+    return runtime.unit
+
+
 def _follow(run: Run, which: str, errors: bool, host: Host) -> None:
     def show(line: str) -> None:
         if not (errors and re.search(USUAL, line)):
             run.ui.data(readable(line, host.name))
 
     relay = by_line(show), None  # for standard output, and for standard error
-    host.run(FOLLOW, which, stdin=endless_input(), relay=relay, timeout=DAY)
+    host.run(
+        FOLLOW, _unit(host), which, stdin=endless_input(), relay=relay, timeout=DAY
+    )
 
 
 def readable(line: str, name: str) -> str:

@@ -30,7 +30,7 @@ from etcdops.etcd.quorum_and_leader import Views
 from etcdops.etcd.releases import minor
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts import apply, desired, refusals
-from etcdops.hosts.facts import Facts, gather, views_of
+from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.hosts.resources import Change
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, host_lines
@@ -179,7 +179,7 @@ class RollingUpgrade:
     def _require_ready(self) -> None:
         """The cluster must be healthy, and the hosts need space for the release."""
         run = self.run
-        facts = run.fleet.all(gather)
+        facts = run.fleet.all(read_facts)
         mixed = len({minor(fact.installed_version) for fact in facts.values()}) > 1
         # `inv start` would refuse
         if mixed or self.config.cluster.version != self.step.start:
@@ -200,7 +200,7 @@ class RollingUpgrade:
         host_changes.test_config(self.new, self.changes)
 
     def _require_safe(self) -> None:
-        refusals.refuse(self._other_changes(self.run.fleet.all(gather)))
+        refusals.refuse(self._other_changes(self.run.fleet.all(read_facts)))
         self._require_possible(health_gate.wait_healthy(self.run), self.due)
 
     def _back_up(self) -> None:
@@ -346,7 +346,7 @@ class RollingUpgrade:
     def _put_back(self, name: str) -> None:
         """Give one member its old release and configuration."""
         run = self.old
-        facts = run.fleet.all(gather)
+        facts = run.fleet.all(read_facts)
         changes = {name: changes_for_release(run, facts)[name]}
         host_changes.push(run, changes, facts)
         # if it can, it was not restarted yet

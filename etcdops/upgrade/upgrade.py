@@ -16,11 +16,11 @@ from etcdops.cluster.canary import running_canary
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
 from etcdops.deploy.start_stop_restart import require_running
-from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.errors import OpsError, Refused, UsageError, WrongRuntime
 from etcdops.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
 from etcdops.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
 from etcdops.hosts import refusals
-from etcdops.hosts.facts import Facts, gather, views_of
+from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.output import count
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, lines_of, within
@@ -68,10 +68,10 @@ def downgrade(run: Run, to: str, *, plan: bool) -> None:
 def _next_release(run: Run) -> str:
     """The release of config.yaml if a member has an older one, else the newest patch
     release; '' if all have that."""
-    with suppress(OpsError, KeyError):
+    try:
         wanted = run.config.cluster.version
         newest = NEWEST[minor(wanted)]
-        facts = run.fleet.try_all(gather).values()
+        facts = run.fleet.try_all(read_facts).values()
         installed = [fact.installed_version or wanted for fact in facts]
         oldest = min(installed, key=parse_version, default=wanted)
         reasons = {
@@ -82,6 +82,10 @@ def _next_release(run: Run) -> str:
             if parse_version(release) > parse_version(oldest):
                 run.ui.line(f"to {release}, {reasons[release]}")
                 return release
+    except WrongRuntime:
+        raise
+    except (OpsError, KeyError):
+        pass
     return ""
 
 
@@ -103,7 +107,7 @@ def _release_before(run: Run) -> str:
     """How to name the release that the hosts had before this one; an example if nobody
     knows."""
     with suppress(OpsError):
-        facts = run.fleet.all(gather).values()
+        facts = run.fleet.all(read_facts).values()
         newest = max((fact.installed_version for fact in facts), key=parse_version)
         older = [
             release
@@ -134,7 +138,7 @@ def _look(run: Run) -> Facts:
     """Look at every host; ``Refused`` with every reason against a change of the
     release."""
     run.announce_look()
-    facts = run.fleet.try_all(gather)
+    facts = run.fleet.try_all(read_facts)
     without_hosts.require_others(run, facts)
     refusals.refuse(refusals.for_upgrade(run.config, facts))
     refusals.refuse(

@@ -31,7 +31,7 @@ from etcdops.doctor.rules.rule import first
 from etcdops.errors import Refused, Unhealthy
 from etcdops.etcd.quorum_and_leader import cluster_id_of, is_corrupt
 from etcdops.etcd.quota_and_defrag import NEARLY_FULL, too_full
-from etcdops.hosts import desired
+from etcdops.hosts import desired, task_table
 from etcdops.hosts.resources import diff
 from etcdops.monitoring.prometheus_files import expires_soon, write_monitoring
 from etcdops.output import count, format_duration
@@ -278,6 +278,8 @@ def _renew_certificates(run: Run, look: Look) -> None:
 
     It gets its own when it is back.
     """
+    for host in look.hosts.values():
+        task_table.require("distribute", host.runtime)
     deploy.change_files(run, desired.distribute, skip_silent=True)
 
 

@@ -16,6 +16,7 @@ from etcdops.config.settings import Config
 from etcdops.doctor.checkup import HostCheckup
 from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
 from etcdops.etcd.restore_state import RestoreState
+from etcdops.etcd.runtime import OWN
 from etcdops.etcd.why_down import ServiceFacts
 from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
 
@@ -76,7 +77,7 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
         releases={},
         unit=UnitFact(),
         certificates={},
-        adopted={},
+        runtime=OWN,
         running={},
         executable="",
         overwritten={},

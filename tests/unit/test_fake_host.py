@@ -6,8 +6,8 @@ from __future__ import annotations
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostsFailed, ManagedElsewhere
-from etcdops.hosts.facts import gather
+from etcdops.errors import HostsFailed
+from etcdops.hosts.facts import read_facts
 from etcdops.members.clean_host import remove_member
 from etcdops.restore import set_aside
 from tests.unit.fake_host import FakeHosts
@@ -20,19 +20,13 @@ def test_facts_of_each_host_are_its_own(fake_hosts: FakeHosts) -> None:
     host.put(paths.UNIT)
     host.put(paths.CONF, f"ETCD_DATA_DIR={paths.DATA_DIR}\n")
     host.put(f"{paths.WAL_DIR}/0.wal")
-    facts = fake_hosts.run().fleet.all(gather)
+    facts = fake_hosts.run().fleet.all(read_facts)
     assert [fact.data for fact in facts.values()] == ["", "wal", ""]
     assert facts["etcd01"].view.is_new
     assert facts["etcd02"].conf == {"ETCD_DATA_DIR": paths.DATA_DIR}
     assert facts["etcd02"].unit.fragment == paths.UNIT
     assert facts["etcd02"].paths[paths.CONF].owner == "root:root"
     assert facts["etcd02"].missing_programs == ()
-
-
-def test_host_of_kubeadm_is_refused(fake_hosts: FakeHosts) -> None:
-    fake_hosts["etcd02"].put(paths.ADOPTED, "MANAGER=kubeadm\nDATA_DIR=/var/lib/etcd\n")
-    with pytest.raises(ManagedElsewhere):
-        fake_hosts.run().fleet.all(gather)
 
 
 def test_old_data_is_dropped_on_the_hosts_that_answer(fake_hosts: FakeHosts) -> None:

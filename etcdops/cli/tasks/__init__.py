@@ -101,3 +101,5 @@ ns = Tasks(
 )
 # add_collection would refuse a name that a task has
 ns.collections["upkeep"] = Collection("upkeep", upkeep.schedule, upkeep.unschedule)
+for name in ns.task_names:
+    ns[name].row = "lab.*" if name.startswith("lab.") else name

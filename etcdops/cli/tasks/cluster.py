@@ -195,6 +195,7 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
     if from_kubeadm:
         from etcdops.adopt.leave_kubeadm import leave_kubeadm
 
+        run.task = "deploy --from-kubeadm"
         leave_kubeadm(run)
     elif deploy(run):
         from etcdops.backup.find import remind_of_backups

@@ -30,6 +30,7 @@ def export_metrics(run: Run, remove: bool = False) -> None:
     from etcdops.monitoring import export_metrics
 
     if remove:
+        run.task = "export-metrics --remove"
         export_metrics.remove(run)
     else:
         export_metrics.install(run)

@@ -29,8 +29,6 @@ TRUST = (
     refusals.trusted_cas.cut_off,
     refusals.trusted_cas.new_ca_not_loaded,
 )
-# in the record of an adopted member
-RECORDED = {paths.SERVER: "CERTIFICATE", paths.PEER: "PEER_CERTIFICATE"}
 CA_FILES = {f"{CLIENT_CA}.pem", f"{PEER_CA}.pem"}  # in pki.dir
 
 
@@ -43,17 +41,23 @@ def certificates(cluster: Checkup) -> FindingsAndSummary:
             continue
         member = cluster.config.member(name)
         names = [*san_texts(map(general_name, cluster.config.pki.names_for(member)))]
-        renew = host.way_elsewhere or RENEW
+        runtime = host.runtime
+        renew = runtime.way_to_change if runtime.in_container else RENEW
+        # where an adopted member has the certificates of its two ports
+        of_ports = {
+            paths.SERVER: runtime.certificate,
+            paths.PEER: runtime.peer_certificate,
+        }
         for path, pem in host.certificates.items():
             info = read(pem)
             if info is None:
                 yield Finding("error", f"{path} holds no certificate", name, renew)
                 continue
             days.append(info.days_left(cluster.now))
-            where = host.adopted.get(RECORDED.get(path, ""), path)
+            where = of_ports.get(path) or path
             yield from _wrong_dates(info, where, name, cluster.now, renew)
             missing = ", ".join(wanted for wanted in names if wanted not in info.sans)
-            if path in RECORDED and missing:  # clients that use it refuse the member
+            if path in of_ports and missing:  # clients that use it refuse the member
                 present = ", ".join(info.sans) or "no address"
                 yield Finding(
                     "error",

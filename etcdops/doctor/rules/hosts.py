@@ -110,7 +110,7 @@ def data(cluster: Checkup) -> FindingsAndSummary:
     if cluster.missing_writes:
         yield from findings([cluster.missing_writes.reason])
     for name, fact in facts.items():
-        if fact.has_kubeadm and not fact.manager:
+        if fact.has_kubeadm and not fact.runtime.in_container:
             yield Finding(
                 "note",
                 f"kubeadm reset on this host would delete all in {paths.STATE_DIR}",

@@ -59,7 +59,6 @@ def for_upgrade(config: Config, facts: Facts) -> Iterator[Refused]:
         yield from host.unsuitable_host(config, fact, host.REWRITTEN)
         yield from host.interrupted_restore(fact)
         yield from tls.runs_other_tls_mode(config, fact)
-        yield from host.not_taken_over(fact)
     yield from _of_cluster(config, facts)
 
 
@@ -68,7 +67,6 @@ def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
     for fact in facts.values():
         yield from host.unsuitable_host(config, fact, host.REWRITTEN)
         yield from host.runs_other_minor(config, fact)
-        yield from host.not_taken_over(fact)
         yield from host.interrupted_restore(fact)
         if not fact.has_data:
             yield fact.refused(
@@ -104,7 +102,6 @@ def for_restore(config: Config, facts: Facts) -> Iterator[Refused]:
     for fact in facts.values():
         yield from host.unsuitable_host(config, fact, host.REWRITTEN)
         yield from host.is_other_member(config, fact)
-        yield from host.not_taken_over(fact)
     yield from between_hosts.hosts_do_not_fit_together(config, facts)
     yield from release.known_bad_release(config, facts)
 
@@ -153,6 +150,5 @@ def for_moved_member(
     for fact in facts.values():
         yield from host.differs_from_config(config, fact)
         yield from host.is_other_member(config, fact)
-        yield from host.not_taken_over(fact)
         yield from tls.between_http_and_tls(fact)
     yield from between_hosts.hosts_do_not_fit_together(config, facts)

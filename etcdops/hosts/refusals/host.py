@@ -94,7 +94,7 @@ def _foreign_programs(facts: HostFacts) -> Iterator[Refused]:
     for program in paths.PROGRAMS:
         path = f"{paths.BIN_DIR}/{program}"
         fact = facts.paths.get(path)
-        if fact and fact.kind != "link" and not facts.adopted:
+        if fact and fact.kind != "link" and not facts.runtime.is_adopted:
             yield facts.refused(
                 f"{path} was not put there by etcdops",
                 f"move it away: mv {path} {path}.old",
@@ -297,36 +297,9 @@ def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
         )
 
 
-def not_taken_over(facts: HostFacts) -> Iterator[Refused]:
-    """The member was adopted and still runs with its old setup.
-
-    Only `inv deploy` can replace that, all at once. One that another tool runs stays as
-    it is.
-    """
-    if facts.adopted and not facts.manager:
-        yield facts.refused(
-            "was adopted, and still runs with its old setup",
-            "run inv deploy first; if a member has lost its data: docs/adopt.md",
-            kind="not-taken-over",
-        )
-
-
-def data_of_container(facts: HostFacts) -> Iterator[Refused]:
-    """A restore can replace only the data that kubeadm has at its usual place."""
-    folder = facts.adopted.get("DATA_DIR")
-    if facts.manager and (facts.manager, folder) != ("kubeadm", paths.STATE_DIR):
-        yield facts.refused(
-            f"its etcd runs in a container of {facts.manager}, with its data in"
-            f" {folder}",
-            "inv restore-keys restores keys there; for all data: stop its containers,"
-            f" and replace {folder} by that of etcdutl snapshot restore",
-            kind="runs-in-container",
-        )
-
-
 def nothing_to_start(config: Config, facts: HostFacts) -> Iterator[Refused]:
     """`inv start` finds nothing to start, because an earlier step is missing."""
-    if facts.manager:
+    if facts.runtime.in_container:
         return
     needed = [
         (paths.CURRENT, "install"),
@@ -351,7 +324,7 @@ def or_start_anew(facts: HostFacts) -> str:
     A cluster that was killed before its members were recorded looks the same, so
     nothing is moved away for the user.
     """
-    if facts.identity or facts.adopted or facts.view.has_quorum:
+    if facts.identity or facts.runtime.is_adopted or facts.view.has_quorum:
         return ""
     stop = f"systemctl stop etcd; mv {paths.DATA_DIR} {paths.DATA_DIR}.old"
     return (
@@ -487,7 +460,11 @@ def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
     An adopted member is not compared: `inv deploy` may change its release at once.
     """
     before = facts.installed_version
-    if facts.runs_foreign_etcd or facts.adopted or not (facts.has_data and before):
+    if (
+        facts.runs_foreign_etcd
+        or facts.runtime.is_adopted
+        or not (facts.has_data and before)
+    ):
         return
     step = VersionStep(before, version)
     if step.needs_new_wal and not step.changes_minor:

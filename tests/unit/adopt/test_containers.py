@@ -11,13 +11,9 @@ from etcdops.adopt import refusals
 from etcdops.adopt.adopt import adopted_conf
 from etcdops.adopt.running_etcd import EtcdHost, parse_host
 from etcdops.config.load import parse_config
-from etcdops.errors import ManagedElsewhere
 from etcdops.etcd.why_down import ServiceFacts, find_cause
-from etcdops.hosts import facts
 from etcdops.hosts.facts import parse_conf
-from etcdops.hosts.refusals.host import data_of_container
 from tests.unit.adopt.found_etcd import FILE, NEW, guide, running
-from tests.unit.build import serving
 
 MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
 POD = "0::/kubepods.slice/cri-containerd-0a1b.scope"
@@ -96,36 +92,6 @@ def test_its_record_has_the_paths_that_it_sees() -> None:
     assert record["BIN_DIR"] == "/usr/local/bin"
     assert "UNIT" not in record
     assert "/proc/" not in " ".join(record.values())
-
-
-@pytest.mark.parametrize(
-    ("manager", "way"),
-    [("kubeadm", "kubeadm upgrade"), ("Docker", "restart its container with Docker")],
-)
-def test_no_run_may_change_how_it_runs(
-    monkeypatch: pytest.MonkeyPatch, manager: str, way: str
-) -> None:
-    known = serving(adopted={"MANAGER": manager})
-    monkeypatch.setattr(facts, "read_facts", lambda host, *_, also: known)
-    with pytest.raises(ManagedElsewhere, match=f"{manager} runs this etcd") as refused:
-        facts.gather(None)  # type: ignore[arg-type]
-    assert way in refused.value.hint
-
-
-@pytest.mark.parametrize(
-    ("adopted", "restores"),
-    [
-        ({}, True),
-        ({"UNIT": "etcd.service", "DATA_DIR": "/data"}, True),
-        ({"MANAGER": "kubeadm", "DATA_DIR": "/var/lib/etcd"}, True),
-        ({"MANAGER": "kubeadm", "DATA_DIR": "/data"}, False),
-        ({"MANAGER": "Docker", "DATA_DIR": "/var/lib/etcd"}, False),
-    ],
-)
-def test_only_kubeadm_s_data_can_be_replaced(
-    adopted: dict[str, str], restores: bool
-) -> None:
-    assert bool([*data_of_container(serving(adopted=adopted))]) != restores
 
 
 def test_why_a_static_pod_does_not_serve() -> None:

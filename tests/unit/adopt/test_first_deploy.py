@@ -13,6 +13,7 @@ from etcdops import paths
 from etcdops.cluster import host_changes
 from etcdops.deploy import deploy
 from etcdops.deploy.deploy import _is_early
+from etcdops.etcd import runtime
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import HostFacts, Listener, UnitFact, parse
@@ -73,7 +74,7 @@ def adopted(name: str = "etcd01", **known: Any) -> HostFacts:
     facts = reported(name)
     usual = fresh(
         name,
-        adopted=facts.adopted,
+        runtime=facts.runtime,
         identity=facts.identity,
         unit=RUNS,
         executable="/usr/bin/etcd",
@@ -126,7 +127,7 @@ def test_deploy_is_refused_for_an_etcd_that_was_not_adopted() -> None:
     assert [*refusals.for_deploy(config(), three(adopted))] == []
     done = serving("etcd02", conf={"ETCD_INITIAL_CLUSTER_TOKEN": "old"})
     assert [*refusals.for_deploy(config(), three(adopted, done))] == []
-    strange = adopted("etcd02", adopted={}, identity={})
+    strange = adopted("etcd02", runtime=runtime.OWN, identity={})
     assert any(
         "did not set up" in reason.message
         for reason in refusals.for_deploy(config(), three(adopted, strange))
@@ -164,23 +165,11 @@ def test_another_tls_mode_or_minor_is_refused() -> None:
 
 def test_an_old_patch_release_may_stay_or_be_replaced_by_the_first_deploy() -> None:
     old = {
-        name: replace(fact, adopted=fact.adopted | {"VERSION": "3.5.1"})
+        name: replace(fact, runtime=replace(fact.runtime, version="3.5.1"))
         for name, fact in three(adopted).items()
     }
     assert [*refusals.for_deploy(config("3.5.1"), old)] == []
     assert [*refusals.for_deploy(config("3.5.30"), old)] == []
-
-
-def test_restore_upgrade_and_move_are_refused_before_the_first_deploy() -> None:
-    one = config().members[0]
-    for reasons in (
-        refusals.for_restore(config(), three(adopted)),
-        refusals.for_upgrade(config(), three(adopted)),
-        refusals.for_moved_member(config(), one, one, three(adopted)),
-    ):
-        assert {reason.message for reason in reasons} == {
-            "was adopted, and still runs with its old setup"
-        }
 
 
 def test_every_adopted_member_is_restarted_the_leader_last() -> None:
@@ -210,12 +199,12 @@ def test_only_the_release_is_installed_before_the_restart() -> None:
     early = [
         change.resource
         for change in changes
-        if _is_early(change, changes, want.facts.adopted)
+        if _is_early(change, changes, want.facts.runtime.is_adopted)
     ]
     assert early == [Directory(paths.RELEASES, 0o755), Release("3.6.16")]
     pair = Change(File(paths.SERVER, b"x", 0o600), "changed")
     assert _is_early(pair, [pair], {})
-    assert not _is_early(pair, [pair], want.facts.adopted)
+    assert not _is_early(pair, [pair], want.facts.runtime.is_adopted)
 
 
 def test_a_deployed_member_is_not_taken_over() -> None:
@@ -237,9 +226,9 @@ def test_a_deployed_member_is_not_taken_over() -> None:
                 " configuration in /etc/etcd/adopted/"
             ),
         ),
-        ({"USER": "etcd"}, "stop it, keep its old configuration in /etc/etcd/adopted/"),
+        ({"user": "etcd"}, "stop it, keep its old configuration in /etc/etcd/adopted/"),
         (
-            {"USER": "etcd", "DATA_DIR": "/data"},
+            {"user": "etcd", "data_dir": "/data"},
             (
                 "stop it, move its data from /data, keep its old configuration in"
                 " /etc/etcd/adopted/"
@@ -248,7 +237,9 @@ def test_a_deployed_member_is_not_taken_over() -> None:
     ],
 )
 def test_lines_of_the_takeover(changed: dict[str, str], why: str) -> None:
-    assert TakenOver().why(adopted(adopted=adopted().adopted | changed)) == why
+    assert (
+        TakenOver().why(adopted(runtime=replace(adopted().runtime, **changed))) == why
+    )
 
 
 def test_programs_of_the_old_etcd_are_replaced_by_links() -> None:

@@ -18,6 +18,7 @@ from etcdops.adopt.leave_kubeadm import (
     why_not_ready,
 )
 from etcdops.errors import Unhealthy
+from etcdops.etcd.runtime import KubeadmPods
 from etcdops.hosts.facts import PathFact
 from etcdops.runs.run import Run
 from tests.unit.build import VERSION, config, serving, three
@@ -25,7 +26,7 @@ from tests.unit.fleet import FakeFleet
 
 pytestmark = pytest.mark.linux
 
-POD = {"MANAGER": "kubeadm", "DATA_DIR": paths.STATE_DIR, "VERSION": VERSION}
+POD = KubeadmPods(manager="kubeadm", data_dir=paths.STATE_DIR, version=VERSION)
 IN_POD = "/usr/local/bin/etcd"
 LINK = PathFact("link", 0o777, "root:root", target="/data/etcd")
 
@@ -36,13 +37,13 @@ LINK = PathFact("link", 0o777, "root:root", target="/data/etcd")
         ({}, 3, ""),
         ({}, 1, ""),
         ({}, 2, "writes stop while one of them moves"),
-        ({"adopted": {**POD, "DATA_DIR": "/data"}}, 3, "its data is in /data, and"),
+        ({"runtime": replace(POD, data_dir="/data")}, 3, "its data is in /data, and"),
         ({"paths": {paths.STATE_DIR: LINK}}, 3, "its data is in /data/etcd, and"),
-        ({"adopted": {**POD, "VERSION": "3.6.4"}}, 3, f"its release to {VERSION}"),
+        ({"runtime": replace(POD, version="3.6.4")}, 3, f"its release to {VERSION}"),
     ],
 )
 def test_which_pods_cannot_move(known: dict[str, Any], members: int, why: str) -> None:
-    facts = replace(serving(adopted=POD, executable=IN_POD), **known)
+    facts = replace(serving(runtime=POD, executable=IN_POD), **known)
     reasons = [reason.message for reason in cannot_move(facts, members)]
     assert len(reasons) == bool(why)
     assert why in "".join(reasons)
@@ -56,12 +57,12 @@ def test_no_member_leaves_its_pod_while_another_one_is_down(
     def wait(run: Run, **_: object) -> None:
         raise Unhealthy("etcd03: its etcd, which kubeadm runs, does not answer")
 
-    pods = three(lambda name: serving(name, adopted=POD, executable=IN_POD))
+    pods = three(lambda name: serving(name, runtime=POD, executable=IN_POD))
     fleet = FakeFleet()
     monkeypatch.setattr(
         fleet,
         "_result",
-        lambda work, name: pods[name] if work is leave_kubeadm.look else "",
+        lambda work, name: pods[name] if work is leave_kubeadm.read_facts else "",
     )
     monkeypatch.setattr(leave_kubeadm.health_gate, "wait_healthy", wait)
     monkeypatch.setattr(leave_kubeadm, "deploy", lambda *_: pytest.fail("moved"))

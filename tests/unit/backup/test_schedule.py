@@ -12,6 +12,7 @@ import pytest
 from etcdops import paths
 from etcdops.backup import schedule
 from etcdops.config.settings import Config
+from etcdops.etcd import runtime
 from etcdops.hosts import backup_units
 from etcdops.hosts.facts import PathFact
 from etcdops.hosts.resources import File
@@ -162,7 +163,9 @@ def test_units(name: str, made: Config, monkeypatch: pytest.MonkeyPatch) -> None
 def test_only_one_account_can_read_the_folder_and_the_script_is_executable(
     adopted: dict[str, str], owner: str
 ) -> None:
-    files = backup_units.resources(config_with_schedule(), serving(adopted=adopted))
+    files = backup_units.resources(
+        config_with_schedule(), serving(runtime=runtime.parse(adopted))
+    )
     by_path = {resource.path: resource for resource in files}  # type: ignore[union-attr]
     folder, script = by_path["/var/backups/etcd"], by_path[paths.BACKUP]
     assert (folder.mode, folder.owner) == (0o700, owner)  # type: ignore[union-attr]

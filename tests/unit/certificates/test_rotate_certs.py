@@ -11,26 +11,10 @@ from etcdops.certificates import rotate_certs
 from etcdops.cluster import tls_checks
 from etcdops.config.settings import PkiSection
 from etcdops.deploy import deploy
-from etcdops.errors import Refused
 from etcdops.runs.run import Run
 from tests.unit.build import config, serving, three
 from tests.unit.fleet import Answering
 from tests.unit.keystore import make_ca, make_leaves
-
-
-def test_an_adopted_member_keeps_its_own_certificates(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """It does not read those that would be sent."""
-    adopted = serving("etcd02", adopted={"TOKEN": "old"})
-    monkeypatch.setattr(deploy, "look_and_check", lambda run: three(serving, adopted))
-    run = Run(Path("config.yaml"), dry_run=True)
-    run.config = config()
-    with pytest.raises(Refused) as caught:
-        rotate_certs.rotate_certs(run)
-    assert [str(reason) for reason in caught.value.reasons] == [
-        "etcd02: was adopted, and still runs with its old setup"
-    ]
 
 
 def test_a_dry_run_names_every_certificate(

@@ -122,7 +122,7 @@ def test_member_that_was_not_restarted_yet_is_put_back_without_a_restart(
     )
 
     def on_each(work: Callable[[Any], Any], names: Any, *_: Any) -> Any:
-        return Answers({FIRST: answer if work is switch_tls.gather else work(None)})
+        return Answers({FIRST: answer if work is switch_tls.read_facts else work(None)})
 
     monkeypatch.setattr(here.run.fleet, "try_all", on_each)
     here._put_back(FIRST, PLAIN)

@@ -44,7 +44,9 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Start:
         run = Run(Path("config.yaml"), **options)
         run.config = config()
         run._fleet = FakeFleet()
-        monkeypatch.setattr(start_stop_restart, "gather", lambda host: facts[host.name])
+        monkeypatch.setattr(
+            start_stop_restart, "read_facts", lambda host: facts[host.name]
+        )
         monkeypatch.setattr(
             start_stop_restart,
             "start_members",

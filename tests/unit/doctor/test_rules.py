@@ -23,11 +23,12 @@ from etcdops.doctor.doctor import DOCTOR
 from etcdops.doctor.findings_table import apply
 from etcdops.doctor.rules.rule import Finding, Rule
 from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.etcd import runtime
 from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import backup_units
 from etcdops.hosts.desired import DesiredHost
-from etcdops.hosts.facts import WAYS_ELSEWHERE, HostFacts, UnitFact
+from etcdops.hosts.facts import HostFacts, UnitFact
 from etcdops.hosts.tls_stage import TlsStage
 from etcdops.pki.ca import CA
 from etcdops.pki.handshake import Served
@@ -587,7 +588,9 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "data",
         cluster(
             host(healthy("etcd02"), has_kubeadm=True),
-            host(healthy("etcd03", adopted=OF_KUBEADM), has_kubeadm=True),
+            host(
+                healthy("etcd03", runtime=runtime.parse(OF_KUBEADM)), has_kubeadm=True
+            ),
         ),
         [
             "note etcd02: kubeadm reset on this host would delete all in"
@@ -1098,11 +1101,15 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     "ends soon, and kubeadm renews it": (
         "certificates",
         cluster(
-            healthy("etcd02", adopted=OF_KUBEADM, certificates={paths.SERVER: SOON})
+            healthy(
+                "etcd02",
+                runtime=runtime.parse(OF_KUBEADM),
+                certificates={paths.SERVER: SOON},
+            )
         ),
         [
             "warning etcd02: /etc/kubernetes/pki/etcd/server.crt expires on 2026-09-09,"
-            f" days left: 20; {WAYS_ELSEWHERE['kubeadm']}"
+            f" days left: 20; {runtime.KubeadmPods.way_to_change}"
         ],
     ),
     "begins later": (

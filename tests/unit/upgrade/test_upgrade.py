@@ -16,7 +16,7 @@ from etcdops.cluster import compare_data, health_gate, host_changes
 from etcdops.errors import OpsError, Refused, Unhealthy
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.upgrade_path import VersionStep
-from etcdops.hosts.facts import HostFacts, UnitFact, gather
+from etcdops.hosts.facts import HostFacts, UnitFact, read_facts
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step
 from etcdops.upgrade import downgrade_state, upgrade
@@ -72,7 +72,7 @@ def again(monkeypatch: pytest.MonkeyPatch) -> Any:
         monkeypatch.setattr(
             fleet,
             "_result",
-            lambda work, name: (facts if work is gather else views)[name],
+            lambda work, name: (facts if work is read_facts else views)[name],
         )
         run = Run(Path("config.yaml"), command="inv upgrade --to=X", _fleet=fleet)
         run.config = config("3.5.35")

@@ -1,0 +1,76 @@
+"""Which task works with which kind of runtime. With every other kind it is refused.
+
+A run learns the kind from the facts of a host, before it changes anything. So
+hosts/facts.py asks this table, and no task has to.
+"""
+
+from __future__ import annotations
+
+from etcdops.errors import WrongRuntime
+from etcdops.etcd.runtime import AdoptedUnit, Container, KubeadmPods, OwnUnit, Runtime
+
+TABLE = {
+    # They only talk to etcd, read its files, or need no host.
+    (OwnUnit, AdoptedUnit, KubeadmPods, Container): (
+        "adopt, alarms, backup, certs, check, check-data, client.add, client.list,"
+        " client.renew, compact, config, defrag, del, doctor, etcdctl,"
+        " export-metrics --remove, gen-ca, gen-server-cert, get, health, history, init,"
+        " keys, lab.*, members, monitoring, move-leader, put, restore-keys,"
+        " snapshot.changes, snapshot.drop, snapshot.list, snapshot.prune,"
+        " snapshot.sizes, snapshot.unschedule, snapshot.verify, space, ssh, status,"
+        " upkeep, upkeep.schedule, upkeep.unschedule, watch, who"
+    ),
+    # They install timers, which would not fit after the first deploy.
+    (OwnUnit, KubeadmPods, Container): "export-metrics, snapshot.schedule",
+    # They stop and start etcd, to replace its data or its pod.
+    (OwnUnit, AdoptedUnit, KubeadmPods): "deploy --from-kubeadm, restore-undo",
+    (OwnUnit, KubeadmPods): "restore",
+    # They need a unit of systemd, or a cluster that no other tool manages.
+    (OwnUnit, AdoptedUnit): (
+        "auth-disable, auth-enable, deploy, logs, reboot, restart, start, stop, verify"
+    ),
+    # They change the files, members or release that `inv deploy` has set up.
+    (OwnUnit,): (
+        "add-member, client.revoke, configure, disable-tls, distribute, downgrade,"
+        " enable-tls, install, move-member, recover, remove-member, replace-member,"
+        " rotate-ca, rotate-certs, upgrade"
+    ),
+}
+ROWS = {task: kinds for kinds, tasks in TABLE.items() for task in tasks.split(", ")}
+
+
+def works(task: str, runtime: Runtime) -> bool:
+    """A task without a row works only with our own unit."""
+    return isinstance(runtime, ROWS.get(task, OwnUnit))
+
+
+def require(task: str, runtime: Runtime) -> None:
+    if not works(task, runtime):
+        raise refusal(task, runtime)
+
+
+def refusal(task: str, runtime: Runtime) -> WrongRuntime:
+    """Why ``task`` is refused, and what to do instead."""
+    manager = runtime.manager
+    if not runtime.in_container:
+        return WrongRuntime(
+            "this etcd was adopted, and still runs with its old setup",
+            hint=runtime.way_to_change,
+            kind="not-taken-over",
+        )
+    if task.startswith("restore"):
+        return WrongRuntime(
+            f"etcd runs in a container of {manager}, with its data in"
+            f" {runtime.data_dir}",
+            hint=(
+                "inv restore-keys restores keys there; for all data: stop its"
+                " containers, and replace that folder by one of etcdutl snapshot"
+                " restore"
+            ),
+            kind="runs-in-container",
+        )
+    return WrongRuntime(
+        f"{manager} runs this etcd, and only {manager} changes it",
+        hint=runtime.way_to_change,
+        kind="managed-elsewhere",
+    )
