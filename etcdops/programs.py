@@ -17,6 +17,7 @@ HELPERS = {
     "common",
     "data-folder",
     "leave-kubeadm",
+    "member",
     "report-member",
     "static-pods",
     "takeover",
@@ -77,63 +78,71 @@ def _program(*scripts: str) -> ShellProgram:
     return ShellProgram(("common", *scripts))
 
 
+def _for_member(*scripts: str) -> ShellProgram:
+    """A program whose ``scripts`` ask member.sh, as client.sh does."""
+    return _program("static-pods", "member", *scripts)
+
+
 # Only functions, for commands that the caller adds with ``then``
 COMMON = _program()
-CLIENT = _program("client")
-ETCDCTL = _program("client", "while-connected")
+MEMBER = _for_member()
+CLIENT = _for_member("client")
+ETCDCTL = _for_member("client", "while-connected")
 JOURNAL = _program("while-connected")
-LEAVE_KUBEADM = _program("static-pods", "leave-kubeadm").after("set -eu")
+LEAVE_KUBEADM = _for_member("leave-kubeadm").after("set -eu")
 
 # The lock
 LOCK = _program("lock")
 CHECK_LOCK = _program("check-lock")
 
 # Questions to a host
-FACTS = _program("data-folder", "host-facts", "wants-reboot", "client", "etcd-status")
-STATUS = _program("client", "etcd-status")
-SERVICE_STATUS = _program("etcd-status")
-DATA_REVISION = _program("client", "data-revision")
+FACTS = _for_member(
+    "data-folder", "host-facts", "wants-reboot", "client", "etcd-status"
+)
+STATUS = _for_member("client", "etcd-status")
+SERVICE_STATUS = _for_member("etcd-status")
+DATA_REVISION = _for_member("client", "data-revision")
 FIND_ETCD = _program("find-etcd")
 # without client.sh, which only knows an etcd that is deployed or adopted
-INSPECT_ETCD = _program("inspect-etcd", "etcd-status")
+INSPECT_ETCD = _for_member("inspect-etcd", "etcd-status")
 TEST_CONFIG = _program("test-config")
-WHO_WRITES = _program("wal-files", "who-writes")
+WHO_WRITES = _for_member("wal-files", "who-writes")
 
 # Questions that FACTS or STATUS can include
 SCHEDULE_STATUS = _program("schedule-status")
 HIGHEST_REVISION = _program("highest-revision")
-HOW_FAR_BACK = _program("how-far-back")
-SLOW_REQUESTS = _program("slow-requests")
+HOW_FAR_BACK = _for_member("how-far-back")
+SLOW_REQUESTS = _for_member("slow-requests")
 # These need the variables of FACTS.
-CHECKUP = _program("checkup")
+CHECKUP = _for_member("checkup")
 DISK_LATENCY = _program("disk-latency")
 METRICS_STATE = _program("metrics-state")
 
 # Copies of the data
-SNAPSHOT = _program("client", "report-member", "snapshot")
-SAVE_STOPPED_MEMBER = _program("temporary-etcd", "save-stopped-member")
-DRILL = _program("temporary-etcd", "drill")
-SEND_WAL = _program("client", "report-member", "wal-files", "replay-memory", "send-wal")
-WAL_SINCE = _program("wal-files", "wal-since")
-REPLAY = _program("temporary-etcd", "replay-memory", "replay")
+SNAPSHOT = _for_member("client", "report-member", "snapshot")
+SAVE_STOPPED_MEMBER = _for_member("temporary-etcd", "save-stopped-member")
+DRILL = _for_member("temporary-etcd", "drill")
+SEND_WAL = _for_member(
+    "client", "report-member", "wal-files", "replay-memory", "send-wal"
+)
+WAL_SINCE = _for_member("wal-files", "wal-since")
+REPLAY = _for_member("temporary-etcd", "replay-memory", "replay")
 
 # Changes
-APPLY = _program(
-    "static-pods", "leave-kubeadm", "takeover", "data-folder", "wal-folder", "apply"
-)
-SERVICE = _program("static-pods", "service")
-RESTORE = _program("wal-folder", "static-pods", "restore")
-CANARY = _program("client", "canary")
-RAFT_LOG = _program("client", "raft-snapshot")  # for the steps that ask etcd
+APPLY = _for_member("leave-kubeadm", "takeover", "data-folder", "wal-folder", "apply")
+SERVICE = _for_member("service")
+RESTORE = _for_member("wal-folder", "restore")
+CANARY = _for_member("client", "canary")
+RAFT_LOG = _for_member("client", "raft-snapshot")  # for the steps that ask etcd
 RAFT_SNAPSHOT = _program("raft-snapshot")  # for the others
 RECORD_METRICS = _program("record-metrics")
 REMOVE_METRICS = _program("remove-metrics")
-REMOVE_SCHEDULE = _program("remove-schedule")
+REMOVE_SCHEDULE = _for_member("remove-schedule")
 CLEAN_HOST = _program("remove-metrics", "clean-host")
 
 # Installed on the hosts, where systemd runs them. After a change of their text, the
 # hosts have an old copy until it is installed again.
-BACKUP = _program("client", "backup")
-METRICS = _program("client", "metrics")
-RECORD_TIMES = _program("client", "record-times")
+BACKUP = _for_member("client", "backup")
+METRICS = _for_member("client", "metrics")
+RECORD_TIMES = _for_member("client", "record-times")
 NOTIFY = ShellProgram(("notify",))

@@ -14,7 +14,7 @@ json() { printf '%s\n' "$1" | sed 's/[\\"]/\\&/g; s/.*/"&"/'; }
 list() { [ -z "$1" ] || printf '%s\n' "$1" | sed 's/[\\"]/\\&/g; s/,/", "/g; s/.*/"&"/'; }
 reason() { printf '%s\n' "$said" | sed 's/.* desc = \(.*\)"}$/\1/' | grep -v '^{' | head -n 1 | tr -d '\\"'; } # as etcdctl logs it
 
-[ -z "$(adopted MANAGER 2>/dev/null)" ] || [ -n "$root" ] || pass 'its container does not run'
+[ -z "$member_manager" ] || member_runs || pass 'its container does not run'
 
 # Who has the turn: the voters in the order of their ids, the next one in each period.  The clocks of the members need
 # to agree within half a period only.  Without an answer nobody knows whether another member makes the backup: only where
@@ -119,7 +119,7 @@ own_disk=
 disk=$(stat -c %d -- "$dir")
 # The write-ahead log may be on another disk than the data.
 if [ "$disk" = "$(stat -c %d /var/lib/etcd 2>/dev/null)" ] ||
-    [ "$disk" = "$(stat -L -c %d /var/lib/etcd/default.etcd/member/wal 2>/dev/null)" ]; then
+    [ "$disk" = "$(stat -L -c %d "$member_wal" 2>/dev/null)" ]; then
     # A full disk stops the member: it must have room to grow, and to be defragmented.
     need=$((need + size + (1 << 30)))
     own_disk=' as etcd itself has its data on that disk; set backup.schedule.dir to another one, or a smaller keep'

@@ -4,7 +4,7 @@ read -r hostname </proc/sys/kernel/hostname
 report hostname "$hostname"
 ! command -v kubeadm >/dev/null || report kubeadm yes
 report account "$(getent passwd etcd 2>/dev/null)"
-report restarts "$(systemctl show etcd.service --property=NRestarts --value 2>/dev/null)"
+report restarts "$(member_property NRestarts 2>/dev/null)"
 existing "$data"
 report filesystem "$(stat -f -c %T -- "$dir")"
 

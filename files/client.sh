@@ -4,17 +4,13 @@
 IFS= read -r ETCDCTL_USER || :
 IFS= read -r ETCDCTL_PASSWORD || :
 [ -z "$ETCDCTL_USER" ] || export ETCDCTL_USER ETCDCTL_PASSWORD
-service=
-root=
-if [ -e /etc/etcd/adopted.conf ]; then
-    service=$(adopted UNIT)
-    [ -n "$service" ] || find_container
-fi
+find_member
 pid=${main_pid:-} # of host-facts.sh
+[ -n "$member_unit" ] || pid=${member_pid:-0}
 # Mostly, etcd is the only process in the control group of its service. systemctl takes 20 ms to name it.
 [ -n "$pid" ] || { read -r pid && ! read -r _ && read -r name <"/proc/$pid/comm" && [ "$name" = etcd ]; } \
-    2>/dev/null <"/sys/fs/cgroup/system.slice/${service:-etcd.service}/cgroup.procs" ||
-    pid=$(systemctl show "${service:-etcd.service}" --property=MainPID --value 2>/dev/null)
+    2>/dev/null <"/sys/fs/cgroup/system.slice/$member_unit/cgroup.procs" ||
+    pid=$(systemctl show "$member_unit" --property=MainPID --value 2>/dev/null)
 environment=${environment:-$(environment_of "${pid:-0}")}
 ssl=/etc/etcd/ssl
 pair=$ssl/client
@@ -24,9 +20,11 @@ ENDPOINT=${value%%,*} # not 127.0.0.1, which the user's own certificate may not 
 SECURE="--cacert=$ssl/ca.pem --cert=$pair.pem --key=$pair-key.pem"
 [ -e $pair.pem ] || SECURE= # the cluster has no TLS
 certificate=$ssl/server.pem
-if [ -e /etc/etcd/adopted.conf ]; then # it uses its old certificates until `inv deploy` replaces them
-    ENDPOINT=$(adopted ENDPOINT) SECURE=$(adopted SECURE | sed "s|=/|=$root/|g") PATH=$PATH:$root$(adopted BIN_DIR)
-    [ -z "$root" ] || certificate=$root$(adopted CERTIFICATE)
+if is_adopted; then # it uses its old certificates until `inv deploy` replaces them
+    ENDPOINT=$(member_setting ENDPOINT)
+    SECURE=$(member_setting SECURE | sed "s|=/|=$member_root/|g")
+    PATH=$PATH:$(member_file BIN_DIR)
+    [ -z "$member_root" ] || certificate=$(member_file CERTIFICATE)
 fi
 CLIENT="etcdctl --endpoints=${ENDPOINT:-https://127.0.0.1:2379} $SECURE --dial-timeout=4s"
 client() { $CLIENT "$@"; }

@@ -28,7 +28,7 @@ is_etcd() { read -r comm <"$1/comm" && [ "$comm" = etcd ]; } # /proc/PID
 environment_of() { # PID: the variables of a process, a line each; in a container, the flags as variables, too
     { tr '\0' '\n' <"/proc/$1/environ"; } 2>/dev/null ||
         inspect "$1" cat "/proc/$1/environ" | tr '\0' '\n'
-    [ -n "${root:-}" ] || return 0
+    [ -n "${member_root:-}" ] || return 0
     # `--name value` is two words there: the first sed makes `--name=value` of them
     tr '\0' '\n' <"/proc/$1/cmdline" |
         sed -e ':join' -e '/^--*[a-z-]*$/{ $!N; s/\n\([^-]\)/=\1/; t join' -e 'P; D; }' |
@@ -56,32 +56,6 @@ last_words() { grep -v '^{' "$@" | tail -n 1; } # etcdctl and etcdutl log JSON b
 number() { sed -n "s/.*\"$1\":\([0-9][0-9]*\).*/\1/p"; } # NAME: that number in the JSON document on standard input
 digest() { # SHA-256 of standard input; openssl is three times as fast as sha256sum
     if command -v openssl >/dev/null; then openssl dgst -sha256 -r; else sha256sum; fi
-}
-adopted() { sed -n "s/^$1=//p" /etc/etcd/adopted.conf; } # NAME: what `inv adopt` has recorded here
-# An adopted etcd without a unit runs in a container. Sets main_pid to its process, and root to the folder that it sees
-# as /. Both are empty while it does not run.
-find_container() {
-    main_pid= root=
-    for each in /proc/[0-9]*; do
-        read -r name <"$each/comm" && [ "$name" = etcd ] && [ ! "$each/root" -ef / ] || continue
-        # another container may have an etcd of its own
-        [ ! -d "$each/root$(adopted DATA_DIR)/member" ] || { main_pid=${each#/proc/} root=$each/root && return; }
-    done 2>/dev/null
-}
-# Sets $programs and $wal_folder to the folders with the programs and the write-ahead log of this host's member. An
-# adopted one has them wherever it was set up.
-find_member() {
-    programs=/opt/etcd/current wal_folder=/var/lib/etcd/default.etcd/member/wal
-    [ -e /etc/etcd/adopted.conf ] || return 0
-    if [ -n "$(adopted UNIT)" ]; then
-        root='' main_pid=$(systemctl show "$(adopted UNIT)" --property=MainPID --value)
-    else
-        find_container
-    fi
-    programs=$(inspect "$main_pid" readlink "/proc/$main_pid/exe") || :
-    programs=$root${programs%/*}
-    wal_folder=$(adopted WAL_DIR)
-    wal_folder=$root${wal_folder:-$(adopted DATA_DIR)/member/wal}
 }
 is_overwritten() { # FOLDER of a release: whether its etcd is not the one that was installed; sets $said to what that says it is
     # archive.sha256 was written last

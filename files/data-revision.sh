@@ -2,10 +2,7 @@
 # comes before this.
 identity=$(sed -n 's/.*"cluster_id": *"\([0-9a-f]*\)".*/\1/p' /etc/etcd/identity.json 2>/dev/null)
 if [ "${pid:-0}" = 0 ]; then
-    program=etcdutl
-    [ -x /usr/local/bin/etcdutl ] || program=etcdctl # etcd 3.4
-    revision=$(timeout "$1" "/usr/local/bin/$program" snapshot status /var/lib/etcd/default.etcd/member/snap/db \
-        --write-out=json 2>/dev/null | number revision)
+    revision=$(stored_revision "$1")
 else # its metrics say it, even while it waits for the other members; the database is locked
     variable ETCD_LISTEN_METRICS_URLS
     address=${value%%,*}

@@ -3,7 +3,8 @@
 #   $4  seconds that etcd may take to start   $5  revision to hash at   $6  --skip-hash-check, for a raw database
 # Everything that it created is deleted at the end.
 programs=$1 snapshot=$2 seconds=$4 revision=$5
-[ -n "$programs" ] || find_member
+find_member
+[ -n "$programs" ] || programs=$(member_programs)
 work=$(mktemp -d "$3/drill.XXXXXXXX") || exit 1
 shift 5
 

@@ -6,15 +6,13 @@
 set -u
 # Facts about a service that does not serve, as "service", NAME, VALUE.
 report_service() {
-    manager=$(adopted MANAGER 2>/dev/null)
-    if [ -n "$manager" ]; then # it has no service
-        fact manager "$manager"
-        [ ! -e /etc/kubernetes/stopped-by-etcdops/etcd.yaml ] || fact pods_stopped yes # see static-pods.sh
+    find_member
+    if [ -z "$member_unit" ]; then
+        fact manager "$member_manager"
+        ! pods_are_stopped || fact pods_stopped yes
         return
     fi
-    service=${service:-$(adopted UNIT 2>/dev/null)} # client.sh may not have looked for it
-    service=${service:-etcd.service}
-    state=$(systemctl show "$service" --property=ActiveState,Result,ExecMainStatus,MainPID 2>/dev/null)
+    state=$(systemctl show "$member_unit" --property=ActiveState,Result,ExecMainStatus,MainPID 2>/dev/null)
     for line in $state; do
         fact "${line%%=*}" "${line#*=}"
         case $line in MainPID=*) pid=${line#*=} ;; esac
@@ -33,30 +31,29 @@ report_service() {
     existing /var/lib/etcd
     fact room "$(stat -f -c '%a %S' "$dir" 2>/dev/null || echo 1 0)" # free blocks, and their size
     [ -w "$dir" ] || fact read_only yes
-    [ -e /etc/etcd/adopted.conf ] || report_files_of_service # an adopted etcd has its own paths, and needs its drop-ins
+    is_adopted || report_files_of_service # an adopted etcd has its own paths, and needs its drop-ins
 }
 report_files_of_service() {
-    data=/var/lib/etcd/default.etcd
-    if [ ! -e /etc/systemd/system/etcd.service ] && [ ! -d "$data/member/wal" ]; then
+    if [ ! -e /etc/systemd/system/etcd.service ] && [ ! -d "$member_wal" ]; then
         fact new yes
         return
     fi
-    [ ! -e /etc/etcd/identity.json ] || [ -d "$data/member/wal" ] || fact lost_data yes
+    [ ! -e /etc/etcd/identity.json ] || [ -d "$member_wal" ] || fact lost_data yes
     for path in /etc/systemd/system/etcd.service /usr/local/bin/etcd /usr/local/bin/etcdctl /etc/etcd/etcd.conf \
         $(sed -n 's/^ETCD_[A-Z_]*_FILE="\{0,1\}\([^"]*\).*/\1/p' /etc/etcd/etcd.conf 2>/dev/null); do
         [ -e "$path" ] || fact missing "$path"
     done
-    for path in "/etc/systemd/system/$service.d"/*.conf; do [ ! -e "$path" ] || fact drop_in "$path"; done
+    for path in "/etc/systemd/system/$member_unit.d"/*.conf; do [ ! -e "$path" ] || fact drop_in "$path"; done
     release=$(readlink -f /opt/etcd/current)
     [ ! -d "$release" ] || ! is_overwritten "$release" || fact missing "the program of etcd ${release##*/}"
     id -u etcd >/dev/null 2>&1 || fact missing 'the account etcd'
-    path=$(find "$data/" "$data/member/wal/" ! -user etcd -print -quit 2>/dev/null)
+    path=$(find "$member_data/" "$member_wal/" ! -user etcd -print -quit 2>/dev/null)
     [ -z "$path" ] || fact foreign "$path"
 }
 # What was logged since the last starts, without what is no error. Each start begins with a line of systemd.
 report_last_start() {
     timeout 5 journalctl --sync 2>/dev/null # on a busy host the journal is written late
-    journal=$(journalctl --unit="$service" --boot --lines=300 --output=cat --no-pager 2>/dev/null |
+    journal=$(journalctl --unit="$member_unit" --boot --lines=300 --output=cat --no-pager 2>/dev/null |
         sed -e '/^{"level":"\(info\|debug\)"/d' -e "/^$tab/d" -e '/^goroutine /d' -e '/^[^ {]*(.*)$/d' \
             -e '/^created by /d' -e '/^[a-z0-9]* *0x[0-9a-f]*$/d' | tail -n 60)
     fact journal "$(printf %s "$journal" | base64 -w0)"

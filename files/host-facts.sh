@@ -23,6 +23,7 @@ for each in base64 cat chmod chown cp cut date dd du find flock getent grep gzip
     command -v "$each" >/dev/null || report "missing$tab$each" program
 done
 
+find_member
 look_at_data_folder # sets disk, and perhaps data
 
 # Where not even root can write: the file system is read-only, or the folder immutable.
@@ -42,24 +43,23 @@ done
 [ -z "$files" ] || sha256sum -- $files | while read -r digest path; do report sha256 "$digest$tab$path"; done
 [ ! -s /etc/etcd/ssl/revoked.crl ] || report revoked "$(base64 -w0 /etc/etcd/ssl/revoked.crl)"
 # An etcd that `inv adopt` found, and `inv deploy` has not taken over yet, has its unit, data and CAs in other places.
-service=etcd.service held=$data log=$data/member/wal ca=/etc/etcd/ssl/ca.pem peer_ca=/etc/etcd/ssl/peer-ca.pem root=
-if [ -f /etc/etcd/adopted.conf ]; then
-    service=$(adopted UNIT)
-    [ -n "$service" ] || find_container
-    held=$root$(adopted DATA_DIR)
+log=$data/member/wal ca=/etc/etcd/ssl/ca.pem peer_ca=/etc/etcd/ssl/peer-ca.pem
+if is_adopted; then
+    held=$member_data
     [ -d "$held/member" ] || held=$data
-    log=$(adopted WAL_DIR)
-    log=${log:+$root$log}
-    [ -z "$log" ] || [ "$(stat -c %d -- "$log")" = "$(stat -c %d -- "$held")" ] || report log_folder "$log"
-    log=${log:-$held/member/wal}
-    file=$root$(adopted TRUSTED_CA)
+    log=$held/member/wal
+    if [ -n "$member_wal_dir" ]; then
+        log=$member_wal
+        [ "$(stat -c %d -- "$log")" = "$(stat -c %d -- "$held")" ] || report log_folder "$log"
+    fi
+    file=$(member_file TRUSTED_CA)
     [ ! -f "$file" ] || ca=$file
-    file=$root$(adopted PEER_TRUSTED_CA)
+    file=$(member_file PEER_TRUSTED_CA)
     [ ! -f "$file" ] || peer_ca=$file
 fi
 # Configuration files, and the kernel's lists of local addresses: a host may have no `ip`.
 set --
-for path in /proc/net/fib_trie /proc/net/if_inet6 /etc/etcd/etcd.conf /etc/etcd/identity.json /etc/etcd/adopted.conf; do
+for path in /proc/net/fib_trie /proc/net/if_inet6 /etc/etcd/etcd.conf /etc/etcd/identity.json "$member_record"; do
     [ ! -f "$path" ] || set -- "$@" "key=text$tab$path" "$path"
 done
 [ ! -f "$ca" ] || set -- "$@" "key=text$tab/etc/etcd/ssl/ca.pem" "$ca"
@@ -67,9 +67,9 @@ done
 report_files "$@" || exit # incomplete facts would lead to wrong decisions
 for path in /etc/etcd/ssl/server.pem /etc/etcd/ssl/peer.pem /etc/etcd/ssl/client.pem; do
     file=$path
-    case $root:$path in
-    /*/server.pem) file=$root$(adopted CERTIFICATE) ;;
-    /*/peer.pem) file=$root$(adopted PEER_CERTIFICATE) ;;
+    case $member_root:$path in
+    /*/server.pem) file=$(member_file CERTIFICATE) ;;
+    /*/peer.pem) file=$(member_file PEER_CERTIFICATE) ;;
     esac
     # They also hold the keys, which must not leave the host.
     [ ! -f "$file" ] || sed -n "/BEGIN CERT/,/END CERT/s|^|line${tab}certificate$tab$path$tab|p" "$file"
@@ -87,10 +87,10 @@ done
 wait
 
 # The unit, and the environment that the running process was started with.
-unit=$(systemctl show "$service" --property=ActiveState,MainPID,UnitFileState,FragmentPath,NeedDaemonReload 2>/dev/null)
-[ -z "$root" ] || unit="ActiveState=active${newline}MainPID=$main_pid"
+unit=$(systemctl show "$member_unit" --property=ActiveState,MainPID,UnitFileState,FragmentPath,NeedDaemonReload 2>/dev/null)
+[ -z "$member_pid" ] || unit="ActiveState=active${newline}MainPID=$member_pid"
 main_pid= environment= is_ready= # client.sh uses them, too
-[ -f /etc/etcd/adopted.conf ] || for path in "/etc/systemd/system/$service.d"/*.conf; do [ ! -e "$path" ] || report drop_in "$path"; done
+is_adopted || for path in "/etc/systemd/system/$member_unit.d"/*.conf; do [ ! -e "$path" ] || report drop_in "$path"; done
 for line in $unit; do # not `read`: an older bash writes a here-document to /tmp, which may be full or read-only
     report "unit$tab${line%%=*}" "${line#*=}"
     case $line in MainPID=*) main_pid=${line#*=} && main_pid=${main_pid#0} ;; ActiveState=active) is_ready=yes ;; esac
@@ -138,7 +138,7 @@ done
 # Which processes listen on etcd's ports. The kernel takes 10 ms to list its connections, so this is left out if our own
 # etcd listens in all places of LISTEN already.
 value='' missing='' ports=''
-[ -z "$is_ready" ] || [ -f /etc/etcd/adopted.conf ] || variable 'ETCD_LISTEN_*_URLS'
+[ -z "$is_ready" ] || is_adopted || variable 'ETCD_LISTEN_*_URLS'
 set -f # an IPv6 address has brackets
 # shellcheck disable=SC2086 # a list of words
 set -- $LISTEN

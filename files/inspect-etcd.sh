@@ -23,6 +23,6 @@ done
 shift
 for path; do
     file=$ROOT$path
-    [ "$path" != /etc/etcd/adopted.conf ] || file=$path # ours
+    [ "$path" != "$member_record" ] || file=$path # ours
     [ ! -f "$file" ] || report "file$tab$path" "$(base64 -w0 <"$file")"
 done

@@ -21,11 +21,11 @@ stop_container() { # of etcd alone: the API server waits until etcd is back
     stat -c '%u:%g %a' /var/lib/etcd >"$moved.new/owner"
     to_disk "$moved.new"/* "$moved.new"
     mv -T -- "$moved.new" "$moved"
-    find_container || :
+    find_member
     mv -T -- "$manifests/etcd.yaml" "$moved/etcd.yaml"
     to_disk "$manifests" "$moved"
     tries=0
-    while [ -n "$main_pid" ] && [ -e "/proc/$main_pid" ]; do # the kubelet kills it after 30 s
+    while [ -n "$member_pid" ] && [ -e "/proc/$member_pid" ]; do # the kubelet kills it after 30 s
         [ $((tries += 1)) -lt 900 ] || give_up 'the kubelet does not stop the container of etcd'
         sleep 0.1
     done

@@ -81,7 +81,7 @@ upkeep() {
 state() {
     blocked=0 # as etcd.service decides
     [ ! -e /var/lib/etcd/restoring ] || blocked=1
-    [ ! -e /etc/etcd/identity.json ] || [ -d /var/lib/etcd/default.etcd/member/wal ] || blocked=1
+    [ ! -e /etc/etcd/identity.json ] || [ -d "$member_wal" ] || blocked=1
     metric start_blocked 'Whether etcd must not start: its data is missing, or a restore was interrupted.'
     value $blocked
     if status=$(client --command-timeout=10s endpoint status --write-out=fields 2>/dev/null); then

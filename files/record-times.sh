@@ -64,8 +64,7 @@ fi
 # Every 30 seconds, etcd deletes all but the newest files of its log. Links keep them for $minutes, because `restore --at` can
 # repeat a log. They take at most a quarter of the space that would be free without them. They are beside the log, so
 # that they are on its disk and go when it goes.
-find_member
-cd -- "${2:-$wal_folder}" 2>/dev/null && mkdir -p -m 700 ../old-wal || exit 0
+cd -- "${2:-$member_wal}" 2>/dev/null && mkdir -p -m 700 ../old-wal || exit 0
 ln -- *.wal ../old-wal 2>/dev/null # those that are there stay as they are
 cd -P ../old-wal 2>/dev/null || exit 0
 find . -name '*.wal' -links 1 -mmin "+$minutes" -exec rm -f -- {} +

@@ -3,8 +3,8 @@
 set -eu
 case $* in *etcdops-times.timer*) # beside a container: nobody would delete the old files of its log any more
     systemctl stop etcdops-times.timer etcdops-times.service 2>/dev/null || :
-    find_member || :
-    rm -rf -- "$wal_folder/../old-wal" /var/lib/etcdops/times*
+    find_member
+    rm -rf -- "$member_wal/../old-wal" /var/lib/etcdops/times*
     ;;
 esac
 systemctl disable --now --quiet etcdops-backup.timer 2>/dev/null || :

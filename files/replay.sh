@@ -5,6 +5,7 @@
 # After the certificates, standard input has the backup and the log (etcdops/etcd_files/replay_log.py).
 # The snapshot goes to standard output; facts about it, or the error, go to standard error.
 find_member
+programs=$(member_programs)
 seconds=$1 backup=$2 log=$3 last=$4 revision=$5 compacted=$6
 
 require_memory "$log"

@@ -7,13 +7,13 @@
 # While /var/lib/etcd/restoring exists, etcd does not start on this host, not even at boot (see its unit).
 # etcd-status.sh reports these files.
 # kubeadm has the data in /var/lib/etcd/member, and its manifests decide who starts.
-# wal-folder.sh and static-pods.sh come before this.
+# member.sh and wal-folder.sh come before this.
 set -u
 umask 077
 home=/var/lib/etcd
+find_member
 part=default.etcd owner=etcd:etcd # of the data
-is_pod=$(adopted MANAGER 2>/dev/null)
-[ -z "$is_pod" ] || { part=member && owner=$(stat -c %u:%g -- $home/member 2>/dev/null); }
+[ "$member_kind" != kubeadm ] || { part=member && owner=$(stat -c %u:%g -- $home/member 2>/dev/null); }
 data=$home/$part
 own='etc/etcd etc/systemd/system/etcd.service opt/etcd/current' # what a restore may change in addition to the data
 
@@ -25,12 +25,7 @@ enter() { # ID
         give_up "$restore is not the folder of a restore: that belongs to root and has mode 700"
 }
 
-# Reports the newest revision in the database, which no process may have open.
-revision() {
-    program=etcdutl
-    [ -x /usr/local/bin/etcdutl ] || program=etcdctl # etcd 3.4
-    report revision "$(timeout 100 "/usr/local/bin/$program" snapshot status "$data/member/snap/db" --write-out=json 2>/dev/null | number revision)"
-}
+revision() { report revision "$(stored_revision 100)"; }
 
 abandon() { # WHY: gives up before anything has changed
     delete_data "$restore"
@@ -62,16 +57,10 @@ stage() { # ID SIZE SHA256 LOG PROGRAM ARGUMENTS...; LOG: the folder for the wri
     new=./new/default.etcd
     if ! { said=$("$program" snapshot restore ./snapshot.db --data-dir "$new" "$@" 2>&1) &&
         rm -- snapshot.db && [ -f "$new/member/snap/db" ] && [ -d "$new/member/wal" ] &&
-        chown -R "$owner" "$new" && chmod 700 "$new" && { [ -z "$is_pod" ] || mv "$new/member" ./new; } && sync -f ./new; }; then
+        chown -R "$owner" "$new" && chmod 700 "$new" && { [ $part != member ] || mv "$new/member" ./new; } && sync -f ./new; }; then
         abandon "etcd refuses to restore it: $(echo "$said" | last_words)"
     fi
     [ -z "$log_folder" ] || put_log "$new" "$log_folder" || abandon "its log cannot be written to $log_folder"
-}
-
-stop() {
-    [ -z "$is_pod" ] || { stop_pods && return; }
-    [ "$(systemctl show etcd.service --property=LoadState --value)" != loaded ] || # a new host has no unit yet
-        timeout 100 systemctl stop etcd.service || give_up 'etcd does not stop'
 }
 
 bar() { # ID: from here on etcd does not start, not even at boot
@@ -86,7 +75,7 @@ halt() { # ID
         case $other in "$1" | recover) ;; *) give_up "another restore is under way here: $other" ;; esac
     fi
     bar "$1"
-    stop
+    stop_member 100
     expect_no_etcd
 }
 
@@ -106,8 +95,7 @@ swap() { # ID
     to_disk swapping . || exit 1
     [ $had = nothing ] || mv -T -- "$data" old/$part || exit 1
     mv -T -- new/$part "$data" || exit 1
-    rm -f /etc/etcd/identity.json # it names the old cluster
-    [ -z "$is_pod" ] || sed -i '/^CLUSTER_ID=/d' /etc/etcd/adopted.conf # so does this
+    forget_cluster
     to_disk "$home" . /etc/etcd
 }
 
@@ -119,7 +107,7 @@ undo() { # ID
         enter "$1"
         if [ ! -e "$home/restoring" ]; then : >served && to_disk served . || exit 1; fi
         bar "$1"
-        stop
+        stop_member 100
         read -r had boot <swapping
         if [ -d "$data" ] && { [ "$had" = nothing ] || [ -d old/$part ]; }; then
             delete_data new
@@ -146,12 +134,9 @@ undo() { # ID
     [ ! -d "$home" ] || to_disk "$home"
 }
 
-record() { # CLUSTER_ID MEMBER_ID TOKEN: the pod is a member of the new cluster
-    new=/etc/etcd/adopted.conf.new
-    {
-        sed -E '/^(CLUSTER_ID|MEMBER_ID|TOKEN)=/d' /etc/etcd/adopted.conf
-        printf 'CLUSTER_ID=%s\nMEMBER_ID=%s\nTOKEN=%s\n' "$@"
-    } >$new && chmod 644 $new && to_disk $new && mv -fT -- $new /etc/etcd/adopted.conf && to_disk /etc/etcd || exit 1
+resume() { # ID: `undo`, and start etcd, even if the connection is lost in between
+    undo "$1"
+    start_member
 }
 
 release() { rm -f -- "$home/restoring" && to_disk "$home"; } # from here on etcd may start again, also after a power cut

@@ -3,22 +3,23 @@
 # committed. temporary-etcd.sh comes before this.
 #   $1  seconds that etcd may take to start   $2  how many bytes of the last log file are valid
 #   $3  what to append there, as octal escapes: an entry that commits all entries before it (see etcdops/etcd_files/wal.py)
+#   $4  the folder with the programs of etcd
 # The snapshot goes to standard output; facts about it, or the error, go to standard error, as in snapshot.sh.
-programs=/opt/etcd/current seconds=$1 home=/var/lib/etcd
-data=$home/default.etcd
+find_member
+programs=$4 seconds=$1 home=/var/lib/etcd data=$member_data
 for each in "$home"/.etcdops-salvage.*; do # left by killed runs, and large
     [ ! -d "$each" ] || kill -0 "${each##*.}" 2>/dev/null || rm -rf -- "$each"
 done
 mkdir -- "$home/.etcdops-salvage.$$" && work=$home/.etcdops-salvage.$$ || exit 1
 
-[ "$(systemctl show etcd.service --property=MainPID --value)" = 0 ] || give_up 'etcd runs'
-[ -d "$data/member/wal" ] || give_up "there is no data in $data"
-size=$(($(du -c -s -k "$data/member/snap" "$data/member/wal/." | tail -n 1 | cut -f1) << 10)) # the log may be on another disk
+! member_runs || give_up 'etcd runs'
+[ -d "$member_wal" ] || give_up "there is no data in $data"
+size=$(($(du -c -s -k "$data/member/snap" "$member_wal/." | tail -n 1 | cut -f1) << 10)) # the log may be on another disk
 free=$(($(stat -f -c '%a * %S' -- "$home")))
 [ "$free" -gt $((size * 2)) ] || give_up "$((free >> 20)) MiB free for $home, $((size * 2 >> 20)) MiB needed for a copy and a snapshot"
 mkdir -p -- "$work/data/member/wal" &&
     cp -a --reflink=auto -- "$data/member/snap" "$work/data/member" &&
-    cp -a --reflink=auto -- "$data/member/wal/." "$work/data/member/wal" || give_up 'the data cannot be copied'
+    cp -a --reflink=auto -- "$member_wal/." "$work/data/member/wal" || give_up 'the data cannot be copied'
 for log in "$work"/data/member/wal/*.wal; do :; done # the last
 length=$(stat -c %s -- "$log")
 # shellcheck disable=SC2059,SC2015 # the escapes are the format
@@ -30,9 +31,7 @@ if ! start_temporary_etcd --name salvage --force-new-cluster; then
     # is committed, so it has everything.
     ahead=yes
     rm -rf -- "$work/data"
-    restore=$programs/etcdutl
-    [ -x "$restore" ] || restore=$programs/etcdctl
-    "$restore" snapshot restore "$data/member/snap/db" --skip-hash-check --data-dir "$work/data" --name salvage \
+    restore_snapshot "$data/member/snap/db" --skip-hash-check --data-dir "$work/data" --name salvage \
         --initial-cluster salvage=https://127.0.0.1:1 --initial-advertise-peer-urls https://127.0.0.1:1 >"$work/said" 2>&1 ||
         give_up "its database cannot be read: $(last_words "$work/said")"
     start_temporary_etcd --name salvage --initial-cluster salvage=https://127.0.0.1:1 ||
@@ -45,7 +44,7 @@ cat -- "$work/db" || exit 1
 {
     report taken "$(date +%s)"
     report revision "$revision"
-    report token "$(sed -n 's/^ETCD_INITIAL_CLUSTER_TOKEN="\(.*\)"$/\1/p' /etc/etcd/etcd.conf)"
+    report token "$(member_token)"
     report version "$(sed -n 's/.*"version":"\([^"]*\)".*/\1/p' "$work/status")"
     report times "$(base64 -w0 /var/lib/etcdops/times 2>/dev/null)"
     report members ''

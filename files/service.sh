@@ -4,24 +4,23 @@
 # a new cluster must be started at the same time. `begin` only waits until this member answers its peers, which needs
 # no quorum. After a start, this prints the type of the unit: one that is not `notify` counts as started at once.
 set -u
-if [ -n "$(adopted MANAGER 2>/dev/null)" ]; then # static-pods.sh comes before this
-    start_pods
+find_member
+if [ "$1" = stop ]; then
+    stop_member $(($2 + 200)) # etcdops waits a little longer
     exit
 fi
-service=$(adopted UNIT 2>/dev/null) # an adopted etcd has another unit until `inv deploy` replaces it
-service=${service:-etcd.service}
-if [ "$1" != stop ] && [ -e /etc/etcd/adopted.conf ] && [ ! -d "$(adopted DATA_DIR)/member" ]; then
+if [ -z "$member_unit" ]; then # a container does not say when it is ready
+    [ "$1" != restart ] || stop_member "$2"
+    start_member
+    exit
+fi
+if is_adopted && [ ! -d "$member_data/member" ]; then
     give_up 'inv deploy was cut short here, after it had moved the data: run it again'
 fi
-if [ "$1" = stop ]; then
-    systemctl stop "$service"
-    exit
-fi
 # A command that somebody ran as root may have left files there that etcd cannot open.
-data=/var/lib/etcd/default.etcd
-[ -e /etc/etcd/adopted.conf ] || [ ! -d "$data" ] ||
-    find "$data/" "$data/member/wal/" ! -user etcd -exec chown -h etcd:etcd {} + 2>/dev/null
-systemctl reset-failed "$service" 2>/dev/null
+is_adopted || [ ! -d "$member_data" ] ||
+    find "$member_data/" "$member_wal/" ! -user etcd -exec chown -h etcd:etcd {} + 2>/dev/null
+systemctl reset-failed "$member_unit" 2>/dev/null
 # Whether somebody listens on PORT, in hexadecimal. Stops after the sockets that listen, which come first: the kernel
 # takes 10 ms to list the others.
 listens() {
@@ -31,14 +30,14 @@ listens() {
     return 1
 }
 if [ "$1" = begin ]; then
-    systemctl start --no-block "$service"
+    start_member
     # etcd opens its metrics port (2381, hexadecimal 094D) right after the peer port. There is no better sign.
     grep -q '^ETCD_LISTEN_METRICS_URLS=.*:2381' /etc/etcd/etcd.conf || exit 0
     waited=0
     until listens 094D || [ $waited -ge $(($2 * 50)) ]; do
         # Any other state than start*, such as auto-restart, means that etcd has failed.
         [ $((waited % 10)) != 9 ] ||
-            case $(systemctl show "$service" --property=SubState --value) in start*) ;; *) break ;; esac
+            case $(member_property SubState) in start*) ;; *) break ;; esac
         sleep 0.02
         waited=$((waited + 1))
     done
@@ -47,8 +46,8 @@ fi
 if [ "$1" = restart ]; then
     # The time that the old process takes to stop does not count: with an open client that may be all of TimeoutStopSec.
     # systemd completes the restart even if this script is killed.
-    old=$(systemctl show "$service" --property=MainPID --value)
-    timeout "$2" systemctl restart --no-block "$service" 2>/dev/null
+    old=$(member_property MainPID)
+    timeout "$2" systemctl restart --no-block "$member_unit" 2>/dev/null
     waited=0
     while [ "${old:-0}" != 0 ] && [ -e "/proc/$old" ]; do
         [ $waited -lt 2400 ] || { echo 'the old etcd process has not ended within 120 s' && exit 1; }
@@ -57,15 +56,15 @@ if [ "$1" = restart ]; then
     done
 fi
 # systemd may have begun a try of its own before our last change of the files: if that fails, ours begins.
-before=$(systemctl show "$service" --property=MainPID --value)
-timeout "$2" systemctl start "$service" 2>/dev/null
+before=$(member_property MainPID)
+timeout "$2" systemctl start "$member_unit" 2>/dev/null
 failed=$?
 if [ "$1" = start ] && [ $failed = 1 ] && [ "${before:-0}" != 0 ]; then
-    timeout "$2" systemctl start "$service" 2>/dev/null
+    timeout "$2" systemctl start "$member_unit" 2>/dev/null
     failed=$?
 fi
 case $failed in
-0) systemctl show "$service" --property=Type --value && exit 0 ;;
+0) member_property Type && exit 0 ;;
 124) echo "not ready after $2 s" ;;
 esac
 exit 1

@@ -2,8 +2,8 @@
 #   SLOW_SINCE   since when, as journalctl understands it; an hour ago without it
 #   SLOW_PREFIX  how the keys begin
 # A line for each address and folder of keys, which has at most three slashes after the prefix: how many there were.
-service=${service:-$(adopted UNIT 2>/dev/null)}
-nice -n 19 journalctl --unit="${service:-etcd.service}" --since="${SLOW_SINCE:--1h}" --output=cat --no-pager 2>/dev/null |
+find_member
+[ -z "$member_unit" ] || nice -n 19 journalctl --unit="$member_unit" --since="${SLOW_SINCE:--1h}" --output=cat --no-pager 2>/dev/null |
     grep -a '"level":"warn".*"msg":"request stats"' | # at the level debug, etcd logs all requests
     sed -n -e 's/.*"remote":"\([^"]*\):[0-9]*",.*"request content":"[^"]*key:\\"\([^"\\]*\).*/\1 \2/p;t' \
         -e 's/.*"remote":"\([^"]*\):[0-9]*",.*/\1 /p' |

@@ -22,6 +22,7 @@ a_pod_runs() {
     done 2>/dev/null
     return 1
 }
+pods_are_stopped() { [ -e "$stopped/etcd.yaml" ]; }
 stop_pods() {
     install -d -m 700 -- "$stopped"
     move_pods "$manifests" "$stopped"

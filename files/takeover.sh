@@ -39,13 +39,14 @@ take_over_log() { # LOG DATA: a write-ahead log that is not in its data director
     fi
 }
 take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
-    unit=$(adopted UNIT) data=$(adopted DATA_DIR) new=$1/default.etcd
-    unit=${unit:-etcd.service} # a container has none
+    find_member
+    unit=${member_unit:-etcd.service} # a container has none
+    data=$member_data_dir new=$1/default.etcd
     fragment=$(systemctl show "$unit" --property=FragmentPath --value)
     drop_ins=$(systemctl show "$unit" --property=DropInPaths --value | tr ' ' '\n' | grep "^/\(etc\|run\)/systemd/system/$unit\.d/" || :)
     make_folder /var/lib/etcd
     reachable
-    [ -z "$(adopted MANAGER)" ] || stop_container # see leave-kubeadm.sh
+    [ "$member_kind" != kubeadm ] || stop_container # see leave-kubeadm.sh
     install -d -m 700 -- "$kept"
     # shellcheck disable=SC2086 # paths without spaces
     keep "$fragment" $drop_ins /etc/etcd/*.conf /etc/etcd/ssl/* /etc/systemd/system/etcd.service \
@@ -62,12 +63,11 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     *) systemctl mask --quiet "$unit" ;;
     esac
     [ ! -d "$data/member" ] || same "$data" "$new" || mv -T -- "$data/member" "$new/member"
-    log=$(adopted WAL_DIR)
-    [ -z "$log" ] || take_over_log "$log" "$new"
+    [ -z "$member_wal_dir" ] || take_over_log "$member_wal_dir" "$new"
     chown -R etcd:etcd -- "$new"
     chmod 700 -- "$new"
 }
 taken_over() {
     to_disk /etc /var/lib/etcd
-    mv -T -- /etc/etcd/adopted.conf "$kept/adopted.conf"
+    mv -T -- "$member_record" "$kept/adopted.conf"
 }

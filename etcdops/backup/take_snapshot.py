@@ -64,6 +64,7 @@ def take(
 def save_stopped_member(
     host: Host,
     cluster: str,
+    program_folder: str,
     target: Path,
     log: wal.Log,
     log_end: int,
@@ -74,8 +75,8 @@ def save_stopped_member(
     Also returns whether its database has entries that the log lacks. Then the snapshot
     has only committed entries.
 
-    A copy of its data is started for that. ``log_end`` is the number of undamaged bytes
-    in the last file of the log.
+    The etcd in ``program_folder`` starts a copy of its data for that. ``log_end`` is
+    the number of undamaged bytes in the last file of the log.
     """
     record = "".join(f"\\{byte:03o}" for byte in log.commit_record())
     arguments = (
@@ -83,6 +84,7 @@ def save_stopped_member(
         str(temporary_certificates.START_TIMEOUT),
         str(log_end),
         record,
+        program_folder,
     )
     script = partial(host.run, *arguments, stdin=temporary_certificates.certificates())
     report, info = fetch(host, script, target)

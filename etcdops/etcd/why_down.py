@@ -107,7 +107,8 @@ def _causes(
     service: ServiceFacts, name: str, restore: RestoreState
 ) -> Iterator[tuple[str, str]]:
     """What is wrong on the host, and what helps."""
-    if restore.blocked_by == paths.RECOVERY:
+    # With pods, it was `inv restore MEMBER`: `inv recover` is refused there.
+    if restore.blocked_by == paths.RECOVERY and not service.manager:
         yield "inv recover was cut short, so etcd does not start", "inv recover again"
     # the kubelet starts a pod whose manifest is back, however far the restore is
     if service.pods_stopped or (restore.unfinished and not service.manager):

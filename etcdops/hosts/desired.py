@@ -85,21 +85,22 @@ class DesiredHost:
         )
 
 
+def release(want: DesiredHost) -> list[Resource]:
+    """The programs in /opt/etcd, with no link that makes them the ones that run."""
+    sha256 = want.config.release.sha256_for(architecture(want.facts.machine))
+    return [
+        Directory(paths.RELEASES, 0o755),
+        Release(want.config.cluster.version, sha256),
+    ]
+
+
 def install(want: DesiredHost) -> list[Resource]:
     version = want.config.cluster.version
-    release = Release(
-        version, want.config.release.sha256_for(architecture(want.facts.machine))
-    )
     commands = [
         Symlink(f"{paths.BIN_DIR}/{program}", f"{paths.CURRENT}/{program}")
         for program in programs(version)
     ]
-    return [
-        Directory(paths.RELEASES, 0o755),
-        release,
-        Symlink(paths.CURRENT, version),
-        *commands,
-    ]
+    return [*release(want), Symlink(paths.CURRENT, version), *commands]
 
 
 def distribute(want: DesiredHost) -> list[Resource]:

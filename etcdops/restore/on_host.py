@@ -87,8 +87,9 @@ def step(
         "halt",
         "swap",
         "release",
-        "record",
+        "record_cluster",
         "undo",
+        "resume",
         "seal",
         "commit",
         "drop",
@@ -101,14 +102,15 @@ def step(
     id of the restore.
 
     ``halt`` stops etcd, and lets none start until the restore ends. ``swap`` puts the
-    restored data in the place of the old. ``release`` lets etcd start again. ``record``
-    names the new cluster in the record of a static pod. ``undo`` puts the old data and
-    configuration back, however far it came; if the data was swapped, etcd is stopped
-    then, and may be started. ``seal`` records that the restore has succeeded on every
-    host: from now on it can be finished, not undone. Only then ``commit`` sets the old
-    data aside, and ``drop`` deletes that.
+    restored data in the place of the old. ``release`` lets etcd start again.
+    ``record_cluster`` names the new cluster in the record of a static pod. ``undo``
+    puts the old data and configuration back, however far it came; if the data was
+    swapped, etcd is stopped then, and may be started. ``resume`` also starts it.
+    ``seal`` records that the restore has succeeded on every host: from now on it can be
+    finished, not undone. Only then ``commit`` sets the old data aside, and ``drop``
+    deletes that.
     """
-    if name in {"halt", "undo"}:
+    if name in {"halt", "undo", "resume"}:
         timeout = STOP_TIMEOUT
     return host.run(
         programs.RESTORE,

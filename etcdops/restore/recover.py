@@ -35,7 +35,7 @@ from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts import refusals
-from etcdops.hosts.facts import read_facts
+from etcdops.hosts.facts import Facts, read_facts
 from etcdops.restore import hosts_with_old_data, on_host, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.restore_refusals import (
@@ -163,8 +163,9 @@ class Recovery:
         run = self.run
         part = self.part
         hosts = self.hosts
+        survivors = {name: hosts.facts[name] for name in hosts.survivors}
         with open_backups(run) as backups:
-            snapshot = save_survivors(part, hosts.survivors, backups)
+            snapshot = save_survivors(part, survivors, backups)
             refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
             do_all(new_keys)
             old = replace(hosts, facts=part.fleet.all(read_facts))
@@ -292,16 +293,18 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
 
     def restart(host: Host) -> bool:
         # its old data is not back, as the user has been told
-        if health_gate.ask(host, queries="").restore.swapped:
+        now = health_gate.ask(host, queries="").restore
+        if now.swapped:
             return False
-        on_host.step(host, "undo", paths.RECOVERY)
         fact = hosts.facts[host.name]
-        if (
+        was_stopped = (
             fact.is_running
             or fact.unit.active == "activating"
             or host.name in hosts.stopped_by_recover
-        ):
-            host.run("systemctl start --no-block etcd.service")
+            # with a pod, the API server was stopped, whether etcd ran or not
+            or (fact.runtime.in_container and now.blocked_by == paths.RECOVERY)
+        )
+        on_host.step(host, "resume" if was_stopped else "undo", paths.RECOVERY)
         return True
 
     part.reconnect()  # Ctrl-C has closed every connection
@@ -323,7 +326,8 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
 # Sends the files of the write-ahead log in the order of their names, which are numbers,
 # and reports the size of the last one
 READ_WAL = r"""
-cd /var/lib/etcd/default.etcd/member/wal && cat -- *.wal || exit 1
+find_member
+cd -- "$member_wal" && cat -- *.wal || exit 1
 for file in *.wal; do last=$file; done
 report last "$(stat -c %s -- "$last")" >&2
 """
@@ -401,12 +405,13 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
         )
 
 
-def save_survivors(run: Run, names: Sequence[str], backups: Backups) -> Snapshot:
-    """Stop the survivors ``names`` and save a snapshot of each in the store.
+def save_survivors(run: Run, facts: Facts, backups: Backups) -> Snapshot:
+    """Stop the survivors in ``facts``, and save a snapshot of each in the store.
 
     Returns the newest.
     """
     work = backups.work
+    names = list(facts)
     run.ui.step(f"Stop {', '.join(names)}, and save the data")
     run.fleet.all(lambda host: on_host.step(host, "halt", paths.RECOVERY), names)
     logs = run.fleet.try_all(
@@ -419,9 +424,9 @@ def save_survivors(run: Run, names: Sequence[str], backups: Backups) -> Snapshot
 
     def save_host(host: Host) -> tuple[Manifest, bool]:
         path = work / f"{host.name}.db"
-        return save_stopped_member(
-            host, run.config.cluster.name, path, *logs[host.name]
-        )
+        cluster = run.config.cluster
+        folder = facts[host.name].runtime.programs(cluster.version)
+        return save_stopped_member(host, cluster.name, folder, path, *logs[host.name])
 
     for name in sorted(names, key=lambda name: logs[name][0].position, reverse=True):
         saved = run.fleet.try_all(save_host, [name])
@@ -484,7 +489,7 @@ def _read_wal(host: Host, path: Path) -> tuple[wal.Log, int]:
 
     It is copied to ``path`` first, as it may have hundreds of MB.
     """
-    script = partial(host.run, programs.COMMON.then(READ_WAL))
+    script = partial(host.run, programs.MEMBER.then(READ_WAL))
     report = fetch_file(host, script, path)
     with path.open("rb") as stream:
         log = wal.read(stream)

@@ -15,13 +15,13 @@ from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.latest import describe_age
 from etcdops.backup.manifest import by_age
 from etcdops.backup.stored import Backup, File, Latest
-from etcdops.cluster import auth_state, certificates
+from etcdops.cluster import auth_state, certificates, host_changes
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.etcd import quorum_and_leader
 from etcdops.etcd_files.cut_at_revision import cut
 from etcdops.etcd_files.read_keys import count_keys
 from etcdops.etcd_files.verify import verify_snapshot
-from etcdops.hosts import connected_clients, refusals
+from etcdops.hosts import connected_clients, desired, refusals
 from etcdops.hosts.facts import read_facts, views_of
 from etcdops.output import count, format_size
 from etcdops.past.find_moment import find_moment
@@ -209,10 +209,14 @@ def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
     run = backups.run
     if name not in old.statuses:
         part = run.only([name])
+        only_it = old.facts.without({*run.names} - {name})
+        if only_it[name].runtime.in_container:  # whose programs end with it
+            wanted = host_changes.desired_states(part, only_it, "")
+            changes = host_changes.changes_for(wanted, desired.release)
+            host_changes.push(part, changes, only_it)
         try:
-            return save_survivors(part, [name], backups)
+            return save_survivors(part, only_it, backups)
         finally:
-            only_it = old.facts.without({*run.names} - {name})
             restart_survivors(part, replace(old, facts=only_it))
     run.ui.step(f"Save the data of {name}")
     path = backups.work / f"{name}.db"

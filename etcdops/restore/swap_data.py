@@ -34,7 +34,6 @@ from etcdops.hosts.resources import (
     Directory,
     LogFolder,
     Release,
-    Resource,
     User,
     diff,
 )
@@ -93,11 +92,12 @@ class DataSwap:
         # as for a deploy, but without a new log: the restored data brings one
         for name, want in host_changes.desired_states(run, new_hosts, token).items():
             stage = tls_stage.after_restore(want.facts, config.cluster.tls)
+            # a container keeps its setup, and only needs the programs that restore
+            steps = [desired.release] if want.facts.runtime.in_container else []
             resources = [
                 resource
-                for resource in desired.resources(replace(want, stage=stage))
+                for resource in desired.resources(replace(want, stage=stage), *steps)
                 if not isinstance(resource, LogFolder)
-                and (not want.facts.runtime.in_container or is_program(resource))
             ]
             changes[name] = diff(resources, old.facts[name])
         return cls(run, old, snapshot, id_, token, bump, changes)
@@ -237,7 +237,9 @@ class DataSwap:
             if view.status
         }
         self.run.fleet.all(
-            lambda host: on_host.step(host, "record", *ids[host.name], self.token)
+            lambda host: on_host.step(
+                host, "record_cluster", *ids[host.name], self.token
+            )
         )
 
     def commit(self) -> None:
@@ -328,11 +330,6 @@ class DataSwap:
             outcome = "the old data is back, and no member runs, as before"
         run.ui.line(outcome)
         return outcome
-
-
-def is_program(resource: Resource) -> bool:
-    """Whether it belongs to the programs that restore a snapshot."""
-    return isinstance(resource, Release) or resource == Directory(paths.RELEASES, 0o755)
 
 
 def is_early(change: Change) -> bool:

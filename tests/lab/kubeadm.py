@@ -64,6 +64,12 @@ pivot_root . host
 PATH=/usr/local/bin
 exec $command
 """
+# From then on, the container of etcd ends at once each time that the kubelet starts it.
+BREAK_ETCD = """
+sed -i '1i [ "$1" != etcd.yaml ] || exit 1' /usr/bin/container
+systemctl stop cri-containerd-etcd.yaml.scope
+"""
+MEND_ETCD = "sed -i 1d /usr/bin/container"
 UNIT = """[Service]
 ExecStart=/usr/bin/kubelet
 KillMode=process

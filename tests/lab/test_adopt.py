@@ -13,12 +13,14 @@ from pathlib import Path
 import pytest
 
 from etcdops.etcd.releases import NEWEST
+from etcdops.etcd.runtime import AdoptedUnit
 from tests.hosts import NAMES, Hosts
 from tests.lab import guide
 from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.certificates import greet
 from tests.lab.conftest import NewProject
 from tests.lab.disks import BOTH, DISKS
+from tests.lab.every_task import failed_tasks
 from tests.lab.kept import keys
 from tests.lab.releases import archives
 from tests.lab.restarts import leader
@@ -78,6 +80,19 @@ def who(hosts: Hosts, command: str) -> tuple[str, dict[str, str], str]:
         ids,
         names[statuses[0]["Status"]["leader"]],
     )
+
+
+@pytest.mark.chaos
+def test_every_task_that_the_table_allows_before_the_first_deploy(
+    project: NewProject, by_hand: Hosts
+) -> None:
+    guide.build(by_hand, VERSION)
+    ours = project(version=VERSION)
+    skeleton(ours)
+    ours.inv("adopt", f"--hosts={guide.ALL[0]}").ok()
+    ours.inv("put", "/a", "1").ok()
+    ours.inv("backup").ok()
+    assert failed_tasks(ours, AdoptedUnit) == {}
 
 
 def test_the_guide_s_cluster(

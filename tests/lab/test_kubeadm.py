@@ -9,13 +9,16 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.hosts import NAMES, VERSION, Hosts, Project
+from etcdops.etcd.runtime import Container, KubeadmPods
+from tests.hosts import NAMES, VERSION, Held, Hosts, Project
 from tests.lab import guide, kubeadm
 from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.api_server import ApiServer
 from tests.lab.conftest import NewProject
+from tests.lab.every_task import failed_tasks
 from tests.lab.moments import record
 from tests.lab.restarts import leader
+from tests.process import Process
 
 PODS = "pgrep -x 'etcd|kube-apiserver'"
 # as a power cut would end it
@@ -179,6 +182,50 @@ def test_a_restore_that_fails_on_one_host_changes_none(
     hosts.eventually(lambda: all(map(both_run, hosts.each(PODS).values())))
 
 
+@pytest.mark.chaos
+def test_restore_of_a_member_that_does_not_answer(
+    control_plane: Project, hosts: Hosts
+) -> None:
+    """Its pods stop while its data is saved, and run again however the task ends."""
+    ours = control_plane
+    manifests = f"ls {kubeadm.MANIFESTS}"
+    before = hosts.each(manifests)
+
+    def restore_until_saving() -> tuple[Process, Held]:
+        held = hosts.hold("etcd02", "truncate")
+        run = ours.start("restore", "etcd02", "--yes")
+        held.reached()
+        hosts.sh("etcd02", kubeadm.MEND_ETCD)
+        return run, held
+
+    hosts.sh("etcd02", kubeadm.BREAK_ETCD)
+    ours.inv("restore", "etcd02").failed(3, "must be confirmed")
+    assert hosts.each(manifests) == before
+
+    run, held = restore_until_saving()
+    run.signal(signal.SIGKILL)
+    run.end()
+    held.release()
+    ours.inv("status").failed(5, "inv restore-undo")
+    ours.inv("restore-undo", "--yes").ok()
+    assert hosts.each(manifests) == before
+    assert hosts.sh("etcd02", "pgrep -cx etcd") == "1"
+
+    hosts.sh("etcd02", kubeadm.BREAK_ETCD)
+    hosts.eventually(lambda: ours.inv("put", "/missed", "3").code == 0)
+    run, held = restore_until_saving()
+    held.release()
+    run.end().ok()
+    assert ours.inv("keys").ok().lines == ["/a", "/b"]
+    assert hosts.each(manifests) == before
+    hosts.eventually(lambda: all(map(both_run, hosts.each(f"{PODS}; true").values())))
+
+
+@pytest.mark.chaos
+def test_every_task_that_the_table_allows_for_kubeadm(control_plane: Project) -> None:
+    assert failed_tasks(control_plane, KubeadmPods) == {}
+
+
 @pytest.fixture
 def in_docker(project: NewProject, hosts: Hosts) -> Iterator[Project]:
     kubeadm.build_in_docker(hosts, VERSION)
@@ -200,6 +247,7 @@ def test_docker_s_etcd(in_docker: Project, hosts: Hosts) -> None:
     back_beyond_the_history(ours, hosts)
     ours.inv("deploy").failed(3, "Docker runs this etcd")
     ours.inv("restore", "latest", "--yes").failed(3, "in a container of Docker")
+    assert failed_tasks(ours, Container) == {}
 
 
 def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:

@@ -77,7 +77,7 @@ def test_flags_of_a_container_count_as_variables(tmp_path: Path) -> None:
     flags = ["--debug", "--name", "a b", "--data-dir=/x=y", "-wal-dir", "/wal"]
     waits = ["sh", "-c", "read line", "etcd", *flags]
     with subprocess.Popen(waits, stdin=subprocess.PIPE, env={}) as process:
-        printed = run(f"root=/ environment_of {process.pid}", tmp_path)
+        printed = run(f"member_root=/ environment_of {process.pid}", tmp_path)
         process.communicate()
     assert printed.splitlines()[-3:] == [
         "ETCD_NAME=a b",

@@ -323,7 +323,8 @@ def test_adopted_data_may_be_in_data_dir_but_nothing_of_others(
     script = functions_of(programs.APPLY).replace(
         "/etc/etcd/adopted.conf", str(adopted)
     )
-    script += f"\nFOLDER={tmp_path}/disk data={tmp_path}/none\nlook_at_data_folder"
+    script += f"\nFOLDER={tmp_path}/disk data={tmp_path}/none"
+    script += "\nfind_member\nlook_at_data_folder"
     done = subprocess.run(
         ["sh", "-c", script], capture_output=True, text=True, check=True, timeout=60
     )

@@ -47,7 +47,7 @@ def test_journalctl_ends_on_the_host_with_the_connection(tmp_path: Path) -> None
     program.write_text('#!/bin/sh\necho "$$"\nexec sleep 60\n')
     program.chmod(0o755)
     with subprocess.Popen(
-        ["sh", "-c", FOLLOW, "sh", "--lines=1"],
+        ["sh", "-c", FOLLOW.text, "sh", "etcd.service", "--lines=1"],
         env={"PATH": f"{tmp_path}:/usr/bin:/bin"},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

@@ -1,0 +1,57 @@
+"""Every task that etcdops/hosts/task_table.py allows for a kind, on real hosts."""
+
+from __future__ import annotations
+
+from etcdops.etcd.runtime import Runtime
+from etcdops.hosts.task_table import ROWS
+from tests.hosts import Project
+
+# What follows the name of a task. No task here restarts a member.
+WORDS = {
+    "auth-disable": "--dry-run",
+    "auth-enable": "--dry-run",
+    "client.add": "shop --dry-run",
+    "compact": "--dry-run",
+    "config": "backup.keep 5 --dry-run",
+    "del": "/a --dry-run",
+    "deploy": "--dry-run",
+    "deploy --from-kubeadm": "--dry-run",
+    "etcdctl": "member list",
+    "gen-ca": "--dry-run",
+    "gen-server-cert": "--dry-run",
+    "get": "/a",
+    "put": "/c 3",
+    "reboot": "--dry-run",
+    "restart": "--dry-run",
+    "restore": "latest --dry-run",
+    "restore-keys": "/a latest --dry-run",
+    "snapshot.schedule": "--dry-run",
+    "snapshot.sizes": "latest",
+    "snapshot.verify": "latest --drill",
+    "ssh": "etcd01 true",
+    "stop": "--dry-run",
+    "upkeep.schedule": "--dry-run",
+    "upkeep.unschedule": "--dry-run",
+}
+# They need another cluster than one that was just adopted, or do not end.
+LEFT_OUT = {
+    "export-metrics",
+    "init",
+    "lab.*",
+    "restore-undo",
+    "snapshot.drop",
+    "verify",
+    "watch",
+}
+
+
+def failed_tasks(ours: Project, kind: type[Runtime]) -> dict[str, str]:
+    """Run them on a cluster with the key /a and a backup; the errors of each that
+    fails."""
+    failed = {}
+    for task, kinds in ROWS.items():
+        if kind in kinds and task not in LEFT_OUT:
+            done = ours.inv(*f"{task} {WORDS.get(task, '')}".split())
+            if done.code:
+                failed[task] = done.stdout + done.stderr
+    return failed
