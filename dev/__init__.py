@@ -6,28 +6,27 @@ other relatively.
 
 from __future__ import annotations
 
-from etcdops.cli.task import Run, task
+from etcdops.cli.task import Run, end, task
 
 
 @task(
     words=True,
     help={
-        "tier": (
-            "lint, unit, ssh, stores, cli, lab, infra, vagrant or chaos [all except"
-            " vagrant and chaos]"
-        )
+        "tier": "lint, unit, ssh, stores, cli, guide, infra, lab, chaos or vagrant",
+        "part": "One part of the slow tests: 2/8, or commit (the commit chooses)",
     },
 )
-def test(run: Run, tier: str = "") -> None:
+def test(run: Run, tier: str = "", part: str = "") -> None:
     """Run the tests of etcdops (for developers).
 
         inv test --tier=unit -- -x -k backup
 
-    The words after -- are given to pytest. Some tiers need root.
+    Without a flag, the quick tests run. It installs what they need, and says which of
+    them cannot run on this machine. The words after -- are given to pytest.
     """
-    from .tools import test
+    from .testing import test
 
-    test(run, tier)
+    end(test(run, tier, part))
 
 
 @task(help={"upgrade": "Use the newest versions that pyproject.toml allows."})

@@ -1,5 +1,4 @@
-"""The tiers: in which order they run, how long a test of each may take, and who may run
-it."""
+"""The tiers: their marks, their order, and how long a test of each may take."""
 
 from __future__ import annotations
 
@@ -12,45 +11,20 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from dev.tools import CHAOS, TIERS
+from dev import parts
+from dev.testing import WITH_HOSTS, WITHOUT_HOSTS
+from etcdops.lab import archives
 from tests.hosts import Hosts, Project, real
 
 TESTS = Path(__file__).parent
-SLOW = ("infra", "lab", "vagrant")
-# the longest test first, the walk
-ORDER = (*(tier for tier in TIERS if tier not in SLOW), CHAOS, *SLOW)
-# Files of lab/ that take 40 s or more, the longest first: one worker runs a whole file,
-# and none should end alone.
-LONG = (
-    *(
-        "guards",
-        "restore",
-        "everyday",
-        "replace",
-        "recover",
-        "space",
-        "transport",
-        "adopt",
-        "upgrade",
-        "deploy",
-    ),
-    *(
-        "growth",
-        "trouble",
-        "compatibility",
-        "membership",
-        "lab",
-        "disks",
-        "backup",
-        "rotate_ca",
-        "move",
-    ),
-)
-REAL_HOSTS = {"lab", "infra", "vagrant", CHAOS}
+# The tiers with hosts come first, because they wait much. The others fill the gaps.
+ORDER = (*WITH_HOSTS, *WITHOUT_HOSTS)
 SUM = 64  # digits of a SHA-256
 # The first test of real hosts builds their image, and that of virtual machines a box,
 # and waits for three to boot.
-SECONDS = {"lint": 300, "lab": 900, "infra": 900, CHAOS: 900, "vagrant": 2400}
+TIME_LIMITS = {"lint": 300, **dict.fromkeys(WITH_HOSTS, 900), "vagrant": 2400}
+
+pytest_plugins = ["tests.parts_plugin"]
 
 # each run tries the same examples
 settings.register_profile("etcdops", derandomize=True, deadline=None)
@@ -73,27 +47,35 @@ def tier(item: pytest.Item) -> str:
     return item.path.relative_to(TESTS).parts[0]
 
 
-def place(item: pytest.Item) -> tuple[int, int, str, bool]:
+def place(item: pytest.Item, seconds: parts.Seconds) -> tuple[int, int, str, bool]:
     """Where ``item`` is in a run: smaller ones come first, and equal ones stay in their
     order.
 
-    In a file of lab/ the tests that share a cluster come first: each test with hosts of
-    its own deletes that cluster.
+    One worker runs a whole file, and none should end alone. So the files that take most
+    ``seconds`` come first. In a file the tests that share a cluster come first: each
+    test with hosts of its own deletes that cluster.
     """
-    order, file = ORDER.index(tier(item)), item.path.stem.removeprefix("test_")
-    if tier(item) != "lab":
-        return order, 0, "", False
+    file = parts.file_of(item.nodeid)
     shares = isinstance(item, pytest.Function) and "cluster" in item.fixturenames
-    return order, LONG.index(file) if file in LONG else len(LONG), file, not shares
+    return -seconds.get(file, 0), ORDER.index(tier(item)), file, not shares
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items.sort(key=place)
-    for item in items:
-        if tier(item) == CHAOS:
-            item.add_marker(CHAOS)
-        if tier(item) in SECONDS and item.get_closest_marker("timeout") is None:
-            item.add_marker(pytest.mark.timeout(SECONDS[tier(item)]))
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if tier(item) in WITH_HOSTS:
+        item.add_marker("hosts")
+    if tier(item) == "chaos":
+        item.add_marker("fault")
+    if tier(item) in TIME_LIMITS and item.get_closest_marker("timeout") is None:
+        item.add_marker(pytest.mark.timeout(TIME_LIMITS[tier(item)]))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Iterator[None]:
+    yield  # only the tests that stay selected count for the length of a file
+    measured = parts.read_seconds()
+    selected = {item.nodeid: measured.get(item.nodeid, 0) for item in items}
+    seconds = parts.by_file(selected)
+    items.sort(key=lambda item: place(item, seconds))
 
 
 def pytest_collection_finish() -> None:
@@ -113,7 +95,7 @@ def pytest_make_parametrize_id(val: object, argname: str) -> str | None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    if tier(item) in REAL_HOSTS and os.geteuid() != 0:
+    if tier(item) in WITH_HOSTS and os.geteuid() != 0:
         pytest.fail("needs root: it starts real hosts on this machine", pytrace=False)
 
 
@@ -131,3 +113,12 @@ def cluster(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Project:
     if hosts.cluster is None or not hosts.cluster.as_deployed():
         hosts.cluster = Project(hosts, tmp_path_factory.mktemp("cluster")).deployed()
     return hosts.cluster
+
+
+@pytest.fixture
+def ready_made(hosts: Hosts, tmp_path: Path) -> Project:
+    """A project for bare hosts, with an etcd that nobody has to build first."""
+    with hosts.outside():
+        version, _ = archives.newest(print)
+    hosts.bare()
+    return Project(hosts, tmp_path, version=version)

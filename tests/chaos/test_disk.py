@@ -30,7 +30,8 @@ def test_two_of_three_are_wiped(project: NewProject, hosts: Hosts) -> None:
     state = hosts.each(
         "systemctl start etcd 2>/dev/null; systemctl is-active etcd; true", OTHERS
     )
-    assert set(state.values()) == {"inactive"}
+    # failed, if systemd has noticed the kill before the stop
+    assert set(state.values()) <= {"inactive", "failed"}
     new.inv("restart").failed(3, "nothing was restarted: ", "no leader")
     for task in ("replace-member", "remove-member"):
         new.inv(task, "etcd01", "--yes").failed(

@@ -25,9 +25,8 @@ def test_all_pairs_of_all_members_have_ended(project: NewProject, hosts: Hosts) 
             end(new, name, role)
     before = hosts.each(PROCESS)
     new.inv("status").failed(5, "certificate has expired")
-    new.inv("restart").failed(
-        3, "nothing was restarted: etcd01: ", "certificate has expired"
-    )
+    new.inv("restart").failed(3, "certificate has expired")
+    assert "unhealthy" in new.refusal_kinds()
     new.inv("backup").failed(
         5, "no backup: no member can commit: ", "certificate has expired"
     )

@@ -3,11 +3,14 @@ them."""
 
 from __future__ import annotations
 
+import pytest
+
 from tests.hosts import Hosts
 from tests.lab import coredns
 from tests.lab.conftest import NewProject
 
 
+@pytest.mark.third_party
 def test_coredns(project: NewProject, hosts: Hosts) -> None:
     """It answers with what is in etcd, while authentication is turned on, and after a
     restart with it."""

@@ -1,5 +1,4 @@
-"""inv test and dev.*: which tests run, with which tools, and how a tool's failure is
-told."""
+"""dev.*: which tools run, and how a tool's failure is told."""
 
 from __future__ import annotations
 
@@ -48,103 +47,6 @@ def tools(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Tools:
     monkeypatch.setattr(subprocess, "run", tools)
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
     return tools
-
-
-def executed(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
-    """What this process would have become."""
-    commands: list[list[str]] = []
-
-    def execv(_: str, argv: list[str]) -> None:
-        commands.append(argv)
-
-    monkeypatch.setattr(os, "execv", execv)
-    monkeypatch.setattr(os, "chdir", lambda _: None)
-    return commands
-
-
-def test_every_folder_of_tests_is_a_tier() -> None:
-    folders = {
-        path.parent.relative_to(dev.TESTS).parts[0]
-        for path in dev.TESTS.rglob("test_*.py")
-    }
-    assert folders <= {*dev.TIERS, dev.CHAOS}
-
-
-def test_all_tiers_run_in_one_pytest_from_fast_to_slow(
-    run: Run,
-    tools: Tools,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    became = executed(monkeypatch)
-    dev.test(run, "")
-    tiers = dev.tiers_to_run("")
-    assert tiers[:2] == ["lint", "unit"]
-    folders = [f"tests/{tier}" for tier in tiers]
-    assert became == [
-        [sys.executable, "-m", "pytest", *folders, *dev.WALK, *dev.WORKERS]
-    ]
-    assert "inv test --tier=NAME" in capsys.readouterr().err
-
-
-def test_the_lab_s_tests_alone(
-    run: Run, tools: Tools, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    became = executed(monkeypatch)
-    dev.test(run, "lab")
-    assert became == [
-        [sys.executable, "-m", "pytest", "tests/lab", "-m", "not chaos", *dev.WORKERS]
-    ]
-
-
-def test_chaos_runs_by_name(
-    run: Run, tools: Tools, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    became = executed(monkeypatch)
-    dev.test(run, "chaos")
-    assert became == [
-        [
-            sys.executable,
-            "-m",
-            "pytest",
-            "tests/lab",
-            "tests/chaos",
-            "-m",
-            "chaos",
-            *dev.WORKERS,
-        ]
-    ]
-
-
-def test_virtual_machines_are_brought_up_by_name(
-    run: Run, tools: Tools, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    became = executed(monkeypatch)
-    dev.test(run, "vagrant")
-    assert became == [[sys.executable, "-m", "pytest", "tests/vagrant"]]
-    assert "vagrant" not in dev.tiers_to_run("")
-
-
-def test_one_tier_alone_with_words_for_pytest(
-    run: Run, tools: Tools, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    became = executed(monkeypatch)
-    run.words = ("-x", "-k", "two words")
-    dev.test(run, "unit")
-    assert became == [
-        [sys.executable, "-m", "pytest", "tests/unit", "-x", "-k", "two words"]
-    ]
-
-
-def test_tests_that_are_named_run_alone() -> None:
-    words = ["-x", "tests/unit/etcd/test_answers.py::test_a"]
-    assert dev.pytest_words(["lint", "unit"], words) == words
-
-
-def test_a_tier_that_is_not_there() -> None:
-    with pytest.raises(UsageError, match="'slow'") as caught:
-        dev.tiers_to_run("slow")
-    assert "lint, unit" in caught.value.hint
 
 
 def test_the_tools_are_installed_once(run: Run, tools: Tools, tmp_path: Path) -> None:

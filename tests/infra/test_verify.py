@@ -7,10 +7,11 @@ from tests.hosts import Hosts, Project
 
 
 def test_a_good_cluster_passes_and_what_is_wrong_is_found(
-    cluster: Project, hosts: Hosts
+    ready_made: Project, hosts: Hosts
 ) -> None:
     """With an application on a member's host, too; but the key of the CA does not
     belong there."""
+    cluster = ready_made.deployed()
     cluster.inv("client.add", "shop", "--prefix=/shop/").ok()
     pki = cluster.folder / "pki"
     hosts.put(

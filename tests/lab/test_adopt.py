@@ -173,7 +173,7 @@ def test_the_guide_s_cluster(
     taken_over(ours, hosts, VERSION)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_another_way_and_no_key_of_the_ca(
     project: NewProject, by_hand: Hosts, tmp_path: Path
 ) -> None:
@@ -247,7 +247,7 @@ def test_another_way_and_no_key_of_the_ca(
             (ssh / name).unlink()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_plain_http_and_a_power_cut_in_the_middle(
     project: NewProject, by_hand: Hosts, tmp_path: Path
 ) -> None:
@@ -303,7 +303,7 @@ def test_plain_http_and_a_power_cut_in_the_middle(
     taken_over(ours, hosts, "3.5.1")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("tls", [True, False], ids=["tls", "plain"])
 def test_cluster_with_authentication_on(
     project: NewProject, by_hand: Hosts, tls: bool
@@ -365,7 +365,7 @@ ETCD_ADVERTISE_CLIENT_URLS="https://{address}:12379"
 """
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_adopt_keeps_ports_names_and_addresses(
     project: NewProject, by_hand: Hosts, in_hosts_file: None, tmp_path: Path
 ) -> None:
@@ -396,7 +396,7 @@ def test_adopt_keeps_ports_names_and_addresses(
     assert ours.inv("deploy").ok().stdout.startswith("nothing to do")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_adopt_keeps_data_and_log_on_their_disks(
     project: NewProject, by_hand: Hosts, disks: None, tmp_path: Path
 ) -> None:

@@ -68,7 +68,7 @@ MORE = {
     [
         *SITUATIONS.values(),
         *(
-            pytest.param(situation, marks=pytest.mark.chaos)
+            pytest.param(situation, marks=pytest.mark.slow)
             for situation in MORE.values()
         ),
     ],
@@ -156,7 +156,7 @@ MORE_HOST_FAULTS = {
     [
         *HOST_FAULTS.values(),
         *(
-            pytest.param(fault, marks=pytest.mark.chaos)
+            pytest.param(fault, marks=pytest.mark.slow)
             for fault in MORE_HOST_FAULTS.values()
         ),
     ],
@@ -170,7 +170,7 @@ def test_advice_for_a_fault_of_the_host(
     cluster.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_two_of_five_hang(project: NewProject, five: Hosts) -> None:
     """They are restarted one after the other, and the others serve all the time."""
     five.each(BARE, FIVE[3:])
@@ -183,7 +183,7 @@ def test_two_of_five_hang(project: NewProject, five: Hosts) -> None:
     new.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_most_members_hang(cluster: Project, hosts: Hosts) -> None:
     hosts.each("kill -STOP $(pgrep -x etcd)", ["etcd02", "etcd03"])
     done = cluster.inv("start").failed(5, "inv stop, then inv start")
@@ -193,7 +193,7 @@ def test_most_members_hang(cluster: Project, hosts: Hosts) -> None:
     cluster.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_one_hangs_and_a_host_is_off(cluster: Project, hosts: Hosts) -> None:
     """There is no quorum, and the task that stops all members needs all hosts."""
     hosts.lab.off("etcd03")
@@ -242,7 +242,7 @@ def pair(seed: int) -> list[tuple[str, str]]:
     return [(fault, chance.choice(NAMES)) for fault in chance.sample(sorted(FAULTS), 2)]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "faults",
     [pair(seed) for seed in range(20)],
@@ -268,7 +268,7 @@ for n in $(seq 150); do /usr/local/bin/etcdctl --endpoints=https://127.0.0.1:237
 """
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_two_databases_are_older_than_their_logs(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -291,7 +291,7 @@ def test_two_databases_are_older_than_their_logs(
     assert new.inv("get", "/150").ok().stdout == "it"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_all_certificates_have_expired(project: NewProject) -> None:
     new = project()
     old_authorities(new.folder / "pki")
@@ -301,7 +301,7 @@ def test_all_certificates_have_expired(project: NewProject) -> None:
     assert follow(new) == ["distribute"]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_from_one_member_to_three(project: NewProject) -> None:
     new = project(members=members("etcd01"))
     new.inv("deploy").ok()
@@ -311,7 +311,7 @@ def test_from_one_member_to_three(project: NewProject) -> None:
     new.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_restart_while_the_data_of_a_member_is_gone(
     cluster: Project, hosts: Hosts
 ) -> None:

@@ -17,7 +17,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.prometheus import Prometheus, start_exporter
 from tests.lab.releases import archives
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.third_party
 
 
 def monitored(new: Project, hosts: Hosts, folder: Path) -> Path:

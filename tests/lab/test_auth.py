@@ -166,7 +166,7 @@ def test_what_cannot_be_proven_is_taken_back(open_: Project, hosts: Hosts) -> No
     open_.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_run_that_is_killed_before_its_proof_locks_nobody_out(
     open_: Project, hosts: Hosts
 ) -> None:
@@ -200,12 +200,12 @@ def test_run_that_is_killed_before_its_proof_locks_nobody_out(
 # Root, by certificate
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_every_task_by_certificate(secure: Project) -> None:
     every_task(secure)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_scheduled_backups_by_certificate(secure: Project, hosts: Hosts) -> None:
     secure.inv("snapshot.schedule").ok()
     one(hosts)
@@ -214,7 +214,7 @@ def test_scheduled_backups_by_certificate(secure: Project, hosts: Hosts) -> None
     secure.inv("snapshot.unschedule").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_restore_brings_the_authentication_of_the_snapshot(secure: Project) -> None:
     secure.inv("backup").ok()
     secure.inv("put", "/kept/later", "x").ok()
@@ -228,14 +228,14 @@ def test_restore_brings_the_authentication_of_the_snapshot(secure: Project) -> N
     secure.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_member_joins_and_leaves_by_certificate(
     secure: Project, hosts: Hosts
 ) -> None:
     joins_and_leaves(secure, hosts)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_backup_from_before_the_password_was_changed(secure: Project) -> None:
     """The running cluster wants the new password, and the restored one has the old."""
     user = ("etcdctl", "--", "user")
@@ -253,7 +253,7 @@ def test_a_backup_from_before_the_password_was_changed(secure: Project) -> None:
     secure.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_password_instead(secure: Project, hosts: Hosts) -> None:
     for words, stdin in (
         (["user", "add", "ops", "--interactive=false"], b"0ps\n"),
@@ -307,7 +307,7 @@ def test_a_password_instead(secure: Project, hosts: Hosts) -> None:
     secure.env = {}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_recover_with_authentication(secure: Project, hosts: Hosts) -> None:
     """The last of this cluster: its quorum is lost for good."""
     before = kept.keys(secure)
@@ -324,7 +324,7 @@ def test_recover_with_authentication(secure: Project, hosts: Hosts) -> None:
 # Root, by password
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_without_tls_nobody_is_root_by_itself(
     project: object, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -363,7 +363,7 @@ def test_without_tls_nobody_is_root_by_itself(
     assert "no user is set; set auth.user" in new.inv("doctor").failed(5).stdout
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_every_task_by_password(plain: Project, hosts: Hosts) -> None:
     hosts.each(
         f"cat >/usr/local/sbin/etcdctl <<'END'\n{SPY}END\nchmod 755"
@@ -387,7 +387,7 @@ def test_every_task_by_password(plain: Project, hosts: Hosts) -> None:
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_restore_by_password(plain: Project) -> None:
     plain.inv("backup").ok()
     plain.inv("put", "/kept/later", "x").ok()
@@ -398,13 +398,13 @@ def test_restore_by_password(plain: Project) -> None:
     plain.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_member_joins_and_leaves_by_password(plain: Project, hosts: Hosts) -> None:
     """As a learner it checks no password, and tells nothing of itself."""
     joins_and_leaves(plain, hosts)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_off_again_by_password(plain: Project) -> None:
     assert plain.inv("auth-disable", "--yes").ok()
     with plain.changed("auth", user=""):

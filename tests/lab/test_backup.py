@@ -171,7 +171,7 @@ def held(cluster: Project, program: str, when: str) -> list[str]:
 SAVES = 'case $* in *"snapshot save"*) true ;; *) false ;; esac'
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["killed", "leader killed"])
 def test_etcd_that_dies_in_the_middle(
     cluster: Project, hosts: Hosts, store: Path, fault: str
@@ -210,7 +210,7 @@ def test_etcd_that_dies_in_the_middle(
     cluster.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_source_that_is_cut_off_in_the_middle(
     cluster: Project, hosts: Hosts, store: Path
 ) -> None:
@@ -233,7 +233,7 @@ def test_source_that_is_cut_off_in_the_middle(
 READS = 'case $* in *"--consistency=l"*) true ;; *) false ;; esac'
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["before", "in the middle"])
 def test_member_without_quorum_is_not_the_source(
     cluster: Project, hosts: Hosts, store: Path, when: str
@@ -284,7 +284,7 @@ def alone(hosts: Hosts, name: str) -> None:
     hosts.firewall(name, "tcp dport 2380 drop; tcp sport 2380 drop")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_cluster_without_quorum_has_no_backup(
     cluster: Project, hosts: Hosts, store: Path
 ) -> None:
@@ -316,7 +316,7 @@ def test_nobody_can_be_reached(cluster: Project, hosts: Hosts, store: Path) -> N
     hosts.eventually(lambda: cluster.inv("health").code == 0)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_one_host_off_is_told_and_stops_no_backup(
     cluster: Project, hosts: Hosts, store: Path
 ) -> None:
@@ -364,7 +364,7 @@ def test_disk_of_the_store_is_full(cluster: Project, hosts: Hosts, small: Path) 
     assert backups(small) == earlier
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_disk_of_the_store_gets_full_while_it_is_written(
     cluster: Project, hosts: Hosts, small: Path
 ) -> None:
@@ -388,7 +388,7 @@ def test_disk_of_the_store_gets_full_while_it_is_written(
     nothing_left(hosts)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_no_room_on_the_hosts(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -422,7 +422,7 @@ def test_no_room_on_the_hosts(
 # Runs beside and after others
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_two_backups_at_once(cluster: Project, hosts: Hosts, store: Path) -> None:
     names = held(cluster, "dd", SENDS)
     first = cluster.start("backup", "--json")
@@ -453,7 +453,7 @@ def test_backup_while_keys_are_written(cluster: Project, store: Path) -> None:
     assert document["revision"] == manifest.revision
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
 def test_run_that_is_cut_short(
     cluster: Project, hosts: Hosts, store: Path, number: signal.Signals
@@ -551,7 +551,7 @@ def test_the_command_shown_brings_back_what_was_deleted(
 # What a database can be like
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_newest_revisions_are_deletions_that_were_compacted(
     cluster: Project, store: Path
 ) -> None:
@@ -573,7 +573,7 @@ def test_newest_revisions_are_deletions_that_were_compacted(
     assert (drill["revision"], drill["keys"]) == (newest, 30)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_full_database(project: NewProject, hosts: Hosts, tmp_path: Path) -> None:
     new = project(backup={"dir": str(tmp_path / "store")})
     new.config["cluster"]["settings"] = {"quota-backend-bytes": 200_000}
@@ -587,7 +587,7 @@ def test_full_database(project: NewProject, hosts: Hosts, tmp_path: Path) -> Non
     assert len(backups(tmp_path / "store")) == 1
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_learner_is_never_the_source(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -637,7 +637,7 @@ def learns(project: Project) -> bool:
 
 
 @pytest.mark.parametrize(
-    "where", [pytest.param("here", marks=pytest.mark.chaos), "there"]
+    "where", [pytest.param("here", marks=pytest.mark.slow), "there"]
 )
 def test_drill(cluster: Project, hosts: Hosts, store: Path, where: str) -> None:
     kept.fill(cluster, "one")
@@ -675,7 +675,7 @@ def test_drill(cluster: Project, hosts: Hosts, store: Path, where: str) -> None:
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_damage_is_told(cluster: Project, store: Path, tmp_path: Path) -> None:
     kept.fill(cluster, "one")
     cluster.inv("backup").ok()
@@ -707,7 +707,7 @@ def test_damage_is_told(cluster: Project, store: Path, tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_damage_anywhere_is_told(cluster: Project, store: Path, tmp_path: Path) -> None:
     """A flipped bit, or the end, at 20 places each: of what a real cluster gave."""
     seed = time.time_ns()

@@ -61,7 +61,7 @@ def test_all_well(fresh: Project, hosts: Hosts) -> None:
     assert [rule for rule in CHECK if rule not in table.stdout.split()] == []
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_deployed_cluster_is_as_fit(fresh: Project, hosts: Hosts) -> None:
     fresh.inv("deploy").ok()
     done = fresh.inv("check", "--json")
@@ -293,7 +293,7 @@ AGAIN = {
 @pytest.mark.parametrize(
     ("fault", "check", "level", "member", "words"),
     [
-        pytest.param(*values, id=name, marks=[pytest.mark.chaos] * (name in AGAIN))
+        pytest.param(*values, id=name, marks=[pytest.mark.slow] * (name in AGAIN))
         for name, values in FAULTS.items()
     ],
 )
@@ -335,7 +335,7 @@ def test_host_off_hides_nothing(fresh: Project, hosts: Hosts) -> None:
         hosts.lab.on("etcd03")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_one_host_twice(project: NewProject) -> None:
     one, two, three = members()
     new = project(members=[one, {**two, "ssh": one["address"]}, three])
@@ -343,7 +343,7 @@ def test_one_host_twice(project: NewProject) -> None:
     assert {name for name, _ in findings(done, "machine")} == {"etcd02"}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_terminal_of_eighty_columns(fresh: Project, hosts: Hosts) -> None:
     """Names of checks stay whole, and what is found is folded."""
     hosts.firewall("etcd02", "tcp dport 2380 drop")

@@ -120,7 +120,7 @@ def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) 
     assert "client.renew" not in open_.inv("doctor").stdout
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_revoked_application_is_refused_by_every_member(
     project: NewProject, hosts: Hosts
 ) -> None:

@@ -109,7 +109,7 @@ def test_its_backup_is_restored(old_cluster: Project) -> None:
     settled(old_cluster)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_the_first_revocation_gives_its_members_a_list(old_cluster: Project) -> None:
     """They have none, so this restarts them."""
     process = "systemctl show -P MainPID etcd"
@@ -127,7 +127,7 @@ def test_the_first_revocation_gives_its_members_a_list(old_cluster: Project) -> 
     settled(old_cluster)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_removed_member_is_shut_out_after_a_restart(old_cluster: Project) -> None:
     """The others were started without a list.
 

@@ -12,7 +12,7 @@ import pytest
 from tests.lab.laptop import Laptop, laptop_with
 from tests.process import Done
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.third_party
 
 CLUSTER = "./inv -f lab/config.yaml"
 NAMES = ("etcd01", "etcd02", "etcd03")

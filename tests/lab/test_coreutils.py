@@ -72,7 +72,7 @@ def test_deploy_backup_remove_and_upgrade(
     project.inv("upgrade", f"--to={NEW}", "--no-canary").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_upgrade_and_downgrade_in_time_zones_with_odd_names(
     hosts: Hosts, two: list[dict[str, Any]], tmp_path: Path
 ) -> None:
@@ -94,7 +94,7 @@ def test_upgrade_and_downgrade_in_time_zones_with_odd_names(
         project.inv(task, f"--to={to}", "--no-canary").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_sudo_with_a_password_on_a_hardened_host(
     hosts: Hosts, two: list[dict[str, Any]], tmp_path: Path
 ) -> None:
@@ -105,7 +105,7 @@ def test_sudo_with_a_password_on_a_hardened_host(
     assert project.inv("deploy").ok().lines[-1].startswith("nothing to do")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_busybox(project: NewProject, hosts: Hosts) -> None:
     lab.install(["busybox-static"])
     names = lab.NAMES[:2]

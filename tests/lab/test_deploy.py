@@ -47,9 +47,9 @@ def one_answered_before_the_others_began(hosts: Hosts) -> None:
     ("version", "tls", "user"),
     [
         (NEW, True, "opspw"),  # most other tests have 3.6
-        pytest.param(VERSION, False, "root", marks=pytest.mark.chaos),
-        pytest.param("3.4.23", True, "root", marks=pytest.mark.chaos),
-        pytest.param("3.5.30", True, "ops", marks=pytest.mark.chaos),
+        pytest.param(VERSION, False, "root", marks=pytest.mark.slow),
+        pytest.param("3.4.23", True, "root", marks=pytest.mark.slow),
+        pytest.param("3.5.30", True, "ops", marks=pytest.mark.slow),
     ],
 )
 def test_from_nothing_to_a_cluster_and_then_nothing_to_do(
@@ -70,7 +70,7 @@ def test_from_nothing_to_a_cluster_and_then_nothing_to_do(
     settled(new)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_password_at_the_prompt(project: NewProject) -> None:
     new = project(ssh={"user": "opspw"})
     done = new.terminal(
@@ -81,7 +81,7 @@ def test_password_at_the_prompt(project: NewProject) -> None:
     assert "3 members healthy" in done.stdout
 
 
-@pytest.mark.parametrize("tls", [True, pytest.param(False, marks=pytest.mark.chaos)])
+@pytest.mark.parametrize("tls", [True, pytest.param(False, marks=pytest.mark.slow)])
 def test_steps_in_the_order_of_the_guide_are_deploy(
     project: NewProject, tls: bool
 ) -> None:
@@ -122,7 +122,7 @@ def test_members_with_ipv6_addresses(project: NewProject, hosts: Hosts) -> None:
     new.inv("etcdctl", "--", "endpoint", "health").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_cluster_of_one(project: NewProject, hosts: Hosts) -> None:
     """A cluster of one member is a cluster, too."""
     new = project(members=members("etcd02"))
@@ -138,7 +138,7 @@ def test_cluster_of_one(project: NewProject, hosts: Hosts) -> None:
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_verify_of_plain_http(project: NewProject, hosts: Hosts) -> None:
     new = project(version="3.4.23", tls=False, ssh={"user": "ops"})
     new.inv("verify").failed(3, "there is no cluster here yet; inv deploy creates one")

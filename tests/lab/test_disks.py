@@ -53,7 +53,7 @@ def test_from_the_first_deploy(project: NewProject, hosts: Hosts, disks: None) -
     ours.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_moved_while_a_client_writes(
     project: NewProject, hosts: Hosts, disks: None
 ) -> None:

@@ -400,7 +400,7 @@ AGAIN = {
 @pytest.mark.parametrize(
     ("fault", "check", "level", "member", "words"),
     [
-        pytest.param(*values, id=name, marks=[pytest.mark.chaos] * (name in AGAIN))
+        pytest.param(*values, id=name, marks=[pytest.mark.slow] * (name in AGAIN))
         for name, values in FAULTS.items()
     ],
 )
@@ -452,7 +452,7 @@ def test_sshd_that_forwards_nothing(patient: Project, hosts: Hosts) -> None:
     assert done.json()["members"][1]["served_days_left_2379"] is None
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_host_off_hides_nothing(patient: Project, hosts: Hosts) -> None:
     hosts.lab.off("etcd03")
     try:
@@ -471,7 +471,7 @@ def test_host_off_hides_nothing(patient: Project, hosts: Hosts) -> None:
     hosts.eventually(lambda: patient.inv("health").code == 0)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_database_that_is_mostly_empty_then_full(
     patient: Project, hosts: Hosts
 ) -> None:
@@ -521,7 +521,7 @@ rm /run/big
 """
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "tls"), [("3.4.23", False), ("3.5.30", True)])
 def test_other_releases(project: NewProject, version: str, tls: bool) -> None:
     new = project(version=version, tls=tls)

@@ -281,7 +281,6 @@ def ours(project: NewProject, five: Hosts, tmp_path: Path) -> Iterator[Project]:
     five.each(kubeadm.CLEAN)
 
 
-@pytest.mark.chaos
 @pytest.mark.timeout(2400)
 def test_every_run_does_what_its_dry_run_has_printed(ours: Project) -> None:
     wrong = []
@@ -296,7 +295,6 @@ def test_every_run_does_what_its_dry_run_has_printed(ours: Project) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.chaos
 def test_no_member_of_two_would_restart(project: NewProject) -> None:
     two = project(members=members()[:2])
     two.inv("deploy").ok()

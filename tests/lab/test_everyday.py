@@ -142,7 +142,7 @@ def test_stop_and_start(cluster: Project, hosts: Hosts) -> None:
     settled(cluster)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_start_outlives_a_try_with_old_files(cluster: Project, hosts: Hosts) -> None:
     """systemd tries again by itself, and may have begun before the files changed."""
     name, drop_in = NAMES[2], "/run/systemd/system/etcd.service.d/try.conf"
@@ -174,7 +174,7 @@ def test_start_while_a_host_is_away(cluster: Project, hosts: Hosts) -> None:
     settled(cluster)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_restart_is_rolling(cluster: Project, hosts: Hosts) -> None:
     led = leader(cluster)
     before = hosts.each(PROCESS)
@@ -211,7 +211,7 @@ FEW = {"quotes", "lines", "empty", "large and binary"}
 @pytest.mark.parametrize(
     "value",
     [
-        pytest.param(value, id=name, marks=[pytest.mark.chaos] * (name not in FEW))
+        pytest.param(value, id=name, marks=[pytest.mark.slow] * (name not in FEW))
         for name, value in VALUES.items()
     ],
 )
@@ -230,7 +230,7 @@ def test_value_comes_back_byte_for_byte(cluster: Project, value: bytes) -> None:
         VALUES["quotes"],
         b"a\xffb\n\n",
         *(
-            pytest.param(VALUES[name], marks=pytest.mark.chaos)
+            pytest.param(VALUES[name], marks=pytest.mark.slow)
             for name in ("spaces", "lines", "text")
         ),
     ],
@@ -250,7 +250,7 @@ MORE_KEYS = ["-leading", "with space", "a\nb", "back\\slash", "tab\t"]
 
 
 @pytest.mark.parametrize(
-    "key", [*KEYS, *(pytest.param(key, marks=pytest.mark.chaos) for key in MORE_KEYS)]
+    "key", [*KEYS, *(pytest.param(key, marks=pytest.mark.slow) for key in MORE_KEYS)]
 )
 def test_keys_of_any_shape(cluster: Project, key: str) -> None:
     cluster.inv("put", f"--key={key}", "--value=-5").ok()
@@ -270,7 +270,7 @@ def test_keys_of_any_shape(cluster: Project, key: str) -> None:
     [
         b"/a\0b\n\xff",
         *(
-            pytest.param(key, marks=pytest.mark.chaos)
+            pytest.param(key, marks=pytest.mark.slow)
             for key in (b"\0", bytes(range(256)))
         ),
     ],
@@ -299,7 +299,7 @@ def test_keys_of_any_bytes(cluster: Project, key: bytes) -> None:
     assert cluster.inv("del", key.hex(), "--hex").ok().lines == ["1 deleted"]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_key_that_is_no_text(cluster: Project) -> None:
     key = os.fsdecode(b"/\xff")  # as a shell passes it on
     assert cluster.inv("put", key, "x").ok().stdout.startswith("/\\xff set at revision")
@@ -322,7 +322,7 @@ def test_a_value_that_is_too_large(cluster: Project) -> None:
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_value_from_a_file(cluster: Project) -> None:
     cluster.inv("put", "/own/file", stdin=b"a\nb").ok()
     assert cluster.inv("get", "/own/file").ok().stdout == "a\nb"
@@ -380,7 +380,7 @@ def test_keys_that_are_not_there(cluster: Project) -> None:
     assert cluster.inv("keys", "--prefix=/none").ok().stdout == ""
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_listing_keys(cluster: Project) -> None:
     for number in range(3):
         cluster.inv("put", f"/list/{number}", "x").ok()
@@ -468,7 +468,7 @@ def test_etcdctl_passes_words_output_and_exit_code_through(cluster: Project) -> 
 
 
 @pytest.mark.parametrize(
-    "how", ["reboot", pytest.param("power cut", marks=pytest.mark.chaos)]
+    "how", ["reboot", pytest.param("power cut", marks=pytest.mark.slow)]
 )
 def test_member_comes_back_with_its_host(
     cluster: Project, hosts: Hosts, how: str
@@ -490,7 +490,7 @@ def test_member_comes_back_with_its_host(
     settled(cluster)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_power_cut_of_all_hosts(cluster: Project, hosts: Hosts) -> None:
     cluster.inv("put", "/before", "the lights went out").ok()
     for name in NAMES:

@@ -34,7 +34,7 @@ def state(project: Project) -> tuple[str, dict[str, str]]:
     return (project.folder / "config.yaml").read_text(), project.hosts.each(CONFS)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_three_become_five_and_three_again(ours: Project, five: Hosts) -> None:
     before, pids = state(ours), five.each("systemctl show -P MainPID etcd")
     with Writer(ours) as writer:
@@ -76,7 +76,7 @@ RELEASES = [
 ]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "tls"), RELEASES)
 def test_one_becomes_three(
     project: NewProject, hosts: Hosts, version: str, tls: bool
@@ -91,7 +91,7 @@ def test_one_becomes_three(
 
 
 @pytest.mark.parametrize(
-    "fault", ["unit", pytest.param("firewall", marks=pytest.mark.chaos)]
+    "fault", ["unit", pytest.param("firewall", marks=pytest.mark.slow)]
 )
 def test_one_that_never_starts_leaves_the_cluster_as_it_was(
     ours: Project, five: Hosts, fault: str
@@ -134,7 +134,7 @@ def test_one_that_never_starts_leaves_the_cluster_as_it_was(
     is_whole(ours, five, *NAMES, "etcd04")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_interrupted_run_leaves_the_cluster_as_it_was(
     ours: Project, five: Hosts
 ) -> None:
@@ -150,7 +150,7 @@ def test_interrupted_run_leaves_the_cluster_as_it_was(
     assert five.sh("etcd04", REMAINS) == CLEAN
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_what_somebody_has_begun_is_recognised(ours: Project, five: Hosts) -> None:
     def begin(words: str) -> str:
         """`member add`, which is refused until the members have been connected for 5
@@ -213,7 +213,7 @@ def test_nobody_is_added_while_one_is_down(ours: Project, five: Hosts) -> None:
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("where", "program", "when"),
     [
@@ -249,7 +249,7 @@ def test_run_that_is_killed(
 COPIED = "etc/etcd etc/systemd/system opt/etcd usr/local var/lib/etcd"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_copy_of_a_members_disk_joins_as_another_member(
     ours: Project, five: Hosts
 ) -> None:

@@ -72,7 +72,7 @@ TROUBLE = {
         pytest.param(
             *values,
             id=name,
-            marks=[pytest.mark.chaos]
+            marks=[pytest.mark.slow]
             * (name in {"leftover files", "no room for the data"}),
         )
         for name, values in TROUBLE.items()
@@ -206,7 +206,7 @@ def test_one_member_begins_with_another_token(
     settled(new)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_member_that_the_running_cluster_does_not_know(project: NewProject) -> None:
     new = project(members=members("etcd01", "etcd02"))
     new.inv("deploy").ok()
@@ -218,7 +218,7 @@ def test_member_that_the_running_cluster_does_not_know(project: NewProject) -> N
     refused(new, {"not-in-config": []})
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_plain_cluster_stays_plain(project: NewProject) -> None:
     new = project(tls=False)
     new.inv("deploy").ok()
@@ -237,7 +237,7 @@ def test_lost_pki_folder(cluster: Project) -> None:
     cluster.inv("deploy").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_new_ca_that_no_member_has_read_yet(project: NewProject) -> None:
     """A bundle that was distributed counts once the members have been restarted, and
     not before."""
@@ -256,7 +256,7 @@ def test_new_ca_that_no_member_has_read_yet(project: NewProject) -> None:
     settled(new)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_first_start_fails_and_then_comes_another_ca(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -358,14 +358,14 @@ def test_lost_data_directory_of_a_member(cluster: Project, hosts: Hosts) -> None
         pytest.param(
             {"name": "renamed"},
             "other-cluster",
-            marks=pytest.mark.chaos,
+            marks=pytest.mark.slow,
         ),
         ({"tls": False}, "other-tls-mode"),
         ({"version": NEW}, "other-minor"),
         pytest.param(
             {"version": "3.5.30"},
             "other-minor",
-            marks=pytest.mark.chaos,
+            marks=pytest.mark.slow,
         ),
     ],
     ids=["name", "transport", "upgrade", "downgrade"],

@@ -18,7 +18,7 @@ WORST = (
 PWNED = "find / -xdev -name 'pwned*' -not -path '/proc/*'; true"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_names_and_values(project: NewProject, hosts: Hosts) -> None:
     new = project()
     folder = new.folder / WORST.replace("/", "")

@@ -96,7 +96,7 @@ def api_servers(ours: Project, hosts: Hosts) -> Iterator[dict[str, ApiServer]]:
     assert not lost
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_member_whose_api_server_does_not_come_back_returns_to_its_pod(
     control_plane: Project, hosts: Hosts
 ) -> None:
@@ -126,7 +126,7 @@ def test_a_member_whose_api_server_does_not_come_back_returns_to_its_pod(
     taken_over(ours, hosts, VERSION)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("script_goes_on", [True, False])
 def test_a_move_that_is_cut_short_goes_on(
     control_plane: Project, hosts: Hosts, script_goes_on: bool
@@ -148,7 +148,7 @@ def test_a_move_that_is_cut_short_goes_on(
     taken_over(ours, hosts, VERSION)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_restore_that_is_killed_can_be_undone(
     control_plane: Project, hosts: Hosts
 ) -> None:
@@ -168,7 +168,7 @@ def test_a_restore_that_is_killed_can_be_undone(
     ours.inv("doctor").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_restore_that_fails_on_one_host_changes_none(
     control_plane: Project, hosts: Hosts
 ) -> None:
@@ -233,7 +233,7 @@ def in_docker(project: NewProject, hosts: Hosts) -> Iterator[Project]:
     hosts.each(kubeadm.CLEAN)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_docker_s_etcd(in_docker: Project, hosts: Hosts) -> None:
     ours = in_docker
     skeleton(ours)
@@ -271,7 +271,7 @@ def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
     }
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_pods_of_applications_with_the_same_names_do_not_hold_up_a_restore(
     control_plane: Project, hosts: Hosts
 ) -> None:

@@ -114,7 +114,7 @@ def shop(hosts: Hosts, name: str = NAMES[0]) -> dict[str, object]:
     return {"uid": document["metadata"]["uid"], **document["data"]}
 
 
-@pytest.mark.chaos
+@pytest.mark.third_party
 @pytest.mark.timeout(1500)
 def test_a_namespace_comes_back_and_etcd_leaves_the_pods(
     kubernetes: Project, hosts: Hosts

@@ -202,7 +202,7 @@ def test_up_adds_hosts_and_never_takes_them_away(site: Site) -> None:
     assert {name: after[name] for name in before} == before
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_power_cut_stops_everything_at_once_and_keeps_the_disk(site: Site) -> None:
     unit = (
         "systemd-run --unit=last -p ExecStop='/usr/bin/touch /root/stopped-in-order'"
@@ -227,7 +227,7 @@ def test_power_cut_stops_everything_at_once_and_keeps_the_disk(site: Site) -> No
     assert boot not in site.ask(ONE, "journalctl --boot --output=export --lines=1")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_cut_cable_parts_a_running_host_from_all_others(site: Site) -> None:
     before = site.pids()
     site.lab.cut(TWO)
@@ -252,7 +252,7 @@ def test_up_mends_what_was_off_or_cut(site: Site) -> None:
     assert site.ask(ONE, "hostname") + site.ask(TWO, "hostname") == ONE + TWO
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_reboot_from_inside_comes_back(site: Site) -> None:
     before = site.pids()
     site.ssh(ONE, "echo kept > /root/rebooted; systemctl reboot")
@@ -266,7 +266,7 @@ def test_reboot_from_inside_comes_back(site: Site) -> None:
     assert site.ask(ONE, "cat /root/rebooted") == "kept"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_shutdown_from_inside_is_off(site: Site) -> None:
     site.ssh(ONE, "systemctl poweroff")
     eventually(lambda: site.power(ONE) == ["off"])
@@ -274,7 +274,7 @@ def test_shutdown_from_inside_is_off(site: Site) -> None:
     assert site.ask(ONE, "hostname") == ONE
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_systemd_does_what_a_unit_asks_for(site: Site) -> None:
     """The sandbox of a unit and its readiness protocol are real, and journald has its
     words."""

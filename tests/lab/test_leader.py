@@ -14,7 +14,7 @@ from tests.lab.writer import Writer
 
 @pytest.mark.parametrize(
     "name",
-    [NAMES[0], *(pytest.param(name, marks=pytest.mark.chaos) for name in NAMES[1:])],
+    [NAMES[0], *(pytest.param(name, marks=pytest.mark.slow) for name in NAMES[1:])],
 )
 def test_lead_goes_where_it_is_sent_and_stays_there(
     cluster: Project, name: str
@@ -46,7 +46,7 @@ def test_another_voter_takes_over_by_itself_and_no_write_is_lost(
     assert writer.lost() == {}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_member_that_cannot_lead_is_refused(cluster: Project) -> None:
     with without("etcd02", "cut", cluster):
         before = leads_of_the_others(cluster)

@@ -57,7 +57,7 @@ def is_gone(project: Project, name: str) -> None:
     assert project.hosts.each(LISTING, on) == before_deploy
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("who", ["follower", "leader"])
 def test_member_goes_and_no_write_is_lost(
     ours: Project, hosts: Hosts, who: str
@@ -169,7 +169,7 @@ def test_only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back(
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_five_with_one_down_become_three_and_no_fewer(
     project: NewProject, five: Hosts
 ) -> None:
@@ -200,7 +200,7 @@ def test_five_with_one_down_become_three_and_no_fewer(
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_down_to_one(ours: Project) -> None:
     with Writer(ours) as writer:
         ours.inv("remove-member", "etcd01", "--yes").ok()
@@ -219,7 +219,7 @@ def test_down_to_one(ours: Project) -> None:
     ours.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_removal_by_hand_is_finished(ours: Project, hosts: Hosts) -> None:
     id_ = json.loads(ours.etcdctl("etcd01", "endpoint status --write-out=json"))[0][
         "Status"
@@ -242,7 +242,7 @@ def test_removal_by_hand_is_finished(ours: Project, hosts: Hosts) -> None:
     is_gone(ours, "etcd01")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("where", "program", "when"),
     [
@@ -265,7 +265,7 @@ def test_run_that_is_killed_is_finished_by_the_next_one(
     is_gone(ours, "etcd03")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_file_that_was_changed_meanwhile_is_left_alone_and_the_next_run_ends_it(
     ours: Project, hosts: Hosts
 ) -> None:
@@ -285,7 +285,7 @@ def test_file_that_was_changed_meanwhile_is_left_alone_and_the_next_run_ends_it(
     assert "etcd03" not in path.read_text()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "one_ca"),
     [("3.4.23", False), ("3.5.30", True), (VERSION, True), (NEW, False)],

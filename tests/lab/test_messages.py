@@ -26,7 +26,7 @@ from tests.namespaces import outside
 from tests.ssh.conftest import free_port
 
 # what etcd says changes with its releases only, and dev.releases runs this for each
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.slow
 
 MIB = 1 << 20
 ENV = {"PATH": os.defpath}

@@ -19,7 +19,7 @@ from tests.lab.restarts import PROCESS, leader
 from tests.lab.writer import Writer
 from tests.process import Process
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.slow
 
 MEMBER = "/var/lib/etcd/default.etcd/member"
 # Nothing comes in from the other members: what they dial; what they answer.

@@ -41,7 +41,7 @@ def test_old_data_on_most_hosts(cluster: Project, hosts: Hosts) -> None:
     cluster.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_whole_disks_come_back_and_clients_go_on(
     with_store: Project, hosts: Hosts
 ) -> None:
@@ -72,7 +72,7 @@ def test_whole_disks_come_back_and_clients_go_on(
     cluster.inv("status").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_only_a_scheduled_backup_has_the_writes(
     with_store: Project, hosts: Hosts
 ) -> None:

@@ -84,7 +84,7 @@ def test_back_to_the_time_before_everything_was_deleted(
     is_restored(with_store, then, now)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("authentication", [False, True])
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.30", "3.6.16", "3.7.3"])
@@ -132,7 +132,7 @@ def test_exactly_as_it_was(
         assert content(new, name) == later
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_from_a_backup_that_the_members_have_made(
     with_store: Project, hosts: Hosts
 ) -> None:
@@ -159,7 +159,7 @@ def commands(project: Project, *flags: str) -> tuple[list[str], list[str]]:
     return shown, [line.partition("inv ")[2] for line in shown[-2:]]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_the_commands_shown_undo_one_mistake_after_the_other(
     with_store: Project,
 ) -> None:

@@ -65,7 +65,7 @@ def test_metrics_that_etcd_does_not_have(
     ) == {""}
 
 
-@pytest.mark.chaos
+@pytest.mark.third_party
 def test_prometheus_reads_what_the_members_say_and_export(
     cluster: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -107,7 +107,7 @@ def test_prometheus_reads_what_the_members_say_and_export(
     hosts.each("systemctl stop test-exporter")
 
 
-@pytest.mark.chaos
+@pytest.mark.third_party
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.30", NEW])  # the test above has 3.6
 def test_every_panel_has_an_answer(
     project: NewProject, hosts: Hosts, tmp_path: Path, version: str

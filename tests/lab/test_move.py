@@ -75,7 +75,7 @@ def test_member_moves_with_its_data(moving: NewProject, hosts: Hosts) -> None:
     ]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_connections_from_a_further_address_are_found_first(
     moving: NewProject, hosts: Hosts
 ) -> None:
@@ -96,7 +96,7 @@ def test_connections_from_a_further_address_are_found_first(
     is_whole(ours, hosts, *NAMES)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_all_hosts_have_new_addresses(
     moving: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -126,7 +126,7 @@ def test_all_hosts_have_new_addresses(
     is_whole(ours, hosts, *NAMES)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_new_address_is_in_config_yaml_already_and_the_member_was_down(
     moving: NewProject, hosts: Hosts
 ) -> None:
@@ -143,7 +143,7 @@ def test_new_address_is_in_config_yaml_already_and_the_member_was_down(
     is_whole(ours, hosts, *NAMES)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "names", [("etcd03",), ("etcd01", "etcd03")], ids=["one", "two"]
 )
@@ -161,7 +161,7 @@ def test_member_without_which_there_is_no_quorum(
     is_whole(ours, hosts, *names)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("where", "program", "when"),
     [

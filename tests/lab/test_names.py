@@ -13,7 +13,7 @@ from tests.lab.certificates import greet
 PID = "systemctl show -P MainPID etcd"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_clients_may_use_the_names_of_config_yaml(cluster: Project) -> None:
     before = cluster.hosts.each(PID)
     with pytest.raises(ssl.SSLCertVerificationError):

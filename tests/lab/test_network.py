@@ -31,7 +31,7 @@ def every_task_works(project: Project) -> None:
     assert project.inv("deploy").ok().stdout.startswith("nothing to do")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_other_ports_come_member_by_member(project: NewProject, hosts: Hosts) -> None:
     ours = project()
     ours.inv("deploy").ok()
@@ -71,7 +71,7 @@ def two_networks(hosts: Hosts) -> Iterator[Callable[[str], str]]:
         hosts.sh(name, f"ip address del {address}/24 dev host0")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_clients_and_members_in_two_networks(
     project: NewProject, hosts: Hosts, two_networks: Callable[[str], str]
 ) -> None:
@@ -100,7 +100,7 @@ def test_clients_and_members_in_two_networks(
     every_task_works(ours)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_cluster_by_names_on_other_ports(
     project: NewProject, hosts: Hosts, in_hosts_file: None
 ) -> None:

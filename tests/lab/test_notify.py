@@ -152,7 +152,7 @@ def test_members_tell_how_their_backups_end(
         )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_service_that_never_answers_fails_no_backup(
     notifying: Project, hosts: Hosts, listener: Listener
 ) -> None:
@@ -178,7 +178,7 @@ def test_service_that_never_answers_fails_no_backup(
     assert len("".join(hosts.each("ls /var/backups/etcd").values()).split()) == 2
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_upkeep_tells_how_it_ends(
     notifying: Project, hosts: Hosts, listener: Listener
 ) -> None:

@@ -14,7 +14,7 @@ NEW_HOSTS = {"etcd02": "etcd04", "etcd03": "etcd05"}
 RESTORE, RECOVER = ("restore", "latest", "--yes"), ("recover", "--yes")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_members_have_been_replaced_since(ours: Project, five: Hosts) -> None:
     config = ours.folder / "config.yaml"
     old = config.read_text()

@@ -64,7 +64,7 @@ def told(cluster: Project, words: str) -> None:
     )
 
 
-@pytest.mark.parametrize("rounds", [2, pytest.param(10, marks=pytest.mark.chaos)])
+@pytest.mark.parametrize("rounds", [2, pytest.param(10, marks=pytest.mark.slow)])
 def test_of_two_that_begin_in_the_same_instant_one_goes_on(
     cluster: Project, hosts: Hosts, tidy: None, rounds: int
 ) -> None:
@@ -124,7 +124,7 @@ def test_what_goes_on_while_a_run_has_the_lock_and_what_becomes_of_it(
         assert "inv install by root@" in second and ": ended with 0 after " in second
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_upkeep_waits_until_another_run_has_ended(
     cluster: Project, hosts: Hosts, tidy: None
 ) -> None:
@@ -152,7 +152,7 @@ def test_a_lock_that_is_broken(cluster: Project, hosts: Hosts, tidy: None) -> No
     run.end().failed(4, "inv compact by root@")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_host_that_is_rebooted_beneath_a_run(
     cluster: Project, hosts: Hosts, tidy: None
 ) -> None:
@@ -177,7 +177,7 @@ def test_a_host_that_is_rebooted_beneath_a_run(
     assert lines.count(("lock", second)) == 2
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_no_secret_is_on_record(cluster: Project, hosts: Hosts) -> None:
     """A password for sudo, and one of etcd's, go through runs that write, read and
     fail."""
@@ -248,7 +248,7 @@ def test_ctrl_c_stops_between_two_members(
     cluster.inv("restart").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_second_ctrl_c_stops_at_once(
     cluster: Project, hosts: Hosts, tidy: None
 ) -> None:
@@ -276,7 +276,7 @@ def test_a_second_ctrl_c_stops_at_once(
     cluster.inv("health").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["the connection ends", "the cable is cut for a while"])
 def test_a_connection_that_is_lost_in_the_middle_of_a_command(
     cluster: Project, hosts: Hosts, tidy: None, how: str
@@ -305,7 +305,7 @@ def test_a_connection_that_is_lost_in_the_middle_of_a_command(
         assert {entry["host"] for entry in lost} == {first}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("taken", [False, True])
 def test_a_controller_that_sleeps(
     cluster: Project, hosts: Hosts, tidy: None, taken: bool

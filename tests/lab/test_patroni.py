@@ -30,7 +30,7 @@ def new(project: NewProject, hosts: Hosts) -> Iterator[Project]:
         yield new
 
 
-@pytest.mark.chaos
+@pytest.mark.third_party
 @pytest.mark.timeout(2400)
 def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
     """Authentication is off at first, and on at the end, when Patroni 3.0 must be
@@ -76,7 +76,7 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
     assert postgres.never_failed()
 
 
-@pytest.mark.chaos
+@pytest.mark.third_party
 @pytest.mark.timeout(1500)
 def test_a_primary_leads_again_after_going_back(new: Project, hosts: Hosts) -> None:
     """Its lock is in the restored data, with a lease that has ended since."""

@@ -60,7 +60,7 @@ def in_podman(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
         yield Project(hosts, tmp_path)
 
 
-@pytest.mark.chaos
+@pytest.mark.third_party
 def test_podman_s_etcd(in_podman: Project, hosts: Hosts) -> None:
     ours = in_podman
     skeleton(ours)

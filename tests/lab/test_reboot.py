@@ -63,7 +63,7 @@ def test_a_killed_reboot_goes_on_with_the_other_hosts_and_loses_no_write(
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_sigterm_ends_the_wait_for_a_host_that_does_not_come_back(
     cluster: Project, hosts: Hosts
 ) -> None:

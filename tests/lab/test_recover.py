@@ -229,7 +229,7 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
     ours.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_what_is_in_the_write_ahead_log_alone_is_not_lost(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -254,7 +254,7 @@ def test_what_is_in_the_write_ahead_log_alone_is_not_lost(
     is_recovered(ours, set(writer.acknowledged), old)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["3.4.23", VERSION])
 def test_what_the_survivor_did_not_know_as_agreed_is_not_lost(
     project: NewProject, hosts: Hosts, tmp_path: Path, version: str
@@ -284,7 +284,7 @@ def test_what_the_survivor_did_not_know_as_agreed_is_not_lost(
     is_recovered(ours, {"/last"}, old, bump=0)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_what_is_in_the_database_alone_is_not_lost(ours: Project, hosts: Hosts) -> None:
     """A power cut may take more from the log than from the database."""
     keys, old = set(kept.keys(ours)), kept.cluster_id(ours)
@@ -308,7 +308,7 @@ def test_what_is_in_the_database_alone_is_not_lost(ours: Project, hosts: Hosts) 
     assert {rescue.cluster_id for rescue in rescues(ours)} == {f"{old:x}"}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "tls"),
     [
@@ -344,7 +344,7 @@ def test_every_release(
 # Refused, and nothing is changed
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_refused_while_the_cluster_is_healthy(cluster: Project) -> None:
     refuses(
         cluster,
@@ -353,7 +353,7 @@ def test_refused_while_the_cluster_is_healthy(cluster: Project) -> None:
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_refused_while_enough_hosts_have_their_data(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -374,7 +374,7 @@ def test_refused_while_enough_hosts_have_their_data(
     cluster.inv("start").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_nobody_is_left(ours: Project, hosts: Hosts) -> None:
     lose(ours)
     hosts.sh(SURVIVOR, BARE)
@@ -394,7 +394,7 @@ def test_a_host_that_answers_is_not_lost(ours: Project, hosts: Hosts) -> None:
         hosts.sh("etcd01", "mv /root/.ssh/away /root/.ssh/authorized_keys")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
     lose(ours)
     refuses(ours, "refused: this must be confirmed", "add --yes", task=("recover",))
@@ -436,7 +436,7 @@ def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
     assert keys <= set(kept.keys(ours, SURVIVOR))
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_no_room_for_a_copy(ours: Project, hosts: Hosts) -> None:
     hosts.sh(
         SURVIVOR,
@@ -461,7 +461,7 @@ def test_no_room_for_a_copy(ours: Project, hosts: Hosts) -> None:
 # More than one host is there
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_new_host_beside_the_survivor_is_a_member_too(
     ours: Project, hosts: Hosts
 ) -> None:
@@ -474,7 +474,7 @@ def test_a_new_host_beside_the_survivor_is_a_member_too(
     assert hosts.sh("etcd03", "ls -d /var/lib/etcd/aside-* 2>/dev/null; true") == ""
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_three_of_five_hosts_are_lost_and_come_back(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -540,7 +540,7 @@ def test_three_of_five_hosts_are_lost_and_come_back(
         assert "nothing to do" in ours.inv("deploy").ok().stdout
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_the_furthest_cannot_be_saved(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -687,7 +687,7 @@ def stopped_at(lost: LostForGood, moment: str, number: signal.Signals) -> Done:
     return done
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("moment", MOMENTS)
 def test_killed_and_run_again(lost: LostForGood, hosts: Hosts, moment: str) -> None:
     assert stopped_at(lost, moment, signal.SIGKILL).code == -signal.SIGKILL
@@ -697,7 +697,7 @@ def test_killed_and_run_again(lost: LostForGood, hosts: Hosts, moment: str) -> N
     is_recovered(lost.project, lost.keys, lost.id)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("moment", ["copying", "staging", "new data coming", "check"])
 def test_interrupted_the_survivor_is_as_it_was(
     lost: LostForGood, hosts: Hosts, moment: str
@@ -715,7 +715,7 @@ def test_interrupted_the_survivor_is_as_it_was(
     is_recovered(lost.project, lost.keys, lost.id)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_quorum_that_comes_back_ends_it(ours: Project, hosts: Hosts) -> None:
     """Before the swap of a run that is at work; and after one that was killed, which
     had stopped what is there."""
@@ -755,7 +755,7 @@ def test_a_quorum_that_comes_back_ends_it(ours: Project, hosts: Hosts) -> None:
     assert (kept.keys(ours, SURVIVOR), kept.cluster_id(ours, SURVIVOR)) == (keys, old)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_the_new_cluster_does_not_come_up(lost: LostForGood, hosts: Hosts) -> None:
     """Its etcd cannot start: the survivor is as it was."""
     hosts.put(
@@ -779,7 +779,7 @@ def test_the_new_cluster_does_not_come_up(lost: LostForGood, hosts: Hosts) -> No
 # What is set aside
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_what_is_set_aside_is_listed_and_dropped_by_name(
     lost: LostForGood, hosts: Hosts
 ) -> None:

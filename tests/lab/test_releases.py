@@ -13,7 +13,7 @@ from tests.hosts import Hosts, Project
 from tests.lab import kept
 from tests.lab.findings import calm
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.slow
 
 NAMES = ("etcd04", "etcd05", "etcd06")
 RELEASES = ("bullseye", "forky", "trixie")  # most other tests have bookworm

@@ -137,7 +137,7 @@ def test_one_member_restored_by_hand(ours: Project, five: Hosts) -> None:
     is_whole(ours, five, *NAMES)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["etcd02", "etcd04"], ids=["same name", "another name"]
 )
@@ -172,7 +172,7 @@ def test_dead_host_that_comes_back_in_the_middle(
     assert ours.inv(*task).ok().lines[0].startswith("nothing to do: ")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
     five.sh("etcd03", "systemctl stop etcd")
     done = ours.inv("replace-member", "etcd03", "--dry-run").ok()
@@ -210,7 +210,7 @@ def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
     is_whole(ours, five, *NAMES)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("where", "program", "when"),
     [
@@ -239,7 +239,7 @@ def test_run_that_is_killed_is_finished_by_the_next_one(
     is_whole(ours, five, *NAMES)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_two_lost_of_five(project: NewProject, five: Hosts) -> None:
     five.each(BARE, FIVE)
     ours = project(members=[{"name": name, "address": address(name)} for name in FIVE])
@@ -257,7 +257,7 @@ def test_two_lost_of_five(project: NewProject, five: Hosts) -> None:
     is_whole(ours, five, *FIVE)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_two_lost_of_five_with_an_etcd_that_wants_all(
     project: NewProject, five: Hosts
 ) -> None:

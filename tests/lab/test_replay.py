@@ -56,7 +56,7 @@ def test_a_moment_that_kubernetes_has_compacted(
     check_all(with_store, api)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.36", "3.6.16", "3.7.4"])
 def test_members_are_killed_added_and_removed(
@@ -81,7 +81,7 @@ def test_members_are_killed_added_and_removed(
     check_all(new, api)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize(
     ("old", "version"),
@@ -109,7 +109,7 @@ printf x | dd of="$(ls -- *.wal | head -n 1)" bs=1 seek="$at" conv=notrunc statu
 """
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_damaged_log_is_never_used(project: NewProject, hosts: Hosts) -> None:
     """The next member's is taken, and none if all are damaged."""
     new = project(backup={"dir": "store"})
@@ -136,7 +136,7 @@ def test_a_damaged_log_is_never_used(project: NewProject, hosts: Hosts) -> None:
     new.inv(*words).failed(3, "no log leads there", "crc mismatch")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_what_no_log_can_give_is_refused(project: NewProject, hosts: Hosts) -> None:
     """Without a backup from before, while the members differ, and after a restore."""
     new = project(cluster={"settings": UNLIKE})

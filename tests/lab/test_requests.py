@@ -34,7 +34,7 @@ def answer(request: Path, to: Path, ca: Path) -> None:
     subprocess.run(words, check=True, capture_output=True, timeout=60)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_company_signs_the_certificates(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:

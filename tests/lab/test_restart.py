@@ -15,7 +15,7 @@ from tests.lab.writer import Writer
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_restart_under_writes_loses_and_fails_none(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -33,7 +33,7 @@ def test_restart_under_writes_loses_and_fails_none(
     assert left(cluster) == (0, 0)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_restart_without_a_canary_writes_nothing(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -51,7 +51,7 @@ def test_restart_without_a_canary_writes_nothing(
     assert revision() == before
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_restart_stops_between_two_members_when_writes_waited_too_long(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -68,7 +68,7 @@ def test_restart_stops_between_two_members_when_writes_waited_too_long(
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_restart_stops_between_two_members_when_a_lock_is_lost(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -92,7 +92,7 @@ def test_restart_stops_between_two_members_when_a_lock_is_lost(
     hosts.sh(first, "rm /usr/local/sbin/timeout")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_canary_that_cannot_write_is_a_refusal(cluster: Project, hosts: Hosts) -> None:
     before = hosts.each(PROCESS)
     full = (
@@ -114,7 +114,7 @@ def test_canary_that_cannot_write_is_a_refusal(cluster: Project, hosts: Hosts) -
     assert hosts.each(PROCESS) == before
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_canary_flies_on_from_another_host(cluster: Project, hosts: Hosts) -> None:
     """The one that it writes from loses power while the run is busy with another
     member."""
@@ -130,7 +130,7 @@ def test_canary_flies_on_from_another_host(cluster: Project, hosts: Hosts) -> No
     hosts.sh("etcd02", "rm /usr/local/sbin/timeout")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_killed_run_leaves_no_canary(cluster: Project, hosts: Hosts) -> None:
     held = hosts.hold("etcd02", "timeout", when=RESTART)
     run = cluster.start("restart", "--canary")

@@ -152,7 +152,7 @@ def test_restore_is_the_cluster_as_it_was(ours: Project, hosts: Hosts) -> None:
     assert set(hosts.each("ls -d /var/lib/etcd/aside-* | wc -l").values()) == {"1"}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "tls", "user"),
     [
@@ -186,7 +186,7 @@ def test_every_release(
     new.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_cluster_that_never_had_a_key(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -199,7 +199,7 @@ def test_cluster_that_never_had_a_key(
     new.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_newest_revisions_are_deletions_that_were_compacted(ours: Project) -> None:
     kept.fill(ours, "one")
     ours.etcdctl("etcd01", "del --prefix /kept/one/more")
@@ -219,7 +219,7 @@ BEFORE_THE_STOP = ("staging", "last snapshot")
 # It fails
 
 
-@pytest.mark.parametrize("fault", ["off", pytest.param("cut", marks=pytest.mark.chaos)])
+@pytest.mark.parametrize("fault", ["off", pytest.param("cut", marks=pytest.mark.slow)])
 def test_host_that_cannot_be_reached(ours: Project, hosts: Hosts, fault: str) -> None:
     """It would come back later, with the old data."""
     name, _, now = backup(ours)
@@ -245,7 +245,7 @@ def small_disk(hosts: Hosts, name: str, size: str) -> Iterator[None]:
         hosts.change_disk(name, "umount /var/lib/etcd")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["before", "while it is restored there"])
 def test_full_disk_of_one_host_stops_nothing(
     ours: Project, hosts: Hosts, when: str
@@ -315,7 +315,7 @@ def test_etcd_that_refuses_to_start_on_one_host(ours: Project, hosts: Hosts) -> 
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_settings_that_etcd_does_not_take_stop_nothing(
     ours: Project, hosts: Hosts
 ) -> None:
@@ -330,7 +330,7 @@ def test_settings_that_etcd_does_not_take_stop_nothing(
     is_untouched(ours, now)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_host_that_is_lost_in_the_middle(ours: Project, hosts: Hosts) -> None:
     """The others serve with the old data again, and so does it, once it is back and
     told."""
@@ -353,7 +353,7 @@ def test_host_that_is_lost_in_the_middle(ours: Project, hosts: Hosts) -> None:
     assert kept.cluster_id(ours, "etcd02") == now.cluster
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "moment", ["staging", "last snapshot", "stopping", "new data coming", "check"]
 )
@@ -382,7 +382,7 @@ def members_again(ours: Project) -> Iterator[None]:
     ours.hosts.cluster = None
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.usefixtures("members_again")
 def test_three_become_one(ours: Project, hosts: Hosts) -> None:
     name, then, now = backup(ours)
@@ -400,7 +400,7 @@ def test_three_become_one(ours: Project, hosts: Hosts) -> None:
     is_restored(ours, then, now)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_cluster_that_was_stopped_is_restored_twice(
     ours: Project, hosts: Hosts
 ) -> None:
@@ -434,7 +434,7 @@ def test_cluster_that_was_stopped_is_restored_twice(
 
 
 @pytest.mark.usefixtures("members_again")
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_three_become_five(ours: Project, hosts: Hosts) -> None:
     name, then, now = backup(ours)
     with hosts.more(5) as five:
@@ -447,7 +447,7 @@ def test_three_become_five(ours: Project, hosts: Hosts) -> None:
 
 
 @pytest.mark.parametrize(
-    "what", ["fresh hosts", pytest.param("no member runs", marks=pytest.mark.chaos)]
+    "what", ["fresh hosts", pytest.param("no member runs", marks=pytest.mark.slow)]
 )
 def test_nothing_runs(ours: Project, hosts: Hosts, what: str) -> None:
     name, then, now = backup(ours)
@@ -471,7 +471,7 @@ OF_ETCD = (
 )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_fresh_hosts_are_bare_again_when_it_fails(ours: Project, hosts: Hosts) -> None:
     """No etcd is left that would make an empty cluster, by hand or at the next boot."""
     _, then, now = backup(ours)
@@ -501,7 +501,7 @@ def test_fresh_hosts_are_bare_again_when_it_fails(ours: Project, hosts: Hosts) -
     hosts.cluster = ours
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("task", ["restore", "restore-undo"])
 def test_killed_on_fresh_hosts_when_one_has_come_to_its_end(
     ours: Project, hosts: Hosts, task: str
@@ -530,7 +530,7 @@ def test_killed_on_fresh_hosts_when_one_has_come_to_its_end(
 # Whether it may be
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_snapshot_of_another_cluster(ours: Project, tmp_path: Path) -> None:
     name, then, now = backup(ours)
     store = tmp_path / "store"
@@ -551,7 +551,7 @@ def test_snapshot_of_another_cluster(ours: Project, tmp_path: Path) -> None:
     is_restored(ours, then, now)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "words"),
     [(NEW, f"newer than {VERSION}"), ("3.4.23", f"too old for {VERSION}")],
@@ -583,7 +583,7 @@ def test_damaged_snapshot(ours: Project, tmp_path: Path) -> None:
     assert Moment.of(ours) == now
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_raw_database_from_a_dead_members_disk(
     ours: Project, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -609,7 +609,7 @@ def test_raw_database_from_a_dead_members_disk(
     is_restored(ours, then, then)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_encrypted_backup(ours: Project, tmp_path: Path) -> None:
     identity = pyrage.x25519.Identity.generate()
     (tmp_path / "key.txt").write_text(f"{identity}\n")
@@ -630,7 +630,7 @@ def test_encrypted_backup(ours: Project, tmp_path: Path) -> None:
     is_restored(ours, then, now)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_alarm_that_comes_with_the_snapshot(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -654,8 +654,13 @@ def test_alarm_that_comes_with_the_snapshot(
 # Killed at every step
 
 
-@pytest.mark.chaos
-@pytest.mark.parametrize("moment", MOMENTS)
+@pytest.mark.parametrize(
+    "moment",
+    [
+        pytest.param(moment, marks=[pytest.mark.slow] * (moment != "new data coming"))
+        for moment in MOMENTS
+    ],
+)
 def test_killed_and_run_again_or_undone(
     ours: Project, hosts: Hosts, moment: str
 ) -> None:
@@ -697,7 +702,7 @@ def test_killed_and_run_again_or_undone(
     is_restored(ours, then, now)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_completed_while_a_member_is_down_nothing_is_restored_once_more(
     ours: Project, hosts: Hosts
 ) -> None:
@@ -732,7 +737,7 @@ def test_completed_while_a_member_is_down_nothing_is_restored_once_more(
     assert kept.keys(ours, "etcd03") == there
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_host_that_cannot_be_undone_leaves_no_other_stopped(
     ours: Project, hosts: Hosts
 ) -> None:
@@ -759,7 +764,7 @@ def test_host_that_cannot_be_undone_leaves_no_other_stopped(
 RUNNING = "pgrep -f '^timeout -k 5 '; true"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_killed_at_any_time(ours: Project, hosts: Hosts) -> None:
     """The task alone: what it had begun on the hosts goes on there, beside the run that
     comes next."""

@@ -15,7 +15,7 @@ from tests.lab.restarts import PROCESS, THIEF, leader, one_at_a_time
 from tests.lab.writer import Writer
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_changed_settings_roll_through_a_cluster_that_is_written_to(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -72,7 +72,7 @@ def test_setting_that_etcd_does_not_take_is_refused_before_any_member_stops(
     settled(cluster)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_unit_that_does_not_start_stops_at_the_first_member_and_the_right_one_heals(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -105,7 +105,7 @@ def test_unit_that_does_not_start_stops_at_the_first_member_and_the_right_one_he
     settled(cluster)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_what_a_stop_takes_is_no_time_of_the_start(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -122,7 +122,7 @@ def test_what_a_stop_takes_is_no_time_of_the_start(
     settled(cluster)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("trap", "undo", "words"),
     [
@@ -171,7 +171,7 @@ def test_member_that_does_not_come_back_ends_the_run(
     cluster.inv("deploy").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_patch_upgrade_rolls(project: NewProject, hosts: Hosts) -> None:
     new = project()
     new.inv("deploy").ok()

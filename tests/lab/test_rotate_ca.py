@@ -179,7 +179,7 @@ def test_new_cas_while_clients_write(
     cluster.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_one_brought_ca_is_followed_by_two(project: NewProject, hosts: Hosts) -> None:
     """It is for clients and members. Its key is elsewhere, and the run stops before
     each stage that a client would feel; others work in between."""
@@ -230,7 +230,7 @@ PAIRS = (
 SET_BACK = f"cd {SSL} && {PAIRS} && systemctl restart --no-block etcd"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_an_older_copy_of_the_pki_folder_is_refused(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -287,7 +287,7 @@ def test_an_older_copy_of_the_pki_folder_is_refused(
     other.refuses(3, "does not contain the CA in pki.dir", "use the newest copy")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_lost_pki_folder_is_made_again_from_the_hosts(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -323,7 +323,7 @@ def test_a_lost_pki_folder_is_made_again_from_the_hosts(
     new.inv(*shop).ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_cas_that_have_ended_are_followed_by_new_ones(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -350,7 +350,7 @@ def test_cas_that_have_ended_are_followed_by_new_ones(
     cluster.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_member_that_does_not_come_back_stops_the_run(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -379,7 +379,7 @@ def test_member_that_does_not_come_back_stops_the_run(
     cluster.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.30", NEW])
 def test_with(project: NewProject, version: str) -> None:
     """What proves a stage, or a leaf, is how the ports of that release answer."""
@@ -403,7 +403,7 @@ DEATHS = {
 }
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("task", ["rotate-ca", "deploy"])
 @pytest.mark.parametrize(
     ("at", "turn", "program", "when"), DEATHS.values(), ids=DEATHS.keys()

@@ -60,7 +60,7 @@ def test_every_leaf_is_new_and_no_handshake_fails(
     assert writer.lost() == {}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_killed_rotation_goes_on_and_issues_none_twice(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -77,7 +77,7 @@ def test_a_killed_rotation_goes_on_and_issues_none_twice(
         assert issued(cluster) == made
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_what_is_not_shown_is_not_done(cluster: Project, hosts: Hosts) -> None:
     """One member is down: its new leaves lie there, and nobody has seen them."""
     hosts.sh("etcd03", "systemctl stop etcd")
@@ -93,7 +93,7 @@ def test_what_is_not_shown_is_not_done(cluster: Project, hosts: Hosts) -> None:
     cluster.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("signal_", [None, signal.SIGKILL], ids=["in one go", "killed"])
 def test_expired_leaves_of_a_cluster_that_is_down_are_replaced(
     cluster: Project, hosts: Hosts, signal_: signal.Signals | None

@@ -96,8 +96,8 @@ def sandboxed(hosts: Hosts) -> None:
     ("version", "tls", "ipv6", "user"),
     [
         ("3.4.23", True, False, "ops"),
-        pytest.param("3.4.23", False, False, "root", marks=pytest.mark.chaos),
-        pytest.param(VERSION, False, True, "root", marks=pytest.mark.chaos),
+        pytest.param("3.4.23", False, False, "root", marks=pytest.mark.slow),
+        pytest.param(VERSION, False, True, "root", marks=pytest.mark.slow),
     ],
 )
 def test_from_the_first_schedule_to_a_file_that_can_be_restored(
@@ -186,7 +186,7 @@ def test_bare_hosts(project: NewProject) -> None:
     assert project().inv("snapshot.unschedule").ok().lines == ["nothing to do"]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_the_timer_has_it_made(scheduled: Project, hosts: Hosts) -> None:
     folder = "/run/systemd/system/etcdops-backup.timer.d"
     # every three seconds instead
@@ -220,7 +220,7 @@ def made_by_the_timer(hosts: Hosts) -> set[str]:
     }
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_leader_stands_in_for_a_member_that_is_down(
     scheduled: Project, hosts: Hosts
 ) -> None:
@@ -234,7 +234,7 @@ def test_leader_stands_in_for_a_member_that_is_down(
     scheduled.inv("start").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_leader_that_is_killed_when_it_has_the_turn(
     scheduled: Project, hosts: Hosts
 ) -> None:
@@ -273,7 +273,7 @@ def one_of(hosts: Hosts, names: tuple[str, ...]) -> str:
     return name
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_member_that_is_cut_off_makes_none(scheduled: Project, hosts: Hosts) -> None:
     led = leader(scheduled)
     absent = next(name for name in NAMES if name != led)
@@ -288,7 +288,7 @@ def test_member_that_is_cut_off_makes_none(scheduled: Project, hosts: Hosts) -> 
     hosts.eventually(lambda: scheduled.inv("health").code == 0)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_without_a_quorum_nobody_makes_one(scheduled: Project, hosts: Hosts) -> None:
     hosts.each("systemctl stop etcd", NAMES[:2])
     results, made = run(hosts)
@@ -301,7 +301,7 @@ def test_without_a_quorum_nobody_makes_one(scheduled: Project, hosts: Hosts) -> 
     scheduled.inv("start").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_full_disk(scheduled: Project, hosts: Hosts) -> None:
     name = NAMES[1]
     whose(hosts, name)
@@ -340,7 +340,7 @@ def turn(hosts: Hosts, number: int) -> str:
     return text.rpartition("it is ")[2].partition("'s turn")[0]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_status_tells_a_backup_that_is_too_old(
     scheduled: Project, hosts: Hosts
 ) -> None:
@@ -372,7 +372,7 @@ def test_status_tells_a_backup_that_is_too_old(
     scheduled.inv("status").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
     before = hosts.each(INSTALLED)
     with configured(scheduled, every="15m", keep=2, dir=f"{DIR}-2"):
@@ -407,7 +407,7 @@ def test_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
     hosts.each(f"rm -rf {DIR}-2")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_unschedule(cluster: Project, hosts: Hosts) -> None:
     assert cluster.inv("snapshot.unschedule").ok().lines == ["nothing to do"]
     cluster.inv("snapshot.schedule").ok()

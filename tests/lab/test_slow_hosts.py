@@ -13,7 +13,7 @@ SLOW_ETCDCTL = '#!/bin/sh\nsleep 5\nexec /usr/local/bin/etcdctl "$@"'
 PID = "systemctl show etcd --property=MainPID --value"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_etcdctl_takes_long_to_start(project: NewProject, hosts: Hosts) -> None:
     """`deploy` works, and `start` restarts only the member that really hangs."""
     slow = project(ssh={"command_timeout": 60})

@@ -69,10 +69,7 @@ def begun(hosts: Hosts) -> dict[str, float]:
     "version",
     [
         "3.4.23",
-        *(
-            pytest.param(version, marks=pytest.mark.chaos)
-            for version in ("3.5.30", NEW)
-        ),
+        *(pytest.param(version, marks=pytest.mark.slow) for version in ("3.5.30", NEW)),
     ],
 )
 def test_way_out_of_a_full_quota(
@@ -125,7 +122,7 @@ def test_way_out_of_a_full_quota(
     small.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("way_out", ["delete", "larger quota"])
 def test_stops_where_live_data_alone_fills_the_quota(
     project: NewProject, hosts: Hosts, tmp_path: Path, way_out: str
@@ -164,7 +161,7 @@ def test_stops_where_live_data_alone_fills_the_quota(
     new.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_members_come_and_go_under_a_full_quota(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
@@ -216,7 +213,7 @@ def test_corrupt_is_never_ended(small: Project, hosts: Hosts) -> None:
     small.inv("alarms").failed(5, "CORRUPT and NOSPACE raised")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_history_is_dropped_and_the_space_given_back(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -280,7 +277,7 @@ def old(revision: int) -> str:
     return f"{CLIENT}\netcdctl get /old --rev={revision} 2>&1 || true"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2])
 def test_fewer_than_three_members_wait_meanwhile(
     project: NewProject, count: int
@@ -294,7 +291,7 @@ def test_fewer_than_three_members_wait_meanwhile(
     new.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_next_member_waits_for_one_that_etcdctl_gave_up(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -311,7 +308,7 @@ def test_next_member_waits_for_one_that_etcdctl_gave_up(
     hosts.each("rm -f /usr/local/sbin/etcdctl /run/test-*")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_compaction_comes_to_its_end_while_clients_write(cluster: Project) -> None:
     """Their data grows all the time then, so that it never stands still."""
     with Writer(cluster) as writer:
@@ -322,7 +319,7 @@ def test_compaction_comes_to_its_end_while_clients_write(cluster: Project) -> No
     kept.wipe(cluster)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_no_defragmentation_while_a_member_is_away(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -338,7 +335,7 @@ def test_no_defragmentation_while_a_member_is_away(
         cluster.inv("compact").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_no_defragmentation_without_room_on_the_disk(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -380,7 +377,7 @@ def test_same_data_everywhere(cluster: Project) -> None:
         assert [row["agrees"] for row in rows] == [True, True, None]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_one_flipped_byte_is_found_and_its_member_named(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -425,7 +422,7 @@ OLD = {
 }
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "settings"),
     [

@@ -153,7 +153,7 @@ def test_tls_comes_while_a_client_writes(plain: Project, hosts: Hosts) -> None:
     plain.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_what_is_refused_and_what_goes_on_in_the_middle(
     plain: Project, hosts: Hosts
 ) -> None:
@@ -220,7 +220,7 @@ def test_what_is_refused_and_what_goes_on_in_the_middle(
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_member_that_does_not_come_back_is_put_back_and_the_same_command_goes_on(
     plain: Project, hosts: Hosts
 ) -> None:
@@ -267,7 +267,7 @@ STEPS = {
 }
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "then", [("enable-tls",), ("disable-tls", "--close-https")], ids=["on", "back"]
 )
@@ -297,7 +297,7 @@ def test_killed_at(
     assert identity(plain) == before
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("version", ["3.5.30", VERSION, NEW])
 def test_there_and_back_with(project: NewProject, hosts: Hosts, version: str) -> None:
     new = project(version=version, tls=False)
@@ -305,7 +305,7 @@ def test_there_and_back_with(project: NewProject, hosts: Hosts, version: str) ->
     there_and_back(new, hosts)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_release_that_answers_by_both_by_chance_goes_by_way_of_a_backup(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -326,7 +326,7 @@ def test_a_release_that_answers_by_both_by_chance_goes_by_way_of_a_backup(
     assert new.inv("get", "kept").ok().stdout == "from before"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_member_is_lost_while_clients_move(plain: Project, hosts: Hosts) -> None:
     plain.inv("enable-tls", "--no-canary").ok()
     plain.config["cluster"] = written(plain)["cluster"]

@@ -24,7 +24,7 @@ OTHERS = ("etcd01", "etcd03")
 # Hosts that cannot be reached
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["off", "cut"])
 def test_unreachable_host_stops_a_change_before_the_first_host(
     cluster: Project, hosts: Hosts, fault: str
@@ -62,7 +62,7 @@ def test_work_goes_on_without_a_host_that_is_away(cluster: Project) -> None:
     cluster.adopt()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_four_of_five_are_restarted_while_one_is_away(
     five: Hosts, project: NewProject
 ) -> None:
@@ -88,7 +88,7 @@ def test_four_of_five_are_restarted_while_one_is_away(
     assert "heartbeat-interval 150" in new.inv("deploy").ok().stderr
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_unreachable_host_hides_none_of_the_others(cluster: Project) -> None:
     with without("etcd02", "cut", cluster):
         health = cluster.inv("health", "--json").failed(
@@ -107,7 +107,7 @@ def test_unreachable_host_hides_none_of_the_others(cluster: Project) -> None:
         assert cluster.inv("get", "/still").ok().stdout == "there"
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_first_host_of_the_list_is_not_needed_for_keys(cluster: Project) -> None:
     with without("etcd01", "cut", cluster):
         cluster.inv("put", "/a", "1").ok()
@@ -176,13 +176,13 @@ def test_host_that_is_off_before_the_first_deploy(
             {"user": "opspw"},
             {"ETCDOPS_SUDO_PASSWORD": "wrong"},
             "sudo does not accept the password of opspw",
-            marks=pytest.mark.chaos,
+            marks=pytest.mark.slow,
         ),
         pytest.param(
             {"user": "nobody"},
             {},
             "login as nobody refused, tried ",
-            marks=pytest.mark.chaos,
+            marks=pytest.mark.slow,
         ),
         ({"port": 2222}, {}, "198.18.40.101:2222: connection refused"),
     ],
@@ -209,7 +209,7 @@ def test_no_way_in(
 
 
 @pytest.mark.parametrize(
-    "policy", ["strict", pytest.param("accept-new", marks=pytest.mark.chaos)]
+    "policy", ["strict", pytest.param("accept-new", marks=pytest.mark.slow)]
 )
 def test_changed_host_key(project: NewProject, hosts: Hosts, policy: str) -> None:
     new = project(ssh={"host_keys": policy, "known_hosts": "known_hosts"})
@@ -241,7 +241,7 @@ def test_host_keys_that_nobody_knows_yet(project: NewProject, hosts: Hosts) -> N
 # Full disks
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("folder", "options"),
     [
@@ -306,7 +306,7 @@ BAD: list[tuple[Callable[[Path, Path], object], str, int, str]] = [
 ]
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_bad_archive_reaches_no_host(project: NewProject, hosts: Hosts) -> None:
     new = project()
     hosts.bare(releases=False)
@@ -320,7 +320,7 @@ def test_bad_archive_reaches_no_host(project: NewProject, hosts: Hosts) -> None:
     new.inv("install").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_etcd_that_cannot_start_on_one_host(project: NewProject, hosts: Hosts) -> None:
     """Two of three come up; the third says why it did not, and the same command goes on
     once it can."""
@@ -345,7 +345,7 @@ def test_etcd_that_cannot_start_on_one_host(project: NewProject, hosts: Hosts) -
 # Runs that are cut short
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_first_start_that_had_made_no_log_yet(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -392,13 +392,13 @@ def etcd_is_starting(hosts: Hosts) -> Held:
     ("moment", "number"),
     [
         (files_are_being_put_in_place, signal.SIGKILL),
-        pytest.param(push_is_under_way, signal.SIGKILL, marks=pytest.mark.chaos),
-        pytest.param(etcd_is_starting, signal.SIGKILL, marks=pytest.mark.chaos),
-        pytest.param(push_is_under_way, signal.SIGINT, marks=pytest.mark.chaos),
+        pytest.param(push_is_under_way, signal.SIGKILL, marks=pytest.mark.slow),
+        pytest.param(etcd_is_starting, signal.SIGKILL, marks=pytest.mark.slow),
+        pytest.param(push_is_under_way, signal.SIGINT, marks=pytest.mark.slow),
         pytest.param(
-            files_are_being_put_in_place, signal.SIGINT, marks=pytest.mark.chaos
+            files_are_being_put_in_place, signal.SIGINT, marks=pytest.mark.slow
         ),
-        pytest.param(etcd_is_starting, signal.SIGINT, marks=pytest.mark.chaos),
+        pytest.param(etcd_is_starting, signal.SIGINT, marks=pytest.mark.slow),
     ],
 )
 def test_run_that_is_cut_short(
@@ -432,7 +432,7 @@ def test_run_that_is_cut_short(
     settled(new)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize("moment", [push_is_under_way, files_are_being_put_in_place])
 def test_power_cut_in_the_middle(
     project: NewProject, hosts: Hosts, moment: Callable[[Hosts], Held]

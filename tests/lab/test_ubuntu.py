@@ -28,7 +28,7 @@ assert apt.versions("etcd-server")
 """
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_the_image_is_built_and_a_cluster_runs(hosts: Hosts, tmp_path: Path) -> None:
     hosts.archive(VERSION)
     (tmp_path / "apt.conf").write_text(debian.acquire_settings())

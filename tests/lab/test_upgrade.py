@@ -21,7 +21,7 @@ OLD_SETTINGS = {
 }
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_from_3_4_to_3_7_and_back(project: NewProject, hosts: Hosts) -> None:
     stops = ("3.4.23", "3.5.16", OLD, VERSION, NEW, "3.5.30")
     new = project(version="3.4.23", release=archives(hosts, *stops))
@@ -60,7 +60,7 @@ def test_to_the_next_minor(project: NewProject, hosts: Hosts) -> None:
     assert left(new) == (0, 0)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_to_the_next_minor_and_back(project: NewProject, hosts: Hosts) -> None:
     new = of_3_5(project, hosts)
     goes(new, hosts, "upgrade", VERSION)
@@ -69,7 +69,7 @@ def test_to_the_next_minor_and_back(project: NewProject, hosts: Hosts) -> None:
     assert left(new) == (0, 0)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_what_cannot_be_is_said_before_anything_is_done(
     cluster: Project, hosts: Hosts
 ) -> None:
@@ -148,7 +148,7 @@ def one_member_gets_the_old_release_again(
     hosts.sh(first, MEND.format(program))
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_to_the_next_patch_release_and_back(project: NewProject, hosts: Hosts) -> None:
     new = project(release=archives(hosts, VERSION, PATCH))
     new.inv("deploy").ok()
@@ -157,7 +157,7 @@ def test_to_the_next_patch_release_and_back(project: NewProject, hosts: Hosts) -
     goes(new, hosts, "downgrade", VERSION)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "broken", [False, True], ids=["between two", "while one is down with the new one"]
 )
@@ -191,7 +191,7 @@ def test_killed_in_the_middle_the_same_command_goes_on(
     assert writer.lost() == {}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_member_lost_in_the_middle_is_replaced_and_the_same_command_goes_on(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -222,7 +222,7 @@ def test_member_lost_in_the_middle_is_replaced_and_the_same_command_goes_on(
     assert writer.lost() == {}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_a_release_that_loses_data_is_left(project: NewProject, hosts: Hosts) -> None:
     """3.5.1 is what nobody gets from us; who has it gets away from it."""
     new = project(version="3.5.16", release=archives(hosts, "3.5.16", "3.5.30"))
@@ -247,7 +247,7 @@ def test_a_release_that_loses_data_is_left(project: NewProject, hosts: Hosts) ->
     goes(new, hosts, "upgrade", "3.5.30")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_from_3_4_with_authentication_nothing_rolls(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -263,7 +263,7 @@ def test_from_3_4_with_authentication_nothing_rolls(
     goes(new, hosts, "upgrade", OLD)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_members_noted_as_removed_keep_3_6_away(
     project: NewProject, hosts: Hosts
 ) -> None:

@@ -75,7 +75,7 @@ def test_backup_of_a_member_comes_into_the_store(
         hosts.each(f"rm -rf {DIR}")
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_certificates_that_live_two_hours(project: NewProject, hosts: Hosts) -> None:
     """They are renewed in the middle of their life, which comes a moment after the
     deploy here."""
@@ -116,7 +116,7 @@ def test_certificates_that_live_two_hours(project: NewProject, hosts: Hosts) -> 
     new.inv("status").ok()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_database_that_fills_its_quota(project: NewProject, hosts: Hosts) -> None:
     new = project()
     new.config["cluster"]["settings"] = {"quota-backend-bytes": QUOTA}
@@ -136,7 +136,7 @@ def test_database_that_fills_its_quota(project: NewProject, hosts: Hosts) -> Non
     new.healthy()
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_backup_outlives_the_host_that_has_made_it(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -164,7 +164,7 @@ def test_backup_outlives_the_host_that_has_made_it(
     assert (verified["manifest"]["member"], verified["keys"]) == (lost, 1)
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_old_data_of_a_restore_is_deleted_after_its_time(
     project: NewProject, hosts: Hosts
 ) -> None:
@@ -181,7 +181,7 @@ def test_old_data_of_a_restore_is_deleted_after_its_time(
     assert set(hosts.each("ls /var/lib/etcd | grep aside; true").values()) == {""}
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_sixty_runs_beside_a_writer(project: NewProject, hosts: Hosts) -> None:
     """As if it ran each minute for an hour, while the members make backups and the
     history grows."""

@@ -18,7 +18,7 @@ from tests.lab.operators_host import (
     install_on_operators_host,
 )
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.slow
 
 TIMER = "etcdops-upkeep-test-*.timer"
 TRACES = (

@@ -53,7 +53,7 @@ def check(project: Project, hosts: Hosts) -> None:
     assert len(expected) >= 10
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("version", ["3.4.23", "3.5.36", "3.6.16", "3.7.4"])
 def test_every_write_has_the_right_client(

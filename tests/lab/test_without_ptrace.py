@@ -16,7 +16,7 @@ DROP_IN = "/etc/systemd/system/ssh.service.d/test-no-ptrace.conf"
 RESTART_SSHD = "systemctl daemon-reload && systemctl restart ssh.service"
 ETCD_PID = "systemctl show etcd.service --property=MainPID --value"
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

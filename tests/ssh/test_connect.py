@@ -29,7 +29,7 @@ from tests.macos import remove_what_is_missing
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
-pytestmark = pytest.mark.linux
+pytestmark = pytest.mark.sshd
 
 
 def refused(fleet: Fleet, name: str = "m1") -> HostError:

@@ -21,7 +21,7 @@ from etcdops.ssh import Fleet, Host
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
-pytestmark = pytest.mark.linux
+pytestmark = pytest.mark.sshd
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from etcdops.ssh.known_hosts import HostKey, KnownHosts, known_name, parse
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
-pytestmark = pytest.mark.linux
+pytestmark = pytest.mark.sshd
 
 A, B = HostKey("ssh-ed25519", b"key a"), HostKey("ssh-ed25519", b"key b")
 LINE_A, LINE_B = "ssh-ed25519 a2V5IGE=", "ssh-ed25519 a2V5IGI="

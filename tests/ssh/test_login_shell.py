@@ -18,7 +18,7 @@ from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground
 
-pytestmark = pytest.mark.linux
+pytestmark = pytest.mark.sshd
 
 # A greeting, the title of a terminal (without a new line at its end), a common
 # complaint, and the commands themselves.

@@ -22,7 +22,7 @@ from etcdops.ssh import Fleet, Host, sudo
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
-pytestmark = pytest.mark.linux
+pytestmark = pytest.mark.sshd
 
 MB = 1_000_000
 # the sshd above: its child `timeout` is our parent

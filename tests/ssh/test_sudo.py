@@ -24,7 +24,7 @@ from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
-pytestmark = pytest.mark.linux
+pytestmark = pytest.mark.sshd
 
 
 @pytest.fixture

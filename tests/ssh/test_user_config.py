@@ -11,7 +11,7 @@ from etcdops.errors import UsageError
 from etcdops.ssh.openssh import ask_ssh, split_address
 from etcdops.ssh.ssh_config import FileConfig, UserConfig, read_user_config
 
-pytestmark = pytest.mark.linux
+pytestmark = pytest.mark.sshd
 
 
 def write(folder: Path, files: dict[str, str]) -> tuple[Path, Path]:

@@ -162,11 +162,11 @@ def age(tmp_path: Path) -> AgeSection:
         "folder",
         "s3",
         "s3-prefix",
-        pytest.param("sftp", marks=pytest.mark.linux),
-        pytest.param("sftp-only", marks=pytest.mark.linux),
+        pytest.param("sftp", marks=pytest.mark.sshd),
+        pytest.param("sftp-only", marks=pytest.mark.sshd),
         "age-folder",
         "age-s3",
-        pytest.param("age-sftp", marks=pytest.mark.linux),
+        pytest.param("age-sftp", marks=pytest.mark.sshd),
     ]
 )
 def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:

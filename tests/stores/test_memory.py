@@ -45,7 +45,8 @@ print(next(line for line in Path("/proc/self/status").read_text().splitlines() i
     "kind",
     [
         "age-s3",
-        *(pytest.param(kind, marks=pytest.mark.chaos) for kind in ("s3", "sftp")),
+        pytest.param("s3", marks=pytest.mark.slow),
+        pytest.param("sftp", marks=[pytest.mark.slow, pytest.mark.sshd]),
     ],
 )
 def test_a_large_snapshot_needs_little_memory(

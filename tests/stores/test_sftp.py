@@ -22,7 +22,7 @@ from tests.unit.snapshots import make, no_progress
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
 
-pytestmark = pytest.mark.linux
+pytestmark = pytest.mark.sshd
 
 SUBSYSTEM = SFTP_ONLY[0]
 

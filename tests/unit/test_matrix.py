@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import ast
 import re
-import subprocess
-import sys
 
-from dev.tools import CHAOS, TESTS, WALK
+from dev.testing import IS_SLOW
+from etcdops.paths import ROOT
 from tests.chaos.matrix import MATRIX
+from tests.unit.collection import collect
 
+TESTS = ROOT / "tests"
 NAMED = {test for scenario in MATRIX.values() for test in scenario.tests}
 
 
@@ -40,26 +41,12 @@ def test_they_are_there() -> None:
         ), test
 
 
-def test_a_whole_run_proves_every_scenario() -> None:
-    """At least one test of each: those that run by name only do not count."""
-    files = sorted({f"{TESTS.name}/{test.partition('::')[0]}" for test in NAMED})
-    argv = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "--collect-only",
-        "-q",
-        "-p",
-        "no:cacheprovider",
-        *WALK[1:],
-        *files,
-    ]
-    done = subprocess.run(
-        argv, cwd=TESTS.parent, capture_output=True, text=True, check=True
-    )
+def test_every_ci_run_proves_every_scenario() -> None:
+    """At least one test of each: those that run in parts do not count."""
+    files = sorted({f"tests/{test.partition('::')[0]}" for test in NAMED})
     collected = {
-        line.removeprefix(f"{TESTS.name}/").replace(" ", "-")
-        for line in done.stdout.splitlines()
+        test.removeprefix("tests/").replace(" ", "-")
+        for test in collect("-m", f"not {IS_SLOW}", *files)
     }
     collected |= {test.partition("[")[0] for test in collected}
     assert [
@@ -73,6 +60,6 @@ def test_those_of_chaos_stand_in_a_line() -> None:
     """Each that is about a fault of the cluster; the crash matrix and others have
     tables of their own."""
     for file in {
-        test.partition("::")[0] for test in NAMED if test.startswith(f"{CHAOS}/")
+        test.partition("::")[0] for test in NAMED if test.startswith("chaos/")
     }:
         assert {f"{file}::{name}" for name in named_in(file)} <= NAMED

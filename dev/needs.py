@@ -1,0 +1,104 @@
+"""What the tests need of this machine: install it, or say which tests cannot run."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from etcdops.errors import Refused
+from etcdops.lab import debian
+
+SSHD = Path("/usr/sbin/sshd")
+# Debian's unit does not start sshd while this file exists.
+NO_SSHD_SERVICE = Path("/etc/ssh/sshd_not_to_be_run")
+
+
+@dataclass(frozen=True)
+class Machine:
+    """What decides which tests can run here."""
+
+    is_linux: bool
+    is_root: bool
+    has_namespaces: bool  # not in most containers, nor for ordinary users of Ubuntu
+    has_apt: bool  # Debian or Ubuntu
+    has_sshd: bool
+
+    @classmethod
+    def look(cls) -> Machine:
+        """This machine."""
+        return cls(
+            is_linux=sys.platform == "linux",
+            is_root=os.geteuid() == 0,
+            has_namespaces=_has_namespaces(),
+            has_apt=_has_apt(),
+            has_sshd=SSHD.exists(),
+        )
+
+
+@dataclass(frozen=True)
+class LeftOut:
+    """The tests with one mark, and what this machine lacks for them."""
+
+    mark: str
+    tests: str
+    need: str
+
+
+def left_out(machine: Machine) -> list[LeftOut]:
+    """The tests that cannot run on this machine, each with the first thing it lacks."""
+    has = {
+        "Linux": machine.is_linux,
+        "root": machine.is_root,
+        "the right to make namespaces": machine.has_namespaces,
+        "Debian or Ubuntu": machine.has_apt,
+        "the package openssh-server": machine.has_sshd,
+    }
+    linux, root, namespaces, apt, sshd = has
+    groups = [
+        ("hosts", "the tests on real hosts", [linux, apt, root, namespaces]),
+        ("root", "a few tests of disks and shells", [linux, apt, root, namespaces]),
+        ("sshd", "the tests of SSH connections", [linux, sshd, namespaces]),
+        ("linux", "the tests of the hosts' scripts", [linux]),
+    ]
+    return [
+        LeftOut(mark, tests, missing[0])
+        for mark, tests, needed in groups
+        if (missing := [need for need in needed if not has[need]])
+    ]
+
+
+def install_sshd(machine: Machine, say: Callable[[str], None]) -> None:
+    """Install sshd if it is missing and this machine lets us, but not as a service.
+
+    Tests install all other programs by themselves, when they need them.
+    """
+    if machine.has_sshd or not (machine.is_root and machine.has_apt):
+        return
+    say(f"the tests need sshd; {NO_SSHD_SERVICE} keeps it from starting as a service")
+    NO_SSHD_SERVICE.parent.mkdir(exist_ok=True)
+    NO_SSHD_SERVICE.write_text(
+        "The tests of etcdops have installed sshd. Delete this file if you want it as a"
+        " service.\n"
+    )
+    debian.install(["openssh-server"], say)
+
+
+def _has_namespaces() -> bool:
+    as_root = [] if os.geteuid() == 0 else ["--map-root-user"]
+    argv = ["unshare", *as_root, "--mount", "--net", "true"]
+    try:
+        return subprocess.run(argv, capture_output=True, timeout=60).returncode == 0
+    except FileNotFoundError:
+        return False
+
+
+def _has_apt() -> bool:
+    try:
+        debian.default_release()
+    except Refused:
+        return False
+    return True

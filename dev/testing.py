@@ -1,0 +1,181 @@
+"""inv test: which tests run, and how pytest is started for them."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from etcdops.doctor.dev_packages import install
+from etcdops.errors import Refused, UsageError
+from etcdops.paths import ROOT
+
+from . import needs
+from .needs import LeftOut, Machine
+from .parts import LONGEST_PART, PARTS, WORKERS, Part
+
+if TYPE_CHECKING:
+    from etcdops.runs.run import Run
+
+# The tiers are the folders of tests/, and run in this order.
+WITHOUT_HOSTS = ("lint", "unit", "ssh", "stores", "cli")
+WITH_HOSTS = ("guide", "infra", "chaos", "lab", "vagrant")
+QUICK = (*WITHOUT_HOSTS, "guide", "infra")  # what runs without a flag
+QUICK_MINUTES = 7
+# pyproject.toml says what each of these marks means
+SLOW_MARKS = ("slow", "fault", "third_party")
+IS_SLOW = f"({' or '.join(SLOW_MARKS)})"
+WITH_SLOW_TESTS = ("stores", "chaos", "lab")
+# If more tests of a part fail, that is no bad luck, and none is run again.
+MOST_UNSTEADY = 4
+TESTS_FAILED = 1  # pytest's exit code
+
+# The tests of a file share hosts, so they stay on one worker, in our order.
+SIDE_BY_SIDE = (
+    f"--numprocesses={WORKERS}",
+    "--dist=loadfile",
+    "--no-loadscope-reorder",
+)
+# A part takes a sample of what takes hours in the tier chaos.
+SAMPLES = {"ETCDOPS_CRASH_SAMPLE": "2", "ETCDOPS_WALK_SECONDS": "240"}
+SEEDS = ("ETCDOPS_CRASH_SEED", "ETCDOPS_WALK_SEED")
+
+
+@dataclass(frozen=True)
+class Selection:
+    """The tests of a run: those in some tiers, the slow ones or the others."""
+
+    tiers: Sequence[str]
+    is_slow: bool = False
+
+    @classmethod
+    def of_tier(cls, tier: str) -> Selection:
+        """``UsageError`` if there is no such tier."""
+        known = (*WITHOUT_HOSTS, *WITH_HOSTS)
+        if tier not in known:
+            raise UsageError(
+                f"there is no tier '{tier}'", hint=f"tiers: {', '.join(known)}"
+            )
+        return SLOW if tier == "chaos" else cls([tier])
+
+    def arguments(self, left_out: Sequence[LeftOut], words: Sequence[str]) -> list[str]:
+        """The arguments for pytest. Tests that ``words`` name replace the tiers."""
+        conditions = [f"not {tests.mark}" for tests in left_out]
+        if any(word.startswith("tests/") for word in words):
+            return [*_marks([IS_SLOW] if self.is_slow else []), *words]
+        conditions.append(IS_SLOW if self.is_slow else f"not {IS_SLOW}")
+        folders = [f"tests/{tier}" for tier in self.tiers]
+        is_long = len(self.tiers) > 1 or "lab" in self.tiers
+        workers = SIDE_BY_SIDE if is_long else ()
+        return [*folders, *_marks(conditions), *workers, *words]
+
+    @property
+    def needs_hosts(self) -> bool:
+        """Whether the run is of no use without real hosts."""
+        return self.is_slow or set(self.tiers) <= set(WITH_HOSTS)
+
+
+SLOW = Selection(WITH_SLOW_TESTS, is_slow=True)
+
+
+def _marks(conditions: Sequence[str]) -> list[str]:
+    return ["-m", " and ".join(conditions)] if conditions else []
+
+
+def test(run: Run, tier: str, part: str) -> int:
+    """Run the quick tests, one tier or one part, and return pytest's exit code."""
+    if tier and part:
+        raise UsageError("--tier and --part exclude each other", hint="give one")
+    if part:
+        return _test_part(run, part)
+    if tier:
+        return _pytest(run, _prepare(run, Selection.of_tier(tier)))
+    if run.words:
+        return _pytest(run, _prepare(run, Selection(QUICK)))
+    run.ui.step(f"Test: up to {QUICK_MINUTES} minutes on two processors")
+    code = _pytest(run, _prepare(run, Selection(QUICK)))
+    run.ui.step("More tests, on real hosts")
+    run.ui.line("every task, and the most important faults: inv test --tier=lab")
+    run.ui.line(f"all other faults, in {PARTS} parts: inv test --part=1/{PARTS}")
+    run.ui.line("the machines of the Vagrantfile: inv test --tier=vagrant")
+    return code
+
+
+def _test_part(run: Run, text: str) -> int:
+    """Run one part of the slow tests, and once more each of its tests that has failed.
+
+    The commit chooses the kills and the walk, so the second try repeats the first.
+    """
+    commit = _commit()
+    part = Part(commit % PARTS + 1, PARTS) if text == "commit" else Part.parse(text)
+    seeds = dict.fromkeys(SEEDS, str(commit % 10**6 + 1))
+    for name, value in (SAMPLES | seeds).items():
+        os.environ.setdefault(name, value)
+    minutes = math.ceil(LONGEST_PART / 60 * PARTS / part.of)
+    run.ui.step(f"Test part {part}: up to {minutes} minutes on two processors")
+    arguments = [f"--part={part}", *_prepare(run, SLOW)]
+    with tempfile.TemporaryDirectory() as cache:
+        code = _pytest(run, [f"--override-ini=cache_dir={cache}", *arguments])
+        if code != TESTS_FAILED:
+            return code
+        failed = list(json.loads(Path(cache, "v/cache/lastfailed").read_text()))
+    if not are_unsteady(failed, lambda test: _pytest(run, [test]) == 0):
+        return code
+    for test in failed:
+        run.ui.result(f"unsteady: {test} failed, and then passed alone")
+    return 0
+
+
+def are_unsteady(failed: Sequence[str], passes_alone: Callable[[str], bool]) -> bool:
+    """Whether these are only a few tests, and each passes at its second try."""
+    return 0 < len(failed) <= MOST_UNSTEADY and all(map(passes_alone, failed))
+
+
+def _commit() -> int:
+    """The first digits of the commit that is checked out; 0 in a copy without git."""
+    try:
+        argv = ["git", "rev-parse", "HEAD"]
+        digits = subprocess.check_output(argv, cwd=ROOT, stderr=subprocess.DEVNULL)
+    except (OSError, subprocess.CalledProcessError):
+        return 0
+    return int(digits[:8], 16)
+
+
+def _prepare(run: Run, selection: Selection) -> list[str]:
+    """Install what the tests need, say which cannot run here, and return the arguments
+    for pytest."""
+    needs.install_sshd(Machine.look(), run.ui.line)
+    left_out = needs.left_out(Machine.look())
+    for tests in left_out:
+        if tests.mark == "hosts" and selection.needs_hosts:
+            raise Refused(
+                f"{tests.tests} need {tests.need}",
+                hint="inv test runs those that can run",
+                kind="no-hosts-for-tests",
+            )
+    for tests in left_out:
+        run.ui.line(f"left out: {tests.tests}, because they need {tests.need}")
+    install(run)
+    return selection.arguments(left_out, run.words)
+
+
+def _pytest(run: Run, arguments: Sequence[str]) -> int:
+    """Run pytest to its end, also after Ctrl-C: it deletes its hosts then."""
+    run.ui.step(shlex.join(["pytest", *arguments]))
+    # or each of the many processes compiles all that it loads
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    pytest = subprocess.Popen([sys.executable, "-m", "pytest", *arguments], cwd=ROOT)
+    # The terminal sends Ctrl-C to pytest as well.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    signal.signal(signal.SIGTERM, lambda *_: pytest.send_signal(signal.SIGINT))
+    code = pytest.wait()
+    return code if code >= 0 else 128 - code

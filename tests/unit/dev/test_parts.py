@@ -1,0 +1,88 @@
+"""The slow tests in parts: each is in one, and no part is too long."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from dev import parts
+from dev.parts import CRASH_MATRIX, LONGEST_PART, PARTS, Part
+from dev.testing import IS_SLOW, WITH_SLOW_TESTS
+from etcdops.errors import UsageError
+from etcdops.paths import ROOT
+from tests.unit.collection import collect
+
+FOLDERS = [f"tests/{tier}" for tier in WITH_SLOW_TESTS]
+
+
+@pytest.fixture(scope="module")
+def slow() -> set[str]:
+    return collect("-m", IS_SLOW, *FOLDERS)
+
+
+@pytest.fixture(scope="module")
+def packed(slow: set[str]) -> list[dict[str, int]]:
+    measured = parts.read_seconds()
+    return parts.pack({test: measured[test] for test in slow & set(measured)}, PARTS)
+
+
+def test_every_slow_test_is_in_a_part(
+    slow: set[str], packed: list[dict[str, int]]
+) -> None:
+    in_no_part = sorted(slow.difference(*packed))
+    assert in_no_part == [], "measure each of them: ./inv test -- --measure TEST"
+
+
+def test_no_other_tier_has_slow_tests() -> None:
+    """No part would run them."""
+    marks = IS_SLOW.strip("()").split(" or ")
+    for file in (ROOT / "tests").rglob("test_*.py"):
+        if file.relative_to(ROOT).parts[1] not in WITH_SLOW_TESTS:
+            text = file.read_text()
+            assert not any(f"pytest.mark.{mark}" in text for mark in marks), file
+
+
+def test_no_part_is_too_long(packed: list[dict[str, int]]) -> None:
+    longest = max(parts.duration(part) for part in packed)
+    assert longest <= LONGEST_PART, "raise PARTS in dev/parts.py"
+
+
+def test_every_part_has_kills(packed: list[dict[str, int]]) -> None:
+    for part in packed:
+        assert CRASH_MATRIX in parts.by_file(part)
+
+
+def test_pytest_selects_the_part(packed: list[dict[str, int]]) -> None:
+    assert collect(f"--part=2/{PARTS}", *FOLDERS) == set(packed[1])
+
+
+@given(
+    st.dictionaries(
+        st.from_regex(r"[a-c]::[a-z]{2}", fullmatch=True), st.integers(1, 99)
+    ),
+    st.integers(1, 5),
+)
+def test_each_test_is_in_one_part_and_the_parts_are_about_equal(
+    seconds: dict[str, int], count: int
+) -> None:
+    dealt = parts.pack(seconds, count)
+    assert sorted(test for part in dealt for test in part) == sorted(seconds)
+    lengths = [sum(part.values()) for part in dealt]
+    assert max(lengths) - min(lengths) <= parts.BUNDLE_SECONDS
+
+
+def test_short_tests_of_a_file_stay_together() -> None:
+    seconds = {"a::1": 5, "a::2": 5, "b::1": 7}
+    assert parts.pack(seconds, 2) == [{"a::1": 5, "a::2": 5}, {"b::1": 7}]
+
+
+def test_one_worker_runs_a_whole_file() -> None:
+    assert parts.duration({"a::1": 50, "a::2": 50, "b::1": 1}) == 100
+    assert parts.duration({"a::1": 9, "b::1": 8, "c::1": 7, "d::1": 6}) == 13
+
+
+@pytest.mark.parametrize("text", ["0/8", "9/8", "2", "2/0", "a/b", "2/8 ", "-1/8"])
+def test_there_is_no_such_part(text: str) -> None:
+    with pytest.raises(UsageError, match="there is no part"):
+        Part.parse(text)

@@ -1,0 +1,183 @@
+"""inv test: which tests run on which machine, and what becomes of one that fails."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import pytest
+
+from dev import needs, testing
+from dev.needs import Machine
+from dev.parts import PARTS
+from dev.testing import IS_SLOW, SIDE_BY_SIDE
+from etcdops.errors import Refused, UsageError
+from etcdops.paths import ROOT
+from etcdops.runs.run import Run
+
+DEBIAN = Machine(
+    is_linux=True, is_root=True, has_namespaces=True, has_apt=True, has_sshd=True
+)
+USER = replace(DEBIAN, is_root=False)
+NOT_SLOW = f"not {IS_SLOW}"
+
+
+@dataclass
+class Pytest:
+    """Stands for pytest. ``fails`` says how often each test fails."""
+
+    machine: Machine = DEBIAN
+    fails: dict[str, int] = field(default_factory=dict)
+    calls: list[list[str]] = field(default_factory=list)
+
+    def __call__(self, run: Run, arguments: Sequence[str]) -> int:
+        self.calls.append(list(arguments))
+        tests = self.fails if len(arguments) > 1 else arguments
+        failed = [test for test in tests if self.fails.get(test, 0) > 0]
+        for test in failed:
+            self.fails[test] -= 1
+        _, is_part, cache = arguments[0].partition("cache_dir=")
+        if is_part and failed:
+            Path(cache, "v/cache").mkdir(parents=True)
+            names = json.dumps(dict.fromkeys(failed, True))
+            Path(cache, "v/cache/lastfailed").write_text(names)
+        return 1 if failed else 0
+
+
+@pytest.fixture
+def run(tmp_path: Path) -> Run:
+    return Run(tmp_path / "no-such-config.yaml")
+
+
+@pytest.fixture
+def fake(monkeypatch: pytest.MonkeyPatch) -> Pytest:
+    fake = Pytest()
+    monkeypatch.setattr(testing, "_pytest", fake)
+    monkeypatch.setattr(testing, "install", lambda run: None)
+    monkeypatch.setattr(Machine, "look", lambda: fake.machine)
+    monkeypatch.setattr(os, "environ", {"PATH": os.environ["PATH"]})
+    return fake
+
+
+def test_every_folder_of_tests_is_a_tier() -> None:
+    files = (ROOT / "tests").rglob("test_*.py")
+    folders = {file.relative_to(ROOT).parts[1] for file in files}
+    assert folders == {*testing.WITHOUT_HOSTS, *testing.WITH_HOSTS}
+
+
+def test_without_a_flag_it_says_how_long_it_takes_and_what_else_there_is(
+    run: Run, fake: Pytest, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert testing.test(run, "", "") == 0
+    tiers = ("lint", "unit", "ssh", "stores", "cli", "guide", "infra")
+    folders = [f"tests/{tier}" for tier in tiers]
+    assert fake.calls == [[*folders, "-m", NOT_SLOW, *SIDE_BY_SIDE]]
+    first, *others = capsys.readouterr().err.splitlines()
+    assert "minutes" in first
+    for flag in ("--tier=lab", f"--part=1/{PARTS}", "--tier=vagrant"):
+        assert any(line.endswith(f"inv test {flag}") for line in others)
+
+
+@pytest.mark.parametrize(
+    ("tier", "words", "arguments"),
+    [
+        ("lab", [], ["tests/lab", "-m", NOT_SLOW, *SIDE_BY_SIDE]),
+        ("vagrant", [], ["tests/vagrant", "-m", NOT_SLOW]),
+        ("unit", ["-k", "a b"], ["tests/unit", "-m", NOT_SLOW, "-k", "a b"]),
+        (
+            "chaos",
+            [],
+            ["tests/stores", "tests/chaos", "tests/lab", "-m", IS_SLOW, *SIDE_BY_SIDE],
+        ),
+        ("", ["-x", "tests/lab/test_a.py"], ["-x", "tests/lab/test_a.py"]),
+        ("chaos", ["tests/lab/test_a.py"], ["-m", IS_SLOW, "tests/lab/test_a.py"]),
+    ],
+)
+def test_what_pytest_gets(
+    run: Run, fake: Pytest, tier: str, words: list[str], arguments: list[str]
+) -> None:
+    run.words = tuple(words)
+    testing.test(run, tier, "")
+    assert fake.calls == [arguments]
+
+
+@pytest.mark.parametrize(("tier", "part"), [("slow", ""), ("", "9/8"), ("lab", "1/8")])
+def test_wrong_flags(run: Run, fake: Pytest, tier: str, part: str) -> None:
+    with pytest.raises(UsageError):
+        testing.test(run, tier, part)
+    assert fake.calls == []
+
+
+@pytest.mark.parametrize(
+    ("machine", "marks"),
+    [
+        (DEBIAN, []),
+        (USER, ["hosts", "root"]),
+        (replace(DEBIAN, has_namespaces=False), ["hosts", "root", "sshd"]),
+        (replace(DEBIAN, has_apt=False), ["hosts", "root"]),
+        (replace(USER, has_sshd=False), ["hosts", "root", "sshd"]),
+        (
+            replace(USER, is_linux=False, has_apt=False),
+            ["hosts", "root", "sshd", "linux"],
+        ),
+    ],
+)
+def test_what_is_left_out(machine: Machine, marks: list[str]) -> None:
+    assert [tests.mark for tests in needs.left_out(machine)] == marks
+
+
+def test_an_ordinary_user_is_told_what_is_left_out(
+    run: Run, fake: Pytest, capsys: pytest.CaptureFixture[str]
+) -> None:
+    fake.machine = USER
+    testing.test(run, "", "")
+    assert f"not hosts and not root and {NOT_SLOW}" in fake.calls[0]
+    said = capsys.readouterr().err
+    assert "left out: the tests on real hosts, because they need root\n" in said
+
+
+@pytest.mark.parametrize(("tier", "part"), [("lab", ""), ("chaos", ""), ("", "1/8")])
+def test_a_run_of_only_real_hosts_is_refused_without_root(
+    run: Run, fake: Pytest, tier: str, part: str
+) -> None:
+    fake.machine = USER
+    with pytest.raises(Refused, match="need root"):
+        testing.test(run, tier, part)
+    assert fake.calls == []
+
+
+def test_the_commit_chooses_the_part_and_the_kills(
+    run: Run, fake: Pytest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(testing, "_commit", lambda: 5 * PARTS + 2)
+    assert testing.test(run, "", "commit") == 0
+    (arguments,) = fake.calls
+    assert f"--part=3/{PARTS}" in arguments
+    assert os.environ["ETCDOPS_CRASH_SEED"] == str(5 * PARTS + 3)
+
+
+@pytest.mark.parametrize(
+    ("fails", "code", "again"),
+    [
+        ({"a": 1, "b": 1}, 0, ["a", "b"]),
+        ({"a": 1, "b": 2}, 1, ["a", "b"]),
+        (dict.fromkeys("abcde", 1), 1, []),
+    ],
+    ids=["unsteady", "fails again", "too many"],
+)
+def test_a_test_of_a_part_that_fails_runs_once_more_alone(
+    run: Run,
+    fake: Pytest,
+    capsys: pytest.CaptureFixture[str],
+    fails: dict[str, int],
+    code: int,
+    again: list[str],
+) -> None:
+    fake.fails = dict(fails)
+    assert testing.test(run, "", "1/8") == code
+    assert fake.calls[1:] == [[test] for test in again]
+    named = [line.split()[1] for line in capsys.readouterr().out.splitlines()]
+    assert named == (again if code == 0 else [])
