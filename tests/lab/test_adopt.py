@@ -82,7 +82,7 @@ def who(hosts: Hosts, command: str) -> tuple[str, dict[str, str], str]:
     )
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_every_task_that_the_table_allows_before_the_first_deploy(
     project: NewProject, by_hand: Hosts
 ) -> None:

@@ -182,7 +182,7 @@ def test_a_restore_that_fails_on_one_host_changes_none(
     hosts.eventually(lambda: all(map(both_run, hosts.each(PODS).values())))
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_restore_of_a_member_that_does_not_answer(
     control_plane: Project, hosts: Hosts
 ) -> None:
@@ -221,7 +221,7 @@ def test_restore_of_a_member_that_does_not_answer(
     hosts.eventually(lambda: all(map(both_run, hosts.each(f"{PODS}; true").values())))
 
 
-@pytest.mark.chaos
+@pytest.mark.slow
 def test_every_task_that_the_table_allows_for_kubeadm(control_plane: Project) -> None:
     assert failed_tasks(control_plane, KubeadmPods) == {}
 
