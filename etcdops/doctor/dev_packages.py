@@ -4,11 +4,14 @@ the tools in dev/."""
 from __future__ import annotations
 
 import importlib.util
+import os
 import re
+import shlex
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
@@ -32,14 +35,38 @@ def install(run: Run) -> None:
             "the test tools are only installed in .venv",
             hint="run ./inv instead, which makes it",
         )
+    venv = Path(sys.prefix)
     # a copy of the lock file, written when all its packages are installed
-    stamp = Path(sys.prefix) / DEV_LOCK.name
+    stamp = venv / DEV_LOCK.name
     wanted = DEV_LOCK.read_bytes()
     if stamp.exists() and stamp.read_bytes() == wanted:
         return
+    if not os.access(venv, os.W_OK):
+        remove = shlex.join(["sudo", "rm", "-rf", str(venv), f"{venv}.lock"])
+        raise UsageError(
+            f"the test tools cannot be installed: {venv} belongs to another user",
+            hint=f"delete it, then type the same again: {remove}",
+        )
     run.ui.step(f"Install the test tools from {DEV_LOCK.name}")
-    _install(wanted.decode())
-    stamp.write_bytes(wanted)
+    with _for_owner_of(venv):
+        _install(wanted.decode())
+        stamp.write_bytes(wanted)
+
+
+@contextmanager
+def _for_owner_of(venv: Path) -> Iterator[None]:
+    """If root installs in somebody's .venv, the new files become theirs, so that they
+    can replace them later. For a new .venv, ./inv has the same step."""
+    owner = venv.stat()
+    is_for_other = os.geteuid() == 0 and owner.st_uid != 0
+    if is_for_other:
+        # with hard links, they would own the files in the cache of root, too
+        os.environ["UV_LINK_MODE"] = "copy"
+    try:
+        yield
+    finally:
+        if is_for_other:
+            subprocess.run(["chown", "-hR", f"{owner.st_uid}:{owner.st_gid}", venv])
 
 
 def _install(lock: str) -> None:

@@ -1,0 +1,73 @@
+"""Somebody who has a copy of this project, uv, and an empty home."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import time
+from pathlib import Path
+
+from uv import find_uv_bin
+
+from etcdops.paths import ROOT
+from tests.namespaces import outside
+from tests.process import Done
+
+FOLDERS = ("etcdops", "dev", "docs", "files", "templates")
+FILES = ("inv", "tasks.py", "pyproject.toml", "README.md", "LICENSE", "*.lock")
+# They would lead to the home or the programs of whoever runs the tests.
+FOREIGN = ("ETCDOPS", "PYTHON", "VIRTUAL_ENV", "XDG_", "PIPX_", "UV_TOOL", "UV_CACHE")
+
+
+def copy_project(folder: Path) -> Path:
+    """The files of this checkout as they are now, also those that are not committed."""
+    compiled = shutil.ignore_patterns("__pycache__")
+    for name in FOLDERS:
+        shutil.copytree(ROOT / name, folder / name, ignore=compiled)
+    for pattern in FILES:
+        for file in ROOT.glob(pattern):
+            if not file.name.startswith("."):
+                shutil.copy(file, folder)
+    return folder
+
+
+class Newcomer:
+    """``user`` is the number of their account and of their group."""
+
+    def __init__(self, home: Path, user: int = 0) -> None:
+        self.home = home
+        self.user = user
+        programs = home / ".local/bin"
+        programs.mkdir(parents=True)
+        shutil.copy(find_uv_bin(), programs)
+        self.is_given(home)
+        kept = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(FOREIGN)
+        }
+        path = f"{programs}:/usr/bin:/bin"
+        self.environment = {**kept, "HOME": str(home), "PATH": path}
+
+    def is_given(self, folder: Path) -> None:
+        owner = f"{self.user}:{self.user}"
+        subprocess.run(["chown", "-hR", owner, folder], check=True, timeout=60)
+
+    def types(self, lines: str, folder: Path | None = None) -> Done:
+        """Run lines of a shell in ``folder`` or at home, until one fails."""
+        began = time.monotonic()
+        with outside():
+            done = subprocess.run(
+                ["sh", "-ec", lines],
+                cwd=folder or self.home,
+                env=self.environment,
+                user=self.user,
+                group=self.user,
+                extra_groups=[],
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                text=True,
+                timeout=600,
+            )
+        return Done(done.returncode, done.stdout, done.stderr, time.monotonic() - began)
