@@ -8,7 +8,8 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
-from etcdops.errors import Refused, UsageError
+from etcdops.errors import Refused
+from etcdops.extras import extra_missing
 from etcdops.hosts.facts import read_facts
 from etcdops.hosts.refusals.trusted_cas import NEWEST_COPY
 from etcdops.pki.folder import CLIENT_CA
@@ -18,9 +19,8 @@ from etcdops.runs.run import Run
 def verify(run: Run) -> NoReturn:
     """Check the cluster of this run's configuration; this process becomes pytest."""
     if not all(map(importlib.util.find_spec, ("pytest", "testinfra"))):
-        raise UsageError(
-            "verify needs the Python packages pytest and testinfra",
-            hint=f"run: {sys.executable} -m pip install 'etcdops[verify]'",
+        raise extra_missing(
+            "verify", "verify needs the Python packages pytest and testinfra"
         )
     authority = run.config.resolve(run.config.pki.dir) / f"{CLIENT_CA}.pem"
     if run.config.cluster.tls and not authority.exists():

@@ -98,7 +98,9 @@ def test_it_deploys_and_backs_up(
     environment: Path, hosts: Hosts, project: NewProject
 ) -> None:
     new = project()
-    env = {**new.environment, "PATH": os.environ["PATH"]}
+    # with uv, because this environment has no pip
+    path = f"{os.environ['PATH']}:{Path(sys.executable).parent}"
+    env = {**new.environment, "PATH": path}
     del env["ETCDOPS_CONFIG"]
 
     def etcdops(*words: str) -> Done:
@@ -112,7 +114,11 @@ def test_it_deploys_and_backs_up(
     new.healthy()
     etcdops("backup").ok()
     assert "etcdops deploy" in etcdops("history").stdout
-    etcdops("verify").failed(2, "pip install 'etcdops[verify]'")
+    hint = etcdops("verify").failed(2).stderr.partition("run: ")[2]
+    with hosts.outside():
+        outside = {**os.environ, "PATH": path}
+        subprocess.run(hint, shell=True, env=outside, check=True, timeout=300)
+    etcdops("verify", "--", "-k", "test_service").ok()
     names = {path.name for path in new.folder.iterdir()}
     assert names == {"config.yaml", "pki", "backups", ".etcdops"}
 

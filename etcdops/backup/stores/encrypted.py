@@ -13,10 +13,10 @@ from typing import Any
 from etcdops import file_encoding
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.stores.missing_package import package_missing
 from etcdops.backup.stores.store import Store, sha256
 from etcdops.config.settings import AgeSection
 from etcdops.errors import OpsError, UsageError
+from etcdops.extras import extra_missing
 from etcdops.output import Progress
 
 IDENTITY = (
@@ -169,5 +169,7 @@ def _pyrage() -> Any:
     try:
         import pyrage
     except ImportError:
-        raise package_missing("pyrage", "backup.age") from None
+        raise extra_missing(
+            "age", "backup.age needs the Python package pyrage, which is not installed"
+        ) from None
     return pyrage

@@ -12,10 +12,10 @@ from typing import Any, BinaryIO
 
 from etcdops.atomic_file import CHUNK, file_errors, read_chunks
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.stores.missing_package import package_missing
 from etcdops.backup.stores.store import Store, checked, sha256
 from etcdops.config.settings import S3Section
 from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.extras import extra_missing
 from etcdops.output import Progress
 
 # bytes: boto3 sends a file in such parts, or in larger ones if there were more than
@@ -246,7 +246,9 @@ def _client(section: S3Section) -> Any:
         from botocore.exceptions import BotoCoreError
         from botocore.utils import conditionally_calculate_md5
     except ImportError:
-        raise package_missing("boto3", "backup.s3") from None
+        raise extra_missing(
+            "s3", "backup.s3 needs the Python package boto3, which is not installed"
+        ) from None
     config = Config(
         s3={"addressing_style": "path"} if section.endpoint else {},
         connect_timeout=CONNECT_TIMEOUT,

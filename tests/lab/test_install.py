@@ -1,0 +1,148 @@
+"""The commands of docs/install.md, and the hints for missing extras, typed in a new
+home. The packages come from PyPI."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from etcdops.extras import MODULES
+from etcdops.paths import ROOT
+from tests.hosts import install
+from tests.lab.newcomer import Newcomer, copy_project
+
+PAGE = (ROOT / "docs/install.md").read_text()
+INSTALLS = re.findall(r"(?m)^    ((?:uv tool|pipx) install .*)$", PAGE)
+(BUILD,) = re.findall(r"(?m)^    (uv build .*)$", PAGE)
+COMMIT = "git add . && git -c user.name=a -c user.email=a@localhost commit -qm a"
+# Nobody listens at these ports.
+CLUSTER = {
+    "cluster": {"name": "a", "version": "3.6.16"},
+    "members": [{"name": "a", "address": "192.0.2.1", "ssh": "127.0.0.1", "port": 1}],
+}
+S3 = {"bucket": "backups", "endpoint": "http://127.0.0.1:1"}
+AGE = {"recipients": ["age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"]}
+# For each extra, a task that needs it, and the section `backup` for that
+NEEDS = {
+    "s3": ("snapshot.list", {"s3": S3}),
+    "age": ("snapshot.list", {"age": AGE}),
+    "verify": ("verify", {}),
+}
+# What a new shell offers for `etcdops rotate-ce<Tab>`
+TAB = {
+    "bash": """
+        . /usr/share/bash-completion/bash_completion
+        _completion_loader etcdops
+        COMP_WORDS=(etcdops rotate-ce) COMP_CWORD=1
+        $(complete -p etcdops | sed 's/.*-F \\([^ ]*\\).*/\\1/') etcdops rotate-ce etcdops
+        echo "${COMPREPLY[@]}"
+    """,
+    "zsh": """
+        zmodload zsh/zpty
+        zpty shell zsh -i
+        zpty -w shell $'etcdops rotate-ce\\t\\C-aecho offered-$((1 + 1)) '
+        zpty -r shell line '*offered-2 *\n'
+        echo ${line##*offered-2 etcdops}
+    """,
+    "fish": "complete --do-complete 'etcdops rotate-ce'",
+}
+
+pytestmark = pytest.mark.chaos
+
+
+@pytest.fixture(scope="module")
+def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A git repository with the project, and its wheel."""
+    install(["git", "pipx"])
+    builder = Newcomer(tmp_path_factory.mktemp("builder"))
+    clone = copy_project(builder.home / "clone")
+    builder.types(f"git init -q && {COMMIT} && {BUILD}", clone).ok()
+    return clone
+
+
+@pytest.fixture
+def user(tmp_path: Path) -> Newcomer:
+    user = Newcomer(tmp_path / "home")
+    # or boto3 would ask the network for credentials
+    user.environment |= {"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "a"}
+    user.environment["AWS_EC2_METADATA_DISABLED"] = "true"
+    return user
+
+
+def installs(user: Newcomer, command: str, clone: Path) -> None:
+    (wheel,) = clone.glob("dist/*.whl")
+    url = f"file://localhost{clone}"
+    typed = command.replace("URL", url).replace("WHEEL", str(wheel))
+    user.types(typed, clone).ok()
+
+
+def extras_of(user: Newcomer) -> set[str]:
+    """The extras whose modules the installed program can import."""
+    python = (user.home / ".local/bin/etcdops").resolve().with_name("python")
+    return {
+        extra
+        for extra, module in MODULES.items()
+        if user.types(f"{python} -c 'import {module}'").code == 0
+    }
+
+
+def hint_for(extra: str, user: Newcomer) -> str:
+    """The command that a task prints if it lacks this extra."""
+    task, backup = NEEDS[extra]
+    (user.home / "config.yaml").write_text(json.dumps({**CLUSTER, "backup": backup}))
+    return user.types(f"etcdops {task}").failed(2, "run: ").stderr.partition("run: ")[2]
+
+
+@pytest.mark.parametrize("command", [line for line in INSTALLS if "[" not in line])
+def test_the_hints_add_one_extra_after_the_other(
+    user: Newcomer, clone: Path, command: str
+) -> None:
+    installs(user, command, clone)
+    added: set[str] = set()
+    for extra in MODULES:
+        hint = hint_for(extra, user)
+        assert hint.split()[0] == command.split()[0]
+        user.types(hint).ok()
+        added.add(extra)
+        assert extras_of(user) == added
+
+
+@pytest.mark.parametrize("command", [line for line in INSTALLS if "[" in line])
+def test_extras_from_the_start(user: Newcomer, clone: Path, command: str) -> None:
+    installs(user, command, clone)
+    assert "deploy" in user.types("etcdops --list").ok().stdout
+    assert extras_of(user) == set(MODULES)
+
+
+def test_the_hint_needs_no_wheel_that_was_deleted(user: Newcomer, clone: Path) -> None:
+    user.types(f"cp {clone}/dist/*.whl . && uv tool install ./*.whl && rm *.whl").ok()
+    user.types(hint_for("age", user)).ok()
+    assert extras_of(user) == {"age"}
+
+
+@pytest.mark.parametrize("tool", ["uv tool", "pipx"])
+def test_only_an_update_brings_a_newer_commit(
+    user: Newcomer, clone: Path, tool: str
+) -> None:
+    user.types(
+        f"git clone -q {clone} clone && {tool} install git+file://localhost$PWD/clone"
+    ).ok()
+    newer = "echo '__version__ = \"9.9.9\"' >etcdops/__init__.py"
+    user.types(f"cd clone && {newer} && {COMMIT}").ok()
+    user.types(hint_for("age", user)).ok()
+    assert "9.9.9" not in user.types("etcdops --version").ok().stdout
+    user.types(f"{tool} install --force git+file://localhost$PWD/clone").ok()
+    assert "9.9.9" in user.types("etcdops --version").ok().stdout
+
+
+def test_completion(user: Newcomer, clone: Path) -> None:
+    install(["bash-completion", "zsh", "fish"])
+    installs(user, INSTALLS[0], clone)
+    for shell, script in TAB.items():
+        (lines,) = re.findall(rf"    # {shell}\n((?:    .*\n)+)", PAGE)
+        user.types(lines).ok()
+        (user.home / "tab").write_text(script)
+        assert user.types(f"{shell} tab").ok().stdout.split() == ["rotate-certs"], shell
