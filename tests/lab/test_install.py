@@ -50,7 +50,7 @@ TAB = {
     "fish": "complete --do-complete 'etcdops rotate-ce'",
 }
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

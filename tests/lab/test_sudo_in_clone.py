@@ -15,7 +15,7 @@ NOBODY = 65534
 # the quickest task that installs the test tools
 WITH_TOOLS = "./inv dev.format"
 
-pytestmark = pytest.mark.chaos
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
