@@ -104,7 +104,8 @@ class Interrupts:
     def allow(self, activity: str) -> Iterator[None]:
         """The block has safe points again, within ``defer``. It is for a long wait that
         changes nothing; ``activity`` says what goes on without the run."""
-        progress, deferred = self.progress, self._deferred
+        progress = self.progress
+        deferred = self._deferred
         self.progress = f"{progress}; {activity}"
         self._deferred = 0
         try:
