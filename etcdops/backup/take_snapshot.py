@@ -76,8 +76,13 @@ def save_stopped_member(
     has only committed entries.
 
     The etcd in ``program_folder`` starts a copy of its data for that. ``log_end`` is
-    the number of undamaged bytes in the last file of the log.
+    the number of bytes of complete records in the last file of the log.
     """
+    if log.is_damaged:
+        raise HostError(
+            "its write-ahead log is damaged: a record has a wrong checksum",
+            host=host.name,
+        )
     record = "".join(f"\\{byte:03o}" for byte in log.commit_record())
     arguments = (
         programs.SAVE_STOPPED_MEMBER,

@@ -63,17 +63,12 @@ class LogEntry:
     """An entry of the log.
 
     ``data`` is a request; b'' if the entry changes the member list, or if a new leader
-    wrote it, as each one does. ``head`` is what the record has before ``data``.
-    ``checksum`` is that of the log up to and including this entry, ``checksum_before``
-    without it.
+    wrote it, as each one does.
     """
 
     index: int
     term: int
     data: bytes
-    head: bytes
-    checksum_before: int
-    checksum: int
 
 
 class Request(NamedTuple):
@@ -102,37 +97,31 @@ def read_entries(stream: BinaryIO) -> Iterator[LogEntry]:
 
     An entry that a new leader has replaced is left out. If a member was sent a snapshot
     because it had been away for long, the entries before that are missing: the indexes
-    then have a gap.
+    then have a gap. A damaged record leaves a gap, too.
     """
     waiting: deque[LogEntry] = deque()  # a new leader may replace these
-    committed = checksum = 0
-    for kind, content, after, _ in wal.records(stream):
+    committed = 0
+    for kind, content, _, _ in wal.records(stream):
         if kind == wal.ENTRY:
-            entry = _parse(content, checksum, after)
+            entry = _parse(content)
             while waiting and waiting[-1].index >= entry.index:
                 waiting.pop()
             waiting.append(entry)
         elif kind == wal.STATE:
             numbers, _ = read_fields(content)
             committed = numbers[3]
+        elif kind == wal.DAMAGED:
+            waiting.clear()  # it may have replaced them
         while waiting and waiting[0].index <= committed:
             yield waiting.popleft()
-        checksum = after
     yield from waiting
 
 
-def _parse(content: bytes, checksum_before: int, checksum: int) -> LogEntry:
+def _parse(content: bytes) -> LogEntry:
     numbers, strings = read_fields(content)
     changes_members = numbers[1] > 0
     data = b"" if changes_members else strings[4]
-    return LogEntry(
-        index=numbers[3],
-        term=numbers[2],
-        data=data,
-        head=content[: len(content) - len(data)],
-        checksum_before=checksum_before,
-        checksum=checksum,
-    )
+    return LogEntry(index=numbers[3], term=numbers[2], data=data)
 
 
 def parse_request(entry: LogEntry) -> Request | None:

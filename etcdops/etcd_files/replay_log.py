@@ -17,7 +17,7 @@ from pathlib import Path
 from etcdops.atomic_file import create_private, file_errors
 from etcdops.errors import Refused
 from etcdops.etcd_files import wal
-from etcdops.etcd_files.crc32c import crc32c, difference_after
+from etcdops.etcd_files.crc32c import crc32c
 from etcdops.etcd_files.log_entries import KINDS, LogEntry, parse_request
 from etcdops.etcd_files.protobuf import message
 
@@ -55,7 +55,8 @@ def write_log(entries: Iterable[LogEntry], first: int, last: int, target: Path) 
                 expected += 1
         if expected <= last:
             raise Refused(
-                f"its log has no entry {expected}, and {last} is needed, too",
+                f"its log has no entry {expected}, or a damaged one, and {last} is"
+                " needed, too",
                 hint="another member may have all of them",
                 kind="log-has-gap",
             )
@@ -87,16 +88,10 @@ class _NewLog:
         is there without its data, and does nothing."""
         self.index += 1
         self.term = max(self.term, entry.term)
-        head = message((1, 0), (2, self.term), (3, self.index))
-        if _is_left_out(entry):
-            return self._add(wal.ENTRY, head)
-        head += message((4, entry.data))[: -len(entry.data)]
-        # The data is not read for the new checksum. If it is damaged, the new checksum
-        # is as wrong as the old one, and etcd refuses to start.
-        old = crc32c(entry.checksum_before, entry.head)
-        new = crc32c(self.checksum, head)
-        self.checksum = entry.checksum ^ difference_after(old ^ new, len(entry.data))
-        return wal.encode_record(wal.ENTRY, head + entry.data, self.checksum)
+        content = message((1, 0), (2, self.term), (3, self.index))
+        if not _is_left_out(entry):
+            content += message((4, entry.data))
+        return self._add(wal.ENTRY, content)
 
     def end(self) -> bytes:
         """All entries are committed. etcd expects some zeros at the end."""

@@ -22,6 +22,7 @@ ENTRY = 2
 STATE = 3
 CHECKSUM = 4
 SNAPSHOT = 5
+DAMAGED = -1  # not etcd's: ``records`` gives it to a record with a wrong checksum
 MAX_RECORD = 512 << 20  # bytes; a larger length is no length
 # after a power failure, a sector that was not written contains zeros
 SECTOR = bytes(512)
@@ -41,10 +42,11 @@ class Position:
 
 @dataclass(frozen=True)
 class Log:
-    """The undamaged part of a log: its first ``end`` bytes, with the checksum ``crc``.
+    """The complete part of a log: its first ``end`` bytes, with the checksum ``crc``.
 
     ``term`` and ``vote`` are the member's own: raft calls them its hard state.
-    ``member_id`` and ``cluster_id`` are 0 if the log is empty.
+    ``member_id`` and ``cluster_id`` are 0 if the log is empty. ``is_damaged``: one of
+    these records has a wrong checksum, and its content does not count.
     """
 
     position: Position
@@ -54,6 +56,7 @@ class Log:
     vote: int
     member_id: int
     cluster_id: int
+    is_damaged: bool = False
 
     def commit_record(self) -> bytes:
         """The record to append to the log so that all of its entries are committed; b''
@@ -74,9 +77,12 @@ def read(stream: BinaryIO) -> Log:
     incomplete."""
     term = index = committed = crc = end = 0
     own_term = vote = member_id = cluster_id = 0
+    is_damaged = False
     for kind, content, checksum, after in records(stream):
         numbers, _ = read_fields(content)
-        if kind == METADATA:
+        if kind == DAMAGED:
+            is_damaged = True
+        elif kind == METADATA:
             member_id = numbers[1]
             cluster_id = numbers[2]
         elif kind == ENTRY:
@@ -92,11 +98,17 @@ def read(stream: BinaryIO) -> Log:
         crc = checksum
         end = after
     position = Position(term, index, committed)
-    return Log(position, end, crc, own_term, vote, member_id, cluster_id)
+    return Log(position, end, crc, own_term, vote, member_id, cluster_id, is_damaged)
 
 
 def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
-    """The type, content and checksum of each complete record, and where it ends."""
+    """The type, content and checksum of each complete record, and where it ends.
+
+    A record with a wrong checksum may be torn: a power failure came before all of its
+    sectors were written, or etcd is writing it now. No client was told that it is
+    stored, and the log ends before it. Any other one is ``DAMAGED``. The log goes on
+    after that, so to end there would lose writes unseen.
+    """
     previous_crc = end = 0
     while len(head := stream.read(8)) == 8:
         frame = int.from_bytes(head, "little")
@@ -109,14 +121,19 @@ def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
             return
         record = record[:length]
         kind, content, crc = _parse_record(record)
-        # Checksums take long in Python. Only a record with such zeros may lack a
-        # sector, or its part of one.
-        may_be_incomplete = not record[0] or not record[-1] or SECTOR in record
-        if may_be_incomplete and crc32c(previous_crc, content) != crc:
-            return
+        # Each file begins with the checksum of the files before it, which may be gone.
+        if kind != CHECKSUM and crc32c(previous_crc, content) != crc:
+            if _may_be_torn(record):
+                return
+            kind = DAMAGED
         previous_crc = crc
         end += 8 + length + padding
         yield kind, content, crc, end
+
+
+def _may_be_torn(record: bytes) -> bool:
+    """Whether it has zeros for a whole sector, or for its part of one."""
+    return not record[0] or not record[-1] or SECTOR in record
 
 
 def _parse_record(record: bytes) -> tuple[int, bytes, int]:

@@ -133,7 +133,8 @@ def test_a_damaged_log_is_never_used(project: NewProject, hosts: Hosts) -> None:
     assert kept.keys(new)["/kept"] == "precious-value"
     new.inv("compact", "--keep=0").ok()
     hosts.each(DAMAGE, [leader])
-    new.inv(*words).failed(3, "no log leads there", "crc mismatch")
+    new.inv(*words).failed(3)
+    assert new.refusal_kinds() == {"log-does-not-reach": []}
 
 
 @pytest.mark.slow

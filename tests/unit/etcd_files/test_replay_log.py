@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import io
-import random
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from etcdops.errors import OpsError
 from etcdops.etcd_files import wal
-from etcdops.etcd_files.crc32c import crc32c, difference_after
+from etcdops.etcd_files.crc32c import crc32c
 from etcdops.etcd_files.log_entries import LogEntry, parse_request, read_entries
 from etcdops.etcd_files.protobuf import varint
 from etcdops.etcd_files.replay_log import write_log
-from tests.unit.wal_files import CLIENTS, of, read
+from tests.unit.wal_files import CLIENTS, ZEROS, log, of, read
 
 FIRST = 15  # an entry in the middle
 
@@ -30,7 +28,7 @@ def written(path: Path) -> list[LogEntry]:
 
 
 def entry(index: int, data: bytes = b"") -> LogEntry:
-    return LogEntry(index, 2, data, b"", 0, 0)
+    return LogEntry(index, 2, data)
 
 
 @pytest.mark.parametrize("name", CLIENTS)
@@ -50,19 +48,21 @@ def test_the_requests_follow_each_other_without_compactions(
     assert {"put", "txn", "delete", "lease revoke", "log in"} <= kinds
 
 
-def test_damaged_data_does_not_get_a_right_checksum(tmp_path: Path) -> None:
-    entries = read(CLIENTS[0])
-    at = next(
-        number
-        for number, entry in enumerate(entries)
+def test_a_damaged_entry_is_refused_only_if_it_is_needed(tmp_path: Path) -> None:
+    """It must not get a right checksum in the new log."""
+    txn = next(
+        entry
+        for entry in read(CLIENTS[0])
         if (request := parse_request(entry)) and request.kind == "txn"
     )
-    damaged = bytearray(entries[at].data)
-    damaged[-3] ^= 1
-    entries[at] = replace(entries[at], data=bytes(damaged))
-    write_log(entries, 1, entries[-1].index, tmp_path / "log")
-    with pytest.raises(AssertionError):
-        written(tmp_path / "log")
+    damaged = bytearray(log(CLIENTS[0]) + ZEROS)
+    damaged[damaged.index(txn.data) + len(txn.data) // 2] ^= 1
+    entries = list(read_entries(io.BytesIO(damaged)))
+    last = entries[-1].index
+    with pytest.raises(OpsError, match=f"no entry {txn.index}, or a damaged one"):
+        write_log(entries, txn.index, last, tmp_path / "with")
+    write_log(entries, txn.index + 1, last, tmp_path / "after")
+    assert len(written(tmp_path / "after")) == last - txn.index
 
 
 def test_a_gap_is_refused(tmp_path: Path) -> None:
@@ -80,12 +80,3 @@ def test_an_unknown_kind_of_request_is_refused(tmp_path: Path) -> None:
     unknown = varint(1400 << 3 | 2) + b"\x00"
     with pytest.raises(OpsError, match="unknown kind 1400"):
         write_log([entry(11, unknown)], 11, 11, tmp_path / "log")
-
-
-def test_the_difference_of_two_checksums() -> None:
-    chance = random.Random(1)
-    for length in (0, 1, 2, 255, 256, 4099):
-        data = chance.randbytes(length)
-        one, two = crc32c(0, b"one"), crc32c(0, b"another")
-        expected = crc32c(one, data) ^ crc32c(two, data)
-        assert difference_after(one ^ two, length) == expected

@@ -5,9 +5,15 @@ from __future__ import annotations
 import hashlib
 import io
 import struct
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from etcdops.backup.take_snapshot import save_stopped_member
+from etcdops.errors import HostError
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.crc32c import crc32c
 from etcdops.etcd_files.protobuf import read_fields, varint
@@ -160,11 +166,41 @@ def test_a_record_with_a_missing_sector_is_ignored() -> None:
     for start, end in ((1024, 1536), (2000, len(whole)), (8, 300)):
         torn = bytearray(whole)
         torn[start:end] = bytes(end - start)
-        assert of(data + bytes(torn) + ZEROS).index == 29, start
+        assert read([data, bytes(torn), ZEROS]) == read([data]), start
     again = entry(3, 31, b"y")
     later = record(again, crc32c(crc32c(before, content), again))
     assert of(data + whole + later + ZEROS).index == 31
     assert of(data + bytes(torn) + later + ZEROS).index == 29
+
+
+@pytest.mark.parametrize("name", ["3.4.23", "3.7.3"])
+def test_a_changed_byte_in_any_record_is_damage_and_not_the_end(name: str) -> None:
+    """Also in the last record: a torn one has zeros."""
+    records = frames(log(name))
+    whole = read(records)
+    for at, frame in enumerate(records):
+        _, content, _ = wal._parse_record(frame[8:])
+        if len(content) < 4 or not content[-1]:
+            continue
+        changed = bytearray(frame)
+        changed[frame.rindex(content) + len(content) // 2] ^= 0x10
+        parsed = read([*records[:at], bytes(changed), *records[at + 1 :]])
+        assert (parsed.is_damaged, parsed.end) == (True, whole.end), at
+
+
+def test_a_log_may_begin_with_a_later_file() -> None:
+    """etcd deletes the oldest files."""
+    records = frames(log("segments"))
+    second = [at for at, frame in enumerate(records) if frame[8:10] == b"\x08\x04"][1]
+    parsed = read(records[second:])
+    assert (parsed.is_damaged, parsed.crc) == (False, read(records).crc)
+
+
+def test_a_member_with_a_damaged_log_is_not_saved(tmp_path: Path) -> None:
+    damaged = replace(read([]), is_damaged=True)
+    host: Any = SimpleNamespace(name="etcd02")
+    with pytest.raises(HostError, match="etcd02: its write-ahead log is damaged"):
+        save_stopped_member(host, "test", tmp_path / "a.db", damaged, 0)
 
 
 def test_a_value_of_zeros_is_no_damage() -> None:
@@ -192,17 +228,11 @@ def test_crc32c() -> None:
     assert crc32c(crc32c(0, b"1234"), b"56789") == 0xE3069283
 
 
-def test_crc32c_of_real_records() -> None:
-    """Otherwise a complete record that contains zeros would be ignored."""
-    for name in NAMES:
-        # it has 60 MB, which takes too long, and the same kinds of records
-        if name == "segments":
-            continue
-        before = 0
-        for frame in frames(log(name)):
-            _, content, crc = wal._parse_record(frame[8:])
-            assert crc32c(before, content) == crc, name
-            before = crc
+@pytest.mark.parametrize("name", NAMES)
+def test_every_record_of_a_real_log_has_the_right_checksum(name: str) -> None:
+    records = frames(log(name))
+    parsed = read(records)
+    assert (parsed.is_damaged, parsed.end) == (False, sum(map(len, records)))
 
 
 @pytest.mark.parametrize("name", [name for name in NAMES if name != "segments"])
