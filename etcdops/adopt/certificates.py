@@ -80,7 +80,7 @@ def find(
                 copy(stem, pair)
                 in_use = pki.get(f"{stem}.pem", pair.certificate_pem)
                 kept[f"{stem}.pem"] = inspect(in_use).not_after
-        # etcdctl uses the server certificate, too, as in the guide
+        # etcdctl uses the server certificate, too, as is usual with cfssl
         if "server" in issuer.roles:
             copy("client", _pair(members[0], "server"))
             for member in members:
@@ -160,7 +160,7 @@ def other_names(member: RunningMember, members: Sequence[RunningMember]) -> list
     for certificate, _ in CERTIFICATE_SETTINGS.values():
         with suppress(PemError):
             names.update(inspect(member.file_content(certificate)).sans)
-    for other in members:  # the guide has one certificate for all hosts
+    for other in members:  # all hosts may share one certificate
         names -= LeafRequest("server", other.name, other.own_addresses).sans
     return sorted(filter(_is_dialled, names))
 

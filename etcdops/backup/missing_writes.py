@@ -45,7 +45,7 @@ class Reached:
     revision: int
     source: str
     behind_since: datetime | None = None
-    way: str = ""  # the command that brings this revision back
+    command: str = ""  # the command that brings this revision back
     taken: datetime | None = None  # if it is a backup
     fell_to: int = 0  # the revision at which it was first seen behind that, if known
 
@@ -69,7 +69,9 @@ class MissingWrites:
 
     revision: int
     furthest: Reached
-    way: str  # what brings back most of the missing writes; '' if there is no backup
+    command: (
+        str  # what brings back most of the missing writes; '' if there is no backup
+    )
 
     @property
     def reason(self) -> Reason:
@@ -80,7 +82,7 @@ class MissingWrites:
             "writes are missing, because old data has come back, for example with a"
             f" snapshot of a virtual machine: {now} at {self.furthest.revision} before"
             f" ({self.furthest.source})",
-            self.way or "look for a backup from before: inv snapshot.list",
+            self.command or "look for a backup from before: inv snapshot.list",
         )
 
 
@@ -89,7 +91,7 @@ def of_backup(backup: Manifest) -> Reached:
         int(backup.cluster_id or "0", 16),
         backup.revision,
         f"backup {backup.name}",
-        way=f"inv restore {backup.name}",
+        command=f"inv restore {backup.name}",
         taken=backup.taken,
     )
 
@@ -115,7 +117,9 @@ def of_records(views: Mapping[str, View]) -> list[Reached]:
 
 
 def _of_data(name: str, cluster_id: int, revision: int) -> Reached:
-    return Reached(cluster_id, revision, f"data of {name}", way=f"inv restore {name}")
+    return Reached(
+        cluster_id, revision, f"data of {name}", command=f"inv restore {name}"
+    )
 
 
 def of_members_ahead(views: Mapping[str, View]) -> dict[str, Reached]:
@@ -173,10 +177,12 @@ def compare(
     useful = [
         one
         for one in reached
-        if one.way and one.cluster_id == furthest.cluster_id and has_missing_writes(one)
+        if one.command
+        and one.cluster_id == furthest.cluster_id
+        and has_missing_writes(one)
     ]
     newest = max(useful, key=lambda one: (one.revision, bool(one.taken)), default=None)
-    return MissingWrites(revision, furthest, newest.way if newest else "")
+    return MissingWrites(revision, furthest, newest.command if newest else "")
 
 
 def find(
@@ -217,7 +223,7 @@ def find(
 
 def _remember(run: Run, missing: MissingWrites) -> None:
     # Its way may no longer work later: the backup may be deleted.
-    furthest = replace(missing.furthest, way="")
+    furthest = replace(missing.furthest, command="")
     if not furthest.behind_since:
         furthest = replace(furthest, behind_since=run.now(), fell_to=missing.revision)
     with suppress(OpsError):  # not everybody may write beside config.yaml

@@ -37,7 +37,8 @@ def rotate_certs(run: Run) -> None:
     run.keystore = keystore
     plan = deploy.decide(run, facts, desired.distribute)
     refusals.refuse(tls_checks.hosts_without_forwarding(run))
-    if deploy.plan_only(run, plan):
+    deploy.record_plan(run, plan)
+    if run.dry_run:
         return
     keystore.begin_rotation(now)
     certificates.issue(run, facts)

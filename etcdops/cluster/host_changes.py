@@ -51,11 +51,11 @@ def desired_states(
 
 
 def changes_for(
-    wanted: Mapping[str, desired.DesiredHost], *steps: desired.Step
+    wanted: Mapping[str, desired.DesiredHost], *groups: desired.ResourceGroup
 ) -> Changes:
-    """What these ``steps`` of a deploy change on each host."""
+    """What these ``groups`` of a deploy change on each host."""
     return {
-        name: diff(desired.resources(want, *steps), want.facts)
+        name: diff(desired.resources(want, *groups), want.facts)
         for name, want in wanted.items()
     }
 

@@ -57,7 +57,8 @@ def deploy(
     plan = decide(run, facts)
     without_hosts.refuse_if_unsafe(run, facts, plan.restart)
     plan = issue_certificates(run, plan)
-    if plan_only(run, plan):
+    record_plan(run, plan)
+    if run.dry_run:
         return False
     change_hosts(run, plan)
     start_stopped_members(run, plan)
@@ -102,7 +103,9 @@ class Plan:
             changes = self.changes[name]
             adopted = self.facts[name].runtime.is_adopted
             late[name] = [
-                change for change in changes if not _is_early(change, changes, adopted)
+                change
+                for change in changes
+                if not _may_precede_restart(change, changes, adopted)
             ]
         return late
 
@@ -151,16 +154,16 @@ def look_and_check(
     return facts
 
 
-def decide(run: Run, facts: Facts, *steps: desired.Step) -> Plan:
+def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Plan:
     """What to change on each host, and which members to start or restart. Reads
     pki.dir, and changes nothing.
 
-    With only some ``steps``, no member restarts.
+    With only some ``groups``, no member restarts.
     """
-    steps = steps or desired.STEPS
-    is_sent = desired.distribute in steps
-    starts = desired.start in steps
-    restarts = steps == desired.STEPS
+    groups = groups or desired.GROUPS
+    is_sent = desired.distribute in groups
+    starts = desired.start in groups
+    restarts = groups == desired.GROUPS
     missing = []
     if is_sent and _has_certificates(run, facts):
         missing = certificates.plan(run, is_new=_is_new(facts))
@@ -168,7 +171,7 @@ def decide(run: Run, facts: Facts, *steps: desired.Step) -> Plan:
     wanted = host_changes.desired_states(run, facts, token)
     if is_sent or starts:
         refuse_unfit_pki_folder(wanted, restarts=restarts, is_sent=is_sent)
-    changes = host_changes.changes_for(wanted, *steps)
+    changes = host_changes.changes_for(wanted, *groups)
     refusals.refuse(
         reason
         for name, of_host in changes.items()
@@ -254,7 +257,7 @@ def _has_certificates(run: Run, facts: Facts) -> bool:
     return any(tls_stage.to_keep(fact, tls) for fact in facts.values())
 
 
-def issue_certificates(run: Run, plan: Plan, *steps: desired.Step) -> Plan:
+def issue_certificates(run: Run, plan: Plan, *groups: desired.ResourceGroup) -> Plan:
     """Make the certificates that are missing, and return the plan that sends them."""
     facts = plan.facts
     if run.dry_run or not _has_certificates(run, facts):
@@ -262,14 +265,14 @@ def issue_certificates(run: Run, plan: Plan, *steps: desired.Step) -> Plan:
     issuing = host_changes.with_tls(run)
     if not certificates.issue(issuing, facts, is_new=_is_new(facts)):
         return plan
-    return replace(decide(run, facts, *steps), certificates=plan.certificates)
+    return replace(decide(run, facts, *groups), certificates=plan.certificates)
 
 
-def plan_only(run: Run, plan: Plan) -> bool:
-    """Record the plan, or print it in a dry run. True: this is one, and ends here.
+def record_plan(run: Run, plan: Plan) -> None:
+    """Record the plan, or print it in a dry run.
 
-    A dry run also tests the configuration, and whether the releases could be
-    downloaded.
+    A dry run also refuses what the run would refuse later: a restart in a cluster of
+    two, a configuration that etcd rejects, a release that cannot be downloaded.
     """
     rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
     run.record_plan(plan.lines())
@@ -278,7 +281,6 @@ def plan_only(run: Run, plan: Plan) -> bool:
             run.announce_restarts()
         host_changes.test_config(run, _testable_changes(run, plan))
         host_changes.fetch_archives(run, plan.facts, plan.changes)
-    return run.dry_run
 
 
 def _testable_changes(run: Run, plan: Plan) -> Changes:
@@ -315,7 +317,9 @@ def change_hosts(run: Run, plan: Plan) -> None:
     host_changes.test_config(run, untested)
 
 
-def _is_early(change: Change, changes: Sequence[Change], adopted: bool) -> bool:
+def _may_precede_restart(
+    change: Change, changes: Sequence[Change], adopted: bool
+) -> bool:
     """Whether a running member may get this change before its restart: a release, or
     certificates of the same CAs.
 
@@ -410,7 +414,9 @@ def report(run: Run, plan: Plan, began: float, *, is_checked: bool) -> None:
         run.ui.line(f"transport: {unfinished}")
 
 
-def change_files(run: Run, step: desired.Step, *, skip_silent: bool = False) -> None:
+def change_files(
+    run: Run, group: desired.ResourceGroup, *, skip_silent: bool = False
+) -> None:
     """install, distribute or configure: change files on every host, and restart no
     member.
 
@@ -418,14 +424,15 @@ def change_files(run: Run, step: desired.Step, *, skip_silent: bool = False) -> 
     """
     began = time.monotonic()
     facts = look_and_check(run, skip_silent=skip_silent)
-    plan = decide(run, facts, step)
-    if step is desired.distribute:
-        plan = issue_certificates(run, plan, step)
-    if plan_only(run, plan):
+    plan = decide(run, facts, group)
+    if group is desired.distribute:
+        plan = issue_certificates(run, plan, group)
+    record_plan(run, plan)
+    if run.dry_run:
         return
     change_hosts(run, plan)
     report(run, plan, began, is_checked=False)
-    if step is not desired.configure:
+    if group is not desired.configure:
         return
     for name, why in plan.restart_reasons.items():
         if why:

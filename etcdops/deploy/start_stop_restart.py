@@ -18,7 +18,7 @@ from etcdops.deploy.deploy import (
     change_hosts,
     check_cluster,
     decide,
-    plan_only,
+    record_plan,
     report,
     start_stopped_members,
     warn_of_drop_ins,
@@ -70,7 +70,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     if not plan.start and any(fact.view.hangs for fact in facts.values()):
         # without a quorum none is restarted, so it would be of no use to wait
         raise Unhealthy(str(check_health(run.config.names, views_of(facts))))
-    if plan_only(run, plan):
+    record_plan(run, plan)
+    if run.dry_run:
         return
     change_hosts(run, plan)
     start_stopped_members(run, plan)

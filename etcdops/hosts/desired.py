@@ -250,14 +250,15 @@ def start(_: DesiredHost) -> list[Resource]:
     return [Enabled()]
 
 
-Step = Callable[[DesiredHost], list[Resource]]
-STEPS: tuple[Step, ...] = (install, distribute, configure, start)
+# what one of the tasks install, distribute, configure and start puts on a host
+ResourceGroup = Callable[[DesiredHost], list[Resource]]
+GROUPS: tuple[ResourceGroup, ...] = (install, distribute, configure, start)
 
 
-def resources(want: DesiredHost, *steps: Step) -> list[Resource]:
-    """The resources of these steps, or of all, each one once, and the account first."""
+def resources(want: DesiredHost, *groups: ResourceGroup) -> list[Resource]:
+    """The resources of these groups, or of all, each once, and the account first."""
     wanted = dict.fromkeys(
-        resource for step in steps or STEPS for resource in step(want)
+        resource for group in groups or GROUPS for resource in group(want)
     )
     return sorted(wanted, key=lambda resource: not isinstance(resource, User))
 

@@ -1,9 +1,9 @@
-"""Certificate authorities and the certificates that they issue. ``pki.store`` reads and
-writes the files.
+"""Certificate authorities and the certificates that they issue. ``pki.keystore`` reads
+and writes the files.
 
-This replaces the cfssl steps of the guide, with three differences: each member has a
-key pair for each role, all certificates also name 127.0.0.1, and none is valid for
-longer than its CA.
+They differ in three ways from what people usually make by hand with cfssl: each member
+has a key pair for each role, all certificates also name 127.0.0.1, and none is valid
+for longer than its CA.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The files in the folder ``pki.dir``.
 
-    ca.pem, ca-key.pem             the CA for clients, named as in the guide
+    ca.pem, ca-key.pem             the CA for clients, named as cfssl names it
     peer-ca.pem, peer-ca-key.pem   the CA for peers, so that no client certificate can
                                    act as a peer
     members/NAME/                  server.pem, peer.pem, client.pem, and their keys

@@ -542,11 +542,11 @@ def _changes(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
         fact = old.facts[name]
         aside = "set the old data aside and " if fact.data else ""
         steps = [
-            *filter(swap_data.is_early, changes),
+            *filter(swap_data.precedes_stop, changes),
             "send the snapshot and restore it beside the old data",
             *([fact.runtime.stop] if fact.is_running else []),
             f"{aside}put the restored data in its place",
-            *filterfalse(swap_data.is_early, changes),
+            *filterfalse(swap_data.precedes_stop, changes),
             fact.runtime.start,
         ]
         lines += host_lines({name: steps})

@@ -126,7 +126,7 @@ class DataSwap:
         """
         run = self.run
         early = {
-            name: [change for change in of_host if is_early(change)]
+            name: [change for change in of_host if precedes_stop(change)]
             for name, of_host in self.changes.items()
         }
         host_changes.push(run, early, self.old.facts)
@@ -200,7 +200,7 @@ class DataSwap:
         run = self.run
         id_ = self.id
         late = {
-            name: [change for change in of_host if not is_early(change)]
+            name: [change for change in of_host if not precedes_stop(change)]
             for name, of_host in self.changes.items()
         }
         try:
@@ -332,7 +332,7 @@ class DataSwap:
         return outcome
 
 
-def is_early(change: Change) -> bool:
+def precedes_stop(change: Change) -> bool:
     """Whether the change is made while the old cluster runs: it does not affect that,
     and the restore needs it."""
     return isinstance(change.resource, Release | User | DataFolder | Directory)

@@ -1,4 +1,4 @@
-"""What surrounds a run that changes something: the lock, the record, and Ctrl-C."""
+"""The lock, the record and the handling of Ctrl-C of a run that changes something."""
 
 from __future__ import annotations
 

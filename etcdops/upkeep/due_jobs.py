@@ -27,7 +27,7 @@ from etcdops.config.settings import KeepSection
 from etcdops.deploy import deploy
 from etcdops.doctor import checkup
 from etcdops.doctor.checkup import Checkup
-from etcdops.doctor.rules.rule import first
+from etcdops.doctor.rules.rule import first_and_count
 from etcdops.errors import Refused, Unhealthy
 from etcdops.etcd.quorum_and_leader import cluster_id_of, is_corrupt
 from etcdops.etcd.quota_and_defrag import NEARLY_FULL, too_full
@@ -48,7 +48,7 @@ WEEK = timedelta(days=7)  # until somebody is reminded again
 
 
 @dataclass(frozen=True)
-class Look(Checkup):
+class UpkeepState(Checkup):
     """``backups``: those of this cluster, in the store and on the hosts of its members,
     newest first."""
 
@@ -68,7 +68,7 @@ class Look(Checkup):
         return job in self.done and self.now - self.done[job] < within
 
 
-def take_look(run: Run, *, backups_on_hosts: bool = True) -> Look:
+def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
     """Look at everything.
 
     Without ``backups_on_hosts``, only those in the store count.
@@ -76,98 +76,98 @@ def take_look(run: Run, *, backups_on_hosts: bool = True) -> Look:
     cluster = checkup.collect(
         run, programs.SCHEDULE_STATUS, programs.HOW_FAR_BACK, programs.HIGHEST_REVISION
     )
-    look = Look(
+    state = UpkeepState(
         **vars(checkup.with_store(run, cluster)),
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},
         done=cluster.last_upkeep.done if cluster.last_upkeep else {},
     )
-    if look.store_error:
-        return look
+    if state.store_error:
+        return state
     manifests = manifests_by_host(run) if backups_on_hosts else {}
     # By name, because two members may have made a backup in the same second. One of
     # them is enough.
     by_name = {backup.name: backup for backup in chain(*manifests.values())}
-    by_name.update(look.stored)
-    own = own_backups(run, [*by_name.values()], look.cluster_id, certain=True)
-    return replace(look, backups=own, on_hosts=manifests)
+    by_name.update(state.stored)
+    own = own_backups(run, [*by_name.values()], state.cluster_id, certain=True)
+    return replace(state, backups=own, on_hosts=manifests)
 
 
-def certificates_due(look: Look) -> str:
+def certificates_due(state: UpkeepState) -> str:
     """Those of the members and of the operator, in pki.dir or on a host."""
-    if look.is_managed:
+    if state.is_managed:
         return ""
-    if look.pki_error:
-        raise look.pki_error
+    if state.pki_error:
+        raise state.pki_error
     items = [
         f"{item.path}: {item.why}"
-        for item in look.pki_items
+        for item in state.pki_items
         if item.action not in {"keep", "make"}
     ]
     # it sends the files itself, and may wait for clients for weeks
-    if rotation := look.ca_rotation:
+    if rotation := state.ca_rotation:
         if items:
             raise Refused(
-                f"{first(items)}; not finished: {rotation}",
+                f"{first_and_count(items)}; not finished: {rotation}",
                 hint=rotation.hint,
                 kind="rotation-under-way",
             )
         return ""
     older = [
-        f"{name} has other files than {look.config.pki.dir}"
-        for name, want in look.desired.items()
+        f"{name} has other files than {state.config.pki.dir}"
+        for name, want in state.desired.items()
         if want.pki
         and want.facts.identity
         and diff(desired.distribute(want), want.facts)
     ]
-    return first(items or older)
+    return first_and_count(items or older)
 
 
-def expiring_due(look: Look) -> str:
+def expiring_due(state: UpkeepState) -> str:
     """What no job can renew: a CA, or a certificate if the key of the CA is elsewhere.
     Once a week is enough."""
-    if not look.config.cluster.tls or look.was_done("expiring", within=WEEK):
+    if not state.config.cluster.tls or state.was_done("expiring", within=WEEK):
         return ""
     # `certificates` has failed, and said why
-    if any(item.action == "renew" for item in look.pki_items):
+    if any(item.action == "renew" for item in state.pki_items):
         return ""
     expiring = []
-    for name, host in look.hosts.items():
+    for name, host in state.hosts.items():
         for path, pem in {**host.certificates, **host.ca_files}.items():
             info = inspect(pem.encode())
-            if look.now >= renew_from(info):
+            if state.now >= renew_from(info):
                 expiring.append(f"{name}: {path} ends on {info.not_after:%Y-%m-%d}")
-    return first(expiring)
+    return first_and_count(expiring)
 
 
-def clients_due(look: Look) -> str:
-    items = chain(*look.client_items.values())
-    return first([f"{item.path}: {item.why}" for item in items])
+def clients_due(state: UpkeepState) -> str:
+    items = chain(*state.client_items.values())
+    return first_and_count([f"{item.path}: {item.why}" for item in items])
 
 
-def prometheus_due(look: Look) -> str:
-    return "" if look.pki_error else expires_soon(look.config, look.now)
+def prometheus_due(state: UpkeepState) -> str:
+    return "" if state.pki_error else expires_soon(state.config, state.now)
 
 
-def space_due(look: Look) -> str:
+def space_due(state: UpkeepState) -> str:
     """Whether the quota is full or soon will be, and not only because of free pages,
     which `defrag` gives back.
 
     ``Unhealthy`` if the last try has shown that the keys themselves fill it, and since
     then nothing was freed, and the quota was not raised.
     """
-    was_tried = look.was_done("space", within=DAY)
-    sizes = databases(look.hosts)
-    kinds = {kind for host in look.hosts.values() for kind in host.view.alarm_kinds}
+    was_tried = state.was_done("space", within=DAY)
+    sizes = databases(state.hosts)
+    kinds = {kind for host in state.hosts.values() for kind in host.view.alarm_kinds}
     if kinds:
-        last = look.last_upkeep
+        last = state.last_upkeep
         left = last.failed.get("space", "") if last else ""
-        keys_fill_it = STILL_FULL in left and too_full(sizes) and not defrag_due(look)
+        keys_fill_it = STILL_FULL in left and too_full(sizes) and not defrag_due(state)
         if was_tried and keys_fill_it:
             raise Unhealthy(left.removeprefix("error: "))
         return f"the alarm {' and '.join(sorted(kinds))} is raised"
     if was_tried:
         return ""
-    return first(
+    return first_and_count(
         [
             f"{name} uses {100 * size.used / size.quota:.0f} % of its quota"
             for name, size in sizes.items()
@@ -176,9 +176,9 @@ def space_due(look: Look) -> str:
     )
 
 
-def defrag_due(look: Look) -> str:
-    sizes = databases(look.hosts)
-    return first(
+def defrag_due(state: UpkeepState) -> str:
+    sizes = databases(state.hosts)
+    return first_and_count(
         [
             f"{name}: {size}"
             for name, size in sizes.items()
@@ -187,76 +187,78 @@ def defrag_due(look: Look) -> str:
     )
 
 
-def collect_due(look: Look) -> str:
-    missing = to_collect(look)
+def collect_due(state: UpkeepState) -> str:
+    missing = to_collect(state)
     if not missing:
         return ""
     _, newest = missing[0]
     return f"{count(len(missing), 'backup')} on the hosts, the newest {newest.name}"
 
 
-def to_collect(look: Look) -> list[tuple[str, Manifest]]:
+def to_collect(state: UpkeepState) -> list[tuple[str, Manifest]]:
     """The backups that ``backup.keep`` would keep in the store, each with its host; the
     newest if nothing is set."""
-    keep = look.config.backup.keep
+    keep = state.config.backup.keep
     if not keep.deletes:
         keep = KeepSection(last=1)
-    wanted = reasons_to_keep(look.config, look.backups, keep, look.now)
+    wanted = reasons_to_keep(state.config, state.backups, keep, state.now)
     return [
         (name, backup)
-        for backup in look.backups
-        if backup in wanted and backup.name not in look.stored
-        for name, manifests in look.on_hosts.items()
+        for backup in state.backups
+        if backup in wanted and backup.name not in state.stored
+        for name, manifests in state.on_hosts.items()
         if backup in manifests
     ]
 
 
-def backup_due(look: Look) -> str:
+def backup_due(state: UpkeepState) -> str:
     """The run that is the nearest to that time makes it: the next one might be hours
     late."""
-    if look.store_error:
-        raise look.store_error
-    settings = look.config.upkeep
-    past = [backup for backup in look.backups if not is_ahead(backup, look.now)]
+    if state.store_error:
+        raise state.store_error
+    settings = state.config.upkeep
+    past = [backup for backup in state.backups if not is_ahead(backup, state.now)]
     if not past:
         return "there is none yet"
-    age = look.now - past[0].taken
+    age = state.now - past[0].taken
     limit = settings.backup - min(settings.every, settings.backup) / 2
     return f"the newest is {format_duration(age)} old" if age > limit else ""
 
 
-def prune_due(look: Look) -> str:
+def prune_due(state: UpkeepState) -> str:
     """Never under the alarm CORRUPT: an old backup may be the last good one."""
-    if is_corrupt(look.answers):
+    if is_corrupt(state.answers):
         return ""
-    old = expired(look.config, look.backups, look.config.backup.keep, look.now)
-    return first([backup.name for backup in old if backup.name in look.stored])
+    old = expired(state.config, state.backups, state.config.backup.keep, state.now)
+    return first_and_count(
+        [backup.name for backup in old if backup.name in state.stored]
+    )
 
 
-def drill_due(look: Look, job: str) -> str:
+def drill_due(state: UpkeepState, job: str) -> str:
     """``job``: drill; or drill-key, which only reminds somebody, where the secret key
     is elsewhere on purpose."""
-    age = look.config.backup.age
+    age = state.config.backup.age
     lacks_key = bool(age and not age.identity)
     if lacks_key != (job == "drill-key"):
         return ""
-    last = look.done.get(job)
+    last = state.done.get(job)
     if last is None:
         return "it is the first one by upkeep on this machine"
-    since = look.now - last
-    if since <= look.config.upkeep.drill:
+    since = state.now - last
+    if since <= state.config.upkeep.drill:
         return ""
     return f"the last one was {format_duration(since)} ago"
 
 
-def old_names(look: Look) -> list[str]:
+def old_names(state: UpkeepState) -> list[str]:
     """The data that restores have set aside, and that config.yaml does not want any
     more."""
-    limit = look.config.upkeep.delete_old_data
+    limit = state.config.upkeep.delete_old_data
     return [
         name
-        for name, time in look.old_data.items()
-        if limit and look.now - time > limit
+        for name, time in state.old_data.items()
+        if limit and state.now - time > limit
     ]
 
 
@@ -268,12 +270,12 @@ class Job:
     """
 
     name: str
-    due: Callable[[Look], str]
-    do: Callable[[Run, Look], object]
+    due: Callable[[UpkeepState], str]
+    do: Callable[[Run, UpkeepState], object]
     left: str = ""
 
 
-def _renew_certificates(run: Run, look: Look) -> None:
+def _renew_certificates(run: Run, state: UpkeepState) -> None:
     """A host that is down for weeks must not keep the others from new certificates.
 
     It gets its own when it is back.
@@ -283,8 +285,8 @@ def _renew_certificates(run: Run, look: Look) -> None:
     deploy.change_files(run, desired.distribute, skip_silent=True)
 
 
-def _delete_old_data(run: Run, look: Look) -> None:
-    for name in old_names(look):
+def _delete_old_data(run: Run, state: UpkeepState) -> None:
+    for name in old_names(state):
         set_aside.drop(replace(run, yes=True), name)
 
 
@@ -298,30 +300,32 @@ COPY_PROMETHEUS = (
 )
 
 JOBS = (
-    Job("collect", collect_due, lambda run, look: collect(run, to_collect(look))),
+    Job("collect", collect_due, lambda run, state: collect(run, to_collect(state))),
     Job("certificates", certificates_due, _renew_certificates),
-    Job("expiring", expiring_due, lambda run, look: None, RENEW_YOURSELF),
-    Job("clients", clients_due, lambda run, look: certificate.renew(run), COPY_CLIENTS),
+    Job("expiring", expiring_due, lambda run, state: None, RENEW_YOURSELF),
+    Job(
+        "clients", clients_due, lambda run, state: certificate.renew(run), COPY_CLIENTS
+    ),
     Job(
         "prometheus",
         prometheus_due,
-        lambda run, look: write_monitoring(run, ""),
+        lambda run, state: write_monitoring(run, ""),
         COPY_PROMETHEUS,
     ),
-    Job("space", space_due, lambda run, look: space(run)),
-    Job("defrag", defrag_due, lambda run, look: defrag(run, "", force=False)),
-    Job("backup", backup_due, lambda run, look: create.backup(run)),
-    Job("prune", prune_due, lambda run, look: prune(run, look.cluster_id)),
+    Job("space", space_due, lambda run, state: space(run)),
+    Job("defrag", defrag_due, lambda run, state: defrag(run, "", force=False)),
+    Job("backup", backup_due, lambda run, state: create.backup(run)),
+    Job("prune", prune_due, lambda run, state: prune(run, state.cluster_id)),
     Job(
         "drill",
         partial(drill_due, job="drill"),
-        lambda run, look: verify(run, "latest", look.cluster_id, with_drill=True),
+        lambda run, state: verify(run, "latest", state.cluster_id, with_drill=True),
     ),
     Job(
         "drill-key",
         partial(drill_due, job="drill-key"),
-        lambda run, look: None,
+        lambda run, state: None,
         f"the secret key of age is not here; {IDENTITY}",
     ),
-    Job("old-data", lambda look: first(old_names(look)), _delete_old_data),
+    Job("old-data", lambda state: first_and_count(old_names(state)), _delete_old_data),
 )

@@ -27,7 +27,7 @@ from etcdops.output import error_lines
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status.status import backup_line
-from etcdops.upkeep.due_jobs import JOBS, Job, Look, take_look
+from etcdops.upkeep.due_jobs import JOBS, Job, UpkeepState, read_state
 from etcdops.upkeep.notify import notify
 
 PATIENCE = 300.0  # seconds to wait for another run that has the lock
@@ -54,9 +54,9 @@ def upkeep(run: Run) -> None:
     One that fails does not stop the others; the exit code is that of the first.
     """
     if run.dry_run:
-        look = take_look(run)
-        _plan(run, look)
-        look.hosts.raise_errors()
+        state = read_state(run)
+        _plan(run, state)
+        state.hosts.raise_errors()
         return
     try:
         _wait_for_lock(run)
@@ -67,20 +67,20 @@ def upkeep(run: Run) -> None:
         notify(run, "fail", f"{_title(run)}\n{error}")
         raise
     with _recorded(run) as results:
-        look = take_look(run)
-        _plan(run, look)
+        state = read_state(run)
+        _plan(run, state)
         # Each job is asked again in its turn: one before it may have made it due, or
         # needless.
         for job in JOBS:
-            if result := _do_if_due(run, job, look):
+            if result := _do_if_due(run, job, state):
                 results.append(result)
-                look = take_look(run, backups_on_hosts=False)
-        _report(run, look, results)
+                state = read_state(run, backups_on_hosts=False)
+        _report(run, state, results)
 
 
-def _plan(run: Run, look: Look) -> None:
+def _plan(run: Run, state: UpkeepState) -> None:
     """Print or record the jobs that are due now. One of them may make another due."""
-    if look.is_new:
+    if state.is_new:
         raise Unhealthy(
             "there is no cluster on these hosts",
             hint="inv deploy makes a new one; inv restore latest brings back a lost"
@@ -89,7 +89,7 @@ def _plan(run: Run, look: Look) -> None:
     lines = []
     for job in JOBS:
         try:
-            why = job.due(look)
+            why = job.due(state)
         except OpsError as error:
             why = f"cannot be done: {Reason(str(error), error.hint).text}"
         except OSError as error:  # as in ``_do_if_due``
@@ -161,7 +161,7 @@ def _end_record(
         exit_code=exit_code(error),
         error=said,
         failed={result.job: result.left for result in results if result.exit_code},
-        # by the clocks of the hosts, as ``Look.now``: ours may be wrong
+        # by the clocks of the hosts, as ``UpkeepState.now``: ours may be wrong
         done={**(last.done if last else {}), **dict.fromkeys(done, run.now())},
         next_by=next_by,
     )
@@ -180,19 +180,19 @@ def _end_record(
         record(run, "upkeep", now, len(ended.failed), ended.next_by)
 
 
-def _do_if_due(run: Run, job: Job, look: Look) -> JobResult | None:
+def _do_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
     """What became of the job; None if it is not due. What it prints is progress here,
     not the result."""
     as_json = run.json
     run.json = False
     why = ""
     try:
-        why = job.due(look)
+        why = job.due(state)
         if not why:
             return None
         run.ui.step(f"{job.name}: {why}")
         with redirect_stdout(sys.stderr):
-            job.do(run, look)
+            job.do(run, state)
         code = Unhealthy.exit_code if job.left else 0  # so that somebody hears of it
         return JobResult(job.name, why, "done", job.left, code)
     except LockLost:
@@ -208,12 +208,12 @@ def _do_if_due(run: Run, job: Job, look: Look) -> JobResult | None:
         run.json = as_json
 
 
-def _report(run: Run, look: Look, results: Sequence[JobResult]) -> None:
+def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
     """Print the results, and raise what somebody has to look at."""
-    views = look.answers
+    views = state.answers
     # a full quota counts, and a host that does not answer
     health = check_health(run.config.names, views)
-    stored = [backup for backup in look.backups if backup.name in look.stored]
+    stored = [backup for backup in state.backups if backup.name in state.stored]
     back_to = how_far_back(views, stored)
     document = {
         "cluster": run.config.cluster.name,

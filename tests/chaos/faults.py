@@ -97,13 +97,13 @@ def unmute(walk: Walk, name: str) -> None:
     )
 
 
-def bar(walk: Walk, name: str) -> None:
+def block_incoming(walk: Walk, name: str) -> None:
     """The other way: whatever it calls itself gets through, and nobody calls it."""
     others = ", ".join(address(other) for other in FIVE if other != name)
     walk.hosts.firewall(name, f"ip saddr {{ {others} }} tcp dport 2380 drop")
 
 
-def unbar(walk: Walk, name: str) -> None:
+def allow_incoming(walk: Walk, name: str) -> None:
     walk.hosts.firewall(name, "")
 
 
@@ -111,7 +111,7 @@ FAULTS = (
     Fault("power is off", power_off, power_on, silent=True),
     Fault("the cable is cut", cut, heal, silent=True),
     Fault("the others do not hear it", mute, unmute),
-    Fault("the others cannot call it", bar, unbar, down=False),
+    Fault("the others cannot call it", block_incoming, allow_incoming, down=False),
     Fault("etcd is stopped", stop, go_on),
     Fault("etcd was killed", kill, nothing, down=False),
     Fault("a disk is full", fill, empty, down=False),

@@ -1,5 +1,4 @@
-"""Which tests prove that each of the 25 faults of etcd-operations, section 6, meets the
-right behaviour.
+"""Which tests prove that etcdops behaves right in each of 25 faults.
 
 ``tests/unit/test_matrix.py`` looks that they are there. A test of chaos/ that stands in
 no line is missing in one.

@@ -10,7 +10,7 @@ from etcdops.doctor.rules.rule import (
     FindingsAndSummary,
     Level,
     findings,
-    first,
+    first_and_count,
 )
 from etcdops.etcd import cluster_health, quorum_and_leader, why_unhealthy
 from etcdops.etcd.why_down import changed_unit
@@ -153,7 +153,7 @@ def config(cluster: Checkup) -> FindingsAndSummary:
         if changes:
             yield Finding(
                 "warning",
-                f"differs from config.yaml: {first(changes)}",
+                f"differs from config.yaml: {first_and_count(changes)}",
                 name,
                 "inv deploy; inv deploy --dry-run shows all changes",
             )

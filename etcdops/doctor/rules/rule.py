@@ -49,7 +49,7 @@ def findings(
         yield Finding(level, reason.message, reason.host, reason.hint or hint)
 
 
-def first(reasons: Sequence[str]) -> str:
+def first_and_count(reasons: Sequence[str]) -> str:
     """The first reason, and how many others there are."""
     more = f", and {len(reasons) - 1} more" if len(reasons) > 1 else ""
     return f"{reasons[0]}{more}" if reasons else ""

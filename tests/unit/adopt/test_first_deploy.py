@@ -12,7 +12,7 @@ import pytest
 from etcdops import paths
 from etcdops.cluster import host_changes
 from etcdops.deploy import deploy
-from etcdops.deploy.deploy import _is_early
+from etcdops.deploy.deploy import _may_precede_restart
 from etcdops.etcd import runtime
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.desired import DesiredHost
@@ -199,12 +199,12 @@ def test_only_the_release_is_installed_before_the_restart() -> None:
     early = [
         change.resource
         for change in changes
-        if _is_early(change, changes, want.facts.runtime.is_adopted)
+        if _may_precede_restart(change, changes, want.facts.runtime.is_adopted)
     ]
     assert early == [Directory(paths.RELEASES, 0o755), Release("3.6.16")]
     pair = Change(File(paths.SERVER, b"x", 0o600), "changed")
-    assert _is_early(pair, [pair], {})
-    assert not _is_early(pair, [pair], want.facts.runtime.is_adopted)
+    assert _may_precede_restart(pair, [pair], {})
+    assert not _may_precede_restart(pair, [pair], want.facts.runtime.is_adopted)
 
 
 def test_a_deployed_member_is_not_taken_over() -> None:

@@ -572,8 +572,8 @@ def test_deploy_has_each_resource_once_and_the_account_first() -> None:
             assert folders.get(str(Path(resource.path).parent), -1) < at
 
 
-@pytest.mark.parametrize("step", desired.STEPS)
-def test_each_step_is_part_of_deploy(step: desired.Step) -> None:
+@pytest.mark.parametrize("step", desired.GROUPS)
+def test_each_step_is_part_of_deploy(step: desired.ResourceGroup) -> None:
     for facts in (fresh(), serving()):
         alone = desired.resources(want(config(), facts), step)
         assert set(alone) <= set(desired.resources(want(config(), facts)))

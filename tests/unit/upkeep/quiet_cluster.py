@@ -8,7 +8,7 @@ from typing import Any
 from etcdops.answers import Answers
 from etcdops.backup.manifest import Manifest
 from etcdops.doctor.checkup import Checkup
-from etcdops.upkeep.due_jobs import Look
+from etcdops.upkeep.due_jobs import UpkeepState
 from tests.unit.build import NAMES, config, examined, serving
 from tests.unit.snapshots import NOW, manifest
 
@@ -24,7 +24,7 @@ def look(
     sections: dict[str, Any] | None = None,
     cluster: dict[str, Any] | None = None,
     **known: Any,
-) -> Look:
+) -> UpkeepState:
     """A cluster in which nothing is due; ``known`` says what differs."""
     usual = config()
     changed = {
@@ -38,4 +38,4 @@ def look(
     done = {"drill": NOW - HOUR}
     known = {"stored": [backup.name for backup in backups], "done": done, **known}
     known["stored"] = {name: at(1) for name in known["stored"]}
-    return Look(**{**vars(state), "backups": backups, **known})
+    return UpkeepState(**{**vars(state), "backups": backups, **known})

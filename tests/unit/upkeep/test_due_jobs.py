@@ -20,7 +20,7 @@ from etcdops.pki.keystore import FileAction
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.space.space import STILL_FULL
 from etcdops.upkeep import due_jobs
-from etcdops.upkeep.due_jobs import JOBS, Look
+from etcdops.upkeep.due_jobs import JOBS, UpkeepState
 from tests.unit.build import NAMES, config, examined, serving, status, view
 from tests.unit.fleet import FakeFleet, run_of
 from tests.unit.snapshots import NOW, manifest
@@ -43,7 +43,7 @@ def sized(size: int, used: int) -> dict[str, Any]:
     }
 
 
-EXAMPLES: dict[str, tuple[Look, dict[str, str]]] = {
+EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
     "nothing": (look(), {}),
     "a certificate ends": (
         look(
@@ -151,7 +151,7 @@ EXAMPLES: dict[str, tuple[Look, dict[str, str]]] = {
 
 
 @pytest.mark.parametrize(("state", "expected"), EXAMPLES.values(), ids=EXAMPLES)
-def test_what_is_due(state: Look, expected: dict[str, str]) -> None:
+def test_what_is_due(state: UpkeepState, expected: dict[str, str]) -> None:
     assert {job.name: why for job in JOBS if (why := job.due(state))} == expected
 
 
@@ -192,7 +192,7 @@ def test_one_of_two_backups_of_the_same_second_is_enough(
         "manifests_by_host",
         lambda run: {"etcd01": twins[:1], "etcd02": twins[1:]},
     )
-    seen = due_jobs.take_look(run_of(FakeFleet()))  # type: ignore[arg-type]
+    seen = due_jobs.read_state(run_of(FakeFleet()))  # type: ignore[arg-type]
     assert (len(seen.backups), due_jobs.collect_due(seen)) == (1, "")
 
 
@@ -232,7 +232,7 @@ def test_somebody_is_reminded_of_a_ca_that_ends_and_of_a_certificate_that_only_o
 
 def full(
     size: int, used: int, tried: timedelta, left: str, *, quota: int = 2048
-) -> Look:
+) -> UpkeepState:
     """Databases of so many MiB under the alarm NOSPACE, and what the last try at making
     space has left."""
     alarm = status(
@@ -276,7 +276,7 @@ def test_nothing_is_backed_up_and_defragmented_again_while_the_keys_themselves_f
     ],
     ids=["a day later", "some are deleted", "the quota is larger", "another error"],
 )
-def test_space_is_made_if_that_may_help(state: Look) -> None:
+def test_space_is_made_if_that_may_help(state: UpkeepState) -> None:
     assert due_jobs.space_due(state) == "the alarm NOSPACE is raised"
 
 

@@ -12,7 +12,7 @@ from etcdops.errors import Locked, OpsError, Refused, Unhealthy, UsageError
 from etcdops.output import Reporter
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.upkeep import upkeep
-from etcdops.upkeep.due_jobs import Job, Look
+from etcdops.upkeep.due_jobs import Job, UpkeepState
 from tests.unit.build import config
 from tests.unit.snapshots import NOW
 from tests.unit.upkeep.quiet_cluster import look
@@ -67,7 +67,7 @@ def test_somebody_is_told_if_it_cannot_begin(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_a_job_that_is_refused_is_a_result(capsys: pytest.CaptureFixture[str]) -> None:
-    def refuse(run: Any, state: Look) -> None:
+    def refuse(run: Any, state: UpkeepState) -> None:
         print("some progress")
         raise Refused("the disk is full", hint="free some space", kind="no-space")
 
@@ -82,7 +82,7 @@ def test_a_job_that_is_refused_is_a_result(capsys: pytest.CaptureFixture[str]) -
 
 
 def test_a_file_of_root_does_not_stop_the_other_jobs() -> None:
-    def fail(run: Any, state: Look) -> None:
+    def fail(run: Any, state: UpkeepState) -> None:
         Path("/").read_bytes()
 
     run: Any = SimpleNamespace(ui=Reporter(), json=False)
@@ -161,7 +161,7 @@ def test_a_try_at_making_space_counts_for_a_day(written: list[LastRun]) -> None:
 def test_that_nothing_can_be_freed_is_no_try(written: list[LastRun]) -> None:
     """Else nobody would ever try again."""
 
-    def full(state: Look) -> str:
+    def full(state: UpkeepState) -> str:
         raise Unhealthy("there is still not enough space")
 
     run: Any = SimpleNamespace(
@@ -182,7 +182,7 @@ def test_a_rehearsal_without_a_cluster_fails_as_the_run_would(
 ) -> None:
     """Else upkeep.schedule would call a timer good whose every run fails."""
     empty: Any = SimpleNamespace(is_new=True)
-    monkeypatch.setattr(upkeep, "take_look", lambda run: empty)
+    monkeypatch.setattr(upkeep, "read_state", lambda run: empty)
     run: Any = SimpleNamespace(dry_run=True)
     with pytest.raises(Unhealthy, match="there is no cluster on these hosts"):
         upkeep.upkeep(run)
