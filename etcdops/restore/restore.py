@@ -34,7 +34,7 @@ from etcdops.restore import (
 )
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.recover import restart_survivors, save_survivors
-from etcdops.restore.source import OfMember, Source
+from etcdops.restore.source import OfMember, Source, parse_source
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
@@ -54,8 +54,18 @@ RESTART_KUBELETS = (
 SAVE_LAST = "save a last snapshot of the cluster as it is"
 
 
-def restore(run: Run, source: Source, *, raw: bool, of_cluster: str) -> None:
-    """Replace all data of the cluster by that of ``source``."""
+def restore(
+    run: Run,
+    which: str | None,
+    *,
+    at: str | None,
+    revision: str | None,
+    raw: bool,
+    of_cluster: str,
+) -> None:
+    """Replace all data of the cluster by the ``Source`` that ``which``, ``at`` and
+    ``revision`` name."""
+    source = parse_source(run, which, at, revision)
     old = hosts_with_old_data.read(run)
     _refuse_other_time(old, source)
     finished = _finish_interrupted(run, old)

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.backup.stored import Stored, parse_stored
-from etcdops.errors import UsageError
 from etcdops.past.wanted_moment import Wanted, parse_wanted
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
@@ -36,11 +35,7 @@ def parse_source(
     stored = None if word is None else parse_stored(word)
     if wanted := parse_wanted(run, stored, at, revision):
         return wanted
-    if stored is None:
-        raise UsageError(
-            "missing: 'snapshot'",
-            hint="such as latest, or a time such as --at=14:31; inv restore --help",
-        )
+    assert stored  # the task has refused a command line with none of the three
     if stored.word in run.names and not Path(stored.word).is_file():
         return OfMember(stored.word)
     return stored

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
+from etcdops.errors import UsageError
 
 
 @task(
@@ -45,11 +46,14 @@ def restore(
     the old cluster is started again with its old data. Works on new hosts, too. If
     a run was killed, run the same command again, or inv restore-undo.
     """
+    if {snapshot, at, revision} == {None}:
+        raise UsageError(
+            "missing: 'snapshot'",
+            hint="such as latest, or a time such as --at=14:31; inv restore --help",
+        )
     from etcdops.restore.restore import restore
-    from etcdops.restore.source import parse_source
 
-    source = parse_source(run, snapshot, at, revision)
-    restore(run, source, raw=raw, of_cluster=of_cluster)
+    restore(run, snapshot, at=at, revision=revision, raw=raw, of_cluster=of_cluster)
 
 
 @task(

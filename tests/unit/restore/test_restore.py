@@ -23,7 +23,6 @@ from etcdops.past import find_moment
 from etcdops.past.wanted_moment import AtRevision
 from etcdops.restore import restore, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.source import parse_source
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
 from tests.unit import snapshots
@@ -31,7 +30,7 @@ from tests.unit.build import NAMES, config, serving, status, three, view, with_r
 from tests.unit.fleet import Answering
 from tests.unit.restore.failing_hosts import Fleet
 
-USUAL: dict[str, Any] = {"raw": False, "of_cluster": ""}
+USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
 SHA = "0badcafe"
 ID = f"20261128T160450Z-{SHA}"
 
@@ -107,7 +106,7 @@ def restore_again(
         )
         monkeypatch.setattr(restore.restore_refusals, "check", check)
         monkeypatch.setattr(swap_data, "wait_for_quorum", wait_for_quorum)
-        restore.restore(run, parse_source(run, which, None, None), **USUAL)
+        restore.restore(run, which, **USUAL)
 
     return restore_again
 
@@ -222,14 +221,14 @@ def test_a_mistyped_moment_is_refused_before_a_host_is_asked(
 ) -> None:
     run._fleet = None
     with pytest.raises(UsageError, match=r"--at|--revision"):
-        parse_source(run, None, at, revision)
+        restore.restore(run, None, **USUAL | {"at": at, "revision": revision})
 
 
 def test_a_time_is_in_the_future_only_by_the_clocks_of_the_hosts(run: Run) -> None:
     """This machine may be hours behind."""
     run._fleet = Answering({})
     with pytest.raises(UsageError, match="in the future"):
-        parse_source(run, None, "2999-01-01 14:31", None)
+        restore.restore(run, None, **USUAL | {"at": "2999-01-01 14:31"})
 
 
 def test_ten_minutes_ago_is_another_time_when_it_is_typed_again(
@@ -240,7 +239,7 @@ def test_ten_minutes_ago_is_another_time_when_it_is_typed_again(
     old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
     monkeypatch.setattr(restore.hosts_with_old_data, "read", lambda run: old)
     with pytest.raises(UsageError, match="--at=10m means a later time now"):
-        restore.restore(run, parse_source(run, None, "10m", None), **USUAL)
+        restore.restore(run, None, **USUAL | {"at": "10m"})
 
 
 def test_dry_run_finishes_nothing(

@@ -63,7 +63,6 @@ def test_latest_is_never_a_file(run: Run) -> None:
 @pytest.mark.parametrize(
     ("word", "revision", "message"),
     [
-        (None, None, "missing: 'snapshot'"),
         ("", None, "'' names no backup"),
         ("", "7", "'' names no backup"),
         ("10m", "7", "exclude each other"),
