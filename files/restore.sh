@@ -132,6 +132,8 @@ undo() { # ID
     fi
     delete_data "$restore" "$home/restoring"
     [ ! -d "$home" ] || to_disk "$home"
+    # The API server was stopped with the pod, also where etcd did not run.
+    [ "$member_kind" != kubeadm ] || start_member
 }
 
 resume() { # ID: `undo`, and start etcd, even if the connection is lost in between

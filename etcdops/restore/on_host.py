@@ -105,7 +105,8 @@ def step(
     restored data in the place of the old. ``release`` lets etcd start again.
     ``record_cluster`` names the new cluster in the record of a static pod. ``undo``
     puts the old data and configuration back, however far it came; if the data was
-    swapped, etcd is stopped then, and may be started. ``resume`` also starts it.
+    swapped, etcd is stopped then, and may be started. ``resume`` also starts it; pods
+    go back to their kubelet with either.
     ``seal`` records that the restore has succeeded on every host: from now on it can be
     finished, not undone. Only then ``commit`` sets the old data aside, and ``drop``
     deletes that.

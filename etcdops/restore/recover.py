@@ -32,10 +32,11 @@ from etcdops.errors import (
     raise_local,
 )
 from etcdops.etcd.quorum_and_leader import quorum
+from etcdops.etcd.runtime import OWN, Runtime
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts import refusals
-from etcdops.hosts.facts import Facts, read_facts
+from etcdops.hosts.facts import read_facts
 from etcdops.restore import hosts_with_old_data, on_host, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.restore_refusals import (
@@ -163,9 +164,8 @@ class Recovery:
         run = self.run
         part = self.part
         hosts = self.hosts
-        survivors = {name: hosts.facts[name] for name in hosts.survivors}
         with open_backups(run) as backups:
-            snapshot = save_survivors(part, survivors, backups)
+            snapshot = save_survivors(part, hosts.survivors, backups)
             refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
             do_all(new_keys)
             old = replace(hosts, facts=part.fleet.all(read_facts))
@@ -293,18 +293,15 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
 
     def restart(host: Host) -> bool:
         # its old data is not back, as the user has been told
-        now = health_gate.ask(host, queries="").restore
-        if now.swapped:
+        if health_gate.ask(host, queries="").restore.swapped:
             return False
         fact = hosts.facts[host.name]
-        was_stopped = (
+        has_run = (
             fact.is_running
             or fact.unit.active == "activating"
             or host.name in hosts.stopped_by_recover
-            # with a pod, the API server was stopped, whether etcd ran or not
-            or (fact.runtime.in_container and now.blocked_by == paths.RECOVERY)
         )
-        on_host.step(host, "resume" if was_stopped else "undo", paths.RECOVERY)
+        on_host.step(host, "resume" if has_run else "undo", paths.RECOVERY)
         return True
 
     part.reconnect()  # Ctrl-C has closed every connection
@@ -405,13 +402,14 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
         )
 
 
-def save_survivors(run: Run, facts: Facts, backups: Backups) -> Snapshot:
-    """Stop the survivors in ``facts``, and save a snapshot of each in the store.
+def save_survivors(
+    run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = OWN
+) -> Snapshot:
+    """Stop the survivors ``names`` and save a snapshot of each in the store.
 
     Returns the newest.
     """
     work = backups.work
-    names = list(facts)
     run.ui.step(f"Stop {', '.join(names)}, and save the data")
     run.fleet.all(lambda host: on_host.step(host, "halt", paths.RECOVERY), names)
     logs = run.fleet.try_all(
@@ -425,7 +423,7 @@ def save_survivors(run: Run, facts: Facts, backups: Backups) -> Snapshot:
     def save_host(host: Host) -> tuple[Manifest, bool]:
         path = work / f"{host.name}.db"
         cluster = run.config.cluster
-        folder = facts[host.name].runtime.programs(cluster.version)
+        folder = runtime.programs(cluster.version)
         return save_stopped_member(host, cluster.name, folder, path, *logs[host.name])
 
     for name in sorted(names, key=lambda name: logs[name][0].position, reverse=True):

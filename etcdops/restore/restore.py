@@ -220,14 +220,15 @@ def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
     if name not in old.statuses:
         part = run.only([name])
         only_it = old.facts.without({*run.names} - {name})
-        if only_it[name].runtime.in_container:  # whose programs end with it
+        runtime = only_it[name].runtime
+        if runtime.in_container:  # whose programs end with it
             wanted = host_changes.desired_states(part, only_it, "")
             changes = host_changes.changes_for(wanted, desired.release)
             host_changes.push(part, changes, only_it)
         try:
-            return save_survivors(part, only_it, backups)
+            return save_survivors(part, [name], backups, runtime)
         finally:
-            restart_survivors(part, replace(old, facts=only_it))
+            restart_survivors(part, OldCluster(only_it))
     run.ui.step(f"Save the data of {name}")
     path = backups.work / f"{name}.db"
     views = views_of(old.facts)

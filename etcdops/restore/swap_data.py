@@ -41,6 +41,7 @@ from etcdops.output import count
 from etcdops.restore import on_host
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.runs.run import Run
+from etcdops.ssh import Host
 
 
 @dataclass(frozen=True)
@@ -231,16 +232,12 @@ class DataSwap:
             raise
 
     def _record_pods(self, views: Views) -> None:
-        ids = {
-            name: (f"{view.status.cluster_id:x}", f"{view.status.member_id:x}")
-            for name, view in views.items()
-            if view.status
-        }
-        self.run.fleet.all(
-            lambda host: on_host.step(
-                host, "record_cluster", *ids[host.name], self.token
-            )
-        )
+        def record(host: Host) -> None:
+            status = statuses_of(views)[host.name]
+            ids = f"{status.cluster_id:x}", f"{status.member_id:x}"
+            on_host.step(host, "record_cluster", *ids, self.token)
+
+        self.run.fleet.all(record)
 
     def commit(self) -> None:
         """Set the old data aside. After this the swap cannot be undone."""
@@ -361,7 +358,7 @@ def put_old_data_back(run: Run, id_: str) -> Answers[str]:
     """Undo restore ``id_`` on every host that answers: the hosts where that is done,
     and what failed on the others.
 
-    It starts no etcd.
+    It starts no unit, but the kubelet starts its pods again.
     """
     return run.fleet.try_all(lambda host: on_host.step(host, "undo", id_))
 

@@ -9,6 +9,7 @@ from etcdops.errors import HostError
 from etcdops.etcd.runtime import AdoptedUnit, Container, KubeadmPods, OwnUnit
 from etcdops.hosts import apply
 from etcdops.hosts.facts import read_runtime
+from etcdops.restore import on_host
 from tests.unit.fake_host import FakeHosts
 
 pytestmark = pytest.mark.linux
@@ -80,6 +81,20 @@ def test_pods_stop_and_start_together(fake_hosts: FakeHosts) -> None:
     assert MANIFESTS.isdisjoint(fake.files())
     apply.control_etcd(host, "start", seconds=5)
     assert fake.files().keys() >= MANIFESTS
+
+
+def test_a_restore_that_is_undone_gives_the_pods_back(fake_hosts: FakeHosts) -> None:
+    """Also where etcd did not run before, so that no task starts it."""
+    fake = fake_hosts["etcd01"]
+    fake.put(paths.ADOPTED, RECORDS["kubeadm"])
+    for path in (*MANIFESTS, f"{paths.UNITS}/kubelet.service"):
+        fake.put(path)
+    before = fake.files()
+    host = fake_hosts.run().fleet["etcd01"]
+    on_host.step(host, "halt", "some-id")
+    assert MANIFESTS.isdisjoint(fake.files())
+    on_host.step(host, "undo", "some-id")
+    assert fake.files() == before
 
 
 @pytest.mark.parametrize("verb", ["start", "stop", "restart"])
