@@ -12,7 +12,7 @@ WORDS = {
     "auth-enable": "--dry-run",
     "client.add": "shop --dry-run",
     "compact": "--dry-run",
-    "config": "backup.keep 5 --dry-run",
+    "config": "backup.keep.weekly 5 --dry-run",
     "del": "/a --dry-run",
     "deploy": "--dry-run",
     "deploy --from-kubeadm": "--dry-run",
@@ -45,13 +45,12 @@ LEFT_OUT = {
 }
 
 
-def failed_tasks(ours: Project, kind: type[Runtime]) -> dict[str, str]:
-    """Run them on a cluster with the key /a and a backup; the errors of each that
-    fails."""
-    failed = {}
+def run_every_task(ours: Project, kind: type[Runtime]) -> None:
+    """On a cluster with the key /a and a backup, none may fail."""
+    failed = []
     for task, kinds in ROWS.items():
         if kind in kinds and task not in LEFT_OUT:
             done = ours.inv(*f"{task} {WORDS.get(task, '')}".split())
             if done.code:
-                failed[task] = done.stdout + done.stderr
-    return failed
+                failed.append(f"{task}: {done.code}\n{done.stdout}{done.stderr}")
+    assert not failed, "\n".join(failed)
