@@ -10,7 +10,7 @@ from tests.hosts import Project
 WORDS = {
     "auth-disable": "--dry-run",
     "auth-enable": "--dry-run",
-    "client.add": "shop --dry-run",
+    "client.add": "shop --prefix=/shop/ --dry-run",
     "compact": "--dry-run",
     "config": "backup.keep.weekly 5 --dry-run",
     "del": "/a --dry-run",
@@ -43,14 +43,18 @@ LEFT_OUT = {
     "verify",
     "watch",
 }
+# They have worked, and found something that a deploy would change.
+FINDINGS = {("check", 5), ("doctor", 5)}
 
 
-def run_every_task(ours: Project, kind: type[Runtime]) -> None:
-    """On a cluster with the key /a and a backup, none may fail."""
-    failed = []
+def failed_tasks(ours: Project, kind: type[Runtime]) -> dict[str, int]:
+    """Run them on a cluster with the key /a and a backup; the exit code of each that
+    fails."""
+    failed = {}
     for task, kinds in ROWS.items():
         if kind in kinds and task not in LEFT_OUT:
             done = ours.inv(*f"{task} {WORDS.get(task, '')}".split())
-            if done.code:
-                failed.append(f"{task}: {done.code}\n{done.stdout}{done.stderr}")
-    assert not failed, "\n".join(failed)
+            if done.code and (task, done.code) not in FINDINGS:
+                print(task, done.stdout, done.stderr)
+                failed[task] = done.code
+    return failed

@@ -20,7 +20,7 @@ from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.certificates import greet
 from tests.lab.conftest import NewProject
 from tests.lab.disks import BOTH, DISKS
-from tests.lab.every_task import run_every_task
+from tests.lab.every_task import failed_tasks
 from tests.lab.kept import keys
 from tests.lab.releases import archives
 from tests.lab.restarts import leader
@@ -92,7 +92,8 @@ def test_every_task_that_the_table_allows_before_the_first_deploy(
     ours.inv("adopt", f"--hosts={guide.ALL[0]}").ok()
     ours.inv("put", "/a", "1").ok()
     ours.inv("backup").ok()
-    run_every_task(ours, AdoptedUnit)
+    # It asks for no client certificates, and upkeep may not replace its own.
+    assert failed_tasks(ours, AdoptedUnit) == {"auth-enable": 3, "upkeep": 5}
 
 
 def test_the_guide_s_cluster(

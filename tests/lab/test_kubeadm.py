@@ -15,7 +15,7 @@ from tests.lab import guide, kubeadm
 from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.api_server import ApiServer
 from tests.lab.conftest import NewProject
-from tests.lab.every_task import run_every_task
+from tests.lab.every_task import failed_tasks
 from tests.lab.moments import record
 from tests.lab.restarts import leader
 from tests.process import Process
@@ -223,7 +223,7 @@ def test_restore_of_a_member_that_does_not_answer(
 
 @pytest.mark.slow
 def test_every_task_that_the_table_allows_for_kubeadm(control_plane: Project) -> None:
-    run_every_task(control_plane, KubeadmPods)
+    assert failed_tasks(control_plane, KubeadmPods) == {}
 
 
 @pytest.fixture
@@ -247,7 +247,8 @@ def test_docker_s_etcd(in_docker: Project, hosts: Hosts) -> None:
     back_beyond_the_history(ours, hosts)
     ours.inv("deploy").failed(3, "Docker runs this etcd")
     ours.inv("restore", "latest", "--yes").failed(3, "in a container of Docker")
-    run_every_task(ours, Container)
+    # nobody has the key of its CA
+    assert failed_tasks(ours, Container) == {"client.add": 2, "monitoring": 2}
 
 
 def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
