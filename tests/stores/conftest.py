@@ -196,11 +196,13 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:
     store.close()
 
 
-def children(pid: int) -> list[int]:
-    return [
-        int(word)
-        for word in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    ]
+def descendants(pid: int) -> list[int]:
+    """Without root, sshd serves a connection in a child of its child."""
+    try:
+        words = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    except (FileNotFoundError, ProcessLookupError):  # it has just ended
+        return []
+    return [each for word in words for each in (int(word), *descendants(int(word)))]
 
 
 @pytest.fixture
@@ -208,7 +210,7 @@ def hang_up() -> Callable[[Sshd], None]:
     """Kill the processes that serve an sshd's connections, but not itself."""
 
     def kill(sshd: Sshd) -> None:
-        for pid in children(sshd.process.pid):
+        for pid in descendants(sshd.process.pid):
             # it has ended already, with its parent
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)

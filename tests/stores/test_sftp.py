@@ -16,7 +16,7 @@ import pytest
 from etcdops.backup.stores.sftp import SftpStore
 from etcdops.config.settings import SftpSection
 from etcdops.errors import HostError, OpsError, UsageError
-from tests.stores.conftest import SFTP_ONLY, children
+from tests.stores.conftest import SFTP_ONLY, descendants
 from tests.unit.snapshots import make, no_progress
 
 if TYPE_CHECKING:
@@ -181,7 +181,7 @@ def test_server_is_down_and_the_hint_names_the_section(ground: Ground) -> None:
 
 
 def test_folder_without_permission(ground: Ground, tmp_path: Path) -> None:
-    (ground.folder / "locked").mkdir(mode=0o700)
+    (ground.folder / "locked").mkdir(mode=0o600)
     store = store_on(
         ground,
         ground.sshd(SUBSYSTEM),
@@ -244,7 +244,7 @@ def test_server_hangs(ground: Ground, tmp_path: Path) -> None:
 
     def stop(name: str, done: int, total: int) -> None:
         if not stopped:
-            stopped.extend(children(sshd.process.pid))
+            stopped.extend(descendants(sshd.process.pid))
             for pid in stopped:
                 os.kill(pid, signal.SIGSTOP)
 
