@@ -228,7 +228,11 @@ class Ground:
 
 
 @pytest.fixture
-def ground(monkeypatch: pytest.MonkeyPatch) -> Iterator[Ground]:
+def ground(
+    monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Ground]:
+    # before LOGNAME changes, or all users of this machine would share one such folder
+    tmp_path_factory.getbasetemp()
     # Not tmp_path: that is closed to the users which some tests log in as.
     folder = Path(tempfile.mkdtemp(prefix="etcdops-ssh-"))
     folder.chmod(0o755)
