@@ -64,14 +64,11 @@ class ShellProgram:
         words = (f"{name}={shlex.quote(str(text))}" for name, text in variables.items())
         return self.after(" ".join(words))
 
-    def including(self, *others: ShellProgram) -> ShellProgram:
-        """This program with the scripts of ``others`` before client.sh, and with their
-        variables."""
+    def including(self, *scripts: str) -> ShellProgram:
+        """This program with more ``scripts`` before client.sh, each once."""
         place = self.scripts.index("client")
-        added = (script for other in others for script in other.scripts)
-        scripts = (*self.scripts[:place], *added, *self.scripts[place:])
-        head = (line for program in (self, *others) for line in program.head)
-        return ShellProgram(tuple(dict.fromkeys(scripts)), tuple(head), self.tail)
+        joined = (*self.scripts[:place], *scripts, *self.scripts[place:])
+        return replace(self, scripts=tuple(dict.fromkeys(joined)))
 
 
 def _program(*scripts: str) -> ShellProgram:
@@ -99,6 +96,8 @@ CHECK_LOCK = _program("check-lock")
 FACTS = _for_member(
     "data-folder", "host-facts", "wants-reboot", "client", "etcd-status"
 )
+CHECKUP = FACTS.including("checkup")
+METRICS_STATE = FACTS.including("metrics-state")
 STATUS = _for_member("client", "etcd-status")
 SERVICE_STATUS = _for_member("etcd-status")
 DATA_REVISION = _for_member("client", "data-revision")
@@ -108,15 +107,12 @@ INSPECT_ETCD = _for_member("inspect-etcd", "etcd-status")
 TEST_CONFIG = _program("test-config")
 WHO_WRITES = _for_member("wal-files", "who-writes")
 
-# Questions that FACTS or STATUS can include
+# For a ``Probe``, which adds them to FACTS or STATUS
 SCHEDULE_STATUS = _program("schedule-status")
 HIGHEST_REVISION = _program("highest-revision")
 HOW_FAR_BACK = _for_member("how-far-back")
 SLOW_REQUESTS = _for_member("slow-requests")
-# These need the variables of FACTS.
-CHECKUP = _for_member("checkup")
-DISK_LATENCY = _program("disk-latency")
-METRICS_STATE = _program("metrics-state")
+DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS
 
 # Copies of the data
 SNAPSHOT = _for_member("client", "report-member", "snapshot")

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.cluster import health_gate, tls_checks
+from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.rolling_restart import Rollback
 from etcdops.config.settings import LOOPBACK
 from etcdops.config.types import HostPort
@@ -158,7 +159,7 @@ def cannot_move(facts: HostFacts, members: int) -> Iterator[Refused]:
 
 def _serves(run: Run, name: str, api_ports: Mapping[str, int]) -> bool:
     """Whether the member can commit, and its API server is ready."""
-    view = run.fleet.try_all(health_gate.ask, [name]).get(name)
+    view = ask_members(run, [name]).get(name)
     own_port = {name: api_ports[name]} if name in api_ports else {}
     return bool(view and view.can_commit) and not _not_ready(_ask(run, own_port))
 

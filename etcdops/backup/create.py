@@ -16,7 +16,8 @@ from etcdops.backup.record_metrics import exporting, record
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.store import Store, part_of
 from etcdops.backup.take_snapshot import take
-from etcdops.cluster import compare_data, health_gate
+from etcdops.cluster import compare_data
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import (
     HostError,
     HostsFailed,
@@ -52,7 +53,7 @@ def backup(run: Run, file: str = "", *, new_store: bool = False) -> None:
     copy = _new_file(run, file) if file else None
     began = time.monotonic()
     run.announce_look()
-    views = run.fleet.try_all(health_gate.ask)
+    views = ask_members(run, also=missing_writes.PROBES)
     # before the new backup replaces the last one, which may be all that shows it
     if missing := missing_writes.find(run, views):
         run.ui.warn(missing.reason.text)

@@ -24,7 +24,8 @@ from etcdops.backup.manifest import Manifest, check_restored_data
 from etcdops.backup.record_metrics import record
 from etcdops.backup.temporary_certificates import START_TIMEOUT, certificates
 from etcdops.backup.workspace import workspace_for
-from etcdops.cluster import compare_data, health_gate
+from etcdops.cluster import compare_data
+from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, OpsError, Unhealthy
 from etcdops.etcd.releases import architecture
@@ -99,7 +100,7 @@ def drill(run: Run, snapshot: Snapshot) -> dict[str, Any]:
 def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
     """``Unhealthy`` if the running cluster holds other data at that revision; False if
     it cannot be compared."""
-    for name, view in run.fleet.try_all(health_gate.ask).items():
+    for name, view in ask_members(run).items():
         if not view.status or not view.healthy:
             continue
         if f"{view.status.cluster_id:x}" != manifest.cluster_id:
@@ -204,7 +205,7 @@ def _run_on_member(
 ) -> tuple[str, str]:
     """Run the drill on the host of a follower, or of the leader if no other
     runs: its name and the output."""
-    views = run.fleet.try_all(health_gate.ask)
+    views = ask_members(run)
     if not views:
         views.raise_errors()
     name = min(views, key=lambda name: (not views[name].status, views[name].is_leader))

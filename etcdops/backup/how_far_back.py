@@ -7,13 +7,24 @@ from an older backup to any later moment, if it is complete since then.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from datetime import datetime
 from operator import attrgetter
 
-from etcdops.backup import schedule_status
+from etcdops import programs
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.etcd.etcdctl_output import View
+from etcdops.hosts import script_report
+from etcdops.hosts.probe import Probe
+
+
+def _parse(text: str) -> list[datetime | None]:
+    """Since when a host has etcd's history, and since when its log is complete."""
+    times = script_report.values(text).get("back_to", "- -")
+    return [*map(script_report.optional_time, times.split())]
+
+
+BEGINS = Probe(_parse, programs.HOW_FAR_BACK)
 
 
 def how_far_back(
@@ -21,15 +32,14 @@ def how_far_back(
 ) -> datetime | None:
     """A restore can go back to any moment since then; None if that is not known.
 
-    ``stored`` are the backups of this cluster in the store. The ``views`` name those on
-    the hosts, of which only a log makes use.
+    ``stored`` are the backups of this cluster in the store. The ``views`` have the
+    answers to ``BEGINS`` and ``SCHEDULE``. Only a log makes use of a backup on a host.
     """
     taken = [backup.taken for backup in stored]
-    for schedule in filter(None, map(schedule_status.parse, views.values())):
+    for schedule in filter(None, map(SCHEDULE.of, views.values())):
         taken += schedule.taken
     begins = []
-    for view in views.values():
-        history, log = map(_parse_time, (view.back_to or "- -").split())
+    for history, log in map(BEGINS.of, views.values()):
         if history:
             begins.append(history)
         if log:
@@ -42,12 +52,6 @@ def how_far_back(
         if backup.since and backup.taken >= begin:
             begin = min(begin, backup.since)
     return begin
-
-
-def _parse_time(text: str) -> datetime | None:
-    with suppress(ValueError):  # '-', or a host was switched off while it wrote this
-        return datetime.fromisoformat(text)
-    return None
 
 
 def describe_begin(begin: datetime | None) -> str:

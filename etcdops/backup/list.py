@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
-from etcdops import programs
-from etcdops.backup.how_far_back import describe_begin, how_far_back
+from etcdops.backup.how_far_back import BEGINS, describe_begin, how_far_back
 from etcdops.backup.latest import describe_age
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.of_this_cluster import own_backups
+from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.backup.stores.choose import open_store
-from etcdops.cluster.health_gate import ask
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import OpsError
 from etcdops.etcd.quorum_and_leader import cluster_id_of
 from etcdops.output import format_duration, format_size
@@ -48,9 +48,8 @@ def list_(run: Run) -> None:
 
 def _back_to(run: Run, manifests: Sequence[Manifest]) -> datetime | None:
     """How far back a restore can go; None if no host answers."""
-    scripts = programs.SCHEDULE_STATUS, programs.HOW_FAR_BACK
     try:
-        views = run.fleet.try_all(lambda host: ask(host, "status", *scripts))
+        views = ask_members(run, queries="status", also=(SCHEDULE, BEGINS))
     except OpsError:  # such as a password that is wrong: it was not needed for the list
         return None
     own = own_backups(run, manifests, cluster_id_of(views), rescues=True)

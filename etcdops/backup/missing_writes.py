@@ -16,15 +16,16 @@ from operator import attrgetter
 from typing import ClassVar
 
 from etcdops import programs
-from etcdops.backup import schedule_status
 from etcdops.backup.last_backup import LastBackup
 from etcdops.backup.manifest import Manifest
-from etcdops.cluster import health_gate
+from etcdops.backup.schedule_status import SCHEDULE
+from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.etcd.quorum_and_leader import Views, has_quorum, statuses_of
 from etcdops.hosts import script_report
+from etcdops.hosts.probe import Probe
 from etcdops.runs.local_record import LocalRecord
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
@@ -98,22 +99,31 @@ def of_backup(backup: Manifest) -> Reached:
 
 def of_schedules(views: Mapping[str, View]) -> list[Reached]:
     """The newest scheduled backup on each host."""
-    schedules = filter(None, map(schedule_status.parse, views.values()))
+    schedules = filter(None, map(SCHEDULE.of, views.values()))
     return [of_backup(schedule.newest) for schedule in schedules if schedule.newest]
 
 
+def _parse_record(text: str) -> Reached | None:
+    """A host reports '17215778106634974307 211', and perhaps the time since when the
+    cluster is behind that."""
+    record = script_report.values(text).get("reached", "")
+    cluster, revision, since, *_ = [*record.split(), "", "", ""]
+    if not (cluster.isdigit() and revision.isdigit()):
+        return None
+    return Reached(int(cluster), int(revision), "", script_report.optional_time(since))
+
+
+RECORD = Probe(_parse_record, programs.HIGHEST_REVISION)
+PROBES = (SCHEDULE, RECORD)  # what ``find`` reads in the views
+
+
 def of_records(views: Mapping[str, View]) -> list[Reached]:
-    """What files/highest-revision.sh says, such as '17215778106634974307 211' and
-    perhaps the time since when the cluster is behind that."""
-    records = []
-    for name, view in views.items():
-        cluster, revision, since, *_ = [*view.reached.split(), "", "", ""]
-        if cluster.isdigit() and revision.isdigit():
-            behind_since = datetime.fromisoformat(since) if since else None
-            records.append(
-                Reached(int(cluster), int(revision), f"record of {name}", behind_since)
-            )
-    return records
+    """How far each host has seen the cluster come."""
+    return [
+        replace(record, source=f"record of {name}")
+        for name, view in views.items()
+        if (record := RECORD.of(view))
+    ]
 
 
 def _of_data(name: str, cluster_id: int, revision: int) -> Reached:
@@ -192,7 +202,8 @@ def find(
     made, the hosts' records, the data of members that do not serve, and what an earlier
     run has found.
 
-    Without ``backups``, the store is read only if writes seem to be missing.
+    ``views`` must have the answers to ``PROBES``. Without ``backups``, the store is
+    read only if writes seem to be missing.
     """
     last = LastBackup.read(run.config)
     seen = FellBehind.read(run.config)
@@ -209,13 +220,13 @@ def find(
         return None
     # The cluster may have come that far only after its members were asked. After a
     # successful health check, a member has everything from before that.
-    run.fleet.try_all(health_gate.ask, list(views))
+    ask_members(run, list(views))
     if not backups:
         from etcdops.backup.stores.choose import open_store  # `inv status` is faster so
 
         with suppress(OpsError), open_store(run.config) as store:
             reached += map(of_backup, store.manifests())
-    missing = compare(run.fleet.try_all(health_gate.ask, list(views)), reached)
+    missing = compare(ask_members(run, list(views)), reached)
     if missing and not (seen and seen.furthest.revision == missing.furthest.revision):
         _remember(run, missing)
     return missing
@@ -248,9 +259,7 @@ def backups_to_keep(config: Config, backups: Iterable[Manifest]) -> list[Manifes
 def refuse_to_set_aside(run: Run, name: str) -> None:
     """``Refused`` if the cluster lacks writes that the data of the member ``name`` may
     have."""
-    views = run.fleet.try_all(
-        lambda host: health_gate.ask(host, "health status", programs.HIGHEST_REVISION)
-    )
+    views = ask_members(run, queries="health status", also=PROBES)
     view = views.get(name)
     if not view or (view.has_quorum and not of_members_ahead(views)):
         return  # its host cannot be changed now, or it has the same as the others

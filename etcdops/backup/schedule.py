@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from etcdops import paths, programs
-from etcdops.backup import schedule_status
+from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.cluster import host_timers
 from etcdops.cluster.host_changes import on_hosts
 from etcdops.cluster.host_timers import HostTimer
@@ -53,7 +53,7 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     unwanted = [] if run.config.notify else backup_units.NOTICES
     timers = {}
     for name, fact in facts.items():
-        installed = schedule_status.parse(fact.view)
+        installed = SCHEDULE.of(fact.view)
         timers[name] = HostTimer(
             fact,
             backup_units.resources(run.config, fact),
@@ -118,9 +118,7 @@ def _read_hosts(run: Run) -> dict[str, HostFacts]:
     ``Refused`` if one belongs to another cluster.
     """
     folder = run.config.backup.schedule.dir
-    facts = run.fleet.all(
-        lambda host: read_facts(host, folder, also=(programs.SCHEDULE_STATUS,))
-    )
+    facts = run.fleet.all(lambda host: read_facts(host, folder, also=(SCHEDULE,)))
     refusals.refuse_other_members(run.config, facts)
     return facts
 

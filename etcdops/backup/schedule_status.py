@@ -10,10 +10,12 @@ from datetime import UTC, datetime, timedelta
 from operator import attrgetter
 from typing import Any
 
+from etcdops import programs
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import OpsError, Reason
-from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views
+from etcdops.hosts import script_report
+from etcdops.hosts.probe import Probe
 from etcdops.output import format_duration
 
 # by which a backup may be late: as long as making it may take
@@ -36,17 +38,16 @@ class HostSchedule:
     taken: tuple[datetime, ...]  # when each backup there was made
 
 
-def parse(view: View) -> HostSchedule | None:
-    """Parse the output of files/schedule-status.sh; ``None`` if no schedule is
-    installed on the host."""
-    if not view.schedule:
+def parse(text: str) -> HostSchedule | None:
+    """``None`` if no schedule is installed on the host."""
+    answers = script_report.answers(text)
+    if "schedule" not in answers:
         return None
-    values = dict(line.split("=", 1) for line in view.schedule.splitlines())
+    values = dict(line.split("=", 1) for line in answers["schedule"].splitlines())
     now = datetime.fromtimestamp(int(values["now"]), UTC)
     newest = None
-    if view.backup:
-        with suppress(OpsError):  # without a readable manifest it is no backup
-            newest = Manifest.load(view.backup.encode(), "the newest backup")
+    with suppress(KeyError, OpsError):  # without a readable manifest it is no backup
+        newest = Manifest.load(answers["backup"].encode(), "the newest backup")
     return HostSchedule(
         every=timedelta(seconds=int(values.get("every") or 0)),
         unchanged_for=now - datetime.fromtimestamp(int(values["since"]), UTC),
@@ -60,6 +61,9 @@ def parse(view: View) -> HostSchedule | None:
             for time in values.get("taken", "").split()
         ),
     )
+
+
+SCHEDULE = Probe(parse, programs.SCHEDULE_STATUS)
 
 
 @dataclass(frozen=True)
@@ -102,7 +106,7 @@ class ScheduleStatus:
 def summarize(views: Views) -> ScheduleStatus | None:
     """Find the newest backup on any host, and what is wrong; ``None`` if no host has a
     schedule."""
-    schedules = {name: parse(view) for name, view in views.items()}
+    schedules = views.map(SCHEDULE.of)
     installed = [schedule for schedule in schedules.values() if schedule]
     if not installed:
         return None

@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from etcdops import atomic_file, programs
+from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.clients import application, auth_refusals, users_and_roles
 from etcdops.cluster import auth_state
@@ -228,9 +228,7 @@ def user_commands(
 def _look(run: Run) -> Facts:
     """Look at every host; ``Refused`` unless the cluster is healthy."""
     folder = run.config.backup.schedule.dir
-    facts = run.fleet.all(
-        lambda host: read_facts(host, folder, also=(programs.SCHEDULE_STATUS,))
-    )
+    facts = run.fleet.all(lambda host: read_facts(host, folder))
     health = check_health(run.config.names, views_of(facts).map(View.without_nospace))
     if not health:
         raise Refused(

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from etcdops.answers import Answers
 from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import Reason, Unhealthy
 from etcdops.etcd.etcdctl_output import parse_hashkv
 from etcdops.etcd.quorum_and_leader import Views, quorum, statuses_of
@@ -154,7 +155,7 @@ def collect(run: Run, known: Views | None = None) -> tuple[int, DataByMember]:
             return data.revision, data.by_member
 
     def look() -> DataAtRevision:
-        views = run.fleet.try_all(lambda host: health_gate.ask(host, "status members"))
+        views = ask_members(run, queries="status members")
         return _ask_all(run, views)
 
     waits = Reason("the members are compacted to different revisions")

@@ -10,22 +10,15 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import TypeVar
 
-from etcdops import programs
+from etcdops.cluster.ask_members import ask_member, ask_members
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
 from etcdops.etcd import etcdctl_output
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views, is_without_quorum
 from etcdops.etcd.why_unhealthy import no_member
-from etcdops.hosts import script_report
-from etcdops.hosts.facts import (
-    parse_answers,
-    parse_time,
-    with_queries,
-)
-from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
-from etcdops.ssh import Host, retry_if_lost
+from etcdops.ssh import Host
 
 POLL = 0.2  # seconds between two looks at the members, if they answer quickly
 # After a slow look, the pause is as long as the look, up to so many seconds. So busy
@@ -52,35 +45,15 @@ def alarm_hint(kinds: Collection[str]) -> str:
     return "; ".join(way for kind, way in ALARM_HINTS.items() if kind in kinds)
 
 
-def ask(
-    host: Host, queries: str = "health status members", *also: ShellProgram
-) -> View:
-    """Ask the member on ``host``, and run the scripts ``also``, in one round trip.
-
-    ``Denied`` if etcd does not accept our user.
-    """
-    answer = retry_if_lost(
-        lambda: host.run_with_credentials(
-            with_queries(programs.STATUS.including(*also), queries)
-        )
-    ).stdout
-    if ended := script_report.values(answer).get("ended"):
-        host.record_time(parse_time(ended) - time.time())
-    view = parse_answers(answer)
-    if denied := host.credentials.denial(view.error):
-        raise denied
-    return view
-
-
 def ask_ignoring_nospace(host: Host) -> View:
-    """``ask``, for a change that is allowed while the quota is full."""
-    return ask(host).without_nospace()
+    """``ask_member``, for a change that is allowed while the quota is full."""
+    return ask_member(host).without_nospace()
 
 
 def ask_ignoring_alarms(host: Host) -> View:
-    """``ask``, for a change of the membership: it is allowed under any alarm, because
-    it is the cure for some."""
-    return ask(host).without_alarms()
+    """``ask_member``, for a change of the membership: it is allowed under any alarm,
+    because it is the cure for some."""
+    return ask_member(host).without_alarms()
 
 
 def require_quorum(run: Run, error: type[OpsError] = OpsError) -> None:
@@ -88,7 +61,7 @@ def require_quorum(run: Run, error: type[OpsError] = OpsError) -> None:
 
     It says why, which etcdctl does not.
     """
-    views = run.fleet.try_all(ask)
+    views = ask_members(run)
     nothing_here = bool(views) and all(view.is_new for view in views.values())
     if nothing_here or is_without_quorum(views):
         raise no_member("can commit", views, error)
@@ -138,7 +111,7 @@ def resume_hint(run: Run) -> str:
 def wait_healthy(
     run: Run,
     *,
-    look: Callable[[Host], View] = ask,
+    look: Callable[[Host], View] = ask_member,
     seconds: float | None = None,
     settle: float = 0.0,
     is_ready: bool = False,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 
 from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import Reason, Refused
 from etcdops.etcd import cluster_health, quorum_and_leader
 from etcdops.etcd.etcdctl_output import View
@@ -28,9 +29,7 @@ def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
         waits = Reason(f"{target} is to lead, and not every member follows it")
         return [] if {status.leader for status in statuses} == {id_} else [waits]
 
-    health_gate.wait_until(
-        run, lambda: run.fleet.try_all(health_gate.ask, views), missing
-    )
+    health_gate.wait_until(run, lambda: ask_members(run, views), missing)
 
 
 def _request(
@@ -52,7 +51,7 @@ def _request(
         if not answer.errors:
             return
         now = health_gate.wait_until(
-            run, lambda: run.fleet.try_all(health_gate.ask, names), _missing_leader
+            run, lambda: ask_members(run, names), _missing_leader
         )
         leader = quorum_and_leader.find_leader(now)
         if leader == target:

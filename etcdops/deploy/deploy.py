@@ -21,6 +21,7 @@ from etcdops.cluster import (
     rolling_restart,
     without_hosts,
 )
+from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.canary import running_canary
 from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import Rollback
@@ -64,7 +65,7 @@ def deploy(
     start_stopped_members(run, plan)
     # the members that serve now know what the empty hosts need
     if len(facts) < len(run.names):
-        views = run.fleet.try_all(health_gate.ask)
+        views = ask_members(run)
         raise Unhealthy(str(check_health(run.config.names, views)))
     restart_members(run, plan, rollbacks)
     check_cluster(run, plan)

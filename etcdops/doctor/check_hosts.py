@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from statistics import median_high
 
-from etcdops import paths, programs
+from etcdops import paths
 from etcdops.config.settings import Member
 from etcdops.doctor import checkup
-from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.checkup import WRITE_SECONDS, Checkup
 from etcdops.doctor.findings_table import Row, milliseconds, named, report
 from etcdops.doctor.rules import (
     certificates,
@@ -39,9 +39,7 @@ CHECK = {
 def check(run: Run) -> None:
     """Check the hosts before there is a cluster; ``Unhealthy`` when something needs
     care."""
-    cluster = checkup.with_release_errors(
-        run, checkup.collect(run, programs.DISK_LATENCY)
-    )
+    cluster = checkup.with_release_errors(run, checkup.collect(run, WRITE_SECONDS))
     report(run, CHECK, cluster, _host_row)
 
 
@@ -64,6 +62,6 @@ def _host_row(member: Member, cluster: Checkup) -> Row:
             for (name, port), connection in host.connections.items()
         ],
     }
-    if host.write_seconds:
-        row["sync_ms"] = milliseconds(median_high(host.write_seconds))
+    if seconds := WRITE_SECONDS.of(host.view):
+        row["sync_ms"] = milliseconds(median_high(seconds))
     return row

@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import re
 import time
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from operator import attrgetter
+from typing import Any
 
 from etcdops import paths, programs
 from etcdops.answers import Answers
@@ -38,6 +38,7 @@ from etcdops.etcd.releases import architecture
 from etcdops.hosts import refusals, script_report, tls_stage
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import HostFacts, query
+from etcdops.hosts.probe import Probe, Probes
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.hosts.tls_stage import HTTPS
 from etcdops.pki import ca_rollover, revocation
@@ -54,7 +55,6 @@ from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.ssh import Host
-from etcdops.status import slow_requests
 
 # seconds; a firewall drops packets to a port that does not answer in this time
 CONNECT_TIMEOUT = 2
@@ -103,19 +103,24 @@ class HostCheckup(HostFacts):
     connections: Mapping[tuple[str, int], Connection] = field(default_factory=dict)
     # from which address it connects to these
     sources: Mapping[tuple[str, int], str] = field(default_factory=dict)
-    slow: slow_requests.SlowRequests = field(default_factory=Counter)
-    # how long each test write took to be on the disk
-    write_seconds: tuple[float, ...] = ()
 
 
-def examine(host: Host, config: Config, scripts: Sequence[ShellProgram]) -> HostCheckup:
-    """Ask the host of a member; ``scripts``: disk-latency or schedule-status, in
-    addition."""
+def _parse_write_seconds(text: str) -> list[float]:
+    """How long each test write took to be on the disk."""
+    return [
+        float(seconds)
+        for (seconds,) in script_report.of_kind(script_report.rows(text), "sync")
+    ]
+
+
+WRITE_SECONDS = Probe(_parse_write_seconds, programs.DISK_LATENCY)
+
+
+def examine(host: Host, config: Config, also: Probes) -> HostCheckup:
+    """Ask the host of a member, with the questions ``also``."""
     member = config.member(host.name)
     text, facts = query(
-        host,
-        config.backup.schedule.dir,
-        also=(_checkup(config, member), *scripts),
+        host, config.backup.schedule.dir, also=also, program=_checkup(config, member)
     )
     state = replace(
         parse(text, facts), denied=host.credentials.denial(facts.view.error)
@@ -132,7 +137,7 @@ def examine(host: Host, config: Config, scripts: Sequence[ShellProgram]) -> Host
 
 
 def parse(text: str, facts: HostFacts) -> HostCheckup:
-    """Read the answer of files/checkup.sh and files/disk-latency.sh."""
+    """Read the answer of files/checkup.sh."""
     rows = script_report.rows(text)
     single = script_report.values(text)
 
@@ -158,10 +163,6 @@ def parse(text: str, facts: HostFacts) -> HostCheckup:
         sources={
             target: source for target, [source] in by_target("route").items() if source
         },
-        slow=slow_requests.parse(text),
-        write_seconds=tuple(
-            float(seconds) for (seconds,) in script_report.of_kind(rows, "sync")
-        ),
     )
 
 
@@ -325,10 +326,10 @@ class Checkup:
         )
 
 
-def collect(run: Run, *scripts: ShellProgram) -> Checkup:
-    """Ask every host, and compare it with config.yaml and pki.dir; ``scripts`` are run
-    on the hosts in addition."""
-    hosts = run.fleet.try_all(lambda host: examine(host, run.config, scripts))
+def collect(run: Run, *also: Probe[Any]) -> Checkup:
+    """Ask every host, and compare it with config.yaml and pki.dir; the hosts answer
+    ``also`` in addition."""
+    hosts = run.fleet.try_all(lambda host: examine(host, run.config, also))
     state = Checkup(run.config, hosts, run.now(), last_upkeep=LastRun.read(run.config))
     try:
         return _with_pki(run, state)

@@ -6,7 +6,8 @@ of the table.
 
 from __future__ import annotations
 
-from etcdops import paths, programs
+from etcdops import paths
+from etcdops.backup import missing_writes
 from etcdops.config.settings import Member
 from etcdops.doctor import checkup
 from etcdops.doctor.check_hosts import HOSTS, _host_row
@@ -23,6 +24,7 @@ from etcdops.doctor.rules import (
 from etcdops.pki.handshake import Served
 from etcdops.runs.run import Run
 from etcdops.space.defrag import databases
+from etcdops.status.slow_requests import SLOW_REQUESTS
 
 DOCTOR = HOSTS | named(
     members.service,
@@ -54,9 +56,7 @@ OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 
 def doctor(run: Run) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
-    cluster = checkup.collect(
-        run, programs.SCHEDULE_STATUS, programs.HIGHEST_REVISION, programs.SLOW_REQUESTS
-    )
+    cluster = checkup.collect(run, *missing_writes.PROBES, SLOW_REQUESTS)
     cluster = checkup.with_newest_backup(run, cluster)
     skipped = OF_DEPLOY if cluster.is_managed else set()
     rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}

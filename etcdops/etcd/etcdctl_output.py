@@ -11,7 +11,7 @@ import base64
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -131,19 +131,11 @@ class View:
     status: EndpointStatus | None = None
     members: tuple[ClusterMember, ...] | None = None
     error: str = ""
-    certificate: str = ""
     restore: RestoreState = NO_RESTORE  # what restores have left on its host
     exports_metrics: bool = False  # its host writes files for node-exporter
-    # of backups on its host, and the newest of them: see ``schedule_status.parse``
-    schedule: str = ""
-    backup: str = ""
-    # how far its host has seen the cluster: see ``missing_writes.of_records``
-    reached: str = ""
-    back_to: str = ""  # since when its host has history and log: see ``how_far_back``
-    # the listening addresses that its process was started with: see
-    # ``tls_stage.of_view``
-    listens: str = ""
     service: ServiceFacts | None = None  # if the member does not serve
+    # what else its host was asked, parsed; read it with ``Probe.of``
+    probed: Mapping[object, Any] = field(default_factory=dict)
 
     @property
     def is_leader(self) -> bool:
@@ -280,10 +272,6 @@ def parse_view(
         status=_status(status["Status"], known) if "Status" in status else None,
         members=known,
         error="" if health.get("health") and not health.get("error") else complaint,
-        certificate=answers.get("certificate", ""),
-        schedule=answers.get("schedule", ""),
-        backup=answers.get("backup", ""),
-        listens=answers.get("listens", ""),
         service=service,
     )
 

@@ -25,6 +25,7 @@ from etcdops.etcd import restore_state, runtime, why_down
 from etcdops.etcd.etcdctl_output import View, parse_object, parse_view
 from etcdops.etcd.runtime import Runtime
 from etcdops.hosts import script_report, task_table
+from etcdops.hosts.probe import Probes
 from etcdops.paths import METRICS_PORT, STATE_DIR
 from etcdops.programs import ShellProgram
 from etcdops.ssh import Host, retry_if_lost
@@ -35,6 +36,7 @@ REPLACED = ".etcdops-old"
 # in paths.TRUST
 CA_VARIABLES = {paths.CLIENT_CA: "ETCDOPS_CLIENT_CA", paths.PEER_CA: "ETCDOPS_PEER_CA"}
 
+QUERIES = "health status members"  # of files/etcd-status.sh
 ANSWER_SECONDS = 4  # a member without quorum does not answer at all
 
 MANAGED_PATHS = (
@@ -339,11 +341,9 @@ def views_of(facts: Facts) -> Answers[View]:
     return Answers({name: fact.view for name, fact in facts.items()})
 
 
-def read_facts(
-    host: Host, *more: str, also: tuple[ShellProgram, ...] = ()
-) -> HostFacts:
-    """The facts of one host, also about the paths ``more``; the scripts ``also`` add to
-    the etcd status.
+def read_facts(host: Host, *more: str, also: Probes = ()) -> HostFacts:
+    """The facts of one host, also about the paths ``more``; its view has the answers
+    to ``also``.
 
     ``WrongRuntime`` if the task of this run does not work with the member there.
     ``Denied`` if etcd rejects our user.
@@ -356,9 +356,9 @@ def read_facts(
 
 
 def query(
-    host: Host, *more: str, also: tuple[ShellProgram, ...] = ()
+    host: Host, *more: str, also: Probes = (), program: ShellProgram = programs.FACTS
 ) -> tuple[str, HostFacts]:
-    """Like ``read_facts``, but return the output of the scripts before the facts, and
+    """Like ``read_facts``, but return the output of ``program`` before the facts, and
     ignore whether etcd rejects our user."""
     member = host.member
     listeners = (
@@ -366,7 +366,7 @@ def query(
         member.peer_listener("http"),
         f"http://127.0.0.1:{METRICS_PORT}",
     )
-    program = programs.FACTS.including(*also).given(
+    program = program.given(
         LISTEN=" ".join(listeners).replace("http://", ""),
         NAMES=" ".join(host.dns_names),
         FOLDER=member.data_folder,
@@ -374,7 +374,7 @@ def query(
     )
     script = partial(
         host.run_with_credentials,
-        with_queries(program, "health status members"),
+        with_questions(program, QUERIES, also),
         paths.DATA_DIR,
         *MANAGED_PATHS,
         *more,
@@ -383,7 +383,7 @@ def query(
     host.open()
     before = time.time()
     done = retry_if_lost(script)
-    facts = parse(host.name, done.stdout, asked=before, answered=time.time())
+    facts = parse(host.name, done.stdout, asked=before, answered=time.time(), also=also)
     host.record_time(sum(facts.clock) / 2)
     task_table.require(host.task, facts.runtime)
     return done.stdout, facts
@@ -395,14 +395,19 @@ def read_runtime(host: Host) -> Runtime:
     return runtime.parse(parse_conf(record))
 
 
-def with_queries(program: ShellProgram, queries: str) -> ShellProgram:
-    """``program``, in which files/etcd-status.sh asks these queries. It also reports
-    the time at which it has ended."""
-    asking = program.given(QUERIES=queries, WAIT=ANSWER_SECONDS)
+def with_questions(program: ShellProgram, queries: str, also: Probes) -> ShellProgram:
+    """``program``, which asks etcd these queries and the host ``also``, and reports the
+    time at which it has ended."""
+    for probe in also:
+        program = program.including(*probe.program.scripts)
+        queries += f" {probe.query}"
+    asking = program.given(QUERIES=queries.strip(), WAIT=ANSWER_SECONDS)
     return asking.then('report ended "$(date +%s.%N)"')
 
 
-def parse(name: str, text: str, *, asked: float, answered: float) -> HostFacts:
+def parse(
+    name: str, text: str, *, asked: float, answered: float, also: Probes = ()
+) -> HostFacts:
     """The facts in the output of the scripts; ``asked`` and ``answered`` are our time
     before and after."""
     rows = script_report.rows(text)
@@ -481,14 +486,13 @@ def parse(name: str, text: str, *, asked: float, answered: float) -> HostFacts:
             # a name may contain tabs
             for socket, pid, *program in of_kind("listen")
         ),
-        view=parse_answers(text),
+        view=parse_answers(text, also),
     )
 
 
-def parse_answers(text: str) -> View:
+def parse_answers(text: str, also: Probes = ()) -> View:
     """What the member says, in the output of files/etcd-status.sh."""
     rows = script_report.rows(text)
-    single = script_report.values(text)
     view = parse_view(
         script_report.texts(rows, "answer"),
         script_report.texts(rows, "complaint"),
@@ -497,9 +501,8 @@ def parse_answers(text: str) -> View:
     return replace(
         view,
         restore=restore_state.parse(rows),
-        exports_metrics="metrics" in single,
-        reached=single.get("reached", ""),
-        back_to=single.get("back_to", ""),
+        exports_metrics="metrics" in script_report.values(text),
+        probed={probe: probe.parse(text) for probe in also},
     )
 
 

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterable
+from contextlib import suppress
+from datetime import datetime
 
 Row = list[str]
 
@@ -36,6 +38,12 @@ def decode(encoded: str) -> str:
     return base64.b64decode(encoded).decode("utf-8", "replace")
 
 
+def optional_time(text: str) -> datetime | None:
+    with suppress(ValueError):  # '-', or a host was switched off while it wrote this
+        return datetime.fromisoformat(text)
+    return None
+
+
 def texts(report: Iterable[Row], kind: str) -> dict[str, str]:
     """The texts and files of one kind, by name.
 
@@ -49,3 +57,8 @@ def texts(report: Iterable[Row], kind: str) -> dict[str, str]:
             line = "\t".join(row[3:])
             contents[row[2]] = contents.get(row[2], "") + f"{line}\n"
     return contents
+
+
+def answers(text: str) -> dict[str, str]:
+    """The texts of the kind "answer", by the name of the query."""
+    return texts(rows(text), "answer")

@@ -14,8 +14,9 @@ from enum import IntEnum
 from urllib.parse import urlsplit
 
 from etcdops.errors import Reason
-from etcdops.etcd.etcdctl_output import View
+from etcdops.hosts import script_report
 from etcdops.hosts.facts import HostFacts, parse_conf
+from etcdops.hosts.probe import Probe
 
 HTTP = "http"
 HTTPS = "https"
@@ -84,8 +85,11 @@ def of_host(facts: HostFacts) -> TlsStage | None:
     return from_settings(facts.running or facts.conf)
 
 
-def of_view(view: View) -> TlsStage | None:
-    return from_settings(parse_conf(view.listens))
+def _parse_listeners(text: str) -> TlsStage | None:
+    return from_settings(parse_conf(script_report.answers(text).get("listens", "")))
+
+
+STAGE = Probe(_parse_listeners, query="listens")  # of the running member
 
 
 def serves_both(version: str) -> bool:

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from etcdops import paths
 from etcdops.backup.schedule import schedule
 from etcdops.cluster import certificates, health_gate, host_changes, revoke_member
+from etcdops.cluster.ask_members import ask_members
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member
 from etcdops.config.types import HostPort
@@ -311,7 +312,7 @@ class Join:
 
     def _look_at_learner(self) -> Learner:
         fact, size = self.run.fleet.on(self.name, _look)
-        views = self.run.fleet.try_all(health_gate.ask, self.others)
+        views = ask_members(self.run, self.others)
         statuses = [
             view.status for view in views.values() if view.has_quorum and view.status
         ]
@@ -391,7 +392,7 @@ class Join:
         run = self.run
         name = self.name
         for _ in range(2):
-            views = run.fleet.try_all(health_gate.ask, self.others)
+            views = ask_members(run, self.others)
             members = member_list.listed(views)
             if listed := self._find(members):
                 break

@@ -18,6 +18,7 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.clients import application
 from etcdops.cluster import compare_data, health_gate, host_changes, leader
+from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.host_changes import Changes
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Config, Member
@@ -214,7 +215,7 @@ def change(
     ends = time.monotonic() + RETRY_SECONDS
     with run.ui.line_after(health_gate.FIRST_MESSAGE, f"waiting: {via} {error} yet"):
         while True:
-            views = run.fleet.try_all(health_gate.ask, names)
+            views = ask_members(run, names)
             lists = {
                 name: view.members
                 for name, view in views.items()
@@ -307,7 +308,7 @@ def handover(run: Run, name: str, *, leads: bool) -> Step:
     an election. ``leads``: whether it is the leader so far."""
 
     def hand_over() -> None:
-        views = run.fleet.try_all(health_gate.ask)
+        views = ask_members(run)
         if quorum_and_leader.find_leader(views) == name:
             successor = leader.successor(views, name)
             run.ui.step(f"Hand the lead to {successor}")

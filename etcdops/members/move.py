@@ -14,7 +14,8 @@ from urllib.parse import urlsplit
 
 from etcdops import programs
 from etcdops.answers import Answers
-from etcdops.cluster import certificates, health_gate, host_changes
+from etcdops.cluster import certificates, host_changes
+from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.start_order import start_members
 from etcdops.config import edit_config
 from etcdops.config.load import member_from_options
@@ -148,7 +149,7 @@ class Move:
 
     def _update_list(self) -> None:
         # without this member, there may have been no quorum to tell the list
-        views = self.run.fleet.try_all(health_gate.ask, self.changed_through)
+        views = ask_members(self.run, self.changed_through)
         for id_, url in self.updates(member_list.listed(views)):
             member_list.set_peer_url(
                 self.run, self.changed_through, id_, url, self.name

@@ -3,7 +3,7 @@ and waits for the result."""
 
 from __future__ import annotations
 
-from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.leader import hand_over, successor
 from etcdops.errors import Refused, Unhealthy
 from etcdops.etcd import quorum_and_leader, why_unhealthy
@@ -16,7 +16,7 @@ def move_leader(run: Run, to: str) -> None:
     """Make member ``to`` the leader, or else the most up-to-date voter."""
     if to:
         run.config.member(to)
-    views = run.fleet.try_all(health_gate.ask)
+    views = ask_members(run)
     leader = quorum_and_leader.find_leader(views)
     if not leader:
         health = check_health(run.config.names, views)

@@ -10,7 +10,8 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from etcdops.backup import missing_writes
-from etcdops.cluster import health_gate, host_changes, revoke_member
+from etcdops.cluster import host_changes, revoke_member
+from etcdops.cluster.ask_members import ask_members
 from etcdops.config import edit_config
 from etcdops.config.load import member_from_options
 from etcdops.config.settings import Config
@@ -113,7 +114,7 @@ def remove_member(run: Run, name: str) -> None:
         )
     members: member_list.Members = ()
     if name not in run.names:
-        members = member_list.listed(run.fleet.try_all(health_gate.ask))
+        members = member_list.listed(ask_members(run))
         if not members:
             run.config.member(name)  # raises: nobody knows more than config.yaml
     unknown = member_list.find_any(members, name)
@@ -232,7 +233,7 @@ def require_still_removable(
     The operator may have been asked for hours, and etcd itself lets a member go while
     another one hangs.
     """
-    views = run.fleet.try_all(health_gate.ask, survey.others(name))
+    views = ask_members(run, survey.others(name))
     require_removable(survey, member_list.healthy_ids(views), member, name)
 
 

@@ -102,7 +102,7 @@ def remove(run: Run) -> None:
 def _read_hosts(run: Run) -> dict[str, HostMetrics]:
     """Look at every host. ``Refused`` if one belongs to another cluster."""
     state = programs.METRICS_STATE.given(TEXTFILES=run.config.monitoring.textfiles)
-    hosts = run.fleet.all(lambda host: parse(*query(host, *MANAGED, also=(state,))))
+    hosts = run.fleet.all(lambda host: parse(*query(host, *MANAGED, program=state)))
     refusals.refuse_other_members(run.config, hosts)
     return hosts
 

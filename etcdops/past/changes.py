@@ -14,7 +14,7 @@ from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.moment import MAX_GAP, Moment
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.stored import Latest, parse_stored
-from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import OpsError, Refused
 from etcdops.etcd.key_format import (
     as_argument,
@@ -152,7 +152,7 @@ def _newest(backups: find.Backups) -> Snapshot:
     """The latest backup; or a snapshot of the running cluster, if that has newer
     changes."""
     run = backups.run
-    views = run.fleet.try_all(health_gate.ask)
+    views = ask_members(run)
     statuses = statuses_of(views).values()
     reached = max((status.revision for status in statuses), default=0)
     own = own_backups(run, backups.manifests)

@@ -13,7 +13,7 @@ from etcdops.atomic_file import file_errors
 from etcdops.backup import find
 from etcdops.backup.find import Snapshot
 from etcdops.backup.stored import Latest, Stored
-from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd import messages
 from etcdops.etcd.key_format import (
@@ -130,7 +130,7 @@ def read_backup(
                 ),
             )
         if isinstance(source, Wanted):
-            views = run.fleet.try_all(health_gate.ask)
+            views = ask_members(run)
             snapshot, revision, moment_in_words = find_moment(backups, source, views)
             is_stored = source.backup or snapshot.manifest in backups.manifests
             origin = snapshot.name if is_stored else "the running cluster"

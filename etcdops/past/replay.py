@@ -22,7 +22,8 @@ from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stored import Backup
 from etcdops.backup.take_snapshot import fetch, manifest_of
-from etcdops.cluster import compare_data, health_gate
+from etcdops.cluster import compare_data
+from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError, OpsError, Refused, Unhealthy, raise_local
 from etcdops.etcd.cluster_health import different_clusters
@@ -56,7 +57,7 @@ def with_history(backups: Backups, wanted: Wanted, snapshot: Snapshot) -> Snapsh
     known = moment.recorded(snapshot.manifest, backups.own)
     if not wanted.is_before(snapshot.info.compact_revision, known):
         return snapshot
-    views = run.fleet.try_all(health_gate.ask)
+    views = ask_members(run)
     running = statuses_of(views)
     if not running or different_clusters(views):
         raise Refused(

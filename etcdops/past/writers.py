@@ -17,7 +17,7 @@ from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Snapshot
-from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Config
 from etcdops.errors import HostError
 from etcdops.etcd.credentials import ROOT
@@ -106,7 +106,7 @@ def find_writers(
     manifest = snapshot.manifest
     if not manifest or not manifest.cluster_id or snapshot.info.revision <= after:
         return {}
-    views = run.fleet.try_all(health_gate.ask)
+    views = ask_members(run)
     members = member_names(views)
     oldest = max(snapshot.info.compact_revision or 0, 1)
     newest = snapshot.info.revision

@@ -22,7 +22,8 @@ from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Backups, Snapshot, open_backups
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.take_snapshot import save_stopped_member
-from etcdops.cluster import certificates, health_gate
+from etcdops.cluster import certificates
+from etcdops.cluster.ask_members import ask_member
 from etcdops.errors import (
     HostError,
     HostsFailed,
@@ -293,7 +294,7 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
 
     def restart(host: Host) -> bool:
         # its old data is not back, as the user has been told
-        if health_gate.ask(host, queries="").restore.swapped:
+        if ask_member(host, queries="").restore.swapped:
             return False
         fact = hosts.facts[host.name]
         has_run = (

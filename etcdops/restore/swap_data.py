@@ -20,6 +20,7 @@ from etcdops.answers import Answers
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest, check_restored_data
 from etcdops.cluster import compare_data, health_gate, host_changes
+from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.start_order import start_members
 from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
 from etcdops.etcd.credentials import Denied
@@ -390,6 +391,4 @@ def wait_for_quorum(run: Run, names: Sequence[str]) -> Views:
             for name in without_quorum(views)
         ]
 
-    return health_gate.wait_until(
-        run, lambda: run.fleet.try_all(health_gate.ask, names), missing
-    )
+    return health_gate.wait_until(run, lambda: ask_members(run, names), missing)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict
 
 from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import Unhealthy
 from etcdops.etcd.etcdctl_output import Alarm
 from etcdops.etcd.quorum_and_leader import Views, raised_alarms, statuses_of
@@ -14,7 +15,7 @@ from etcdops.runs.run import Run
 
 def alarms(run: Run) -> None:
     """Show every alarm of the cluster; ``Unhealthy`` if there is any."""
-    views = run.fleet.try_all(health_gate.ask)
+    views = ask_members(run)
     raised = find_alarms(views)
 
     kinds = sorted({alarm.kind for alarm in raised})

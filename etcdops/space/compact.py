@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import time
 
-from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import UsageError
 from etcdops.etcd import messages, quorum_and_leader, why_unhealthy
+from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.run_etcdctl import GRACE, EtcdctlFailed, run_client
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
@@ -33,7 +34,7 @@ def compact(run: Run, keep: int) -> None:
     """Drop the history before the newest ``keep`` revisions. The current keys stay."""
     if keep < 0:
         raise UsageError("--keep is a number of revisions, 0 or more")
-    views = run.fleet.try_all(health_gate.ask_ignoring_nospace)
+    views = ask_members(run).map(View.without_nospace)
     voters = quorum_and_leader.voters(views)
     if not voters:
         if not views:
@@ -92,7 +93,7 @@ def _wait_until_dropped(run: Run, names: list[str]) -> None:
     last: dict[str, int] | None = None
     with run.ui.line_after(2, "waiting: the members still delete old revisions"):
         for _ in range(COMPACT_TIMEOUT):
-            views = run.fleet.try_all(health_gate.ask, names)
+            views = ask_members(run, names)
             used = {
                 name: status.db_in_use
                 for name, status in quorum_and_leader.statuses_of(views).items()

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from etcdops import paths
 from etcdops.cluster import health_gate, leader
+from etcdops.cluster.ask_members import ask_member
 from etcdops.errors import Refused
 from etcdops.etcd import messages
 from etcdops.etcd.cluster_health import check_health
@@ -110,7 +111,7 @@ def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) ->
 
 def in_order(run: Run, names: Sequence[str]) -> list[str]:
     """As they would be defragmented now."""
-    return leader_last(names, run.fleet.all(health_gate.ask, names))
+    return leader_last(names, run.fleet.all(ask_member, names))
 
 
 def _shrink_in_turn(run: Run, names: Sequence[str]) -> None:

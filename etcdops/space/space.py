@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from etcdops.backup import create
 from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import HostError, Refused, Unhealthy
 from etcdops.etcd.etcdctl_output import CORRUPT, Alarm
 from etcdops.etcd.quota_and_defrag import (
@@ -102,7 +103,7 @@ def _end_alarm(run: Run) -> None:
 def _look(run: Run) -> tuple[dict[str, DatabaseSize], list[Alarm]]:
     """Show the databases and the alarms; ``Refused`` if anything but the quota is
     wrong."""
-    raised = find_alarms(run.fleet.try_all(health_gate.ask))
+    raised = find_alarms(ask_members(run))
     if any(alarm.kind == CORRUPT for alarm in raised):
         raise Refused(
             "the alarm CORRUPT is raised: the members have different data",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import Reason, Unhealthy, join_reasons
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views
@@ -16,7 +17,7 @@ YES_NO = {True: "yes", False: "no"}
 
 def health(run: Run) -> None:
     """Show whether each member has a quorum."""
-    views = run.fleet.try_all(lambda host: health_gate.ask(host, "health"))
+    views = ask_members(run, queries="health")
     rows = []
     cells = []
     reasons = []

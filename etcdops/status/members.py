@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import member_list
 from etcdops.etcd.why_unhealthy import no_member
@@ -11,7 +11,7 @@ from etcdops.status.health import raise_errors
 
 
 def members(run: Run) -> None:
-    views = run.fleet.try_all(health_gate.ask)
+    views = ask_members(run)
     listed = member_list(views)
     if not listed:
         views.raise_errors()

@@ -5,7 +5,9 @@ from __future__ import annotations
 
 from collections import Counter
 
+from etcdops import programs
 from etcdops.hosts import script_report
+from etcdops.hosts.probe import Probe
 
 SlowRequests = Counter[tuple[str, str]]  # how many, by the client's address and folder
 
@@ -16,3 +18,6 @@ def parse(text: str) -> SlowRequests:
     for address, number, folder in slow:
         requests[address, folder] += int(number)
     return requests
+
+
+SLOW_REQUESTS = Probe(parse, programs.SLOW_REQUESTS)

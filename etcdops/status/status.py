@@ -12,13 +12,13 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
-from etcdops import paths, programs
+from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup import missing_writes, schedule_status
-from etcdops.backup.how_far_back import describe_begin, how_far_back
+from etcdops.backup.how_far_back import BEGINS, describe_begin, how_far_back
 from etcdops.backup.last_backup import LastBackup
 from etcdops.backup.schedule_status import ScheduleStatus
-from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Member
 from etcdops.errors import Reason, UsageError
 from etcdops.etcd import quota_and_defrag, restore_state
@@ -35,8 +35,10 @@ from etcdops.etcd.quorum_and_leader import (
     statuses_of,
 )
 from etcdops.etcd.why_unhealthy import OLDER, is_no_member, why_unhealthy
-from etcdops.hosts import refusals, tls_stage
+from etcdops.hosts import refusals, script_report, tls_stage
 from etcdops.hosts.facts import read_facts
+from etcdops.hosts.probe import Probe
+from etcdops.hosts.tls_stage import STAGE
 from etcdops.output import format_duration, format_size
 from etcdops.pki import ca_rollover, read_certificate
 from etcdops.runs.run import Run
@@ -61,18 +63,18 @@ COLUMNS = (
 )
 
 
+def _parse_certificate(text: str) -> bytes:
+    return script_report.answers(text).get("certificate", "").encode()
+
+
+CERTIFICATE = Probe(_parse_certificate, query="certificate")
+PROBES = (*missing_writes.PROBES, BEGINS, STAGE, CERTIFICATE)
+
+
 def status(run: Run) -> None:
     """Show the state of every member, of backups, and of unfinished changes."""
     config = run.config
-    views = run.fleet.try_all(
-        lambda host: health_gate.ask(
-            host,
-            "health status members listens certificate",
-            programs.SCHEDULE_STATUS,
-            programs.HIGHEST_REVISION,
-            programs.HOW_FAR_BACK,
-        ),
-    )
+    views = ask_members(run, also=PROBES)
     if different_clusters(views):
         views = _with_older_clusters(run, views)
     _mark_given_up(views)
@@ -93,7 +95,7 @@ def status(run: Run) -> None:
     upkeep = LastRun.read(config)
     upkeep_reasons = [*upkeep.reasons(datetime.now(UTC))] if upkeep else []
     ca_rotation = _ca_rotation(run)
-    stages = {name: tls_stage.of_view(view) for name, view in views.items()}
+    stages = views.map(STAGE.of)
     tls_change = tls_stage.unfinished_change(stages, config.cluster.tls)
     downgrade = unfinished_downgrade(views)
     document = {
@@ -284,11 +286,10 @@ def _status_row(
             "raft_index": status.index,
             "lag": max(0, newest_index - status.applied),
         }
-    if view.certificate and tls_stage.of_view(view) is not tls_stage.TlsStage.PLAIN:
+    pem = CERTIFICATE.of(view) if member.name in views else b""
+    if pem and STAGE.of(view) is not tls_stage.TlsStage.PLAIN:
         try:
-            row["certificate_days_left"] = read_certificate.inspect(
-                view.certificate.encode()
-            ).days_left(now)
+            row["certificate_days_left"] = read_certificate.inspect(pem).days_left(now)
         except read_certificate.PemError:
             errors.append("its certificate is damaged; inv distribute")
     return row

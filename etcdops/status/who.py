@@ -17,7 +17,7 @@ from typing import Any
 from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.backup import moment
-from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.etcd.etcdctl_output import View
@@ -61,7 +61,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     """Show who has written the keys that begin with ``prefix`` since a time, and who
     had to wait."""
     start = parse_key(prefix, in_hex)
-    views = run.fleet.try_all(health_gate.ask)
+    views = ask_members(run)
     wanted = typed_times.parse_time(since, run.now(), "--since")
     reader, report = _sum_log(run, views, wanted, start)
     reached = script_report.values(report)["since"]

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from etcdops.cluster import health_gate
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import Reason
 from etcdops.etcd.etcdctl_output import EndpointStatus
 from etcdops.etcd.quorum_and_leader import Views, voters
@@ -23,7 +24,7 @@ def enable(run: Run, step: VersionStep) -> Step:
     older = minor(step.end)
 
     def do() -> None:
-        statuses = voters(run.fleet.try_all(health_gate.ask)).values()
+        statuses = voters(ask_members(run)).values()
         if not any(status.downgrade for status in statuses):
             _wait_for_storage_version(run, f"{minor(step.start)}.0")
             run.ui.step(f"Enable the downgrade to {older}")
@@ -90,7 +91,7 @@ def _wait(
 
     health_gate.wait_until(
         run,
-        lambda: run.fleet.try_all(health_gate.ask),
+        lambda: ask_members(run),
         missing,
         seconds=VERSION_TIMEOUT,
     )

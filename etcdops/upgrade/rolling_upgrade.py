@@ -13,6 +13,7 @@ from functools import cached_property, partial
 
 from etcdops.backup import create
 from etcdops.cluster import auth_state, compare_data, health_gate, host_changes
+from etcdops.cluster.ask_members import ask_member, ask_members
 from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import (
     Rollback,
@@ -184,7 +185,7 @@ class RollingUpgrade:
         # `inv start` would refuse
         if mixed or self.config.cluster.version != self.step.start:
             require_running(run, facts, self.step.start)
-        health = check_health(run.config.names, run.fleet.try_all(health_gate.ask))
+        health = check_health(run.config.names, ask_members(run))
         if not health:
             raise Refused(
                 f"the cluster is not healthy: {health}",
@@ -301,12 +302,12 @@ class RollingUpgrade:
 
     def _can_commit(self, name: str, version: str) -> bool:
         """Whether the member runs this release and has a quorum."""
-        view = self.run.fleet.try_all(health_gate.ask, [name]).get(name, View())
+        view = ask_members(self.run, [name]).get(name, View())
         return view.can_commit and bool(view.status and view.status.version == version)
 
     def _verify(self, name: str) -> None:
         host = self.run.fleet[name]
-        status = health_gate.ask(host).status
+        status = ask_member(host).status
         if status is None:
             raise HostError("it does not report its version")
         if status.version != self.step.end:

@@ -12,14 +12,16 @@ from datetime import datetime, timedelta
 from functools import partial
 from itertools import chain
 
-from etcdops import programs
 from etcdops.backup import create
 from etcdops.backup.backups_on_hosts import manifests_by_host
 from etcdops.backup.collect import collect
+from etcdops.backup.how_far_back import BEGINS
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.missing_writes import RECORD
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.prune import expired, prune, reasons_to_keep
+from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.backup.stores.encrypted import IDENTITY
 from etcdops.backup.verify import verify
 from etcdops.clients import certificate
@@ -73,9 +75,7 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
 
     Without ``backups_on_hosts``, only those in the store count.
     """
-    cluster = checkup.collect(
-        run, programs.SCHEDULE_STATUS, programs.HOW_FAR_BACK, programs.HIGHEST_REVISION
-    )
+    cluster = checkup.collect(run, SCHEDULE, BEGINS, RECORD)
     state = UpkeepState(
         **vars(checkup.with_store(run, cluster)),
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},

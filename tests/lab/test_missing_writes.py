@@ -88,6 +88,7 @@ def test_only_a_scheduled_backup_has_the_writes(
     hosts.each(f"rm -r {DATA}; mv {OLD} {DATA}")
     cluster.inv("start").ok()
 
+    assert "writes are missing" in cluster.inv("backup").ok().stderr
     said = cluster.inv("status").failed(5, "writes are missing").stderr
     advice = re.search(r"inv (restore test-[\w-]+)", said)
     assert advice

@@ -6,19 +6,23 @@ The cluster is always etcd01 to etcd03 at 192.0.2.11 to 13, led by etcd01.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from etcdops import paths
 from etcdops.answers import Answers
+from etcdops.backup import missing_writes
+from etcdops.backup.how_far_back import BEGINS
 from etcdops.config.settings import Config
-from etcdops.doctor.checkup import HostCheckup
+from etcdops.doctor.checkup import WRITE_SECONDS, HostCheckup
 from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.runtime import OWN
 from etcdops.etcd.why_down import ServiceFacts
 from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
+from etcdops.status.slow_requests import SLOW_REQUESTS, SlowRequests
+from tests.unit.probes import asked
 
 NAMES = ("etcd01", "etcd02", "etcd03")
 VERSION = "3.6.16"
@@ -168,9 +172,18 @@ def serving(name: str = "etcd01", **known: Any) -> HostFacts:
     )
 
 
-def examined(facts: HostFacts, **known: Any) -> HostCheckup:
-    """A host as doctor has looked at it; ``known`` says what else is known of it."""
-    return HostCheckup(**vars(facts), **known)
+def examined(
+    facts: HostFacts,
+    *,
+    write_seconds: Sequence[float] = (),
+    slow: SlowRequests | None = None,
+    **known: Any,
+) -> HostCheckup:
+    """A host that has answered all that doctor, check and upkeep ask."""
+    answers = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
+    answered = asked(facts.view, *missing_writes.PROBES, BEGINS)
+    answered = replace(answered, probed={**answered.probed, **answers})
+    return HostCheckup(**vars(replace(facts, view=answered)), **known)
 
 
 def three(make: Callable[[str], HostFacts], *others: HostFacts) -> Answers[HostFacts]:

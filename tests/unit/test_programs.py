@@ -26,8 +26,9 @@ NAMES = {
     "etcd-status": programs.STATUS.given(QUERIES="health").then("report ended 1"),
     "host-facts+etcd-status": programs.FACTS,
     "host-facts+schedule-status+etcd-status": programs.FACTS.including(
-        programs.SCHEDULE_STATUS
+        "schedule-status"
     ),
+    "host-facts+checkup+etcd-status": programs.CHECKUP,
     "inspect-etcd+etcd-status": programs.INSPECT_ETCD,
     "remove-metrics+clean-host": programs.CLEAN_HOST,
     "replay-memory+send-wal": programs.SEND_WAL,
@@ -53,14 +54,7 @@ def test_a_variable_reaches_the_program_as_text(text: str) -> None:
     assert subprocess.check_output(["sh", "-c", program.text], text=True) == text
 
 
-def test_included_programs_come_before_the_client_with_their_variables() -> None:
-    slow = programs.SLOW_REQUESTS.given(SLOW_SINCE="@1")
-    program = programs.STATUS.including(slow, programs.HOW_FAR_BACK)
-    assert program.scripts[-4:] == (
-        "slow-requests",
-        "how-far-back",
-        "client",
-        "etcd-status",
-    )
+def test_an_included_script_comes_once_and_before_the_client() -> None:
+    program = programs.STATUS.including(*programs.HOW_FAR_BACK.scripts)
+    assert program.scripts[-3:] == ("how-far-back", "client", "etcd-status")
     assert program.scripts.count("common") == 1
-    assert program.text.startswith("SLOW_SINCE=@1\n")

@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from statistics import median_high
 
 from etcdops import paths
-from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.checkup import WRITE_SECONDS, Checkup
 from etcdops.doctor.etcd_metrics import ENOUGH
 from etcdops.doctor.rules import network
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary
 from etcdops.etcd.releases import minor
+from etcdops.status.slow_requests import SLOW_REQUESTS
 
 # Seconds in which 99 of 100 events should end, and from which on etcd's own alerts
 # begin.
@@ -30,7 +31,7 @@ def disk_before_deploy(cluster: Checkup) -> FindingsAndSummary:
     ``disk`` says it."""
     medians = []
     for name, host in cluster.hosts.items():
-        times = sorted(host.write_seconds)
+        times = sorted(WRITE_SECONDS.of(host.view))
         if not times:
             yield Finding(
                 "note",
@@ -130,7 +131,7 @@ def requests(cluster: Checkup) -> FindingsAndSummary:
     """A client that sends most of the slow requests."""
     by_address = Counter[str]()
     for host in cluster.hosts.values():
-        for (address, _), number in host.slow.items():
+        for (address, _), number in SLOW_REQUESTS.of(host.view).items():
             by_address[address] += number
     total = by_address.total()
     slow = f"{total:,} requests took more than 300 ms in the last hour"

@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 
 from etcdops import programs
-from etcdops.backup.how_far_back import how_far_back
+from etcdops.backup.how_far_back import BEGINS, how_far_back
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.etcd.etcdctl_output import View
-from etcdops.hosts.facts import parse_answers
+from tests.unit.probes import answer_lines, asked
 from tests.unit.snapshots import manifest
 
 pytestmark = pytest.mark.linux
@@ -32,8 +33,10 @@ def view(history: int | None, log: int | None, *scheduled: int) -> View:
     itself at others."""
     begins = ["-" if begin is None else text(begin) for begin in (history, log)]
     taken = " ".join(f"{hour(number):%Y%m%d%H%M%S}" for number in scheduled)
-    schedule = f"now=0\nsince=0\ntaken={taken}\n" if scheduled else ""
-    return View(back_to=" ".join(begins), schedule=schedule)
+    report = f"back_to\t{' '.join(begins)}\n"
+    if scheduled:
+        report += answer_lines(schedule=f"now=0\nsince=0\ntaken={taken}\n")
+    return asked(View(), BEGINS, SCHEDULE, report=report)
 
 
 def backup(taken: int, since: int) -> Manifest:
@@ -50,7 +53,11 @@ CASES = {
     "one after the other": ([view(10, 10)], [backup(6, 2), backup(10, 5)], 2),
     "there is a gap": ([view(10, 10)], [backup(6, 2), backup(10, 7)], 7),
     "no host answers": ([], [backup(6, 2)], None),
-    "an adopted cluster": ([view(None, None), View()], [backup(6, 2)], None),
+    "an adopted cluster": (
+        [view(None, None), asked(View(), BEGINS, SCHEDULE)],
+        [backup(6, 2)],
+        None,
+    ),
 }
 
 
@@ -63,7 +70,7 @@ def test_how_far_back(
     assert begin == (None if expected is None else hour(expected))
 
 
-def reported(folder: Path) -> str:
+def reported(folder: Path) -> list[datetime | None]:
     """What a host says whose files are in ``folder``."""
     script = programs.HOW_FAR_BACK.text.replace("/var/lib/etcdops", str(folder))
     done = subprocess.run(
@@ -74,13 +81,13 @@ def reported(folder: Path) -> str:
         check=True,
     )
     assert done.stderr == ""
-    return parse_answers(done.stdout).back_to
+    return BEGINS.parse(done.stdout)
 
 
 def test_what_a_host_reports(tmp_path: Path) -> None:
     """Its log is complete since the last write to the oldest file, or since its member
     began."""
-    assert reported(tmp_path) == "- -"
+    assert reported(tmp_path) == [None, None]
     (tmp_path / "times").write_text(f"{text(10)} 7\n{text(11)} 8\n")
     member = tmp_path / "member"
     (member / "wal").mkdir(parents=True)
@@ -93,4 +100,4 @@ def test_what_a_host_reports(tmp_path: Path) -> None:
         for path, number in ((member / "old-wal" / name, written), (member, 4)):
             time = hour(number).timestamp()
             os.utime(path, (time, time))
-        assert reported(tmp_path) == f"{text(10)} {text(begin)}"
+        assert reported(tmp_path) == [hour(10), hour(begin)]

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.backup import missing_writes
+from etcdops.backup import create, missing_writes
 from etcdops.backup.missing_writes import (
+    PROBES,
+    FellBehind,
     MissingWrites,
     compare,
     find,
@@ -18,13 +21,14 @@ from etcdops.backup.missing_writes import (
     of_records,
 )
 from etcdops.backup.prune import expired
-from etcdops.cluster import health_gate
 from etcdops.config.settings import KeepSection
-from etcdops.errors import Refused
+from etcdops.errors import OpsError, Refused
 from etcdops.etcd.etcdctl_output import View
 from etcdops.runs.run import Run
 from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
+from tests.unit.fake_host import FakeHosts
 from tests.unit.fleet import Answering, FakeFleet
+from tests.unit.probes import asked
 from tests.unit.snapshots import NOW, config, manifest
 
 BEHIND_SINCE = f"{NOW:%Y-%m-%dT%H:%M:%SZ}"
@@ -33,10 +37,10 @@ BEHIND_SINCE = f"{NOW:%Y-%m-%dT%H:%M:%SZ}"
 def at(*positions: tuple[int, int], reached: str = "") -> dict[str, View]:
     """Members of which each has this revision, and has applied so many entries."""
     return {
-        name: view(
-            name,
-            status=status(name, revision=revision, applied=applied),
-            reached=reached,
+        name: asked(
+            view(name, status=status(name, revision=revision, applied=applied)),
+            *PROBES,
+            report=f"reached\t{reached}",
         )
         for name, (revision, applied) in zip(NAMES, positions, strict=False)
     }
@@ -72,10 +76,14 @@ SAME = [(100, 500)] * 3
         (at(*SAME, reached=f"{CLUSTER_ID} 100"), []),
         (at(*SAME, reached=f"7 900 {BEHIND_SINCE}"), []),
         (at(*SAME, reached=f"{CLUSTER_ID}"), []),  # it was cut off
+        (at(*SAME, reached=f"{CLUSTER_ID} 100 2026-1"), []),
         # followers that have not applied everything yet
         (at((100, 500), (90, 480), (95, 495)), [backup(98)]),
         # nobody can tell what the members that are away have
-        ({"etcd01": View(status=status(revision=5), healthy=False)}, [backup(100)]),
+        (
+            {"etcd01": asked(View(status=status(revision=5), healthy=False), *PROBES)},
+            [backup(100)],
+        ),
     ],
 )
 def test_nothing_is_missing(views: dict[str, View], backups: list[str]) -> None:
@@ -157,10 +165,44 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
 def test_data_that_nobody_can_read_is_not_set_aside(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    views = {**at(*SAME, reached=f"{CLUSTER_ID} 200"), "etcd03": hanging()}
+    views = {
+        **at(*SAME, reached=f"{CLUSTER_ID} 200"),
+        "etcd03": asked(hanging(), *PROBES),
+    }
     run = run_with(tmp_path, views)
     run._fleet = FakeFleet()
-    monkeypatch.setattr(health_gate, "ask", lambda host, *_: views[host.name])
+    monkeypatch.setattr(
+        "etcdops.cluster.ask_members.ask_member", lambda host, *_: views[host.name]
+    )
     monkeypatch.setattr(missing_writes, "data_of", lambda host: None)
     with pytest.raises(Refused, match="its data may be all that is left"):
         missing_writes.refuse_to_set_aside(run, "etcd03")
+
+
+def test_records_that_nobody_has_asked_for_are_no_empty_records(tmp_path: Path) -> None:
+    views = Answers({name: view(name) for name in NAMES})
+    with pytest.raises(KeyError):
+        find(run_with(tmp_path, views), views)
+
+
+def test_backup_notices_what_only_the_record_of_a_host_shows(
+    tmp_path: Path, fake_hosts: FakeHosts
+) -> None:
+    header = {"cluster_id": CLUSTER_ID, "member_id": 1, "revision": 100}
+    etcdctl = f"""case "$*" in
+        *'endpoint health') echo '[{{"health":true}}]' ;;
+        *'endpoint status') echo '{json.dumps([{"Status": {"header": header}}])}' ;;
+        *) exit 1 ;;
+    esac"""
+    host = fake_hosts["etcd01"]
+    host.program("etcdctl", etcdctl)
+    host.program("systemctl", f"echo {host.process('/opt/etcd/3.6.16/etcd', ['etcd'])}")
+    host.put("/var/lib/etcdops/times.reached", f"{CLUSTER_ID} 200\n")
+    for name in NAMES[1:]:
+        fake_hosts[name].is_reachable = False
+    run = fake_hosts.run(config(tmp_path))
+    with pytest.raises(OpsError):  # this etcdctl makes no snapshot
+        create.backup(run)
+    seen = FellBehind.read(run.config)
+    assert seen
+    assert (seen.furthest.revision, seen.furthest.source) == (200, "record of etcd01")

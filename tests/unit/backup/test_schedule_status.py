@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import base64
 import os
 import subprocess
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -15,10 +13,12 @@ from etcdops import paths, programs
 from etcdops.answers import Answers
 from etcdops.backup import schedule_status
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.errors import Unreachable
 from etcdops.etcd.etcdctl_output import View
 from etcdops.status.status import backup_line
 from tests.unit.backup.scheduled_member import EVERY_S, Member
+from tests.unit.probes import answer_lines, asked
 
 pytestmark = pytest.mark.linux
 
@@ -34,12 +34,15 @@ def view_of_host(
     units: str = TIMER_RUNS,
     member: str = "etcd02",
     future: str = "",
+    manifest_text: str = "",
 ) -> View:
     """What files/schedule-status.sh reports of a host; times in hours."""
     text = f"now={NOW}\nsince={NOW - int(since * 3600)}\nevery={int(every * 3600)}\n"
     text += f"future={future}\n{units}"
     if age is None:
-        return View(schedule=text)
+        return asked(
+            View(), SCHEDULE, report=answer_lines(schedule=text, backup=manifest_text)
+        )
     manifest = Manifest(
         cluster="etcd-cluster",
         member=member,
@@ -53,7 +56,8 @@ def view_of_host(
         stored_size=0,
         stored_sha256=64 * "0",
     )
-    return View(schedule=text, backup=manifest.dump().decode())
+    report = answer_lines(schedule=text, backup=manifest.dump().decode())
+    return asked(View(), SCHEDULE, report=report)
 
 
 IDLE = "service=inactive\n"
@@ -108,12 +112,12 @@ SUMMARIES: dict[str, tuple[list[View], str, list[str]]] = {
         [f"there is no backup, and one is due every 6 h{WHY}"],
     ),
     "a manifest that cannot be read": (
-        [replace(view_of_host(), backup="{")],
+        [view_of_host(age=None, manifest_text="{")],
         "backup: no scheduled one yet, one is due every 6 h",
         [f"there is no backup, and one is due every 6 h{WHY}"],
     ),
     "not on all hosts": (
-        [view_of_host(), View()],
+        [view_of_host(), asked(View(), SCHEDULE)],
         "backup: 60 min ago on etcd02, revision 123",
         [
             "etcd02: makes no scheduled backups, but other hosts do; inv"
@@ -191,7 +195,7 @@ printf 'active\n\ninactive\n'
 """
 
 
-def run_status_script(member: Member) -> View:
+def run_status_script(member: Member) -> str:
     """What files/schedule-status.sh says of the host of ``member``."""
     units = member.place / "units"
     units.mkdir(exist_ok=True)
@@ -217,11 +221,7 @@ def run_status_script(member: Member) -> View:
         check=True,
     )
     assert done.stderr == ""
-    said = dict(
-        line.removeprefix("answer\t").split("\t") for line in done.stdout.splitlines()
-    )
-    text = {key: base64.b64decode(value).decode() for key, value in said.items()}
-    return View(schedule=text["schedule"], backup=text.get("backup", ""))
+    return done.stdout
 
 
 def test_status_script_reports_the_newest_backup(tmp_path: Path) -> None:
@@ -260,5 +260,10 @@ def test_json_is_documented() -> None:
 
 def test_no_summary_without_a_schedule() -> None:
     assert (
-        schedule_status.summarize(Answers({"etcd01": View(), "etcd02": View()})) is None
+        schedule_status.summarize(
+            Answers(
+                {"etcd01": asked(View(), SCHEDULE), "etcd02": asked(View(), SCHEDULE)}
+            )
+        )
+        is None
     )

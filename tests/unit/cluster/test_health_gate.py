@@ -12,6 +12,7 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.cluster import compare_data, health_gate
+from etcdops.cluster.ask_members import ask_member
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError, OpsError, Reason, Unhealthy, join_reasons
 from etcdops.etcd import quorum_and_leader
@@ -620,7 +621,7 @@ def test_every_look_tells_the_time_of_the_host(fraction: str) -> None:
         record_time=ahead.append,
         run_with_credentials=lambda script: Completed(0, said, "", 0.0),
     )
-    health_gate.ask(host)
+    ask_member(host)
     assert ahead == [pytest.approx(3600, abs=5)]
 
 

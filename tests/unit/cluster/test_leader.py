@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.cluster import health_gate, leader
+from etcdops.cluster import leader
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import HostsFailed, Unreachable
 from etcdops.etcd.etcdctl_output import View
 from tests.unit.build import NAMES, number, status, view
@@ -52,7 +53,7 @@ class Cluster(FakeFleet):
         )
 
     def try_all(self, work: Any, names: Any = None, *_: Any, **__: Any) -> Any:
-        if work is not health_gate.ask:
+        if work.__module__ != ask_members.__module__:
             return super().try_all(work, names)
         if self.leader == DEAD:
             answers: dict[str, Any] = {name: view(name) for name in NAMES} | {
@@ -70,7 +71,7 @@ class Cluster(FakeFleet):
 
 def hand_over(cluster: Cluster) -> None:
     run = run_of(cluster)  # type: ignore[arg-type]
-    leader.hand_over(run, cluster.try_all(health_gate.ask), TARGET)
+    leader.hand_over(run, ask_members(run_of(cluster)), TARGET)
 
 
 @pytest.mark.parametrize(
@@ -113,7 +114,7 @@ def test_it_gives_up() -> None:
 
 def test_a_leader_whose_host_is_away_is_named_at_once() -> None:
     cluster = Cluster()
-    views = cluster.try_all(health_gate.ask)
+    views = ask_members(run_of(cluster))
     cluster.away["etcd01"] = Unreachable("no route", host="etcd01")
     with pytest.raises(HostsFailed) as failed:
         leader.hand_over(run_of(cluster), views, TARGET)  # type: ignore[arg-type]

@@ -11,7 +11,7 @@ import pytest
 
 from etcdops import paths
 from etcdops.doctor import check_hosts, checkup, doctor, etcd_metrics
-from etcdops.doctor.checkup import Connection, HostCheckup, parse
+from etcdops.doctor.checkup import WRITE_SECONDS, Connection, HostCheckup, parse
 from etcdops.doctor.etcd_metrics import ENOUGH
 from etcdops.errors import OpsError, Unhealthy
 from etcdops.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
@@ -38,18 +38,15 @@ def test_answer_of_a_host_is_parsed() -> None:
         "account etcd:x:9:9::/:/bin/sh",
         "restarts 3",
         "filesystem xfs",
-        "sync 0.002",
-        "sync 4.2e-05",
     )
     assert (host.hostname, host.restarts, host.filesystem) == ("etcd01", 3, "xfs")
     assert host.account.startswith("etcd:x:9")
-    assert host.write_seconds == (0.002, 0.000042)
+    assert WRITE_SECONDS.parse("sync\t0.002\nsync\t4.2e-05\n") == [0.002, 0.000042]
 
 
 def test_empty_fields_of_an_answer_are_accepted() -> None:
-    assert answer("hostname h", "account ", "restarts ", "filesystem ") == examined(
-        fresh(), hostname="h"
-    )
+    host = answer("hostname h", "account ", "restarts ", "filesystem ")
+    assert host == HostCheckup(**vars(fresh()), hostname="h")
 
 
 @pytest.mark.parametrize(

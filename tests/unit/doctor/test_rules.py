@@ -16,6 +16,7 @@ import pytest
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup.missing_writes import MissingWrites, Reached
+from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.config.settings import Config, NotifySection
 from etcdops.doctor.check_hosts import CHECK
 from etcdops.doctor.checkup import Checkup, Connection, HostCheckup
@@ -56,6 +57,7 @@ from tests.unit.build import (
     view,
 )
 from tests.unit.doctor.samples import DAY, FIGURES, GOOD, NOW, histogram, leaf
+from tests.unit.probes import answer_lines, asked
 from tests.unit.tls_stages import settings
 
 USUAL = config()
@@ -313,7 +315,9 @@ def scheduled(name: str, armed: str = "active") -> HostFacts:
     """A member whose schedule was made three days ago and has not made any backup."""
     head = f"now={int(NOW.timestamp())}\nsince={int((NOW - 3 * DAY).timestamp())}\nevery=21600\nfuture="
     text = f"{head}\ntimer={armed}\nservice=inactive"
-    return healthy(name, view=view(name, schedule=text))
+    return healthy(
+        name, view=asked(view(name), SCHEDULE, report=answer_lines(schedule=text))
+    )
 
 
 BOTH = frozenset({address("etcd01"), address("etcd02")})

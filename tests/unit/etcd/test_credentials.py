@@ -20,7 +20,8 @@ from etcdops import programs
 from etcdops.backup import temporary_certificates
 from etcdops.clients import auth
 from etcdops.clients.application import Application
-from etcdops.cluster import auth_state, health_gate
+from etcdops.cluster import auth_state
+from etcdops.cluster.ask_members import ask_member
 from etcdops.config.load import parse_config
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.etcd import credentials
@@ -168,10 +169,10 @@ class Member:
 
 def test_member_that_denies_the_login_is_not_called_unhealthy() -> None:
     with pytest.raises(Denied, match="etcd does not accept the password of ops"):
-        health_gate.ask(
+        ask_member(
             cast(Any, Member("authentication failed, invalid user ID or password"))
         )
-    assert not health_gate.ask(cast(Any, Member("no leader"))).healthy
+    assert not ask_member(cast(Any, Member("no leader"))).healthy
 
 
 def test_denied_login_ends_the_run_for_all_hosts() -> None:

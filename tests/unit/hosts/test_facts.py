@@ -163,8 +163,6 @@ def test_recorded_member() -> None:
     assert facts.view.status is not None
     assert facts.view.status.is_leader
     assert f"{facts.view.status.member_id:x}" == facts.identity["member_id"]
-    assert facts.view.certificate.startswith("-----BEGIN CERTIFICATE-----\n")
-    assert "PRIVATE" not in facts.view.certificate
 
 
 def test_scripts_on_this_machine(tmp_path: Path) -> None:
@@ -596,13 +594,8 @@ def test_etcd_status_is_part_of_the_facts() -> None:
     facts = answer(
         f"answer health {health}",
         f"complaint health {b64('Error: no')}",
-        f"answer certificate {b64('PEM')}",
     )
-    assert (facts.view.healthy, facts.view.error, facts.view.certificate) == (
-        False,
-        "no",
-        "PEM",
-    )
+    assert (facts.view.healthy, facts.view.error) == (False, "no")
 
 
 def test_parse_answers() -> None:

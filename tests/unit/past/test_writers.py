@@ -10,7 +10,6 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.backup.find import Snapshot
-from etcdops.cluster import health_gate
 from etcdops.etcd_files.log_entries import Request, last_entry_in
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.past.writers import (
@@ -103,7 +102,9 @@ def test_a_log_that_does_not_lead_to_the_backup_names_nobody(
     run = Run(tmp_path / "config.yaml")
     run.config = config()
     run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=send_log))
-    monkeypatch.setattr(health_gate, "ask", lambda host: view(host.name))
+    monkeypatch.setattr(
+        "etcdops.cluster.ask_members.ask_member", lambda host, *_: view(host.name)
+    )
     path = snapshot(tmp_path, f"{name}-after")
     manifest = snapshots.manifest(cluster_id=f"{CLUSTER_ID:x}")
     backup = Snapshot("a", path, verify_snapshot(path), manifest)

@@ -240,7 +240,7 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
     run.dry_run = False
     done: list[str] = []
     monkeypatch.setattr(
-        recover.health_gate, "ask", lambda host, queries: hosts.facts[host.name].view
+        recover, "ask_member", lambda host, queries: hosts.facts[host.name].view
     )
     monkeypatch.setattr(
         recover.on_host,

@@ -15,6 +15,7 @@ import pytest
 from etcdops.answers import Answers
 from etcdops.backup import create
 from etcdops.backup.find import Backups
+from etcdops.backup.missing_writes import PROBES
 from etcdops.cluster import compare_data, health_gate, host_changes
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import HostError, OpsError, Refused, Unhealthy, Unreachable
@@ -39,6 +40,7 @@ from tests.unit.build import (
     with_restores,
 )
 from tests.unit.fleet import Answering
+from tests.unit.probes import asked
 
 AWAY = Unreachable("no answer within 10 s", host="etcd03")
 DOWN = View(healthy=False, error=messages.TIMED_OUT)
@@ -401,7 +403,7 @@ def test_with_corrupt_raised_no_old_backup_is_deleted(
     tmp_path: Path,
 ) -> None:
     document: dict[str, Any] = {}
-    run: Any = run_of({name: answer(name) for name in NAMES})
+    run: Any = run_of({name: asked(answer(name), *PROBES) for name in NAMES})
     run.config = config().model_copy()
     run.ui.transfer = lambda what: nullcontext()
     run.emit = lambda shown, text: document.update(shown)

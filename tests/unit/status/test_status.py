@@ -18,6 +18,7 @@ from etcdops.runs.run import Run
 from etcdops.status import status
 from tests.unit.build import NAMES, config, silent, view
 from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
+from tests.unit.probes import answer_lines, asked
 
 NOW = datetime.now(UTC)
 
@@ -99,16 +100,22 @@ def test_quota_in_config(value: object, quota: int) -> None:
 
 
 def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
-    cut = view(
-        "etcd01",
+    report = answer_lines(
         certificate="-----BEGIN CERTIFICATE-----\nMIIB",
         listens="ETCD_LISTEN_CLIENT_URLS=https://192.0.2.11:2379",
     )
+    cut = asked(view("etcd01"), *status.PROBES, report=report)
     row = status._status_row(
         config().member("etcd01"), Answers({"etcd01": cut}), 0, NOW
     )
     assert row["errors"] == ["its certificate is damaged; inv distribute"]
     assert "certificate_days_left" not in row
+
+
+def test_a_host_that_does_not_answer_has_a_row() -> None:
+    views = Answers({"etcd01": AWAY})
+    row = status._status_row(config().member("etcd01"), views, 0, NOW)
+    assert (row["role"], row["healthy"]) == ("unreachable", False)
 
 
 AWAY = HostError("cannot be reached: no answer")

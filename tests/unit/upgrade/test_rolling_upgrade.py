@@ -426,6 +426,6 @@ def test_a_member_that_does_not_say_its_version_is_put_back(
 ) -> None:
     step = VersionStep("3.5.35", "3.6.16")
     rolling = RollingUpgrade(run_of(Fleet(ended(""))), step, config(), {})
-    monkeypatch.setattr(rolling_upgrade.health_gate, "ask", lambda host: View())
+    monkeypatch.setattr(rolling_upgrade, "ask_member", lambda host: View())
     with pytest.raises(HostError, match=r"^it does not report its version$"):
         rolling._verify(LAST)

@@ -1,0 +1,32 @@
+"""Further questions to a host, in the round trip in which its member is asked."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from etcdops import programs
+from etcdops.etcd.etcdctl_output import View
+from etcdops.programs import ShellProgram
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Probe(Generic[T]):
+    """A ``program``, or a ``query`` of files/etcd-status.sh, and the function that
+    parses its lines in the output."""
+
+    parse: Callable[[str], T]
+    program: ShellProgram = programs.COMMON
+    query: str = ""
+
+    def of(self, view: View) -> T:
+        """What the host has answered. ``KeyError`` if it was not asked: that must not
+        look like a host that has nothing to report."""
+        answer: T = view.probed[self]
+        return answer
+
+
+Probes = Sequence[Probe[Any]]
