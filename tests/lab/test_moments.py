@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.hosts import NAMES, Hosts, Project
+from tests.hosts import NAMES, NEW, VERSION, Hosts, Project
 from tests.lab import kept
 from tests.lab.conftest import NewProject
 from tests.lab.kept import Moment
@@ -87,7 +87,7 @@ def test_back_to_the_time_before_everything_was_deleted(
 @pytest.mark.slow
 @pytest.mark.timeout(1500)
 @pytest.mark.parametrize("authentication", [False, True])
-@pytest.mark.parametrize("version", ["3.4.23", "3.5.30", "3.6.16", "3.7.3"])
+@pytest.mark.parametrize("version", ["3.4.23", "3.5.30", VERSION, NEW])
 def test_exactly_as_it_was(
     project: NewProject, hosts: Hosts, version: str, authentication: bool
 ) -> None:
