@@ -14,7 +14,7 @@ from etcdops.backup import backups_on_hosts
 from etcdops.backup.latest import latest_backup, warn_of_doubts
 from etcdops.backup.manifest import FILE_NAME, Manifest, NoManifest, manifest_path
 from etcdops.backup.of_this_cluster import own_backups
-from etcdops.backup.stored import Backup, File, Latest, Stored
+from etcdops.backup.stored import Backup, Latest, LocalFile, Stored
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.encrypted import EncryptedStore
 from etcdops.backup.stores.folder import FolderStore, keep
@@ -73,7 +73,7 @@ class Backups:
         """Fetch a snapshot if necessary, and verify it."""
         self.run.ui.step(f"Verify {stored.word}")
         match stored:
-            case File():
+            case LocalFile():
                 return self._from_file(_existing(stored))
             case Backup(name):
                 return self._by_name(name)
@@ -173,7 +173,7 @@ class Backups:
         return Snapshot(name, path, info, manifest)
 
 
-def _existing(file: File) -> Path:
+def _existing(file: LocalFile) -> Path:
     """The absolute path of a file; an error if it is missing, or a folder."""
     if not file.path.exists():
         raise OpsError(

@@ -9,7 +9,7 @@ from etcdops.errors import UsageError
 
 
 @dataclass(frozen=True)
-class File:
+class LocalFile:
     """A file on this machine, which may not exist. ``word`` is what was typed."""
 
     word: str
@@ -30,7 +30,7 @@ class Latest:
     word = "latest"
 
 
-Stored = File | Backup | Latest
+Stored = LocalFile | Backup | Latest
 
 
 def parse_stored(word: str) -> Stored:
@@ -44,7 +44,7 @@ def parse_stored(word: str) -> Stored:
         return Latest()
     try:
         path = Path(word).expanduser()
-        return File(word, path) if path.is_file() or "/" in word else Backup(word)
+        return LocalFile(word, path) if path.is_file() or "/" in word else Backup(word)
     except (OSError, RuntimeError):
         # the name is too long, or has the home of an unknown user
         raise UsageError(f"'{word}' is not a valid file name") from None

@@ -143,7 +143,8 @@ def member_from_options(
     """
     port = 0
     if with_port := re.fullmatch(r"([^:]+):([0-9]+)", ssh):
-        ssh, port = with_port[1], int(with_port[2])
+        ssh = with_port[1]
+        port = int(with_port[2])
         if not 1 <= port <= 65535:
             raise UsageError(f"--ssh: a port is 1 to 65535, not {port}")
     try:

@@ -105,10 +105,10 @@ class ContainerEngine(Engine):
     def default_release(self) -> str:
         return debian.USUAL_RELEASE
 
-    def hosts(self) -> list[Container]:
+    def hosts(self) -> list[ContainerHost]:
         names = self.run("ps", "--all", f"--filter=label={NAME}", "--format={{.Names}}")
         return [
-            Container(int(name.removeprefix(f"{NAME}-etcd")), self)
+            ContainerHost(int(name.removeprefix(f"{NAME}-etcd")), self)
             for name in sorted(names.split())
         ]
 
@@ -119,7 +119,7 @@ class ContainerEngine(Engine):
 
     def create(self, number: int, release: str, kind: str, say: Say) -> None:
         """Every host is of the kind ``plain``: the others need systemd-nspawn."""
-        host = Container(number, self)
+        host = ContainerHost(number, self)
         address, port = host.sshd
         self.run(
             "create",
@@ -195,7 +195,7 @@ class Docker(ContainerEngine):
 
 
 @dataclass(frozen=True)
-class Container(LabHost):
+class ContainerHost(LabHost):
     """A host that Podman or Docker runs. Its files stay while it is off."""
 
     engine: ContainerEngine

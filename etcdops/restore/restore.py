@@ -14,7 +14,7 @@ from etcdops.backup import create, find
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.latest import describe_age
 from etcdops.backup.manifest import by_age
-from etcdops.backup.stored import Backup, File, Latest
+from etcdops.backup.stored import Backup, Latest, LocalFile
 from etcdops.cluster import auth_state, certificates, host_changes
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.etcd import quorum_and_leader
@@ -82,7 +82,7 @@ def restore(
                 _replace_data(backups, old, snapshot, of_cluster)
 
         match source:
-            case File() | Backup():
+            case LocalFile() | Backup():
                 restore_from(backups.find(source))
             case Latest():
                 restore_from(_latest_backup(backups))

@@ -18,7 +18,7 @@ class OfMember:
     name: str
 
 
-# File | Backup | Latest | OfMember | AtTime | AtRevision
+# LocalFile | Backup | Latest | OfMember | AtTime | AtRevision
 Source = Stored | OfMember | Wanted
 
 

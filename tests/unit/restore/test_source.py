@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.backup.stored import Backup, File, Latest
+from etcdops.backup.stored import Backup, Latest, LocalFile
 from etcdops.errors import UsageError
 from etcdops.past.wanted_moment import AtRevision, AtTime
 from etcdops.restore.source import OfMember, Source, parse_source
@@ -32,7 +32,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
 @pytest.mark.parametrize(
     ("word", "at", "revision", "source"),
     [
-        ("/tmp/a.db", None, None, File("/tmp/a.db", Path("/tmp/a.db"))),
+        ("/tmp/a.db", None, None, LocalFile("/tmp/a.db", Path("/tmp/a.db"))),
         ("a.db", None, None, Backup("a.db")),
         ("latest", None, None, Latest()),
         ("etcd02", None, None, OfMember("etcd02")),
@@ -52,7 +52,7 @@ def test_the_six_cases(
 @pytest.mark.parametrize("word", ["a.db", "etcd02", "10m"])
 def test_a_file_of_that_name_comes_first(run: Run, word: str) -> None:
     Path(word).touch()
-    assert parse_source(run, word, None, None) == File(word, Path(word))
+    assert parse_source(run, word, None, None) == LocalFile(word, Path(word))
 
 
 def test_latest_is_never_a_file(run: Run) -> None:
