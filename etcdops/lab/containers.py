@@ -6,9 +6,12 @@ publishes its sshd at a port on 127.0.0.1.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
 import shutil
+import socket
+import time
 from abc import abstractmethod
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,6 +32,7 @@ COMMAND_SECONDS = 300
 NAME = "etcdops-lab"  # of the network, the images, and the label with the release
 IPV4 = "198.18.41"  # beside the network of systemd-nspawn, so that both can be up
 FIRST_PORT = 22101
+PORT_SECONDS = 5  # a host that has just ended keeps its port for a moment
 HOST_KEY = "/etc/ssh/ssh_host_ed25519_key.pub"  # start.sh makes it
 
 _FLAGS = (
@@ -121,6 +125,7 @@ class ContainerEngine(Engine):
         """Every host is of the kind ``plain``: the others need systemd-nspawn."""
         host = ContainerHost(number, self)
         address, port = host.sshd
+        host.require_free_port()  # before minutes of building
         self.run(
             "create",
             f"--name={host.container}",
@@ -163,6 +168,12 @@ class ContainerEngine(Engine):
                 seconds=BUILD_SECONDS,
             )
         return name
+
+
+def _is_taken(address: tuple[str, int]) -> bool:
+    with socket.socket() as probe:
+        probe.settimeout(1)
+        return probe.connect_ex(address) == 0
 
 
 def _platform_flag() -> str:
@@ -242,7 +253,27 @@ class ContainerHost(LabHost):
 
     def start(self) -> None:
         self.set_cable(plugged=True)
-        self.engine.run("start", self.container)
+        if self.power == "off":
+            self.require_free_port()
+            self.engine.run("start", self.container)
+
+    def require_free_port(self) -> None:
+        """``Refused`` if another program has the port for its SSH.
+
+        If Podman 4.3 finds that out itself, it keeps the host's address taken, even
+        after the container is deleted.
+        """
+        until = time.monotonic() + PORT_SECONDS
+        while _is_taken(self.sshd):
+            if time.monotonic() > until:
+                address, port = self.sshd
+                raise Refused(
+                    f"another program listens at {address}:{port}, which its SSH needs",
+                    host=self.name,
+                    kind="port-taken",
+                    hint="stop that program; it may be the lab of another user",
+                )
+            time.sleep(0.2)
 
     def ready(self) -> bool:
         # first: the port of a host that has ended may be another program's
@@ -261,7 +292,9 @@ class ContainerHost(LabHost):
             self.engine.run("network", *words, NAME, self.container)
 
     def remove(self) -> None:
-        self.power_off()
+        # Podman would wait for a shutdown. A host that cannot boot may end by itself.
+        with contextlib.suppress(OpsError):
+            self.power_off()
         self.engine.run("rm", "--force", self.container)
 
     def _is_connected(self) -> bool:

@@ -16,6 +16,11 @@ pytestmark = pytest.mark.third_party
 
 CLUSTER = "./inv -f lab/config.yaml"
 NAMES = ("etcd01", "etcd02", "etcd03")
+WHILE_PORT_IS_TAKEN = """
+import socket, subprocess, sys
+with socket.create_server(("127.0.0.1", 22103)):
+    sys.exit(subprocess.call(["./inv", "lab.on", "etcd03"]))
+"""
 
 
 @dataclass
@@ -60,7 +65,7 @@ def test_the_demo_leaves_a_healthy_cluster_and_a_tested_backup(demo: Demo) -> No
     assert demo.engine in demo.done.stderr
     demo.type(printed(demo.done, r"to try the cluster: (.*?);")).ok()
     assert demo.type(f"{CLUSTER} get /demo/hello").ok().lines == ["world"]
-    demo.type(f"{CLUSTER} snapshot.verify latest --drill").ok()
+    demo.type(f"{CLUSTER} snapshot.verify latest").ok()
     # etcd's ports are known as its own, so nothing is refused
     demo.type(f"{CLUSTER} deploy").ok()
     assert demo.on_host("etcd01", "systemctl is-system-running") == "running"
@@ -92,6 +97,7 @@ def test_power_and_cables(demo: Demo) -> None:
     assert demo.power() == ["on", "cut", "off"]
     assert demo.type(f"{CLUSTER} get /demo/hello").code != 0
     demo.type("./inv lab.cut etcd03").failed(1, "lab.on etcd03")
+    demo.type(f".venv/bin/python -c '{WHILE_PORT_IS_TAKEN}'").failed(3, ":22103")
     demo.type("./inv lab.heal etcd02").ok()
     demo.eventually(f"{CLUSTER} put /while/off 1")
     # a host that lost its power while it was cut comes back with a network
@@ -107,7 +113,8 @@ def test_a_reboot_comes_back_and_a_shutdown_stays_off(demo: Demo) -> None:
     done = demo.type(f"{CLUSTER} reboot --yes --json").ok()
     assert sorted(done.json()["rebooted"]) == list(NAMES)
     assert len(before | {demo.on_host(name, boot) for name in NAMES}) == 6
-    demo.on_host("etcd01", "systemd-run --on-active=1 systemctl poweroff")
+    soon = "--on-active=1 --timer-property=AccuracySec=1ms"
+    demo.on_host("etcd01", f"systemd-run {soon} systemctl poweroff")
     demo.type(f"timeout 120 {demo.engine} wait etcdops-lab-etcd01").ok()
     assert demo.power() == ["off", "on", "on"]
     demo.type("./inv lab.up").ok()

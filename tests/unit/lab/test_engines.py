@@ -1,10 +1,13 @@
-"""Which engine runs the lab. Podman and Docker are scripts here, which only answer."""
+"""Which engine runs the lab, and what it checks first. Podman and Docker are scripts
+here, which only answer."""
 
 from __future__ import annotations
 
 import json
 import os
 import platform
+import socket
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NoReturn
@@ -158,6 +161,26 @@ def test_a_python_for_another_processor_is_refused(
         choose_engine()
 
 
+@pytest.fixture
+def first_port(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
+    """The port for the SSH of the first host. Nobody listens there yet."""
+    with socket.socket() as port:
+        port.bind(("127.0.0.1", 0))
+        monkeypatch.setattr(containers, "FIRST_PORT", port.getsockname()[1])
+        monkeypatch.setattr(containers, "PORT_SECONDS", 0)
+        yield port
+
+
+def test_a_port_that_is_taken_is_refused_before_the_build(
+    computer: Computer, first_port: socket.socket
+) -> None:
+    first_port.listen()
+    with pytest.raises(Refused) as caught:
+        containers.Podman().create(1, "bookworm", "plain", print)
+    assert (caught.value.kind, caught.value.host) == ("port-taken", "etcd01")
+
+
+@pytest.mark.usefixtures("first_port")
 def test_image_and_hosts_get_this_machine_s_processor(computer: Computer) -> None:
     calls = computer.folder / "calls"
     computer.install("docker", f'echo "$@" >>{calls}')
