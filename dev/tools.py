@@ -83,6 +83,8 @@ def lock(run: Run, upgrade: bool) -> None:
         "--quiet",
         "--no-deps",
         "--only-binary=:all:",
+        # It has no wheel for musl. Without a compiler, it installs as pure Python.
+        "--no-binary=google-crc32c",
         "--python-version=3.11",
         LOCK.name,
     ]
