@@ -4,7 +4,8 @@
 # The virtual machines that the shipped config.yaml describes: etcd01 to etcd03 at 192.168.40.100 to .102.
 # Then: ./inv deploy
 #
-#   ETCD_LAB_BOX      the box                    debian/bookworm64
+#   ETCD_LAB_BOX      the name of a box          see below
+#   ETCD_LAB_BOX_URL  its address, or its file
 #   ETCD_LAB_NODES    how many machines          3
 #   ETCD_LAB_MEMORY   MiB for each               1024
 #   ETCD_LAB_CPUS     processors for each        1
@@ -15,29 +16,51 @@
 #
 # The three need 6 GiB of memory with qemu, and 3 GiB otherwise.
 
-box = ENV.fetch("ETCD_LAB_BOX", "debian/bookworm64")
+box_url = ENV["ETCD_LAB_BOX_URL"]
+# Vagrant downloads nothing if it has a box of that name, so each address gets a name of its own.
+box = ENV["ETCD_LAB_BOX"] || (File.basename(box_url, ".box") if box_url)
 count = Integer(ENV.fetch("ETCD_LAB_NODES", "3"))
 memory = Integer(ENV.fetch("ETCD_LAB_MEMORY", "1024"))
 cpus = Integer(ENV.fetch("ETCD_LAB_CPUS", "1"))
 driver = ENV.fetch("ETCD_LAB_DRIVER", "kvm")
 
+# Vagrant's registry closes on 2026-12-31, so each default box has a name and an address.
+ubuntu = ["etcd-lab-ubuntu-22.04",
+          "https://cloud-images.ubuntu.com/jammy/current/jammy-server-cloudimg-amd64-vagrant.box"]
+centos = ["etcd-lab-centos-stream-9",
+          "https://cloud.centos.org/centos/9-stream/x86_64/images/" \
+          "CentOS-Stream-Vagrant-9-latest.x86_64.vagrant-libvirt.box"]
+built = ["etcd-lab", File.expand_path("etcd-lab.box", __dir__)] # by ./inv lab.box
+
+# Whoever has this box from the registry goes on using it.
+debian = "debian/bookworm64"
+has_debian = lambda do |provider|
+  Vagrant.user_data_path.glob("boxes/debian-VAGRANTSLASH-bookworm64/**/#{provider}").any?
+end
+
 Vagrant.configure("2") do |config|
-  config.vm.box = box
+  config.vm.box = box || debian
+  config.vm.box_url = box_url
   config.vm.box_check_update = false
-  config.vm.guest = :debian # finding that out takes 20 commands over SSH for each machine
   config.vm.boot_timeout = 600 # emulated machines boot in minutes
   config.ssh.insert_key = false # config.yaml names the one key that Vagrant keeps for all machines
   # It would copy the project into each machine, with the CA's key.
   config.vm.synced_folder ".", "/vagrant", disabled: true
 
-  config.vm.provider :virtualbox do |virtualbox|
+  config.vm.provider :virtualbox do |virtualbox, override|
+    override.vm.box, override.vm.box_url = ubuntu unless box || has_debian.call("virtualbox")
     virtualbox.memory = memory
     virtualbox.cpus = cpus
     virtualbox.linked_clone = true
     virtualbox.check_guest_additions = false
   end
 
-  config.vm.provider :libvirt do |libvirt|
+  config.vm.provider :libvirt do |libvirt, override|
+    if !box && File.exist?(built.last)
+      override.vm.box, override.vm.box_url = built
+    elsif !box && !has_debian.call("libvirt")
+      override.vm.box, override.vm.box_url = centos
+    end
     libvirt.driver = driver
     libvirt.memory = memory
     libvirt.cpus = cpus

@@ -21,12 +21,14 @@ PROVIDERS = ("virtualbox", "libvirt")
 # as JSON.
 RECORDER = """
 require "json"
+require "pathname"
 class Section
   def initialize; @said = {}; end
   def method_missing(name, *words, **named, &block)
     key = name.to_s.chomp("=")
     if block
-      block.call((@said[key] ||= {})[words.first] = Section.new)
+      section = (@said[key] ||= {})[words.first] = Section.new
+      block.call(section, section.override)
     elsif words.empty?
       @said[key] ||= Section.new
     else
@@ -37,6 +39,7 @@ class Section
   def to_json(*rest) = @said.to_json(*rest)
 end
 module Vagrant
+  def self.user_data_path = Pathname.new("/nonexistent")
   def self.configure(_) = Section.new.tap { |section| yield section }.then { |section| puts section.to_json }
 end
 load ARGV[0]
@@ -96,3 +99,11 @@ def test_the_environment_has_its_way() -> None:
         assert (provider["memory"], provider["cpus"]) == (2048, 2)
     assert (libvirt["driver"], libvirt["cpu_mode"]) == ("qemu", "custom")
     assert "cpu_mode" not in described()["provider"]["libvirt"]
+
+
+@pytest.mark.usefixtures("ruby")
+@pytest.mark.parametrize("provider", PROVIDERS)
+def test_no_default_box_comes_from_the_registry(provider: str) -> None:
+    """Vagrant would ask its registry for a box without an address."""
+    settings = described()["provider"][provider]["override"]["vm"]
+    assert settings["box_url"].endswith(".box")

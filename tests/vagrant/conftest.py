@@ -5,8 +5,6 @@ from __future__ import annotations
 
 import fcntl
 import os
-import platform
-import re
 import shutil
 import time
 from collections.abc import Iterator
@@ -20,13 +18,11 @@ from dev import go_modules
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
-from etcdops.lab import debian
 from etcdops.lab.process import run
 from etcdops.paths import ROOT
 from tests import hosts
 from tests.namespaces import Namespaces, outside
 from tests.process import Done, Process
-from tests.vagrant import box
 from tests.vagrant.libvirt import Libvirt
 
 # Not libvirt-daemon-system, which would start one for the whole machine.
@@ -42,6 +38,7 @@ PACKAGES = (
 # a session that was killed leaves it, and the next one clears it away
 PLACE = Path("/var/lib/etcdops-vagrant-tests")
 UP_SECONDS = 1800  # three machines, emulated, beside whatever else this machine does
+TASK_SECONDS = 1200  # of one run of ./inv
 # emulated, a member may take minutes until it answers within the time that a task waits
 HEALTHY_SECONDS = 900.0
 
@@ -64,7 +61,6 @@ class Machines:
             "HOME": str(self._home),
             "LANG": "C.UTF-8",
             "ETCDOPS_CONFIG": str(self.folder / "config.yaml"),
-            "ETCD_LAB_BOX": "etcdops-lab",
             "ETCD_LAB_DRIVER": os.environ.get("ETCD_LAB_DRIVER", "qemu"),
             "VAGRANT_CWD": str(self.folder),
             "VAGRANT_DEFAULT_PROVIDER": "libvirt",
@@ -100,7 +96,9 @@ class Machines:
 
     def inv(self, *words: str) -> Done:
         """./inv, from its start to its end."""
-        return Process([ROOT / "inv", *words], self.environment, b"").end(600)
+        argv = [ROOT / "inv", *words]
+        process = Process(argv, self.environment, b"", folder=str(self.folder))
+        return process.end(TASK_SECONDS)
 
     def healthy(self) -> None:
         """Wait until the whole cluster is."""
@@ -143,11 +141,10 @@ def machines() -> Iterator[Machines]:
 def brought_up(folder: Path) -> Iterator[Machines]:
     """Packages, box and release out where the mirrors are, and the rest in a network
     without a way out."""
-    assert platform.machine() == "x86_64", "the box is for x86_64"
     hosts.install(PACKAGES)
     machines = Machines(folder)
     with outside():
-        made = box.ensure(debian.default_release(), key())
+        machines.inv("lab.box").ok()
         machines.take_release_from(
             go_modules.obtain_etcd(machines.config.cluster.version, print)
         )
@@ -155,9 +152,8 @@ def brought_up(folder: Path) -> Iterator[Machines]:
     try:
         libvirt = Libvirt(folder / "libvirt")
         try:
-            machines.vagrant("box", "add", "--name", "etcdops-lab", str(made))
             try:
-                machines.vagrant("up")
+                machines.vagrant("up", "--provider=libvirt")
                 yield machines
             finally:
                 machines.vagrant("destroy", "--force")
@@ -166,13 +162,3 @@ def brought_up(folder: Path) -> Iterator[Machines]:
             libvirt.end()
     finally:
         namespaces.close()
-
-
-def key() -> str:
-    """The public key that every box accepts, as Vagrant brings it."""
-    files = run(["dpkg-query", "--listfiles", "vagrant"]).splitlines()
-    return next(
-        Path(file).read_text().strip()
-        for file in files
-        if re.search(r"/keys/vagrant\.pub$", file)
-    )

@@ -1,54 +1,84 @@
 """Vagrant itself accepts the Vagrantfile for both providers, and would not accept a
-setting that there is not.
+setting that there is not. Each provider gets the right box.
 
 Neither VirtualBox nor libvirtd is asked for anything.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import shutil
 import subprocess
+import tarfile
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from etcdops.lab import box
 from etcdops.paths import ROOT
 from tests.hosts import install
 
 PROVIDERS = ("virtualbox", "libvirt")
+DEBIAN = "debian/bookworm64"
 PACKAGES = ("vagrant", "vagrant-libvirt")
 VBOXMANAGE = (
     # all that Vagrant wants to hear of it before it reads a provider's settings
     "#!/bin/sh\necho 7.0.20r163906\n"
 )
 
+# Prints the box of a machine as Vagrant sees it: its name, its address, and whether
+# Vagrant has it.
+SHOW_BOX = """
+require "vagrant"
+machine = Vagrant::Environment.new.machine(:etcd01, ARGV[0].to_sym)
+puts [machine.config.vm.box, machine.config.vm.box_url&.first, !!machine.box].to_json
+"""
 
-@pytest.fixture(scope="module")
-def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Vagrant is installed; a folder with what it needs beside the Vagrantfile."""
+
+@pytest.fixture
+def place(tmp_path: Path) -> Path:
+    """Vagrant is installed; a home folder with the Vagrantfile."""
     install(PACKAGES)
-    folder = tmp_path_factory.mktemp("vagrant")
-    (folder / "bin").mkdir()
-    (folder / "bin/VBoxManage").write_text(VBOXMANAGE)
-    (folder / "bin/VBoxManage").chmod(0o755)
-    return folder
+    shutil.copy(ROOT / "Vagrantfile", tmp_path)
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/VBoxManage").write_text(VBOXMANAGE)
+    (tmp_path / "bin/VBoxManage").chmod(0o755)
+    return tmp_path
+
+
+def run(place: Path, *argv: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    environment = {
+        "PATH": f"{place}/bin:{os.environ['PATH']}",
+        "HOME": str(place),
+        "VAGRANT_CHECKPOINT_DISABLE": "1",
+        **variables,
+    }
+    return subprocess.run(
+        argv, cwd=place, env=environment, capture_output=True, text=True, timeout=300
+    )
 
 
 def validate(place: Path, text: str, provider: str) -> subprocess.CompletedProcess[str]:
     (place / "Vagrantfile").write_text(text)
-    environment = {
-        "PATH": f"{place}/bin:{os.environ['PATH']}",
-        "HOME": str(place),
-        "VAGRANT_DEFAULT_PROVIDER": provider,
-        "VAGRANT_CHECKPOINT_DISABLE": "1",
-    }
-    return subprocess.run(
-        ["vagrant", "validate"],
-        cwd=place,
-        env=environment,
-        capture_output=True,
-        text=True,
-    )
+    return run(place, "vagrant", "validate", VAGRANT_DEFAULT_PROVIDER=provider)
+
+
+def box_of(place: Path, provider: str, **variables: str) -> list[Any]:
+    done = run(place, "ruby", "-e", SHOW_BOX, provider, **variables)
+    assert done.returncode == 0, done
+    shown: list[Any] = json.loads(done.stdout)
+    return shown
+
+
+def add_debian(place: Path, provider: str) -> None:
+    """Give Vagrant an empty box with the name that it had in the registry."""
+    (place / "metadata.json").write_text(json.dumps({"provider": provider}))
+    with tarfile.open(place / "empty.box", "w") as tar:
+        tar.add(place / "metadata.json", "metadata.json")
+    done = run(place, "vagrant", "box", "add", "--name", DEBIAN, "./empty.box")
+    assert done.returncode == 0, done
 
 
 @pytest.mark.parametrize("provider", PROVIDERS)
@@ -73,3 +103,36 @@ def test_vagrant_would_not_take_a_setting_that_there_is_not(
     )
     assert done.returncode == 1
     assert "cpu_s" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("provider", "other", "server"),
+    [
+        ("virtualbox", "libvirt", "https://cloud-images.ubuntu.com/"),
+        ("libvirt", "virtualbox", "https://cloud.centos.org/"),
+    ],
+)
+def test_a_box_is_downloaded_unless_vagrant_has_debian(
+    place: Path, provider: str, other: str, server: str
+) -> None:
+    add_debian(place, other)
+    _, url, _ = box_of(place, provider)
+    assert url.startswith(server)
+    add_debian(place, provider)
+    assert box_of(place, provider) == [DEBIAN, None, True]
+
+
+def test_the_built_box_comes_first_for_libvirt(place: Path) -> None:
+    add_debian(place, "libvirt")
+    built = place / box.FILE_NAME
+    built.touch()
+    assert box_of(place, "libvirt") == ["etcd-lab", str(built), False]
+    assert str(built) not in box_of(place, "virtualbox")
+
+
+@pytest.mark.parametrize("provider", PROVIDERS)
+def test_the_variables_come_before_all_defaults(place: Path, provider: str) -> None:
+    (place / box.FILE_NAME).touch()
+    url = "file:///srv/rocky-9.box"
+    assert box_of(place, provider, ETCD_LAB_BOX="mine") == ["mine", None, False]
+    assert box_of(place, provider, ETCD_LAB_BOX_URL=url) == ["rocky-9", url, False]

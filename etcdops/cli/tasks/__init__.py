@@ -57,7 +57,7 @@ GROUPS = {
         "gen-ca gen-server-cert install distribute configure compact defrag"
     ),
     "Practice hosts on this machine": (
-        "lab.up lab.status lab.off lab.on lab.cut lab.heal lab.down"
+        "lab.up lab.status lab.off lab.on lab.cut lab.heal lab.down lab.box"
     ),
 }
 
