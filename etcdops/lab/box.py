@@ -127,8 +127,7 @@ _VAGRANTFILE = 'Vagrant.configure("2") { |config| config.vm.guest = :debian }\n'
 
 def box(run: Run) -> None:
     """Put the box into the current folder, where the Vagrantfile finds it."""
-    _refuse_if_useless()
-    debian.require_root_on_debian()
+    _check_machine_and_folder()
     run.ui.step("Build the box")
     built = _build_once(run.ui.line)
     path = Path.cwd() / FILE_NAME
@@ -137,17 +136,28 @@ def box(run: Run) -> None:
     run.ui.result(f"wrote {path}; to start the machines: vagrant up --provider=libvirt")
 
 
-def _refuse_if_useless() -> None:
+def _check_machine_and_folder() -> None:
     if platform.machine() != "x86_64":
         raise Refused(
             f"the box is for x86_64, and this machine has {platform.machine()}",
             hint="inv lab.demo starts practice hosts in containers",
+            kind="unsupported-machine",
         )
     if not Path("Vagrantfile").exists():
         raise Refused(
             f"{Path.cwd()} has no Vagrantfile",
             hint="run this command in a clone of etcdops",
+            kind="no-vagrantfile",
         )
+    try:
+        debian.default_release()
+    except Refused:
+        raise Refused(
+            "only Debian and Ubuntu can build the box",
+            hint="vagrant up downloads another box by itself",
+            kind="unsupported-system",
+        ) from None
+    debian.require_root_on_debian()
 
 
 def _build_once(say: Callable[[str], None]) -> Path:

@@ -100,7 +100,8 @@ def box(run: Run) -> None:
     """Build a Vagrant box for libvirt (needs root).
 
     It has Debian 12, and is written to etcd-lab.box beside the Vagrantfile, which
-    then uses it. The build needs Debian on x86_64, and installs its tools with apt.
+    then uses it. The build needs Debian or Ubuntu on x86_64, and installs its
+    tools with apt.
     """
     from etcdops.lab.box import box
 

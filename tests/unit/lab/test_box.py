@@ -15,12 +15,23 @@ NO_RUN: Any = None
 
 
 @pytest.mark.parametrize(
-    ("processor", "reason"), [("arm64", "for x86_64"), ("x86_64", "no Vagrantfile")]
+    ("processor", "file", "reason"),
+    [
+        ("arm64", "Vagrantfile", "for x86_64"),
+        ("x86_64", "README.md", "no Vagrantfile"),
+        ("x86_64", "Vagrantfile", "only Debian and Ubuntu"),
+    ],
 )
-def test_no_box_is_built_that_nobody_can_use(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, processor: str, reason: str
+def test_refusals_on_fedora(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    processor: str,
+    file: str,
+    reason: str,
 ) -> None:
+    (tmp_path / file).touch()
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(platform, "machine", lambda: processor)
+    monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": "fedora"})
     with pytest.raises(Refused, match=reason):
         box.box(NO_RUN)
