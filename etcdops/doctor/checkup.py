@@ -37,7 +37,7 @@ from etcdops.etcd.quorum_and_leader import statuses_of
 from etcdops.etcd.releases import architecture
 from etcdops.hosts import refusals, script_report, tls_stage
 from etcdops.hosts.desired import DesiredHost
-from etcdops.hosts.facts import HostFacts, query
+from etcdops.hosts.facts import HostFacts, read_output_and_facts
 from etcdops.hosts.probe import Probe, Probes
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.hosts.tls_stage import HTTPS
@@ -119,7 +119,7 @@ WRITE_SECONDS = Probe(_parse_write_seconds, programs.DISK_LATENCY)
 def examine(host: Host, config: Config, also: Probes) -> HostCheckup:
     """Ask the host of a member, with the questions ``also``."""
     member = config.member(host.name)
-    text, facts = query(
+    text, facts = read_output_and_facts(
         host, config.backup.schedule.dir, also=also, program=_checkup(config, member)
     )
     state = replace(

@@ -348,14 +348,14 @@ def read_facts(host: Host, *more: str, also: Probes = ()) -> HostFacts:
     ``WrongRuntime`` if the task of this run does not work with the member there.
     ``Denied`` if etcd rejects our user.
     """
-    _, facts = query(host, *more, also=also)
+    _, facts = read_output_and_facts(host, *more, also=also)
     host.record_facts(facts.digest)
     if denied := host.credentials.denial(facts.view.error):
         raise denied
     return facts
 
 
-def query(
+def read_output_and_facts(
     host: Host, *more: str, also: Probes = (), program: ShellProgram = programs.FACTS
 ) -> tuple[str, HostFacts]:
     """Like ``read_facts``, but return the output of ``program`` before the facts, and

@@ -18,7 +18,7 @@ from etcdops.config.settings import Config
 from etcdops.config.types import UNQUOTED_PATH
 from etcdops.errors import Refused
 from etcdops.hosts import refusals, script_report
-from etcdops.hosts.facts import HostFacts, query
+from etcdops.hosts.facts import HostFacts, read_output_and_facts
 from etcdops.hosts.render import render
 from etcdops.hosts.resources import (
     Directory,
@@ -102,7 +102,9 @@ def remove(run: Run) -> None:
 def _read_hosts(run: Run) -> dict[str, HostMetrics]:
     """Look at every host. ``Refused`` if one belongs to another cluster."""
     state = programs.METRICS_STATE.given(TEXTFILES=run.config.monitoring.textfiles)
-    hosts = run.fleet.all(lambda host: parse(*query(host, *MANAGED, program=state)))
+    hosts = run.fleet.all(
+        lambda host: parse(*read_output_and_facts(host, *MANAGED, program=state))
+    )
     refusals.refuse_other_members(run.config, hosts)
     return hosts
 
