@@ -12,6 +12,7 @@ ssh:
   key: ~/.vagrant.d/insecure_private_key
   known_hosts: .vagrant/known_hosts   # a file of the lab's own: VMs come and go with new keys
   host_keys: accept-new       # strict | accept-new
+  connect_timeout: 30         # seconds; emulated machines are slow
 pki:
   dir: pki                    # keys never leave it, but for each member's own
 backup:

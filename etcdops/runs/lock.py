@@ -37,7 +37,8 @@ BEAT = 5.0  # seconds between two signs of life
 SILENCE = 20.0  # seconds without one after which a host releases the lock
 # seconds of silence after which the run may have ended, so that it is worth waiting
 LATE = 2.5 * BEAT
-ANSWER = 10.0  # seconds for a host to say whether its lock is free
+# seconds for a host to say whether its lock is free, or a longer ssh.connect_timeout
+ANSWER = 10.0
 TRIES = 12  # rounds in which two runs that began in the same instant compete
 ENDING = SILENCE + 10.0  # seconds to wait for the lock of a run that is silent
 NOTICED = 2.0  # seconds in which the hosts notice that a run has ended
@@ -76,6 +77,7 @@ class Lock:
         self._say = say
         self._command = command
         self._break_lock = break_lock
+        self._answer_seconds = ANSWER
         # The keys are those of the hosts.
         self._locks: dict[str, HostLock] = {}
         self._guards: dict[str, threading.Lock] = {}
@@ -98,6 +100,7 @@ class Lock:
         begin in the same instant, the one with a majority of the hosts keeps them; the
         other one gives its hosts back and tries again.
         """
+        self._answer_seconds = max(ANSWER, fleet.ssh.connect_timeout)
         began = time.monotonic()
         tries = 0
         while True:
@@ -186,12 +189,12 @@ class Lock:
         if self._break_lock and not self.taken:
             how = "break"
         lock = HostLock(host, session, self.owner, how)
-        answer = lock.answer(ANSWER + SILENCE * again)
+        answer = lock.answer(self._answer_seconds + SILENCE * again)
         if answer == ["busy"]:
             self._say(
                 f"waiting: a command of an earlier run is still running on {host.name}"
             )
-            answer = lock.answer(LINGER + ANSWER)
+            answer = lock.answer(LINGER + self._answer_seconds)
         match answer:
             case ["taken"]:
                 self._locks[host.key] = lock

@@ -298,6 +298,7 @@ class FakeFleet:
     """Stands for ``ssh.Fleet``: the connections of one run to all machines."""
 
     def __init__(self, machines: dict[str, Machine], lock: Lock) -> None:
+        self.ssh = SimpleNamespace(connect_timeout=1)
         self.hosts = {
             name: FakeHost(name, machine, lock) for name, machine in machines.items()
         }
@@ -652,6 +653,19 @@ def test_hanging_logger_does_not_keep_the_lock(
     take_soon(second)
     assert time.monotonic() - began < 6
     assert second.lock.hosts == ["etcd01", "etcd02", "etcd03"]
+
+
+def test_slow_host_gets_as_long_for_the_lock_as_for_a_login(
+    machines: dict[str, Machine], run: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lock_module, "ANSWER", 0.1)
+    slow = machines["etcd01"].folder / "date"
+    slow.write_text('#!/bin/sh\nsleep 0.5\nexec /bin/date "$@"\n')
+    slow.chmod(0o700)
+    fleet = run("A", only=["etcd01"])
+    fleet.ssh.connect_timeout = 30
+    fleet.take()
+    assert fleet.lock.hosts == ["etcd01"]
 
 
 def until(what: Callable[[], bool]) -> None:
