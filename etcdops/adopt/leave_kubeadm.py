@@ -21,8 +21,9 @@ from etcdops.config.settings import LOOPBACK
 from etcdops.config.types import HostPort
 from etcdops.deploy.deploy import deploy
 from etcdops.errors import Reason, Refused, Unhealthy
-from etcdops.hosts import refusals, script_report
+from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, read_facts
+from etcdops.hosts.script_report import Report
 from etcdops.pki import handshake
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
@@ -37,7 +38,7 @@ GOOD = {"200", "401"}
 def leave_kubeadm(run: Run) -> None:
     """``deploy``, also for members that are static pods of kubeadm."""
     reports = run.fleet.all(lambda host: _step(host, "look_at_control_plane"))
-    planes = reports.map(script_report.values)
+    planes = reports.map(Report)
     if cut_short := [name for name, plane in planes.items() if "cut_short" in plane]:
 
         def put_back() -> None:

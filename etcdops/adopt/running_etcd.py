@@ -19,8 +19,7 @@ from etcdops.adopt import effective_settings
 from etcdops.adopt.effective_settings import EffectiveSettings
 from etcdops.config.types import ANY, HostPort
 from etcdops.etcd.etcdctl_output import ClusterMember, View, parse_view
-from etcdops.hosts import script_report
-from etcdops.hosts.script_report import Row
+from etcdops.hosts.script_report import Report, decode
 from etcdops.pki.folder import CLIENT_CA, PEER_CA
 
 DEFAULT_TOKEN = "etcd-cluster"  # etcd's own  # noqa: S105
@@ -300,26 +299,22 @@ def host_of(url: str) -> str:
 
 def parse_host(address: str, text: str) -> EtcdHost:
     """Parse the report of files/find-etcd.sh."""
-    rows = script_report.rows(text)
-    single = script_report.values(text)
-    files = single.get("files", "")
+    report = Report(text)
+    files = report.get("files", "")
     processes = tuple(
-        _parse_process(fields, rows, files)
-        for fields in script_report.of_kind(rows, "process")
+        _parse_process(fields, report, files) for fields in report.of_kind("process")
     )
-    etcdctl = single.get("etcdctl", "")
-    return EtcdHost(address, processes, etcdctl, _contents(rows, "key"), files)
+    etcdctl = report.get("etcdctl", "")
+    return EtcdHost(address, processes, etcdctl, _contents(report, "key"), files)
 
 
-def _parse_process(
-    fields: Sequence[str], rows: Sequence[Row], files: str
-) -> EtcdProcess:
+def _parse_process(fields: Sequence[str], report: Report, files: str) -> EtcdProcess:
     """``files``: signs of tools that run etcd themselves."""
     pid, executable, user, cwd, service = fields
-    own = {row[0]: row[2] for row in rows if len(row) == 3 and row[1] == pid}
+    own = {row[0]: row[2] for row in report.rows if len(row) == 3 and row[1] == pid}
 
     def text(kind: str) -> str:
-        return script_report.decode(own.get(kind, ""))
+        return decode(own.get(kind, ""))
 
     variables = text("environ").split("\n")
     return EtcdProcess(
@@ -338,7 +333,7 @@ def _parse_process(
             line for line in variables if line and not line.startswith("ETCD")
         ),
         config=text("config") if "config" in own else None,
-        unit={row[2]: row[3] for row in rows if row[:2] == ["unit", pid]},
+        unit={row[2]: row[3] for row in report.rows if row[:2] == ["unit", pid]},
         unit_text=text("text"),
         manager=_manager(files + own["cgroup"]) if "cgroup" in own else "",
         mounts=tuple(own.get("mounts", "").split()),
@@ -354,29 +349,26 @@ def _manager(signs: str) -> str:
 
 def parse_member(host: EtcdHost, process: EtcdProcess, text: str) -> RunningMember:
     """Parse the report of files/inspect-etcd.sh and files/etcd-status.sh."""
-    rows = script_report.rows(text)
-    devices = dict(script_report.of_kind(rows, "member"))
+    report = Report(text)
+    devices = dict(report.of_kind("member"))
     folders = {}
-    for path, content, inode in script_report.of_kind(rows, "data"):
+    for path, content, inode in report.of_kind("data"):
         device = devices.get(path, inode.partition(":")[0])
         folders[path] = FolderOnDisk(content == "member", inode, device)
     return RunningMember(
         **vars(process),
         host=host.address,
-        view=parse_view(
-            script_report.texts(rows, "answer"), script_report.texts(rows, "complaint")
-        ),
+        view=parse_view(report.texts("answer"), report.texts("complaint")),
         etcdctl=host.etcdctl,
-        files=_contents(rows, "file"),
+        files=_contents(report, "file"),
         data_folders=folders,
-        links=dict(script_report.of_kind(rows, "link")),
+        links=dict(report.of_kind("link")),
         keys=host.keys,
     )
 
 
-def _contents(rows: Sequence[Row], kind: str) -> dict[str, bytes]:
-    files = script_report.of_kind(rows, kind)
-    return {path: base64.b64decode(content) for path, content in files}
+def _contents(report: Report, kind: str) -> dict[str, bytes]:
+    return {path: base64.b64decode(content) for path, content in report.of_kind(kind)}
 
 
 def unit_lines(text: str) -> Iterator[tuple[str, str, str]]:

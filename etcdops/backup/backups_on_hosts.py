@@ -12,7 +12,7 @@ from etcdops.backup.fetch_file import fetch_file, require_room
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.etcd_files.verify import SnapshotInfo, verify_snapshot
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -34,9 +34,7 @@ def manifests_by_host(run: Run) -> dict[str, list[Manifest]]:
             programs.COMMON.then(LIST), run.config.backup.schedule.dir
         ).stdout
         manifests = []
-        for name, document in script_report.texts(
-            script_report.rows(text), "manifest"
-        ).items():
+        for name, document in Report(text).texts("manifest").items():
             with suppress(OpsError):  # without a readable manifest it is no backup
                 manifests.append(Manifest.load(document.encode(), name))
         return manifests

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, sync_file
 from etcdops.errors import HostError, OpsError
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import Report
 from etcdops.output import MIB
 from etcdops.ssh import Completed, Host
 from etcdops.ssh.background import in_background
@@ -67,7 +67,7 @@ def fetch_file(
         syncing.result()
     text = b"".join(messages).decode(errors="replace")
     if done.rc == 0:
-        return script_report.values(text)
+        return Report(text)
     # those with a tab are facts, which the script has reported before it failed
     lines = [line for line in text.splitlines() if line.strip() and "\t" not in line]
     reason = "; ".join(lines[-2:])

@@ -14,14 +14,14 @@ from etcdops import programs
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.etcd.etcdctl_output import View
-from etcdops.hosts import script_report
 from etcdops.hosts.probe import Probe
+from etcdops.hosts.script_report import Report, optional_time
 
 
-def _parse(text: str) -> list[datetime | None]:
+def _parse(report: Report) -> list[datetime | None]:
     """Since when a host has etcd's history, and since when its log is complete."""
-    times = script_report.values(text).get("back_to", "- -")
-    return [*map(script_report.optional_time, times.split())]
+    times = report.get("back_to", "- -")
+    return [*map(optional_time, times.split())]
 
 
 BEGINS = Probe(_parse, programs.HOW_FAR_BACK)

@@ -24,8 +24,8 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.etcd.quorum_and_leader import Views, has_quorum, statuses_of
-from etcdops.hosts import script_report
 from etcdops.hosts.probe import Probe
+from etcdops.hosts.script_report import Report, optional_time
 from etcdops.runs.local_record import LocalRecord
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
@@ -103,14 +103,13 @@ def of_schedules(views: Mapping[str, View]) -> list[Reached]:
     return [of_backup(schedule.newest) for schedule in schedules if schedule.newest]
 
 
-def _parse_record(text: str) -> Reached | None:
+def _parse_record(report: Report) -> Reached | None:
     """A host reports '17215778106634974307 211', and perhaps the time since when the
     cluster is behind that."""
-    record = script_report.values(text).get("reached", "")
-    cluster, revision, since, *_ = [*record.split(), "", "", ""]
+    cluster, revision, since, *_ = [*report.get("reached", "").split(), "", "", ""]
     if not (cluster.isdigit() and revision.isdigit()):
         return None
-    return Reached(int(cluster), int(revision), "", script_report.optional_time(since))
+    return Reached(int(cluster), int(revision), "", optional_time(since))
 
 
 RECORD = Probe(_parse_record, programs.HIGHEST_REVISION)
@@ -291,7 +290,7 @@ def _silent_members(run: Run, views: Views) -> list[Reached]:
 def data_of(host: Host) -> Reached | None:
     """How far the data of the member on ``host`` goes, whether it serves or not; None
     if that cannot be read."""
-    values = script_report.values(
+    values = Report(
         host.run_with_credentials(programs.DATA_REVISION, DATA_SECONDS).stdout
     )
     try:

@@ -14,8 +14,8 @@ from etcdops import programs
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import OpsError, Reason
 from etcdops.etcd.quorum_and_leader import Views
-from etcdops.hosts import script_report
 from etcdops.hosts.probe import Probe
+from etcdops.hosts.script_report import Report
 from etcdops.output import format_duration
 
 # by which a backup may be late: as long as making it may take
@@ -38,9 +38,9 @@ class HostSchedule:
     taken: tuple[datetime, ...]  # when each backup there was made
 
 
-def parse(text: str) -> HostSchedule | None:
+def parse(report: Report) -> HostSchedule | None:
     """``None`` if no schedule is installed on the host."""
-    answers = script_report.answers(text)
+    answers = report.texts("answer")
     if "schedule" not in answers:
         return None
     values = dict(line.split("=", 1) for line in answers["schedule"].splitlines())

@@ -24,7 +24,7 @@ from etcdops.etcd_files.verify import (
     SnapshotInfo,
     verify_snapshot,
 )
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import decode
 from etcdops.ssh import Completed, Host
 
 
@@ -131,7 +131,7 @@ def manifest_of(
     info: SnapshotInfo,
     data: MemberData,
 ) -> Manifest:
-    member_list = script_report.decode(report["members"])
+    member_list = decode(report["members"])
     members = tuple(
         RecordedMember(
             f"{member.id:x}",
@@ -157,7 +157,7 @@ def manifest_of(
         hash=data.hash,
         compact_revision=data.compact_revision,
         members=members or info.members,
-        times=tuple(script_report.decode(report["times"]).splitlines()),
+        times=tuple(decode(report["times"]).splitlines()),
         size=info.size,
         sha256=info.sha256,
         tool_version=__version__,

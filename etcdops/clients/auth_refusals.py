@@ -14,10 +14,11 @@ from etcdops.clients.users_and_roles import Access, Permission
 from etcdops.cluster.auth_state import AuthState
 from etcdops.errors import Refused
 from etcdops.etcd.credentials import PASSWORD, ROOT
-from etcdops.hosts import backup_units, connected_clients, script_report
+from etcdops.hosts import backup_units, connected_clients
 from etcdops.hosts.facts import Facts
 from etcdops.hosts.resources import diff
 from etcdops.hosts.run_etcdctl import run_client
+from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 
 SCRIPT = r"""
@@ -113,7 +114,7 @@ def look(run: Run, facts: Facts) -> InUse:
         *running_patroni.prefixes(run),
     ]
     host = run.fleet[run.names[0]]
-    keys = script_report.values(run_client(host, SCRIPT, *prefixes))
+    keys = Report(run_client(host, SCRIPT, *prefixes))
     return InUse(
         sorted(connected - own),
         [key for key in keys.values() if key],

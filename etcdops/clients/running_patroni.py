@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from etcdops.clients import application
 from etcdops.cluster import auth_state
 from etcdops.etcd.etcdctl_output import parse_object
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 
 PROGRAM = "patroni"
@@ -61,7 +61,7 @@ def keeps_login(version: str) -> bool:
 
 
 def parse(report: str) -> list[Postgres]:
-    values = script_report.values(report)
+    values = Report(report)
     clusters = []
     for about, config in values.items():
         kind, _, scope = about.partition(" ")
@@ -96,7 +96,7 @@ def warn_of_restarts(run: Run) -> None:
     )
     report = next(iter(answers.values()), "")
     warning = describe(parse(report))
-    if not warning or "on" not in script_report.values(report):
+    if not warning or "on" not in Report(report):
         return
     if run.yes or run.dry_run or not sys.stdin.isatty():
         run.ui.warn(warning)

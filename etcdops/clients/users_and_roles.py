@@ -13,8 +13,8 @@ from etcdops.clients.application import Application
 from etcdops.cluster import auth_state, health_gate
 from etcdops.errors import HostError, Refused
 from etcdops.etcd.key_format import range_end
-from etcdops.hosts import script_report
 from etcdops.hosts.run_etcdctl import etcdctl, run_client
+from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step
 
@@ -87,7 +87,7 @@ def read(run: Run, names: Sequence[str] = ()) -> tuple[str, Access]:
 
 
 def parse(report: str) -> Access:
-    values = script_report.values(report)
+    values = Report(report)
     users = {}
     roles = {}
     for about, text in values.items():

@@ -8,9 +8,9 @@ from collections.abc import Collection
 from etcdops import programs
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views
-from etcdops.hosts import script_report
 from etcdops.hosts.facts import QUERIES, parse_answers, parse_time, with_questions
 from etcdops.hosts.probe import Probes
+from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 from etcdops.ssh import Host, retry_if_lost
 
@@ -31,10 +31,10 @@ def ask_member(host: Host, queries: str = QUERIES, also: Probes = ()) -> View:
     ``Denied`` if etcd does not accept our user.
     """
     program = with_questions(programs.STATUS, queries, also)
-    answer = retry_if_lost(lambda: host.run_with_credentials(program)).stdout
-    if ended := script_report.values(answer).get("ended"):
+    report = Report(retry_if_lost(lambda: host.run_with_credentials(program)).stdout)
+    if ended := report.get("ended"):
         host.record_time(parse_time(ended) - time.time())
-    view = parse_answers(answer, also)
+    view = parse_answers(report, also)
     if denied := host.credentials.denial(view.error):
         raise denied
     return view

@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 from dataclasses import dataclass
 
-from etcdops.hosts import script_report
 from etcdops.hosts.run_etcdctl import run_client
+from etcdops.hosts.script_report import Report
 from etcdops.pki import read_certificate
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
@@ -46,7 +46,7 @@ def is_on(run: Run) -> bool:
 
 def read_states(run: Run) -> dict[str, AuthState]:
     def read(host: Host) -> AuthState:
-        values = script_report.values(run_client(host, IS_ON_SCRIPT + STATE_SCRIPT))
+        values = Report(run_client(host, IS_ON_SCRIPT + STATE_SCRIPT))
         pem = base64.b64decode(values["certificate"])
         common_name = read_certificate.inspect(pem).common_name if pem.strip() else ""
         return AuthState("on" in values, values["required"] == "true", common_name)

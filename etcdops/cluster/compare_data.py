@@ -16,8 +16,8 @@ from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import Reason, Unhealthy
 from etcdops.etcd.etcdctl_output import parse_hashkv
 from etcdops.etcd.quorum_and_leader import Views, quorum, statuses_of
-from etcdops.hosts import script_report
 from etcdops.hosts.run_etcdctl import run_client
+from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -66,7 +66,7 @@ def ask(host: Host, revision: int) -> MemberData:
 
 def parse(text: str) -> MemberData:
     """Read the output of ``SCRIPT``, or of files/drill.sh."""
-    return from_fields(script_report.values(text))
+    return from_fields(Report(text))
 
 
 def from_fields(values: Mapping[str, str]) -> MemberData:

@@ -35,11 +35,12 @@ from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.etcd.quorum_and_leader import statuses_of
 from etcdops.etcd.releases import architecture
-from etcdops.hosts import refusals, script_report, tls_stage
+from etcdops.hosts import refusals, tls_stage
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import HostFacts, read_output_and_facts
 from etcdops.hosts.probe import Probe, Probes
 from etcdops.hosts.release_archives import ReleaseArchives
+from etcdops.hosts.script_report import Report
 from etcdops.hosts.tls_stage import HTTPS
 from etcdops.pki import ca_rollover, revocation
 from etcdops.pki.folder import MEMBERS
@@ -105,12 +106,9 @@ class HostCheckup(HostFacts):
     sources: Mapping[tuple[str, int], str] = field(default_factory=dict)
 
 
-def _parse_write_seconds(text: str) -> list[float]:
+def _parse_write_seconds(report: Report) -> list[float]:
     """How long each test write took to be on the disk."""
-    return [
-        float(seconds)
-        for (seconds,) in script_report.of_kind(script_report.rows(text), "sync")
-    ]
+    return [float(seconds) for (seconds,) in report.of_kind("sync")]
 
 
 WRITE_SECONDS = Probe(_parse_write_seconds, programs.DISK_LATENCY)
@@ -119,11 +117,11 @@ WRITE_SECONDS = Probe(_parse_write_seconds, programs.DISK_LATENCY)
 def examine(host: Host, config: Config, also: Probes) -> HostCheckup:
     """Ask the host of a member, with the questions ``also``."""
     member = config.member(host.name)
-    text, facts = read_output_and_facts(
+    report, facts = read_output_and_facts(
         host, config.backup.schedule.dir, also=also, program=_checkup(config, member)
     )
     state = replace(
-        parse(text, facts), denied=host.credentials.denial(facts.view.error)
+        parse(report, facts), denied=host.credentials.denial(facts.view.error)
     )
     if not facts.is_running:
         return state
@@ -136,26 +134,21 @@ def examine(host: Host, config: Config, also: Probes) -> HostCheckup:
     )
 
 
-def parse(text: str, facts: HostFacts) -> HostCheckup:
+def parse(report: Report, facts: HostFacts) -> HostCheckup:
     """Read the answer of files/checkup.sh."""
-    rows = script_report.rows(text)
-    single = script_report.values(text)
 
     def by_target(kind: str) -> dict[tuple[str, int], list[str]]:
         """What was reported of each member and port."""
-        return {
-            (name, int(port)): rest
-            for name, port, *rest in script_report.of_kind(rows, kind)
-        }
+        return {(name, int(port)): rest for name, port, *rest in report.of_kind(kind)}
 
     exchanges = by_target("exchange")
     return HostCheckup(
         **vars(facts),
-        hostname=single.get("hostname", ""),
-        account=single.get("account", ""),
-        has_kubeadm="kubeadm" in single,
-        filesystem=single.get("filesystem", ""),
-        restarts=int(single.get("restarts") or 0),
+        hostname=report.get("hostname", ""),
+        account=report.get("account", ""),
+        has_kubeadm="kubeadm" in report,
+        filesystem=report.get("filesystem", ""),
+        restarts=int(report.get("restarts") or 0),
         connections={
             target: _connection(int(code), output, *exchanges.get(target, ()))
             for target, (code, output) in by_target("reach").items()

@@ -17,8 +17,8 @@ from etcdops.atomic_file import read_chunks
 from etcdops.errors import HostError, Reason
 from etcdops.etcd import why_down
 from etcdops.etcd.releases import Archive
-from etcdops.hosts import script_report
 from etcdops.hosts.resources import Change, DataFolder, File, Release, TakenOver
+from etcdops.hosts.script_report import Report
 from etcdops.ssh import Host, retry_if_lost
 
 BLOCK = 512
@@ -132,7 +132,7 @@ def control_etcd(host: Host, action: str, *, seconds: int) -> bool:
 def _why_failed(host: Host, said: str) -> Reason:
     """Why etcd has not started or stopped; ``said``: what the script itself says."""
     report = host.run(programs.SERVICE_STATUS.given(QUERIES="", WAIT=1)).stdout
-    service = why_down.parse(script_report.rows(report)) or why_down.ServiceFacts()
+    service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
     if said:
         last = f"; its last message: {service.failure}" if service.failure else ""
         return Reason(f"{said}{last}", "on the host: journalctl -u etcd -e")

@@ -24,8 +24,9 @@ from etcdops.errors import Refused
 from etcdops.etcd import restore_state, runtime, why_down
 from etcdops.etcd.etcdctl_output import View, parse_object, parse_view
 from etcdops.etcd.runtime import Runtime
-from etcdops.hosts import script_report, task_table
+from etcdops.hosts import task_table
 from etcdops.hosts.probe import Probes
+from etcdops.hosts.script_report import Report
 from etcdops.paths import METRICS_PORT, STATE_DIR
 from etcdops.programs import ShellProgram
 from etcdops.ssh import Host, retry_if_lost
@@ -357,7 +358,7 @@ def read_facts(host: Host, *more: str, also: Probes = ()) -> HostFacts:
 
 def read_output_and_facts(
     host: Host, *more: str, also: Probes = (), program: ShellProgram = programs.FACTS
-) -> tuple[str, HostFacts]:
+) -> tuple[Report, HostFacts]:
     """Like ``read_facts``, but return the output of ``program`` before the facts, and
     ignore whether etcd rejects our user."""
     member = host.member
@@ -382,11 +383,11 @@ def read_output_and_facts(
     # connect first, so that this time does not count as a difference of the clocks
     host.open()
     before = time.time()
-    done = retry_if_lost(script)
-    facts = parse(host.name, done.stdout, asked=before, answered=time.time(), also=also)
+    report = Report(retry_if_lost(script).stdout)
+    facts = parse(host.name, report, asked=before, answered=time.time(), also=also)
     host.record_time(sum(facts.clock) / 2)
     task_table.require(host.task, facts.runtime)
-    return done.stdout, facts
+    return report, facts
 
 
 def read_runtime(host: Host) -> Runtime:
@@ -406,26 +407,23 @@ def with_questions(program: ShellProgram, queries: str, also: Probes) -> ShellPr
 
 
 def parse(
-    name: str, text: str, *, asked: float, answered: float, also: Probes = ()
+    name: str, report: Report, *, asked: float, answered: float, also: Probes = ()
 ) -> HostFacts:
     """The facts in the output of the scripts; ``asked`` and ``answered`` are our time
     before and after."""
-    rows = script_report.rows(text)
-    of_kind = partial(script_report.of_kind, rows)
-    single = script_report.values(text)
-    texts = script_report.texts(rows, "text")
-    unit = dict(of_kind("unit"))
-    began = parse_time(single["time"])
-    ended = parse_time(single["ended"]) if "ended" in single else began
+    texts = report.texts("text")
+    unit = dict(report.of_kind("unit"))
+    began = parse_time(report["time"])
+    ended = parse_time(report["ended"]) if "ended" in report else began
     adopted = parse_conf(texts.get(paths.ADOPTED, ""))
     return HostFacts(
         name=name,
-        machine=single["machine"],
-        boot_id=single["boot_id"],
-        systemd=int(single["systemd"] or 0),
-        has_user=bool(single["user"]),
+        machine=report["machine"],
+        boot_id=report["boot_id"],
+        systemd=int(report["systemd"] or 0),
+        has_user=bool(report["user"]),
         clock=(ended - answered, began - asked),
-        paths=_paths(rows),
+        paths=_paths(report),
         conf=parse_conf(texts.get(paths.CONF, "")),
         identity=parse_object(texts.get(paths.IDENTITY, ""))
         or _adopted_identity(adopted),
@@ -434,8 +432,10 @@ def parse(
             for path in (paths.CLIENT_CA, paths.PEER_CA)
             if path in texts
         },
-        releases={path.split("/")[-2]: digest for path, digest in of_kind("release")},
-        certificates=script_report.texts(rows, "certificate"),
+        releases={
+            path.split("/")[-2]: digest for path, digest in report.of_kind("release")
+        },
+        certificates=report.texts("certificate"),
         unit=UnitFact(
             active=unit.get("ActiveState", "inactive"),
             # our own unit is not there yet
@@ -443,7 +443,7 @@ def parse(
             fragment=unit.get("FragmentPath", ""),
             needs_reload=unit.get("NeedDaemonReload") == "yes",
             pid=int(unit.get("MainPID") or 0),
-            drop_ins=tuple(path for (path,) in of_kind("drop_in")),
+            drop_ins=tuple(path for (path,) in report.of_kind("drop_in")),
         ),
         runtime=runtime.parse(adopted),
         # In the environment of a process, quotes are part of a value. So parse_conf
@@ -453,23 +453,23 @@ def parse(
             for line in texts.get("environ", "").split("\n")
             if "=" in line
         ),
-        executable=single.get("exe", ""),
-        overwritten=dict(of_kind("overwritten")),
-        data=single.get("data", ""),
-        mounted="mounted" in single,
-        data_folder=single.get("data_folder", STATE_DIR),
-        log_folder=single.get("log_folder", ""),
-        revocation_list=base64.b64decode(single.get("revoked", "")),
-        misplaced_data=single.get("misplaced", ""),
-        in_the_way=single.get("in_the_way", ""),
+        executable=report.get("exe", ""),
+        overwritten=dict(report.of_kind("overwritten")),
+        data=report.get("data", ""),
+        mounted="mounted" in report,
+        data_folder=report.get("data_folder", STATE_DIR),
+        log_folder=report.get("log_folder", ""),
+        revocation_list=base64.b64decode(report.get("revoked", "")),
+        misplaced_data=report.get("misplaced", ""),
+        in_the_way=report.get("in_the_way", ""),
         # The script reports the number of free blocks, and the size of one.
         free_space={
             path: math.prod(map(int, blocks.split()))
-            for path, blocks in of_kind("room")
+            for path, blocks in report.of_kind("room")
         },
-        read_only=dict(of_kind("read_only")),
-        wants_reboot=single.get("wants_reboot", "").strip(),
-        missing_programs=tuple(program for program, _ in of_kind("missing")),
+        read_only=dict(report.of_kind("read_only")),
+        wants_reboot=report.get("wants_reboot", "").strip(),
+        missing_programs=tuple(program for program, _ in report.of_kind("missing")),
         addresses=frozenset(
             _addresses(
                 texts.get("/proc/net/fib_trie", ""), texts.get("/proc/net/if_inet6", "")
@@ -477,32 +477,31 @@ def parse(
         ),
         resolved={
             name: frozenset(addresses.split())
-            for name, addresses in of_kind("resolved")
+            for name, addresses in report.of_kind("resolved")
         },
         listeners=tuple(
             Listener(
                 int(socket.rpartition(":")[2], 16), int(pid or 0), " ".join(program)
             )
             # a name may contain tabs
-            for socket, pid, *program in of_kind("listen")
+            for socket, pid, *program in report.of_kind("listen")
         ),
-        view=parse_answers(text, also),
+        view=parse_answers(report, also),
     )
 
 
-def parse_answers(text: str, also: Probes = ()) -> View:
+def parse_answers(report: Report, also: Probes = ()) -> View:
     """What the member says, in the output of files/etcd-status.sh."""
-    rows = script_report.rows(text)
     view = parse_view(
-        script_report.texts(rows, "answer"),
-        script_report.texts(rows, "complaint"),
-        why_down.parse(rows),
+        report.texts("answer"),
+        report.texts("complaint"),
+        why_down.parse(report.rows),
     )
     return replace(
         view,
-        restore=restore_state.parse(rows),
-        exports_metrics="metrics" in script_report.values(text),
-        probed={probe: probe.parse(text) for probe in also},
+        restore=restore_state.parse(report.rows),
+        exports_metrics="metrics" in report,
+        probed={probe: probe.parse(report) for probe in also},
     )
 
 
@@ -520,15 +519,15 @@ def parse_time(text: str) -> float:
     return float(text.removesuffix("%N"))
 
 
-def _paths(rows: list[list[str]]) -> dict[str, PathFact]:
-    sums = {path: digest for digest, path in script_report.of_kind(rows, "sha256")}
+def _paths(report: Report) -> dict[str, PathFact]:
+    sums = {path: digest for digest, path in report.of_kind("sha256")}
     kinds = {
         "regular file": "file",
         "regular empty file": "file",
         "symbolic link": "link",
     }
     facts = {}
-    for name, kind, mode, owner in script_report.of_kind(rows, "stat"):
+    for name, kind, mode, owner in report.of_kind("stat"):
         # '/opt/etcd/current' -> '3.6.16'; the stat of busybox quotes only links
         path, _, target = name.replace("'", "").partition(" -> ")
         digest = "" if target else sums.get(path, "")

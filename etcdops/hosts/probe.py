@@ -8,6 +8,7 @@ from typing import Any, Generic, TypeVar
 
 from etcdops import programs
 from etcdops.etcd.etcdctl_output import View
+from etcdops.hosts.script_report import Report
 from etcdops.programs import ShellProgram
 
 T = TypeVar("T")
@@ -16,9 +17,9 @@ T = TypeVar("T")
 @dataclass(frozen=True)
 class Probe(Generic[T]):
     """A ``program``, or a ``query`` of files/etcd-status.sh, and the function that
-    parses its lines in the output."""
+    parses its lines in the report."""
 
-    parse: Callable[[str], T]
+    parse: Callable[[Report], T]
     program: ShellProgram = programs.COMMON
     query: str = ""
 

@@ -8,29 +8,33 @@ file cannot be mistaken for another fact.
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime
 
-Row = list[str]
 
+class Report(dict[str, str]):
+    """The output of a script. Its items are the facts that have a name and one value;
+    ``rows`` has the fields of every line."""
 
-def rows(text: str) -> list[Row]:
-    """The fields of each line.
+    def __init__(self, text: str) -> None:
+        # splitlines() would split at more characters than a shell does
+        self.rows = [line.split("\t") for line in text.split("\n")]
+        super().__init__(row for row in self.rows if len(row) == 2)
 
-    splitlines() would split at more characters than a shell does.
-    """
-    return [line.split("\t") for line in text.split("\n")]
+    def of_kind(self, kind: str) -> list[list[str]]:
+        """The other fields of each line that begins with ``kind``."""
+        return [fields for first, *fields in self.rows if first == kind]
 
+    def texts(self, kind: str) -> dict[str, str]:
+        """The texts and files of one kind, by name.
 
-def values(text: str) -> dict[str, str]:
-    """The facts that have a name and one value, by name."""
-    return {row[0]: row[1] for row in rows(text) if len(row) == 2}
-
-
-def of_kind(report: Iterable[Row], kind: str) -> list[Row]:
-    """The other fields of each line that begins with ``kind``."""
-    return [fields for first, *fields in report if first == kind]
+        Files end with a line break, and empty files are missing.
+        """
+        contents = {name: decode(text) for name, text in self.of_kind(kind)}
+        for of_file, name, *fields in self.of_kind("line"):
+            if of_file == kind:
+                contents[name] = contents.get(name, "") + "\t".join(fields) + "\n"
+        return contents
 
 
 def decode(encoded: str) -> str:
@@ -42,23 +46,3 @@ def optional_time(text: str) -> datetime | None:
     with suppress(ValueError):  # '-', or a host was switched off while it wrote this
         return datetime.fromisoformat(text)
     return None
-
-
-def texts(report: Iterable[Row], kind: str) -> dict[str, str]:
-    """The texts and files of one kind, by name.
-
-    Files end with a line break, and empty files are missing.
-    """
-    contents: dict[str, str] = {}
-    for row in report:
-        if row[0] == kind:
-            contents[row[1]] = decode(row[2])
-        elif row[:2] == ["line", kind]:
-            line = "\t".join(row[3:])
-            contents[row[2]] = contents.get(row[2], "") + f"{line}\n"
-    return contents
-
-
-def answers(text: str) -> dict[str, str]:
-    """The texts of the kind "answer", by the name of the query."""
-    return texts(rows(text), "answer")

@@ -14,9 +14,9 @@ from enum import IntEnum
 from urllib.parse import urlsplit
 
 from etcdops.errors import Reason
-from etcdops.hosts import script_report
 from etcdops.hosts.facts import HostFacts, parse_conf
 from etcdops.hosts.probe import Probe
+from etcdops.hosts.script_report import Report
 
 HTTP = "http"
 HTTPS = "https"
@@ -85,8 +85,8 @@ def of_host(facts: HostFacts) -> TlsStage | None:
     return from_settings(facts.running or facts.conf)
 
 
-def _parse_listeners(text: str) -> TlsStage | None:
-    return from_settings(parse_conf(script_report.answers(text).get("listens", "")))
+def _parse_listeners(report: Report) -> TlsStage | None:
+    return from_settings(parse_conf(report.texts("answer").get("listens", "")))
 
 
 STAGE = Probe(_parse_listeners, query="listens")  # of the running member

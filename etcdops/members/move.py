@@ -24,9 +24,10 @@ from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
 from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.etcd.quorum_and_leader import quorum
-from etcdops.hosts import desired, refusals, script_report
+from etcdops.hosts import desired, refusals
 from etcdops.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.hosts.resources import Change, diff
+from etcdops.hosts.script_report import Report
 from etcdops.members import member_list
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, lines_of
@@ -233,7 +234,7 @@ def _rejected_connections(
         member.name,
         lambda host: host.run(script, *(other.for_peers.host for other in others)),
     )
-    values = script_report.values(done.stdout)
+    values = Report(done.stdout)
     sources = {
         other.name: source
         for other in others

@@ -17,7 +17,7 @@ from etcdops.cluster.host_timers import HostTimer
 from etcdops.config.settings import Config
 from etcdops.config.types import UNQUOTED_PATH
 from etcdops.errors import Refused
-from etcdops.hosts import refusals, script_report
+from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, read_output_and_facts
 from etcdops.hosts.render import render
 from etcdops.hosts.resources import (
@@ -26,6 +26,7 @@ from etcdops.hosts.resources import (
     Resource,
     Symlink,
 )
+from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 from etcdops.runs.steps import carry_out
 
@@ -109,14 +110,13 @@ def _read_hosts(run: Run) -> dict[str, HostMetrics]:
     return hosts
 
 
-def parse(text: str, facts: HostFacts) -> HostMetrics:
+def parse(report: Report, facts: HostFacts) -> HostMetrics:
     """The lines of files/metrics-state.sh in the output of all scripts."""
-    values = script_report.values(text)
     return HostMetrics(
         **vars(facts),
-        textfiles=values.get("textfiles", ""),
-        exists="exists" in values,
-        timer_runs=values.get("timer") == "active",
+        textfiles=report.get("textfiles", ""),
+        exists="exists" in report,
+        timer_runs=report.get("timer") == "active",
     )
 
 

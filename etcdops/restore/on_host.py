@@ -10,7 +10,7 @@ from etcdops import programs
 from etcdops.atomic_file import read_chunks
 from etcdops.backup.find import Snapshot
 from etcdops.etcd.releases import parse_version
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import Report
 from etcdops.output import Progress
 from etcdops.ssh import Host
 
@@ -41,7 +41,7 @@ def first_revision(version: str, seen: int, now: float) -> int:
 def stored_revision(host: Host) -> int:
     """The newest revision in the database of a member that does not run, 0 if it cannot
     be read."""
-    return int(script_report.values(step(host, "revision")).get("revision") or 0)
+    return int(Report(step(host, "revision")).get("revision") or 0)
 
 
 def stage(

@@ -6,16 +6,15 @@ from __future__ import annotations
 from collections import Counter
 
 from etcdops import programs
-from etcdops.hosts import script_report
 from etcdops.hosts.probe import Probe
+from etcdops.hosts.script_report import Report
 
 SlowRequests = Counter[tuple[str, str]]  # how many, by the client's address and folder
 
 
-def parse(text: str) -> SlowRequests:
+def parse(report: Report) -> SlowRequests:
     requests: SlowRequests = Counter()
-    slow = script_report.of_kind(script_report.rows(text), "slow")
-    for address, number, folder in slow:
+    for address, number, folder in report.of_kind("slow"):
         requests[address, folder] += int(number)
     return requests
 

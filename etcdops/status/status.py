@@ -35,9 +35,10 @@ from etcdops.etcd.quorum_and_leader import (
     statuses_of,
 )
 from etcdops.etcd.why_unhealthy import OLDER, is_no_member, why_unhealthy
-from etcdops.hosts import refusals, script_report, tls_stage
+from etcdops.hosts import refusals, tls_stage
 from etcdops.hosts.facts import read_facts
 from etcdops.hosts.probe import Probe
+from etcdops.hosts.script_report import Report
 from etcdops.hosts.tls_stage import STAGE
 from etcdops.output import format_duration, format_size
 from etcdops.pki import ca_rollover, read_certificate
@@ -63,8 +64,8 @@ COLUMNS = (
 )
 
 
-def _parse_certificate(text: str) -> bytes:
-    return script_report.answers(text).get("certificate", "").encode()
+def _parse_certificate(report: Report) -> bytes:
+    return report.texts("answer").get("certificate", "").encode()
 
 
 CERTIFICATE = Probe(_parse_certificate, query="certificate")

@@ -23,7 +23,7 @@ from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.key_format import on_one_line, parse_key, to_text
 from etcdops.etcd.why_unhealthy import no_member
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import Report
 from etcdops.output import format_size
 from etcdops.past.writers import Writer, followers_first, kind_of, member_names
 from etcdops.runs import typed_times
@@ -64,7 +64,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     views = ask_members(run)
     wanted = typed_times.parse_time(since, run.now(), "--since")
     reader, report = _sum_log(run, views, wanted, start)
-    reached = script_report.values(report)["since"]
+    reached = report["since"]
     members = member_names(views)
     slow = _slow_requests(run, wanted, start)
     clients = [*writing(report, run.config, members), *waiting(slow)]
@@ -89,20 +89,20 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
 
 def _sum_log(
     run: Run, views: Answers[View], since: datetime, prefix: bytes
-) -> tuple[str, str]:
+) -> tuple[str, Report]:
     """The first member whose log can be read, and what files/who-writes.sh reports
     there."""
     time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
     program = (paths.FILES / "who-writes.awk").read_bytes()
 
-    def sum_log(host: Host) -> str:
+    def sum_log(host: Host) -> Report:
         status = views[host.name].status
         assert status, "only members that have told their status are asked"
         words = str(status.cluster_id), time, prefix.hex()
-        report = host.run(
-            programs.WHO_WRITES, *words, stdin=program, timeout=TIMEOUT
-        ).stdout
-        if missing := script_report.values(report).get("missing"):
+        report = Report(
+            host.run(programs.WHO_WRITES, *words, stdin=program, timeout=TIMEOUT).stdout
+        )
+        if missing := report.get("missing"):
             raise HostError(f"its log has no entry {missing}", host=host.name)
         return report
 
@@ -128,20 +128,22 @@ def _slow_requests(
         SLOW_SINCE=f"@{since.timestamp():.0f}", SLOW_PREFIX=text
     )
     answers = run.fleet.try_all(lambda host: host.run(script, timeout=TIMEOUT))
-    return {name: slow_requests.parse(done.stdout) for name, done in answers.items()}
+    return {
+        name: slow_requests.parse(Report(done.stdout)) for name, done in answers.items()
+    }
 
 
 def writing(
-    report: str, config: Config, members: Mapping[int, str]
+    report: Report, config: Config, members: Mapping[int, str]
 ) -> Iterable[Client]:
     """The clients that have written, in a report of files/who-writes.sh.
 
     ``members``: the names, as ``member_names`` gives them.
     """
     clients: dict[str, Client] = {}
-    rows = script_report.rows(report)
-    written = script_report.of_kind(rows, "written")
-    for name_in_hex, member_id, folder_in_hex, writes, size in written:
+    for name_in_hex, member_id, folder_in_hex, writes, size in report.of_kind(
+        "written"
+    ):
         name = bytes.fromhex(name_in_hex).decode(errors="replace")
         member = members.get(int(member_id), "")
         folder = bytes.fromhex(folder_in_hex)

@@ -16,7 +16,7 @@ from etcdops.answers import Answers
 from etcdops.cluster import health_gate
 from etcdops.cluster.rolling_restart import one_by_one, restart_member
 from etcdops.errors import Reason, Refused
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, within
 from etcdops.ssh import Host
@@ -41,7 +41,7 @@ def read(host: Host) -> RaftLog:
 
 
 def parse(text: str) -> RaftLog:
-    values = script_report.values(text)
+    values = Report(text)
     return RaftLog(
         started=int(values["started"]),
         snapshot=int(values["snapshot"]) if values.get("snapshot") else None,

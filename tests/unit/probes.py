@@ -8,12 +8,13 @@ from typing import Any
 
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.probe import Probe
+from etcdops.hosts.script_report import Report
 
 
 def asked(view: View, *probes: Probe[Any], report: str = "") -> View:
     """``view`` of a host that has printed ``report`` for those of the ``probes`` that
     it had not answered yet."""
-    probed = {probe: probe.parse(report) for probe in probes}
+    probed = {probe: probe.parse(Report(report)) for probe in probes}
     return replace(view, probed={**probed, **view.probed})
 
 

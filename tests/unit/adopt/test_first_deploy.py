@@ -27,6 +27,7 @@ from etcdops.hosts.resources import (
     User,
     diff,
 )
+from etcdops.hosts.script_report import Report
 from tests.unit.build import TOKEN, config, fresh, number, path, serving, three, view
 
 RUNS = UnitFact("active", "", "/usr/lib/systemd/system/etcd.service", pid=700)
@@ -66,7 +67,9 @@ def reported(name: str, **more: str) -> HostFacts:
         "unit\tActiveState\tactive",
         "exe\t/usr/bin/etcd",
     ]
-    return parse(name, "\n".join([*lines, "data\twal", ""]), asked=1, answered=1)
+    return parse(
+        name, Report("\n".join([*lines, "data\twal", ""])), asked=1, answered=1
+    )
 
 
 def adopted(name: str = "etcd01", **known: Any) -> HostFacts:
@@ -117,7 +120,9 @@ def parse_without(name: str) -> HostFacts:
     rows = "time\t1\nmachine\tx\nboot_id\tb\nsystemd\t1\nuser\t\n"
     return parse(
         "a",
-        f"{rows}text\t{paths.ADOPTED}\t{base64.b64encode(text.encode()).decode()}\n",
+        Report(
+            f"{rows}text\t{paths.ADOPTED}\t{base64.b64encode(text.encode()).decode()}\n"
+        ),
         asked=1,
         answered=1,
     )

@@ -14,6 +14,7 @@ from etcdops.backup.how_far_back import BEGINS, how_far_back
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.etcd.etcdctl_output import View
+from etcdops.hosts.script_report import Report
 from tests.unit.probes import answer_lines, asked
 from tests.unit.snapshots import manifest
 
@@ -81,7 +82,7 @@ def reported(folder: Path) -> list[datetime | None]:
         check=True,
     )
     assert done.stderr == ""
-    return BEGINS.parse(done.stdout)
+    return BEGINS.parse(Report(done.stdout))
 
 
 def test_what_a_host_reports(tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ from etcdops.backup.manifest import Manifest
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.errors import Unreachable
 from etcdops.etcd.etcdctl_output import View
+from etcdops.hosts.script_report import Report
 from etcdops.status.status import backup_line
 from tests.unit.backup.scheduled_member import EVERY_S, Member
 from tests.unit.probes import answer_lines, asked
@@ -226,7 +227,7 @@ def run_status_script(member: Member) -> str:
 
 def test_status_script_reports_the_newest_backup(tmp_path: Path) -> None:
     member = Member(tmp_path)
-    known = schedule_status.parse(run_status_script(member))
+    known = schedule_status.parse(Report(run_status_script(member)))
     assert known
     assert (known.every, known.timer_runs, known.last_run_failed) == (
         timedelta(seconds=EVERY_S),
@@ -240,7 +241,7 @@ def test_status_script_reports_the_newest_backup(tmp_path: Path) -> None:
     member.add_backup("etcd-cluster-x-29990102T000000Z-r9")
     (member.dir / "etcd-cluster-29990103T000000Z-r9.json").write_text("")
     member.at(0, late=7200)
-    known = schedule_status.parse(run_status_script(member))
+    known = schedule_status.parse(Report(run_status_script(member)))
     assert known and known.newest
     assert (known.newest.name, known.age) == (made, timedelta(hours=2))
     assert known.from_future == "etcd-cluster-29990101T000000Z-r9"

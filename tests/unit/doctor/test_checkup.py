@@ -15,6 +15,7 @@ from etcdops.doctor.checkup import WRITE_SECONDS, Connection, HostCheckup, parse
 from etcdops.doctor.etcd_metrics import ENOUGH
 from etcdops.errors import OpsError, Unhealthy
 from etcdops.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
+from etcdops.hosts.script_report import Report
 from etcdops.pki.handshake import Served
 from etcdops.ssh import Clock
 from tests.unit.build import NAMES, config, examined, fresh, serving
@@ -28,7 +29,8 @@ def answer(*rows: str) -> HostCheckup:
     """Parse rows whose fields are separated by spaces; '_' stands for a space in a
     field."""
     return parse(
-        "\n".join(row.replace(" ", "\t").replace("_", " ") for row in rows), fresh()
+        Report("\n".join(row.replace(" ", "\t").replace("_", " ") for row in rows)),
+        fresh(),
     )
 
 
@@ -41,7 +43,10 @@ def test_answer_of_a_host_is_parsed() -> None:
     )
     assert (host.hostname, host.restarts, host.filesystem) == ("etcd01", 3, "xfs")
     assert host.account.startswith("etcd:x:9")
-    assert WRITE_SECONDS.parse("sync\t0.002\nsync\t4.2e-05\n") == [0.002, 0.000042]
+    assert WRITE_SECONDS.parse(Report("sync\t0.002\nsync\t4.2e-05\n")) == [
+        0.002,
+        0.000042,
+    ]
 
 
 def test_empty_fields_of_an_answer_are_accepted() -> None:

@@ -5,13 +5,14 @@ import pytest
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.why_down import ServiceFacts, find_cause
 from etcdops.hosts.facts import parse_answers
+from etcdops.hosts.script_report import Report
 from etcdops.status import status
 from tests.unit.build import view
 
 
 def parse(*facts: str) -> RestoreState:
     lines = ["\t".join(["restore", *fact.split()]) for fact in facts]
-    return parse_answers("\n".join(lines)).restore
+    return parse_answers(Report("\n".join(lines))).restore
 
 
 def test_no_output_means_no_restores() -> None:

@@ -11,6 +11,7 @@ from etcdops import programs
 from etcdops.etcd import messages
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.facts import parse_answers
+from etcdops.hosts.script_report import Report
 
 pytestmark = pytest.mark.linux
 
@@ -51,7 +52,7 @@ def ask(folder: Path, start: int, answer: int, killed: str = "") -> tuple[View, 
         check=True,
     )
     now = float((folder / "uptime").read_text().split()[0])
-    return parse_answers(done.stdout), int(now) - 100
+    return parse_answers(Report(done.stdout)), int(now) - 100
 
 
 @pytest.mark.parametrize(

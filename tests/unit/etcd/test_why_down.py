@@ -15,7 +15,7 @@ import pytest
 
 from etcdops import programs
 from etcdops.etcd.why_down import ServiceFacts, find_cause, parse
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import Report
 
 pytestmark = pytest.mark.linux
 
@@ -157,7 +157,7 @@ def test_last_failure(
     done = subprocess.run(
         argv, capture_output=True, text=True, env=env, timeout=60, check=True
     )
-    service = parse(script_report.rows(done.stdout))
+    service = parse(Report(done.stdout).rows)
     assert service and service.failure == failure
 
 
@@ -185,7 +185,7 @@ def test_only_the_main_process_of_a_unit_stands_for_it(
         done = subprocess.run(
             ["sh", "-c", script], capture_output=True, text=True, env=env, timeout=60
         )
-    service = parse(script_report.rows(done.stdout))
+    service = parse(Report(done.stdout).rows)
     name = Path(f"/proc/{own}/comm").read_text().strip()
     assert service and service.port == str(port)
     assert service.port_owner == ("ssh.service" if is_main else f"{name} (pid {own})")
@@ -206,7 +206,7 @@ def test_an_adopted_etcd_has_a_unit_of_its_own(tmp_path: Path) -> None:
     done = subprocess.run(
         ["sh", "-c", script], capture_output=True, text=True, env=env, timeout=60
     )
-    service = parse(script_report.rows(done.stdout))
+    service = parse(Report(done.stdout).rows)
     assert service and service.active == "my-etcd.service"
     assert service.drop_ins == ()  # nobody is told to remove it
 
@@ -253,7 +253,7 @@ def reported(state: str, journal: str = "") -> ServiceFacts | None:
         timeout=60,
         check=True,
     )
-    return parse(script_report.rows(done.stdout))
+    return parse(Report(done.stdout).rows)
 
 
 def test_a_process_that_can_hardly_open_more_files() -> None:

@@ -22,6 +22,7 @@ from etcdops.hosts.facts import (
     parse_answers,
     parse_conf,
 )
+from etcdops.hosts.script_report import Report
 from tests.unit.build import ACTIVE, TOKEN, fresh
 from tests.unit.golden import GOLDEN
 from tests.unit.shell import functions_of
@@ -81,8 +82,14 @@ def answer(*rows: str, **single: str) -> HostFacts:
     lines = [f"{key}\t{value}" for key, value in least.items()]
     return parse(
         "etcd01",
-        "\n".join(
-            [*lines, *(row.replace(" ", "\t").replace("_", " ") for row in rows), ""]
+        Report(
+            "\n".join(
+                [
+                    *lines,
+                    *(row.replace(" ", "\t").replace("_", " ") for row in rows),
+                    "",
+                ]
+            )
         ),
         asked=1000,
         answered=1001,
@@ -92,7 +99,7 @@ def answer(*rows: str, **single: str) -> HostFacts:
 def recorded(name: str) -> HostFacts:
     return parse(
         "etcd01",
-        (GOLDEN / "host" / f"{name}.txt").read_text(),
+        Report((GOLDEN / "host" / f"{name}.txt").read_text()),
         asked=1795366552.4,
         answered=1795366552.5,
     )
@@ -189,7 +196,7 @@ def test_scripts_on_this_machine(tmp_path: Path) -> None:
         check=True,
         timeout=60,
     )
-    facts = parse("here", done.stdout, asked=before, answered=time.time())
+    facts = parse("here", Report(done.stdout), asked=before, answered=time.time())
     assert done.stderr == ""
     assert "127.0.0.1" in facts.addresses
     assert facts.clock[0] <= 0 <= facts.clock[1]
@@ -281,7 +288,7 @@ def test_data_directory_as_mount_point(tmp_path: Path, mounted: bool) -> None:
         timeout=60,
     )
     assert done.stderr == ""
-    assert parse("here", done.stdout, asked=0, answered=0).mounted is mounted
+    assert parse("here", Report(done.stdout), asked=0, answered=0).mounted is mounted
 
 
 @pytest.mark.parametrize("ours", [True, False])
@@ -599,10 +606,13 @@ def test_etcd_status_is_part_of_the_facts() -> None:
 
 
 def test_parse_answers() -> None:
-    assert parse_answers("answer\thealth\t" + b64('[{"health":true}]')).healthy is True
-    assert parse_answers("").healthy is None
-    assert parse_answers("metrics\texported").exports_metrics
-    assert not parse_answers("").exports_metrics
+    assert (
+        parse_answers(Report("answer\thealth\t" + b64('[{"health":true}]'))).healthy
+        is True
+    )
+    assert parse_answers(Report("")).healthy is None
+    assert parse_answers(Report("metrics\texported")).exports_metrics
+    assert not parse_answers(Report("")).exports_metrics
 
 
 def test_invalid_utf8_is_replaced() -> None:

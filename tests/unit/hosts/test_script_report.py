@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from etcdops import programs
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import Report
 
 pytestmark = pytest.mark.linux
 
@@ -38,7 +38,7 @@ TEXTS = {
 
 @pytest.mark.parametrize(("said", "expected"), TEXTS.values(), ids=TEXTS.keys())
 def test_texts(said: str, expected: dict[str, str]) -> None:
-    assert script_report.texts(script_report.rows(said), "text") == expected
+    assert Report(said).texts("text") == expected
 
 
 def test_files_arrive_unchanged(tmp_path: Path) -> None:
@@ -56,5 +56,5 @@ def test_files_arrive_unchanged(tmp_path: Path) -> None:
     done = subprocess.run(
         ["sh", "-c", script, "sh", *words], capture_output=True, check=True, timeout=60
     )
-    came = script_report.texts(script_report.rows(done.stdout.decode()), "text")
+    came = Report(done.stdout.decode()).texts("text")
     assert came == {"a": contents["a"], "c=d": "no end of line\n", "e": contents["e"]}

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths, programs
+from etcdops.hosts.script_report import Report
 from etcdops.monitoring.export_metrics import not_ready, parse
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import inspect
@@ -41,7 +42,7 @@ def test_reasons_to_refuse(report: str, reason: str) -> None:
             (paths.CURRENT, paths.CONF, paths.UNIT, paths.SERVER, paths.PEER)
         )
     )
-    host = parse(report, facts)
+    host = parse(Report(report), facts)
     assert [reason.message for reason in not_ready(config(), host)] == (
         [reason] if reason else []
     )

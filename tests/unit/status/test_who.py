@@ -11,7 +11,7 @@ import pytest
 
 from etcdops import paths, programs
 from etcdops.etcd_files.log_entries import parse_request
-from etcdops.hosts import script_report
+from etcdops.hosts.script_report import Report
 from etcdops.status import slow_requests
 from etcdops.status.who import Client, waiting, writing
 from tests.unit.build import config
@@ -47,7 +47,7 @@ def sum_log(folder: Path, name: str, prefix: str = "") -> str:
 
 
 def sums(folder: Path, name: str, prefix: str = "") -> dict[str, Client]:
-    clients = writing(sum_log(folder, name, prefix), config(), {})
+    clients = writing(Report(sum_log(folder, name, prefix)), config(), {})
     return {client.name: client for client in clients}
 
 
@@ -55,7 +55,7 @@ def sums(folder: Path, name: str, prefix: str = "") -> dict[str, Client]:
 def test_the_host_counts_as_the_reader_here_does(name: str, tmp_path: Path) -> None:
     """files/who-writes.awk and log_entries.py read the same format."""
     counted = Counter[tuple[str, int, str]]()
-    for row in script_report.rows(sum_log(tmp_path, name)):
+    for row in Report(sum_log(tmp_path, name)).rows:
         if row[0] == "written":
             _, client, member, _, writes, size = row
             who = bytes.fromhex(client).decode(), int(member)
@@ -171,7 +171,7 @@ SLOW = (
 
 def slow(folder: Path, prefix: str = "") -> slow_requests.SlowRequests:
     script = f"SLOW_PREFIX='{prefix}'\n{programs.SLOW_REQUESTS.text}"
-    return slow_requests.parse(run(folder, script))
+    return slow_requests.parse(Report(run(folder, script)))
 
 
 def test_slow_requests(tmp_path: Path) -> None:
