@@ -88,11 +88,13 @@ def test_only_a_scheduled_backup_has_the_writes(
     hosts.each(f"rm -r {DATA}; mv {OLD} {DATA}")
     cluster.inv("start").ok()
 
+    of_latest = cluster.inv("restore", "latest", "--dry-run").ok().stderr
+    # before status, which would remember it on this machine
     assert "writes are missing" in cluster.inv("backup").ok().stderr
     said = cluster.inv("status").failed(5, "writes are missing").stderr
     advice = re.search(r"inv (restore test-[\w-]+)", said)
     assert advice
-    assert advice[0] in cluster.inv("restore", "latest", "--dry-run").ok().stderr
+    assert advice[0] in of_latest
     cluster.inv("snapshot.verify", f"{advice[1].split()[1]}.db").ok()
     cluster.inv(*advice[1].split(), "--yes").ok()
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n2"
