@@ -40,7 +40,7 @@ def check(run: Run) -> None:
     """Check the hosts before there is a cluster; ``Unhealthy`` when something needs
     care."""
     cluster = checkup.with_release_errors(run, checkup.collect(run, WRITE_SECONDS))
-    report(run, CHECK, cluster, _host_row)
+    report(run, CHECK, cluster, _row_with_disk)
 
 
 def _host_row(member: Member, cluster: Checkup) -> Row:
@@ -62,6 +62,13 @@ def _host_row(member: Member, cluster: Checkup) -> Row:
             for (name, port), connection in host.connections.items()
         ],
     }
-    if seconds := WRITE_SECONDS.of(host.view):
+    return row
+
+
+def _row_with_disk(member: Member, cluster: Checkup) -> Row:
+    """Only check measures the disk; doctor has the rest of the row, too."""
+    row = _host_row(member, cluster)
+    host = cluster.hosts.get(member.name)
+    if host and (seconds := WRITE_SECONDS.of(host.view)):
         row["sync_ms"] = milliseconds(median_high(seconds))
     return row

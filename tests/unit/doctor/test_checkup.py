@@ -18,6 +18,7 @@ from etcdops.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
 from etcdops.hosts.script_report import Report
 from etcdops.pki.handshake import Served
 from etcdops.ssh import Clock
+from etcdops.status.slow_requests import SLOW_REQUESTS
 from tests.unit.build import NAMES, config, examined, fresh, serving
 from tests.unit.doctor.samples import FIGURES, GOOD
 from tests.unit.fleet import Answering
@@ -224,6 +225,9 @@ def test_every_key_of_json_is_documented(
         "etcd02": examined(fresh("etcd02")),
         "etcd03": OpsError("away"),
     }
+    unasked = SLOW_REQUESTS if step is check_hosts.check else WRITE_SECONDS
+    for name in ("etcd01", "etcd02"):
+        del exams[name].view.probed[unasked]
     seen: list[Any] = []
     run: Any = SimpleNamespace(
         now=Clock().now,
