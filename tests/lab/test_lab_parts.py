@@ -32,7 +32,7 @@ def test_a_machine_without_a_debian_release_is_refused_by_name(
         Refused, match=f"this is {os_release['PRETTY_NAME']}"
     ) as refusal:
         debian.default_release()
-    assert "Vagrantfile" in refusal.value.hint
+    assert "--engine=podman" in refusal.value.hint
 
 
 @pytest.mark.parametrize(
