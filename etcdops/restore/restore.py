@@ -18,6 +18,7 @@ from etcdops.backup.stored import Backup, Latest, LocalFile
 from etcdops.cluster import auth_state, certificates, host_changes
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.etcd import quorum_and_leader
+from etcdops.etcd.restore_state import NO_RESTORE
 from etcdops.etcd_files.cut_at_revision import cut
 from etcdops.etcd_files.read_keys import count_keys
 from etcdops.etcd_files.verify import verify_snapshot
@@ -100,6 +101,15 @@ def _with_data_of_member(
     A dry run ends before the snapshot, for which etcd might have to stop.
     """
     run = backups.run
+    other = old.restores.get(name, NO_RESTORE).blocked_by
+    # After its data is saved, the member would be allowed to start again.
+    if other not in ("", paths.RECOVERY):
+        raise Refused(
+            f"restore {other} was cut short here",
+            host=name,
+            hint="inv restore-undo, then run the same command again",
+            kind="restore-cut-short",
+        )
     replace_data = "then look again; stop etcd, replace its data, and start it"
     lines = [f"{name}  save its data, and restore that everywhere"]
     lines += [f"{host}  {replace_data}" for host in run.names]

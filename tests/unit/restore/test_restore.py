@@ -161,6 +161,15 @@ def test_a_file_called_like_a_member_is_a_snapshot(
         restore_again({}, which="etcd01")
 
 
+def test_member_that_another_restore_keeps_down_is_not_restored(
+    restore_again: Callable[..., None], output: list[str]
+) -> None:
+    with pytest.raises(Refused, match=f"restore {ID} was cut short") as caught:
+        restore_again({"etcd02": BLOCKED}, which="etcd02")
+    assert caught.value.hint.startswith("inv restore-undo")
+    assert output == []
+
+
 @pytest.mark.parametrize("case", SUCCEEDED)
 def test_another_snapshot_is_only_restored_by_the_next_command(
     restore_again: Callable[..., None], output: list[str], case: str
