@@ -31,9 +31,10 @@ from etcdops.etcd import releases
 from etcdops.ssh import Clock
 from etcdops.status.health import health
 from etcdops.status.members import members
-from etcdops.status.status import status
+from etcdops.status.status import PROBES, status
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering
+from tests.unit.probes import asked
 from tests.unit.json_manual import ROOT, documented
 
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
@@ -250,8 +251,8 @@ def test_refusals_are_worded_as_in_the_code() -> None:
 def test_every_key_of_json_is_documented(step: Any) -> None:
     seen: list[Any] = []
     views = {
-        "etcd01": view("etcd01"),
-        "etcd02": view("etcd02"),
+        "etcd01": asked(view("etcd01"), *PROBES),
+        "etcd02": asked(view("etcd02"), *PROBES),
         "etcd03": OpsError("away"),
     }
     run: Any = SimpleNamespace(
