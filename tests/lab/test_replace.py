@@ -112,6 +112,19 @@ def restored_by_hand(hosts: Hosts, name: str, snapshot: str) -> None:
     )
 
 
+def wait_for_next_crash(hosts: Hosts, name: str) -> None:
+    """Wait for the next crash of etcd, after which systemd leaves it down for 5 s. A
+    task that looks during one of its starts sees no cause."""
+    show = "systemctl show etcd --value -p NRestarts,SubState"
+    before = hosts.sh(name, show).split()[0]
+
+    def has_crashed_again() -> bool:
+        restarts, state = hosts.sh(name, show).split()
+        return restarts != before and state == "auto-restart"
+
+    hosts.eventually(has_crashed_again)
+
+
 def test_one_member_restored_by_hand(ours: Project, five: Hosts) -> None:
     """With an older snapshot it has lost what it promised, and does not start;
     replace-member is the way out."""
@@ -126,7 +139,9 @@ def test_one_member_restored_by_hand(ours: Project, five: Hosts) -> None:
         writer.goes_on()
         ours.inv("health").failed(5, "error: etcd02: ")
         ours.inv("check-data").failed(5, "etcd02 gave no hash of its data")
+        wait_for_next_crash(five, "etcd02")
         ours.inv("restart").failed(3, "etcd02: a part of its data is lost")
+        wait_for_next_crash(five, "etcd02")
         ours.inv("start").failed(3, "inv replace-member etcd02")
         assert ours.inv("backup", "--json").ok().json()["member"] != "etcd02"
         five.sh("etcd02", "systemctl stop etcd")
