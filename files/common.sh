@@ -1,4 +1,4 @@
-# Functions for the scripts in this folder.  `paths.script()` puts this file before them.
+# Functions for the scripts in this folder. etcdops/programs.py puts this file before them.
 tab=$(printf '\t') newline='
 '
 
