@@ -106,11 +106,12 @@ def _without_list(plan: deploy.Plan, *, for_members: bool) -> list[str]:
 def _is_as_configured(plan: deploy.Plan) -> bool:
     """Whether only the list is missing.
 
-    The record of times may come with it: no member restarts for that.
+    What a newer etcdops changes may come with it: the record of times, and the programs
+    of its timers. No member restarts for that.
     """
     with_it = (*revision_times.resources(), Reloaded())
     return not (plan.restart or plan.certificates) and all(
-        change.resource in with_it
+        change.resource in with_it or change.resource.path.startswith(paths.LIBRARY)
         for changes in plan.changes.values()
         for change in changes
     )

@@ -19,7 +19,7 @@ from etcdops.cluster import tls_checks
 from etcdops.deploy import deploy
 from etcdops.deploy.deploy import Plan
 from etcdops.errors import Refused, UsageError
-from etcdops.hosts import revision_times
+from etcdops.hosts import backup_units, revision_times
 from etcdops.hosts.resources import Change, File, Reloaded, Resource
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
@@ -162,7 +162,7 @@ def test_a_cluster_of_an_older_release_gets_the_record_of_times_with_the_list(
 
     Other changes are for the operator to see first.
     """
-    times = [*revision_times.resources(), Reloaded()]
+    times = [*revision_times.resources(), backup_units.program(), Reloaded()]
     assert planned(tmp_path, monkeypatch, {}, using=NAMES, missing=times) == []
     with pytest.raises(Refused):
         planned(
