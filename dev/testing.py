@@ -12,6 +12,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -70,7 +71,7 @@ class Selection:
     def arguments(self, left_out: Sequence[LeftOut], words: Sequence[str]) -> list[str]:
         """The arguments for pytest. Tests that ``words`` name replace the tiers."""
         conditions = [f"not {tests.mark}" for tests in left_out]
-        if any(word.startswith("tests/") for word in words):
+        if _name_tests(words):
             return [*_marks([IS_SLOW] if self.is_slow else []), *words]
         conditions.append(IS_SLOW if self.is_slow else f"not {IS_SLOW}")
         folders = [f"tests/{tier}" for tier in self.tiers]
@@ -85,6 +86,13 @@ class Selection:
 
 
 SLOW = Selection(WITH_SLOW_TESTS, is_slow=True)
+
+
+def _name_tests(words: Sequence[str]) -> bool:
+    return any(
+        word.startswith("tests/") and before not in ("--deselect", "--ignore")
+        for before, word in pairwise(["", *words])
+    )
 
 
 def _marks(conditions: Sequence[str]) -> list[str]:
@@ -125,7 +133,8 @@ def _test_part(run: Run, text: str) -> int:
     arguments = [f"--part={part}", *_prepare(run, SLOW)]
     with tempfile.TemporaryDirectory() as cache:
         code = _pytest(run, [f"--override-ini=cache_dir={cache}", *arguments])
-        if code != TESTS_FAILED:
+        # With words such as -x, the tests after a failure may not have run.
+        if code != TESTS_FAILED or run.words:
             return code
         failed = list(json.loads(Path(cache, "v/cache/lastfailed").read_text()))
     if not are_unsteady(failed, lambda test: _pytest(run, [test]) == 0):

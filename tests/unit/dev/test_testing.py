@@ -92,6 +92,11 @@ def test_without_a_flag_it_says_how_long_it_takes_and_what_else_there_is(
             [],
             ["tests/stores", "tests/chaos", "tests/lab", "-m", IS_SLOW, *SIDE_BY_SIDE],
         ),
+        (
+            "cli",
+            ["--ignore", "tests/a"],
+            ["tests/cli", "-m", NOT_SLOW, "--ignore", "tests/a"],
+        ),
         ("", ["-x", "tests/lab/test_a.py"], ["-x", "tests/lab/test_a.py"]),
         ("chaos", ["tests/lab/test_a.py"], ["-m", IS_SLOW, "tests/lab/test_a.py"]),
     ],
@@ -181,3 +186,12 @@ def test_a_test_of_a_part_that_fails_runs_once_more_alone(
     assert fake.calls[1:] == [[test] for test in again]
     named = [line.split()[1] for line in capsys.readouterr().out.splitlines()]
     assert named == (again if code == 0 else [])
+
+
+def test_a_part_that_may_have_stopped_early_is_not_tried_again(
+    run: Run, fake: Pytest
+) -> None:
+    run.words = ("-x",)
+    fake.fails = {"a": 1}
+    assert testing.test(run, "", "1/8") == 1
+    assert len(fake.calls) == 1
