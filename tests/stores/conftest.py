@@ -220,8 +220,8 @@ def hang_up() -> Callable[[Sshd], None]:
 
 @pytest.fixture(autouse=True)
 def nothing_left(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Close all connections and wait for their threads: with a second thread, later
-    tests cannot enter a namespace."""
+    """Close all connections of a test, and wait for their threads."""
+    earlier = set(threading.enumerate())
     opened: list[Sftp] = []
     connect = Sftp.__init__
 
@@ -234,6 +234,6 @@ def nothing_left(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     for sftp in opened:
         sftp.close()
     deadline = time.monotonic() + 20
-    while len(threading.enumerate()) > 1:
-        assert time.monotonic() < deadline, threading.enumerate()
+    while left := set(threading.enumerate()) - earlier:
+        assert time.monotonic() < deadline, left
         time.sleep(0.02)
