@@ -34,7 +34,7 @@ from etcdops.deploy import deploy
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.etcd.credentials import Denied
 from etcdops.hosts import apply
-from etcdops.hosts.facts import ANSWER_SECONDS
+from etcdops.hosts.facts import ANSWER_SECONDS, QUERIES
 from etcdops.hosts.refusals import refuse
 from etcdops.hosts.resources import Change, File
 from etcdops.pki.revocation import SERIALS
@@ -285,7 +285,7 @@ def _ask_host(host: Host) -> RunningMember:
     )
     script = programs.INSPECT_ETCD.given(
         ROOT=process.root,
-        QUERIES="health status members",
+        QUERIES=QUERIES,
         WAIT=ANSWER_SECONDS,
         CLIENT=client,
     )

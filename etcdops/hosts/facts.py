@@ -386,7 +386,7 @@ def read_output_and_facts(
     report = Report(retry_if_lost(script).stdout)
     facts = parse(host.name, report, asked=before, answered=time.time(), also=also)
     host.record_time(sum(facts.clock) / 2)
-    task_table.require(host.task, facts.runtime)
+    task_table.require(host.task, facts.runtime, host.name)
     return report, facts
 
 

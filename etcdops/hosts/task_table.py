@@ -44,20 +44,22 @@ def works(task: str, runtime: Runtime) -> bool:
     return isinstance(runtime, ROWS.get(task, OwnUnit))
 
 
-def require(task: str, runtime: Runtime) -> None:
-    if not works(task, runtime):
-        raise refusal(task, runtime)
+def require(task: str, runtime: Runtime, member: str) -> None:
+    if works(task, runtime):
+        return
+    if runtime.in_container:
+        raise container_refusal(task, runtime)
+    # A deploy that was cut short leaves some members so, and not others.
+    raise WrongRuntime(
+        f"the etcd of {member} was adopted, and still runs with its old setup",
+        hint=runtime.way_to_change,
+        kind="not-taken-over",
+    )
 
 
-def refusal(task: str, runtime: Runtime) -> WrongRuntime:
-    """Why ``task`` is refused, and what to do instead."""
+def container_refusal(task: str, runtime: Runtime) -> WrongRuntime:
+    """Why ``task`` is refused for an etcd in a container, and what to do instead."""
     manager = runtime.manager
-    if not runtime.in_container:
-        return WrongRuntime(
-            "this etcd was adopted, and still runs with its old setup",
-            hint=runtime.way_to_change,
-            kind="not-taken-over",
-        )
     if task.startswith("restore"):
         return WrongRuntime(
             f"etcd runs in a container of {manager}, with its data in"

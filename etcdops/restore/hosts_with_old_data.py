@@ -156,7 +156,7 @@ def read(run: Run) -> OldCluster:
     for runtime in runtimes:
         # files/restore.sh can swap only what is there
         if runtime.in_container and runtime.data_dir != paths.STATE_DIR:
-            raise task_table.refusal("restore", runtime)
+            raise task_table.container_refusal("restore", runtime)
     if len({runtime.manager for runtime in runtimes}) > 1:
         raise Refused(
             "some members have left kubeadm, and others are still static pods",

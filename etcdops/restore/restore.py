@@ -19,6 +19,7 @@ from etcdops.cluster import auth_state, certificates, host_changes
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.etcd import quorum_and_leader
 from etcdops.etcd.restore_state import NO_RESTORE
+from etcdops.etcd.runtime import KubeadmPods
 from etcdops.etcd_files.cut_at_revision import cut
 from etcdops.etcd_files.read_keys import count_keys
 from etcdops.etcd_files.verify import verify_snapshot
@@ -111,9 +112,17 @@ def _with_data_of_member(
             kind="restore-cut-short",
         )
     replace_data = "then look again; stop etcd, replace its data, and start it"
-    lines = [f"{name}  save its data, and restore that everywhere"]
+    lines = [f"{name}  {change}" for change in _before_saving(run, old, name)]
+    lines += [f"{name}  save its data, and restore that everywhere"]
     lines += [f"{host}  {replace_data}" for host in run.names]
     carry_out(run, [Step(lines, lambda: then(_data_of_member(backups, old, name)))])
+
+
+def _before_saving(run: Run, old: OldCluster, name: str) -> list[str]:
+    """What changes on the host of a pod that does not serve, to read its data."""
+    if name in old.statuses or not old.is_kubeadm:
+        return []
+    return [f"install etcd {run.config.cluster.version}", KubeadmPods.stop]
 
 
 def _latest_backup(backups: Backups) -> Snapshot:

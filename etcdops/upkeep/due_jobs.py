@@ -281,7 +281,7 @@ def _renew_certificates(run: Run, state: UpkeepState) -> None:
     It gets its own when it is back.
     """
     for host in state.hosts.values():
-        task_table.require("distribute", host.runtime)
+        task_table.require("distribute", host.runtime, host.name)
     deploy.change_files(run, desired.distribute, skip_silent=True)
 
 

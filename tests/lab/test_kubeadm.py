@@ -199,6 +199,8 @@ def test_restore_of_a_member_that_does_not_answer(
         return run, held
 
     hosts.sh("etcd02", kubeadm.BREAK_ETCD)
+    planned = ours.inv("restore", "etcd02", "--dry-run").ok().lines
+    assert f"etcd02  {KubeadmPods.stop}" in planned
     ours.inv("restore", "etcd02").failed(3, "must be confirmed")
     assert hosts.each(manifests) == before
 

@@ -34,8 +34,8 @@ from etcdops.status.members import members
 from etcdops.status.status import PROBES, status
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering
-from tests.unit.probes import asked
 from tests.unit.json_manual import ROOT, documented
+from tests.unit.probes import asked
 
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
 IMAGES = sorted((ROOT / "docs" / "images").glob("*.svg"))
