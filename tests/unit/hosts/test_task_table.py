@@ -67,7 +67,9 @@ def test_every_task_has_one_row() -> None:
     """For a new task, decide in etcdops/hosts/task_table.py where it works."""
     rows = [row for tasks in task_table.TABLE.values() for row in tasks.split(", ")]
     assert len(rows) == len(set(rows))
-    assert {row.split()[0] for row in rows} == {ns[name].row for name in ns.task_names}
+    # tasks.py adds those of a developer, which have no row and need no host
+    tasks = {ns[name].row for name in ns.task_names} - {""}
+    assert {row.split()[0] for row in rows} == tasks
 
 
 def test_a_task_without_a_row_works_only_with_our_own_unit() -> None:

@@ -8,6 +8,7 @@ import http.client
 import json
 import os
 import re
+import shutil
 import sys
 import threading
 import urllib.error
@@ -20,6 +21,7 @@ import pytest
 
 from etcdops.config.settings import NotifySection
 from etcdops.upkeep import notify
+from tests.hosts import install
 from tests.unit.build import config
 from tests.unit.fleet import Fleet, ended, run_of
 
@@ -69,9 +71,16 @@ class Chat(BaseHTTPRequestHandler):
         """Print nothing."""
 
 
+@pytest.mark.parametrize(
+    # only root can install it
+    "program",
+    [pytest.param("curl", marks=() if shutil.which("curl") else pytest.mark.root)],
+)
 def test_the_command_for_a_chat_in_the_manual(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    program: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    if not shutil.which(program):
+        install([program])
     page = Path("docs/upkeep.md").read_text()
     (command,) = re.findall(r"^    (jq .*)https://hooks\S+$", page, re.MULTILINE)
     (tmp_path / "jq").write_text(
