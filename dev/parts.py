@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import groupby
 
 from etcdops.errors import UsageError
 from etcdops.paths import ROOT
 
-# {"tests/lab/test_who.py::test_who_writes_most": 12}, for every test on real hosts
+# {"tests/lab/test_who.py::test_who_writes_most": 12}
 SECONDS_FILE = ROOT / "tests" / "seconds.json"
 # So many parts take less than ``LONGEST_PART`` seconds each.
 PARTS = 8
@@ -21,6 +21,7 @@ LONGEST_PART = 15 * 60
 WORKERS = 3
 # Tests of one file share their set-up, so they stay together for up to so many seconds.
 BUNDLE_SECONDS = 150
+UNMEASURED_SECONDS = 30  # for a test that is not in the file yet
 CRASH_MATRIX = "tests/chaos/test_crash.py"
 
 Seconds = Mapping[str, int]
@@ -107,8 +108,14 @@ def duration(seconds: Seconds) -> int:
     return max(workers)
 
 
+def seconds_of(tests: Iterable[str]) -> dict[str, int]:
+    """How long each of these slow tests takes."""
+    measured = read_seconds()
+    return {test: measured.get(test, UNMEASURED_SECONDS) for test in tests}
+
+
 def read_seconds() -> dict[str, int]:
-    """The seconds that were measured, for each test on real hosts."""
+    """The seconds that were measured for slow tests, and for those on real hosts."""
     seconds: dict[str, int] = json.loads(SECONDS_FILE.read_text())
     return seconds
 

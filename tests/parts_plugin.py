@@ -39,10 +39,7 @@ def pytest_collection_modifyitems(
 ) -> None:
     if not config.option.part:
         return
-    slow = {item.nodeid for item in items if is_slow(item)}
-    seconds = {
-        test: length for test, length in parts.read_seconds().items() if test in slow
-    }
+    seconds = parts.seconds_of(item.nodeid for item in items if is_slow(item))
     chosen = Part.parse(config.option.part).tests(seconds)
     others = [item for item in items if item.nodeid not in chosen]
     config.hook.pytest_deselected(items=others)

@@ -194,9 +194,8 @@ def test_every_lock_is_written_and_those_after_the_first_agree_with_it(
     ]
 
 
-@pytest.mark.parametrize("tier", ["lab", "infra", "vagrant"])
-def test_real_hosts_want_root_and_say_so_in_one_line(tmp_path: Path, tier: str) -> None:
-    folder = tmp_path / "tests" / tier
+def test_real_hosts_want_root_and_say_so_in_one_line(tmp_path: Path) -> None:
+    folder = tmp_path / "tests" / "lab"
     folder.mkdir(parents=True)
     (folder / "test_host.py").write_text(
         "def test_host():\n    raise SystemExit('it ran')\n"

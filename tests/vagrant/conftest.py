@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import shutil
 import time
 from collections.abc import Iterator
@@ -69,9 +70,19 @@ class Machines:
         }
 
     def take_release_from(self, archive: Path) -> None:
-        """The only edit of config.yaml: nothing can be downloaded here."""
+        """Nothing can be downloaded here."""
         with (self.folder / "config.yaml").open("a") as file:
             file.write(f"release:\n  archive: {archive}\n")
+
+    def prepare_for_emulation(self) -> None:
+        """Type the commands that the manual has for emulated machines."""
+        page = (ROOT / "docs/lab.md").read_text()
+        commands = re.findall(
+            r"^    \./inv (config cluster\.settings\..*)$", page, re.M
+        )
+        assert commands
+        for command in commands:
+            self.inv(*command.split()).ok()
 
     def vagrant(self, *words: str) -> str:
         """What vagrant says; it does not outlive us."""
@@ -148,6 +159,8 @@ def brought_up(folder: Path) -> Iterator[Machines]:
         machines.take_release_from(
             go_modules.obtain_etcd(machines.config.cluster.version, print)
         )
+    if machines.environment["ETCD_LAB_DRIVER"] == "qemu":
+        machines.prepare_for_emulation()
     namespaces = Namespaces()
     try:
         libvirt = Libvirt(folder / "libvirt")

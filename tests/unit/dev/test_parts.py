@@ -23,15 +23,13 @@ def slow() -> set[str]:
 
 @pytest.fixture(scope="module")
 def packed(slow: set[str]) -> list[dict[str, int]]:
-    measured = parts.read_seconds()
-    return parts.pack({test: measured[test] for test in slow & set(measured)}, PARTS)
+    return parts.pack(parts.seconds_of(slow), PARTS)
 
 
-def test_every_slow_test_is_in_a_part(
+def test_every_slow_test_is_in_one_part(
     slow: set[str], packed: list[dict[str, int]]
 ) -> None:
-    in_no_part = sorted(slow.difference(*packed))
-    assert in_no_part == [], "measure each of them: ./inv test -- --measure TEST"
+    assert sorted(test for part in packed for test in part) == sorted(slow)
 
 
 def test_no_other_tier_has_slow_tests() -> None:
