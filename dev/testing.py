@@ -129,7 +129,7 @@ def _test_part(run: Run, text: str) -> int:
     for name, value in (SAMPLES | seeds).items():
         os.environ.setdefault(name, value)
     minutes = math.ceil(LONGEST_PART / 60 * PARTS / part.of)
-    run.ui.step(f"Test part {part}: up to {minutes} minutes on two processors")
+    run.ui.step(f"Test part {part}: about {minutes} minutes on two processors")
     arguments = [f"--part={part}", *_prepare(run, SLOW)]
     with tempfile.TemporaryDirectory() as cache:
         code = _pytest(run, [f"--override-ini=cache_dir={cache}", *arguments])
