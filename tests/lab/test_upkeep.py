@@ -42,10 +42,10 @@ def done(project: Project, *words: str) -> list[str]:
 
 
 def test_backup_of_a_member_comes_into_the_store(
-    cluster: Project, hosts: Hosts
+    project: NewProject, hosts: Hosts
 ) -> None:
-    # it says when the last drill was
-    (cluster.folder / ".etcdops/upkeep-test.json").unlink(missing_ok=True)
+    # not the shared cluster: what is due depends on all that was done to it before
+    cluster = project().deployed()
     cluster.inv("snapshot.schedule").ok()
     assert set(hosts.each(START).values()) == {"success"}
     try:
