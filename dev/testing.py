@@ -27,7 +27,7 @@ from .parts import LONGEST_PART, PARTS, WORKERS, Part
 if TYPE_CHECKING:
     from etcdops.runs.run import Run
 
-# The tiers are the folders of tests/, and run in this order.
+# The tiers are the folders of tests/. tests/conftest.py decides their order.
 WITHOUT_HOSTS = ("lint", "unit", "ssh", "stores", "cli")
 WITH_HOSTS = ("guide", "infra", "chaos", "lab", "vagrant")
 QUICK = (*WITHOUT_HOSTS, "guide", "infra")  # what runs without a flag
