@@ -106,10 +106,21 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
         yield hosts
 
 
+@pytest.fixture(scope="module")
+def _no_cluster_of_another_file(hosts: Hosts) -> None:
+    """Which file a worker has run before differs from run to run, so no test may depend
+    on what it has left."""
+    hosts.cluster = None
+
+
 @pytest.fixture
-def cluster(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Project:
-    """A healthy cluster that tests share: for those that only look, or put back what
-    they change."""
+def cluster(
+    hosts: Hosts,
+    tmp_path_factory: pytest.TempPathFactory,
+    _no_cluster_of_another_file: None,
+) -> Project:
+    """A healthy cluster that the tests of one file share: for those that only look, or
+    put back what they change."""
     if hosts.cluster is None or not hosts.cluster.as_deployed():
         hosts.cluster = Project(hosts, tmp_path_factory.mktemp("cluster")).deployed()
     return hosts.cluster
