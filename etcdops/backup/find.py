@@ -3,6 +3,7 @@ backup of this cluster."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -10,7 +11,7 @@ from functools import cached_property
 from pathlib import Path
 
 from etcdops.atomic_file import read_chunks
-from etcdops.backup import backups_on_hosts
+from etcdops.backup import backups_on_hosts, unpack
 from etcdops.backup.latest import latest_backup, warn_of_doubts
 from etcdops.backup.manifest import FILE_NAME, Manifest, NoManifest, manifest_path
 from etcdops.backup.of_this_cluster import own_backups
@@ -38,14 +39,12 @@ class Snapshot:
 @dataclass
 class Backups:
     """The backups in ``store``. ``work`` is a private folder for the snapshots that a
-    run uses. ``id_`` is the id of this cluster, if known. ``raw``: the wanted snapshot
-    is a database without a SHA-256 at its end."""
+    run uses. ``id_`` is the id of this cluster, if known."""
 
     run: Run
     store: Store
     work: Path
     id_: str = ""
-    raw: bool = False
 
     @cached_property
     def manifests(self) -> list[Manifest]:
@@ -74,7 +73,7 @@ class Backups:
         self.run.ui.step(f"Verify {stored.word}")
         match stored:
             case LocalFile():
-                return self._from_file(_existing(stored))
+                return self._from_file(_existing(stored), stored.raw)
             case Backup(name):
                 return self._by_name(name)
             case Latest():
@@ -106,6 +105,8 @@ class Backups:
                 raise OpsError(f"{self.store.where}: {what}", hint="inv snapshot.list")
         if on_host := self._from_host(name.removesuffix(".db")):
             return on_host
+        if Path(name).is_dir():
+            raise _is_a_folder(name, Path(name))
         raise UsageError(
             f"there is no file {name} here and no such backup in {self.store.where}",
             hint="inv snapshot.list",
@@ -124,7 +125,9 @@ class Backups:
                     return Snapshot(name, path, info, manifest)
         return None
 
-    def _from_file(self, path: Path) -> Snapshot:
+    def _from_file(self, path: Path, raw: bool) -> Snapshot:
+        if unpack.is_packed(path):
+            return self._from_packed(path, raw)
         manifest = self._manifest_beside(path)
         # The manifest may say "encrypted" of a file that somebody has decrypted by hand
         is_age = next(read_chunks(path), b"").startswith(AGE)
@@ -135,7 +138,17 @@ class Backups:
                 FolderStore(self.work), config.backup.age, config.resolve
             )
             return replace(self, store=store)._from_store(manifest)
-        return self._verified(path.name, path, manifest)
+        return self._verified(path.name, path, manifest, raw)
+
+    def _from_packed(self, packed: Path, raw: bool) -> Snapshot:
+        path = self.work / "unpacked.db"
+        unpack.unpack(packed, path)
+        manifest = self._manifest_beside(packed.with_suffix(""))  # of NAME.db.gz
+        try:
+            return self._verified(packed.name, path, manifest, raw)
+        except OpsError as error:  # the user knows only the packed file
+            error.message = error.message.replace(str(path), str(packed))
+            raise
 
     def _manifest_beside(self, path: Path) -> Manifest | None:
         """The manifest of the file ``path``, if there is one.
@@ -164,8 +177,10 @@ class Backups:
                 self.store.fetch(manifest, path, progress)
         return self._verified(manifest.name, path, manifest)
 
-    def _verified(self, name: str, path: Path, manifest: Manifest | None) -> Snapshot:
-        info = verify_snapshot(path, raw=self.raw)
+    def _verified(
+        self, name: str, path: Path, manifest: Manifest | None, raw: bool = False
+    ) -> Snapshot:
+        info = verify_snapshot(path, raw=raw)
         if manifest:
             manifest.check_file(info, path)
         config = self.run.config
@@ -184,19 +199,29 @@ def _existing(file: LocalFile) -> Path:
             ),
         )
     if file.path.is_dir():
-        files = sorted(map(str, file.path.glob("*.db*")))
-        example = f", such as {files[-1]}" if files else ""
-        raise UsageError(
-            f"{file.word} is a folder", hint=f"name the file in it{example}"
-        )
+        raise _is_a_folder(file.word, file.path)
     return file.path.absolute()
 
 
+def _is_a_folder(word: str, folder: Path) -> UsageError:
+    """The error for a folder in the place of a file. It names a snapshot in there."""
+    snapshots = [
+        path
+        for path in folder.glob("[!.]*")
+        if path.is_file() and os.access(path, os.R_OK)
+        if path.name.endswith(".db.age") or unpack.may_be_snapshot(path)
+    ]
+    # OpenShift writes static_kuberesources_TIME.tar.gz beside snapshot_TIME.db
+    plain = [path for path in snapshots if not unpack.is_packed(path)]
+    example = f", such as {max(plain or snapshots)}" if snapshots else ""
+    return UsageError(f"{word} is a folder", hint=f"name the file in it{example}")
+
+
 @contextmanager
-def open_backups(run: Run, id_: str = "", *, raw: bool = False) -> Iterator[Backups]:
+def open_backups(run: Run, id_: str = "") -> Iterator[Backups]:
     """The backups in the store that config.yaml describes."""
     with open_store(run.config) as store, workspace_for(run.config) as work:
-        yield Backups(run, store, work, id_, raw)
+        yield Backups(run, store, work, id_)
 
 
 def remind_of_backups(run: Run) -> None:

@@ -22,12 +22,14 @@ from etcdops.runs.run import Run
 ROWS = 20
 
 
-def sizes(run: Run, which: str, prefix: str, *, in_hex: bool = False) -> None:
+def sizes(
+    run: Run, which: str, prefix: str, *, in_hex: bool = False, raw: bool = False
+) -> None:
     """Show what the keys that begin with ``prefix`` take, by the next part of their
     names, the largest first."""
     start = parse_key(prefix, in_hex)
     with find.open_backups(run) as backups:
-        snapshot = backups.find(parse_stored(which))
+        snapshot = backups.find(parse_stored(which, raw=raw))
         by_prefix = usage(snapshot.path, start)
         while len(by_prefix) == 1:  # one row says nothing, so look into it
             (only,) = by_prefix

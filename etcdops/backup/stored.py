@@ -10,10 +10,14 @@ from etcdops.errors import UsageError
 
 @dataclass(frozen=True)
 class LocalFile:
-    """A file on this machine, which may not exist. ``word`` is what was typed."""
+    """A file on this machine, which may not exist. ``word`` is what was typed.
+
+    ``raw``: it is a database from a member's disk, without a SHA-256 at its end.
+    """
 
     word: str
     path: Path
+    raw: bool = False
 
 
 @dataclass(frozen=True)
@@ -33,7 +37,7 @@ class Latest:
 Stored = LocalFile | Backup | Latest
 
 
-def parse_stored(word: str) -> Stored:
+def parse_stored(word: str, *, raw: bool = False) -> Stored:
     """A word is a file if one has that name, or if it has a slash.
 
     ``UsageError`` for '', as from an unset variable.
@@ -44,7 +48,8 @@ def parse_stored(word: str) -> Stored:
         return Latest()
     try:
         path = Path(word).expanduser()
-        return LocalFile(word, path) if path.is_file() or "/" in word else Backup(word)
+        is_file = path.is_file() or "/" in word
+        return LocalFile(word, path, raw) if is_file else Backup(word)
     except (OSError, RuntimeError):
         # the name is too long, or has the home of an unknown user
         raise UsageError(f"'{word}' is not a valid file name") from None

@@ -17,14 +17,16 @@ from etcdops.output import count, format_size
 from etcdops.runs.run import Run
 
 
-def verify(run: Run, which: str, id_: str = "", *, with_drill: bool = False) -> None:
+def verify(
+    run: Run, which: str, id_: str = "", *, with_drill: bool = False, raw: bool = False
+) -> None:
     """Verify the snapshot ``which``, as ``parse_stored`` reads it; ``with_drill`` also
     by a restore.
 
     ``id_`` is the id of this cluster, if known.
     """
     with find.open_backups(run, id_) as backups:
-        snapshot = backups.find(parse_stored(which))
+        snapshot = backups.find(parse_stored(which, raw=raw))
         keys = _count_keys(snapshot)
         drilled = drill(run, snapshot) if with_drill else None
     manifest = snapshot.manifest
@@ -49,6 +51,8 @@ def _summary(snapshot: Snapshot, keys: int, drilled: dict[str, Any] | None) -> s
         f"{snapshot.name}: verified: revision {info.revision}, {count(keys, 'key')},"
         f" {format_size(info.size)}"
     )
+    if info.raw:
+        text += "; without a SHA-256, some damage cannot be found"
     if manifest:
         age = describe_age(datetime.now(UTC) - manifest.taken)
         text += f", {age}, from {manifest.member}"

@@ -110,8 +110,8 @@ def _check_end(db: Database, size: int) -> None:
             f"{db.path}: has no SHA-256 at its end: it was cut off, or is a copy of a"
             " member's member/snap/db",
             hint=(
-                "if it was cut off, copy it again; if it is from the disk of a member:"
-                " inv restore FILE --raw"
+                "if it was cut off, copy it again; if it is from the disk of a member,"
+                " add --raw"
             ),
         )
     what = "truncated" if beyond < SHA256_SIZE else "damaged"

@@ -38,14 +38,20 @@ MOST_WRITERS = 2  # of a change that are shown by name
 
 
 def changes(
-    run: Run, which: str | None, prefix: str, since: str, *, in_hex: bool = False
+    run: Run,
+    which: str | None,
+    prefix: str,
+    since: str,
+    *,
+    in_hex: bool = False,
+    raw: bool = False,
 ) -> None:
     """Show the largest changes of the keys that begin with ``prefix``, the newest
     first.
 
     ``since`` is a time or a revision; '' means all that the backup has.
     """
-    named = None if which is None else parse_stored(which)
+    named = None if which is None else parse_stored(which, raw=raw)
     start = parse_key(prefix, in_hex)
     wanted = _parse_since(run, since)
     with find.open_backups(run) as backups:

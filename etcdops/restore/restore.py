@@ -67,13 +67,13 @@ def restore(
 ) -> None:
     """Replace all data of the cluster by the ``Source`` that ``which``, ``at`` and
     ``revision`` name."""
-    source = parse_source(run, which, at, revision)
+    source = parse_source(run, which, at, revision, raw)
     old = hosts_with_old_data.read(run)
     _refuse_other_time(old, source)
     finished = _finish_interrupted(run, old)
     if finished and run.dry_run:
         return
-    with find.open_backups(run, old.recorded_id, raw=raw) as backups:
+    with find.open_backups(run, old.recorded_id) as backups:
 
         def restore_from(snapshot: Snapshot) -> None:
             if finished:

@@ -79,6 +79,7 @@ def restore_keys(
     exact: bool,
     overwrite: bool,
     in_hex: bool,
+    raw: bool = False,
 ) -> None:
     """Write the keys that begin with ``prefix`` as they were in a backup.
 
@@ -88,7 +89,7 @@ def restore_keys(
     ``overwrite`` is set. ``exact``: only the key ``prefix`` itself.
     """
     start = parse_key(prefix, in_hex)
-    stored = None if which is None else parse_stored(which)
+    stored = None if which is None else parse_stored(which, raw=raw)
     if to == "":
         raise UsageError(
             "--to is empty",

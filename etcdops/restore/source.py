@@ -23,19 +23,24 @@ Source = Stored | OfMember | Wanted
 
 
 def parse_source(
-    run: Run, word: str | None, at: str | None, revision: str | None
+    run: Run, word: str | None, at: str | None, revision: str | None, raw: bool = False
 ) -> Source:
     """``word`` may be a time or the name of a member, unless a file has that name.
 
     With ``at`` or ``revision``, it names the backup whose history is used, or is None.
     """
-    if word and at is None and typed_times.is_time(word) and not Path(word).exists():
+    if word and at is None and typed_times.is_time(word) and not _names_file(word):
         at = word
         word = None
-    stored = None if word is None else parse_stored(word)
+    stored = None if word is None else parse_stored(word, raw=raw)
     if wanted := parse_wanted(run, stored, at, revision):
         return wanted
     assert stored  # the task has refused a command line with none of the three
     if stored.word in run.names and not Path(stored.word).is_file():
         return OfMember(stored.word)
     return stored
+
+
+def _names_file(word: str) -> bool:
+    """Names of files may begin with a time: RKE writes 2026-12-26T04:00:00Z_etcd."""
+    return word.endswith(("_etcd", ".db", ".gz", ".zip")) or Path(word).exists()

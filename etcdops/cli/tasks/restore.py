@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from etcdops.cli.task import Run, task
+from etcdops.cli.tasks.snapshot import RAW
 from etcdops.errors import UsageError
 
 
@@ -20,9 +21,7 @@ from etcdops.errors import UsageError
             " ten minutes ago"
         ),
         "revision": "As the cluster was right after this revision",
-        "raw": (
-            "The file is member/snap/db from the disk of a dead member, not a backup."
-        ),
+        "raw": RAW,
         "of_cluster": (
             "The name of the cluster that the backup is from, if it is not this one"
         ),
@@ -80,6 +79,7 @@ def restore(
         "exact": "Only the key with this name, and none that begins so",
         "overwrite": "Also restore keys that exist, but have another value now.",
         "hex": "Read and print keys in hexadecimal.",
+        "raw": RAW,
     },
 )
 def restore_keys(
@@ -92,6 +92,7 @@ def restore_keys(
     exact: bool = False,
     overwrite: bool = False,
     hex: bool = False,
+    raw: bool = False,
 ) -> None:
     """Bring back deleted keys, while the cluster serves.
 
@@ -114,6 +115,7 @@ def restore_keys(
         exact=exact,
         overwrite=overwrite,
         in_hex=hex,
+        raw=raw,
     )
 
 

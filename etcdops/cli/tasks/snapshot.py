@@ -7,6 +7,8 @@ from pathlib import Path
 from etcdops.cli.guesses import INTERVALS
 from etcdops.cli.task import Run, task
 
+RAW = "The file is member/snap/db from the disk of a dead member, not a backup."
+
 
 def _is_key_prefix(word: str) -> bool:
     """Whether a word in the place of a backup is the beginning of keys, as /app/ is."""
@@ -45,6 +47,7 @@ def list_(run: Run, set_aside: bool = False) -> None:
             " ago, or a revision"
         ),
         "hex": "Read and print keys in hexadecimal.",
+        "raw": RAW,
     },
 )
 def changes(
@@ -53,6 +56,7 @@ def changes(
     prefix: str = "",
     since: str = "",
     hex: bool = False,
+    raw: bool = False,
 ) -> None:
     """Show what happened to the keys, and how to go back to before it.
 
@@ -68,7 +72,7 @@ def changes(
         snapshot = None
     from etcdops.past.changes import changes
 
-    changes(run, snapshot, prefix, since, in_hex=hex)
+    changes(run, snapshot, prefix, since, in_hex=hex, raw=raw)
 
 
 @task(
@@ -77,9 +81,12 @@ def changes(
     help={
         "snapshot": "A file, the name of a backup, or latest [latest]",
         "drill": "Also restore it into a temporary etcd, and compare the data.",
+        "raw": RAW,
     },
 )
-def verify(run: Run, snapshot: str = "latest", drill: bool = False) -> None:
+def verify(
+    run: Run, snapshot: str = "latest", drill: bool = False, raw: bool = False
+) -> None:
     """Check that a backup is undamaged; --drill also restores it.
 
         inv snapshot.verify latest
@@ -89,7 +96,7 @@ def verify(run: Run, snapshot: str = "latest", drill: bool = False) -> None:
     """
     from etcdops.backup.verify import verify
 
-    verify(run, snapshot, with_drill=drill)
+    verify(run, snapshot, with_drill=drill, raw=raw)
 
 
 @task(
@@ -98,10 +105,15 @@ def verify(run: Run, snapshot: str = "latest", drill: bool = False) -> None:
         "snapshot": "A file, the name of a backup, or latest [latest]",
         "prefix": "Only keys that begin with this text [all]",
         "hex": "Read and print keys in hexadecimal.",
+        "raw": RAW,
     },
 )
 def sizes(
-    run: Run, snapshot: str = "latest", prefix: str = "", hex: bool = False
+    run: Run,
+    snapshot: str = "latest",
+    prefix: str = "",
+    hex: bool = False,
+    raw: bool = False,
 ) -> None:
     """Show which keys take the space in a backup.
 
@@ -112,7 +124,7 @@ def sizes(
     """
     from etcdops.backup.sizes import sizes
 
-    sizes(run, snapshot, prefix, in_hex=hex)
+    sizes(run, snapshot, prefix, in_hex=hex, raw=raw)
 
 
 @task("dry_run", help={"keep": "Keep so many of the newest [as backup.keep says]"})

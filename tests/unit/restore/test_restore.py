@@ -102,7 +102,7 @@ def restore_again(
             find_for_restore=lambda stored: source,
         )
         monkeypatch.setattr(
-            restore.find, "open_backups", lambda run, id_, raw: nullcontext(backups)
+            restore.find, "open_backups", lambda run, id_: nullcontext(backups)
         )
         monkeypatch.setattr(restore.restore_refusals, "check", check)
         monkeypatch.setattr(swap_data, "wait_for_quorum", wait_for_quorum)
