@@ -19,7 +19,7 @@ from operator import attrgetter
 from pathlib import Path
 
 from etcdops.etcd_files.log_entries import Request
-from etcdops.etcd_files.protobuf import all_fields
+from etcdops.etcd_files.protobuf import all_strings, read_fields
 from etcdops.etcd_files.read_keys import read_changes
 
 MOST_COMPARED = 1000  # requests for one revision; more would take too long
@@ -130,30 +130,30 @@ class _Keys:
             return changes if changes.items() <= written.items() else None
         possible: list[Changes] = []
         for branch in BRANCHES:
-            steps = [step for field, step in all_fields(content) if field == branch]
+            steps = [step for field, step in all_strings(content) if field == branch]
             parts = [
                 self._part_of(written, inner, request)
                 for step in steps
-                for inner, request in all_fields(step)
+                for inner, request in all_strings(step)
             ]
             if None not in parts:
                 possible.append(dict(ChainMap(*filter(None, parts))))
         return max(possible, key=len, default=None)
 
     def _changes(self, operation: int, content: bytes) -> Changes:
-        fields = dict(all_fields(content))
-        name = fields.get(1, b"")
+        numbers, strings = read_fields(content)
+        name = strings[1]
         if operation == DELETE:
-            return dict.fromkeys(self._in_range(name, fields.get(2, b"")))
+            return dict.fromkeys(self._in_range(name, strings[2]))
         if operation == LEASE_REVOKE:
-            return dict.fromkeys(self._by_lease[name])
+            return dict.fromkeys(self._by_lease[numbers[1]])
         if operation != PUT:
             return {}
         value, lease = self._present.get(name, (b"", 0))
-        if not fields.get(5):  # ignore_value
-            value = fields.get(2, b"")
-        if not fields.get(6):  # ignore_lease
-            lease = fields.get(3, 0)
+        if not numbers[5]:  # ignore_value
+            value = strings[2]
+        if not numbers[6]:  # ignore_lease
+            lease = numbers[3]
         return {name: (value, lease)}
 
     def _in_range(self, first: bytes, end: bytes) -> list[bytes]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import Any
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
@@ -41,7 +40,7 @@ def message(*fields: tuple[int, int | bytes]) -> bytes:
     return encoded
 
 
-def all_fields(message: bytes) -> Iterator[tuple[int, Any]]:
+def all_fields(message: bytes) -> Iterator[tuple[int, int | bytes]]:
     """The number of each field of a message, and its value: an integer or bytes; in
     order, and some may be repeated.
 
@@ -58,6 +57,14 @@ def all_fields(message: bytes) -> Iterator[tuple[int, Any]]:
             at += value
         else:
             return
+
+
+def all_strings(message: bytes) -> Iterator[tuple[int, bytes]]:
+    """``all_fields`` without the integers, which a damaged message may have in the
+    place of a byte string."""
+    for field, value in all_fields(message):
+        if isinstance(value, bytes):
+            yield field, value
 
 
 def read_fields(

@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from etcdops.errors import DamagedData
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.bbolt import Database
 from etcdops.etcd_files.protobuf import read_varint
@@ -36,14 +37,27 @@ def read_changes(path: Path) -> Iterator[KeyValue]:
     with Database(path) as db:
         for revision, data in db.bucket(b"key"):
             # `snapshot restore --bump-revision` writes a revision without a key
-            if data:
-                yield parse(int.from_bytes(revision[:8]), data)
+            if not data:
+                continue
+            number = int.from_bytes(revision[:8])
+            try:
+                yield parse(number, data)
+            except ValueError as error:
+                raise DamagedData(
+                    f"{path}: is damaged: in revision {number}, {error}",
+                    hint=DamagedData.HINT,
+                ) from None
 
 
 def parse(revision: int, data: bytes) -> KeyValue:
-    """The change that a revision of the bucket contains: an mvccpb.KeyValue."""
+    """The change that a revision of the bucket contains: an mvccpb.KeyValue.
+
+    ``ValueError`` if it is damaged.
+    """
     key_size, key_start = read_varint(data, 1)
     key_end = key_start + key_size
+    if key_end > len(data):
+        raise ValueError("the key is longer than its record")
     key = data[key_start:key_end]
     fields = _FIELDS.match(data, key_end)
     if not fields:
@@ -51,6 +65,8 @@ def parse(revision: int, data: bytes) -> KeyValue:
     version, _ = read_varint(fields["version"], 0)
     value_size, _ = read_varint(fields["value_size"] or b"", 0)
     value_end = fields.end() + value_size
+    if value_end > len(data):
+        raise ValueError("the value is longer than its record")
     value = data[fields.end() : value_end]
     # Only the lease can follow, after a byte with the number of its field.
     lease, _ = read_varint(data, value_end + 1)

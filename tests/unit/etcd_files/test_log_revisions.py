@@ -118,3 +118,20 @@ def test_too_many_requests_to_compare(
     after, revision, requests = written(tmp_path)
     log = [requests[0]] * 12 + requests[1:]
     assert clients(find_revisions(log, after, revision))[0] == ""
+
+
+@pytest.mark.parametrize(
+    ("kind", "content"),
+    [
+        ("txn", message((2, 7))),
+        ("txn", message((2, message((2, 7))))),
+        ("delete", message((1, 7), (2, b"z"))),
+        ("delete", message((1, b"a"), (2, 7))),
+    ],
+)
+def test_a_damaged_request_has_written_nothing(
+    kind: str, content: bytes, tmp_path: Path
+) -> None:
+    """It has a number in the place of a key or an operation."""
+    after, revision, _ = written(tmp_path)
+    assert find_revisions([Request(kind, "", 0, content)], after, revision) == {}

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from etcdops.errors import DamagedData
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.protobuf import varint
 from etcdops.etcd_files.read_keys import parse, read_changes
@@ -61,3 +62,19 @@ def test_change_as_etcd_writes_it(
 
 def test_deletion_has_only_the_key() -> None:
     assert parse(7, b"\x0a\x02/a") == KeyValue(b"/a", b"", 7, version=0)
+
+
+@pytest.mark.parametrize(
+    ("good", "damaged", "what"),
+    [
+        (b"\x0a\x06/after", b"\x0a" + b"\xff" * 7, "key"),
+        (b"\x2a\x0acompaction", b"\x2a\x7fcompaction", "value"),
+    ],
+)
+def test_a_damaged_length_is_an_error(
+    good: bytes, damaged: bytes, what: str, tmp_path: Path
+) -> None:
+    content = snapshots.content("3.6.16").replace(good, damaged)
+    path = snapshots.put(tmp_path / "a.db", content)
+    with pytest.raises(DamagedData, match=f"revision 34, the {what} is longer"):
+        list(read_changes(path))
