@@ -15,7 +15,7 @@ from etcdops.backup.moment import MAX_GAP, Moment
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.stored import Latest, parse_stored
 from etcdops.cluster.ask_members import ask_members
-from etcdops.errors import OpsError, Refused
+from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.etcd.key_format import (
     as_argument,
     on_one_line,
@@ -56,7 +56,11 @@ def changes(
     wanted = _parse_since(run, since)
     with find.open_backups(run) as backups:
         manifests = backups.manifests
-        snapshot = backups.find_for_restore(named) if named else _newest(backups)
+        if named:
+            snapshot, is_current = backups.find_for_restore(named), False
+        else:
+            snapshot, is_current = _newest(backups)
+        _refuse_unreached(wanted, snapshot, is_current=is_current)
         if wanted and not named:
             try:
                 snapshot = replay.with_history(backups, wanted, snapshot)
@@ -69,8 +73,8 @@ def changes(
             case AtRevision(revision):
                 after = max(oldest, revision - 1)
             case AtTime(time):
-                # 21:50 means yesterday until it is 21:50 today
-                run.ui.line(f"since {typed_times.show(time)}")
+                if not known:
+                    run.ui.warn(f"{snapshot.name} has no times, so all of it is shown")
                 before = [record.revision for record in known if record.time <= time]
                 after = max([oldest, *before])
                 begin = moment.time_of(oldest, known)
@@ -144,6 +148,29 @@ def _parse_since(run: Run, since: str) -> Wanted | None:
     return AtTime(typed_times.parse_by_hosts(run, since, "--since")) if since else None
 
 
+def _refuse_unreached(
+    wanted: Wanted | None, snapshot: Snapshot, *, is_current: bool
+) -> None:
+    """``UsageError`` if the snapshot ends before the ``wanted`` moment, so that it
+    cannot tell what happened since. ``is_current``: the cluster has nothing newer."""
+    newest = snapshot.info.revision
+    taken = snapshot.manifest and snapshot.manifest.taken
+    match wanted:
+        # the next revision is what a script asks for that has seen the newest one
+        case AtRevision(revision) if revision > newest + 1:
+            is_time = typed_times.is_time(str(revision))
+            raise UsageError(
+                f"{'the cluster' if is_current else snapshot.name} has not reached"
+                f" revision {revision}, only {newest}",
+                hint=f"for a time, write --since={f'@{revision}' if is_time else '1h'}",
+            )
+        case AtTime(time) if taken and taken < time and not is_current:
+            raise UsageError(
+                f"{snapshot.name} ends at {typed_times.show(taken)}, before that time",
+                hint="choose an earlier time, or a later backup: inv snapshot.list",
+            )
+
+
 def where_older(begin: datetime, manifests: Sequence[Manifest]) -> str:
     """That the history begins later than somebody wants to see, as after a restore, and
     which backup has what was before."""
@@ -154,9 +181,9 @@ def where_older(begin: datetime, manifests: Sequence[Manifest]) -> str:
     return text
 
 
-def _newest(backups: find.Backups) -> Snapshot:
+def _newest(backups: find.Backups) -> tuple[Snapshot, bool]:
     """The latest backup; or a snapshot of the running cluster, if that has newer
-    changes."""
+    changes. Also whether it is known to have all changes until now."""
     run = backups.run
     views = ask_members(run)
     statuses = statuses_of(views).values()
@@ -164,10 +191,11 @@ def _newest(backups: find.Backups) -> Snapshot:
     own = own_backups(run, backups.manifests)
     if reached > max((backup.revision for backup in own), default=0):
         try:
-            return create.snapshot_with_history(run, views, backups.work)
+            return create.snapshot_with_history(run, views, backups.work), True
         except OpsError as error:
             run.ui.warn(f"{error}; so this is what the latest backup has")
-    return backups.find_for_restore(Latest())
+    latest = backups.find_for_restore(Latest())
+    return latest, reached == latest.info.revision
 
 
 def _lines(groups: Sequence[Group], known: Sequence[Moment], in_hex: bool) -> list[str]:

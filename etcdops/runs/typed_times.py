@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 
 from etcdops.errors import UsageError
 from etcdops.hosts import facts
+from etcdops.output import format_duration
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -55,10 +56,19 @@ def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
 def parse_by_hosts(
     run: Run, text: str, flag: str, names: Sequence[str] | None = None
 ) -> datetime:
-    """``parse_time`` by the clocks of these hosts, or of all."""
+    """``take_time`` by the clocks of these hosts, or of all."""
     parse_time(text, None, flag)  # a mistake is said before any host is asked
     run.fleet.try_all(_ask_for_time, names)
-    return parse_time(text, run.now(), flag)
+    return take_time(run, text, flag)
+
+
+def take_time(run: Run, text: str, flag: str) -> datetime:
+    """``parse_time``, and say which time that is: 21:50 means yesterday until it is
+    21:50 today."""
+    now = run.now()
+    when = parse_time(text, now, flag)
+    run.ui.line(f"{flag} is {show(when)}, {format_duration(now - when)} ago")
+    return when
 
 
 def _ask_for_time(host: Host) -> None:

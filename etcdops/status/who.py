@@ -62,7 +62,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     had to wait."""
     start = parse_key(prefix, in_hex)
     views = ask_members(run)
-    wanted = typed_times.parse_time(since, run.now(), "--since")
+    wanted = typed_times.take_time(run, since, "--since")
     reader, report = _sum_log(run, views, wanted, start)
     reached = report["since"]
     members = member_names(views)

@@ -199,5 +199,5 @@ def history(
     from etcdops.runs import typed_times
     from etcdops.runs.history import history
 
-    begin = typed_times.parse_time(since, run.now(), "--since") if since else None
+    begin = typed_times.take_time(run, since, "--since") if since else None
     history(run, which, limit, begin, calls=calls)

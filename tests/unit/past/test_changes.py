@@ -58,7 +58,7 @@ def test_ends_with_the_commands_that_go_back(tmp_path: Path, capsys: Any) -> Non
 
 @pytest.mark.parametrize(
     ("since", "revisions"),
-    [("35", [36, 35]), ("2026-11-22 14:33:30", [36]), ("99", [])],
+    [("35", [36, 35]), ("2026-11-22 14:33:30", [36]), ("37", [])],
 )
 def test_since_a_revision_or_a_time(
     tmp_path: Path, capsys: Any, since: str, revisions: list[int]
@@ -68,10 +68,19 @@ def test_since_a_revision_or_a_time(
     assert document["revision_before"] == (35 if revisions else None)
 
 
-def test_since_a_time_after_the_backup(tmp_path: Path, capsys: Any) -> None:
-    assert show(tmp_path, capsys, since="2026-11-22 15:00") == [
-        "no key was changed after revision 36"
-    ]
+@pytest.mark.parametrize(
+    ("since", "message"),
+    [
+        ("2026-11-22 15:00", "a.db ends at 2026-11-22 14:40:00 .*, before that time"),
+        ("38", "a.db has not reached revision 38, only 36"),
+        ("1798259417", "a.db has not reached revision 1798259417, only 36"),
+    ],
+)
+def test_a_backup_cannot_tell_what_happened_after_it(
+    tmp_path: Path, capsys: Any, since: str, message: str
+) -> None:
+    with pytest.raises(UsageError, match=message):
+        show(tmp_path, capsys, since=since)
 
 
 def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
