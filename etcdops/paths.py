@@ -1,6 +1,6 @@
 """The paths on this machine and on the hosts.
 
-docs/design.md lists what is where on a host.
+docs/hosts.md lists what is where on a host.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The releases through which an upgrade or a downgrade leads.
 
 Sources: etcd's upgrade and downgrade guides, its CHANGELOG, and tests on real clusters
-(docs/design.md).
+(docs/etcd.md).
 """
 
 from __future__ import annotations
