@@ -158,7 +158,7 @@ def _refuse_unreached(
     match wanted:
         # the next revision is what a script asks for that has seen the newest one
         case AtRevision(revision) if revision > newest + 1:
-            is_time = typed_times.is_time(str(revision))
+            is_time = typed_times.is_time(f"@{revision}")
             raise UsageError(
                 f"{'the cluster' if is_current else snapshot.name} has not reached"
                 f" revision {revision}, only {newest}",

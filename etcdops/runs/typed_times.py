@@ -1,32 +1,33 @@
-"""Times as people type them for --at and --since, and as they are shown."""
+"""Times as people type them for --at and --since, and as they are shown.
+
+time_spellings.py has the spellings.
+"""
 
 from __future__ import annotations
 
 import re
-import time as system_time
 from collections.abc import Sequence
-from datetime import UTC, datetime, time, timedelta, timezone, tzinfo
-from zoneinfo import ZoneInfo
+from datetime import UTC, datetime
 
 from etcdops.errors import UsageError
 from etcdops.hosts import facts
 from etcdops.output import format_duration
 from etcdops.runs.run import Run
+from etcdops.runs.time_spellings import AGO as AGO
+from etcdops.runs.time_spellings import is_time as is_time
+from etcdops.runs.time_spellings import read_time
 from etcdops.ssh import Host
 
-UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
-# such as '10m' or '2 hours ago'
-AGO = re.compile(r"(\d{1,6}) ?(s|seconds?|m|min|minutes?|h|hours?|d|days?)( ago)?")
-DAYS = {"today": 0, "yesterday": 1}  # how many days ago
+# What a text has that is no time, and what to write instead
+ADVICE = {
+    r"\d[./]\d\d?[./]\d": "write the year first: '2026-12-20 14:31'",
+    r"(?<![\d:])\d\d?[.h]\d\d(?![\d:])": "write a colon after the hour: 14:31",
+    r"\d:\d\d ?(-|to) ?\d\d?:\d\d$": "write one time, not a range",
+}
 FORMATS = (
-    "14:31, '2026-12-20 14:31', '2026-12-20 14:31 UTC', or 10m for ten minutes ago"
+    "such as 14:31, '2026-12-20 14:31', '2026-12-20 14:31 UTC', or 10m for ten minutes"
+    " ago"
 )
-
-
-def is_time(text: str) -> bool:
-    """Whether somebody means a time with this, and not the name of a backup."""
-    begins = re.match(r"\d?\d:\d\d|\d{4}-\d\d-\d\d|today|yesterday", text)
-    return bool(begins or AGO.fullmatch(text))
 
 
 def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
@@ -37,19 +38,17 @@ def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
     the clock of this machine is known, which may be wrong. Then a time may be in the
     future.
     """
-    present = now or datetime.now(UTC)
     try:
-        if ago := AGO.fullmatch(text.strip()):
-            unit = UNITS[ago[2][0]]
-            return present - timedelta(**{unit: int(ago[1])})
-        parsed = _read_clock(text.strip(), present)
-    except (ValueError, OverflowError, OSError, KeyError):
-        # the last two say that there is no such zone
+        parsed = read_time(text, now or datetime.now(UTC))
+    except (ValueError, OverflowError):
+        advice = (way for mistake, way in ADVICE.items() if re.search(mistake, text))
         raise UsageError(
-            f"{flag} is a time, not {text!r}", hint=f"such as {FORMATS}"
+            f"{flag} is a time, not {text!r}", hint=next(advice, FORMATS)
         ) from None
     if now and parsed > now:
-        raise UsageError(f"{flag}={text} is in the future: it is {show(now)} now")
+        raise UsageError(
+            f"{flag} is {show(parsed)}, which is in the future: it is {show(now)} now"
+        )
     return parsed
 
 
@@ -74,60 +73,6 @@ def take_time(run: Run, text: str, flag: str) -> datetime:
 def _ask_for_time(host: Host) -> None:
     seconds = facts.parse_time(host.run("date +%s.%N").stdout.strip())
     host.record_time(seconds - datetime.now(UTC).timestamp())
-
-
-def _read_clock(text: str, now: datetime) -> datetime:
-    """Such as '14:31', 'yesterday 14:31', '2026-12-20 14:31 UTC'."""
-    day, _, rest = text.partition(" ")
-    if day in DAYS:
-        date = now.astimezone().date() - timedelta(days=DAYS[day])
-        text = f"{date} {rest or '00:00'}"
-    # Python wants no space before an offset such as +01:00, or before Z
-    text = re.sub(r" ([+-]\d|Z$)", r"\1", text)
-    zone = None
-    start, _, name = text.rpartition(" ")
-    if name[:1].isalpha():
-        text = start
-        zone = _zone(name)
-    if not re.match(r"\d?\d:", text):
-        return _in_utc(datetime.fromisoformat(text), zone)
-    clock = time.fromisoformat(text.zfill(len("00:00")))
-    today = now.astimezone(clock.tzinfo or zone).date()
-    parsed = _in_utc(datetime.combine(today, clock), zone)
-    if parsed > now:
-        yesterday = today - timedelta(days=1)
-        parsed = _in_utc(datetime.combine(yesterday, clock), zone)
-    return parsed
-
-
-def _zone(name: str) -> tzinfo:
-    """Such as Europe/Berlin.
-
-    Names such as CEST, which ``show`` prints, are known of the zone of this machine
-    only.
-    """
-    if name not in system_time.tzname:
-        return ZoneInfo(name)
-    is_summer = name != system_time.tzname[0]
-    west = system_time.altzone if is_summer else system_time.timezone
-    return timezone(-timedelta(seconds=west))
-
-
-def _in_utc(local: datetime, zone: tzinfo | None) -> datetime:
-    """Without a zone it is the time of this machine."""
-    local = local.replace(tzinfo=local.tzinfo or zone)
-    first = local.replace(fold=0).astimezone(UTC)
-    second = local.replace(fold=1).astimezone(UTC)
-    if first == second:
-        return first
-    ways = [
-        repr(utc.astimezone(zone).isoformat(" ", "minutes")) for utc in (first, second)
-    ]
-    raise UsageError(
-        f"the clocks were changed at {local:%Y-%m-%d %H:%M}, so it is unknown which"
-        " time that is",
-        hint=f"add how far it is from UTC: {' or '.join(ways)}",
-    )
 
 
 def show(when: datetime) -> str:

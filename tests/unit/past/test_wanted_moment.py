@@ -12,7 +12,6 @@ from etcdops.backup.moment import completed, recorded, recorded_by_members, time
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.past.wanted_moment import AtRevision, AtTime, first_after, parse_wanted
 from etcdops.runs.run import Run
-from etcdops.runs.typed_times import parse_time
 from tests.unit.fleet import Answering
 from tests.unit.snapshots import manifest
 
@@ -26,38 +25,6 @@ def berlin(monkeypatch):
     yield
     monkeypatch.undo()
     time.tzset()
-
-
-@pytest.mark.parametrize(
-    ("text", "expected"),
-    {
-        "14:31": "2026-12-20 13:31:00",
-        "9:05": "2026-12-20 08:05:00",
-        "14:31:07": "2026-12-20 13:31:07",
-        "14:50": "2026-12-19 13:50:00",  # not today yet
-        "13:31Z": "2026-12-20 13:31:00",
-        "14:31+02:00": "2026-12-20 12:31:00",
-        "13:31 UTC": "2026-12-20 13:31:00",
-        "08:31 America/New_York": "2026-12-20 13:31:00",
-        "2026-12-20 14:31": "2026-12-20 13:31:00",
-        "2026-07-20 14:31": "2026-07-20 12:31:00",  # summer time
-        "2026-12-20T14:31": "2026-12-20 13:31:00",
-        "2026-12-20 13:31Z": "2026-12-20 13:31:00",
-        "2026-12-20 14:31 +0100": "2026-12-20 13:31:00",
-        "2026-12-20 13:31 UTC": "2026-12-20 13:31:00",
-        "2026-07-20 14:31:00 CEST": "2026-07-20 12:31:00",  # as it prints them
-        "2026-12-20 14:31:00 CET": "2026-12-20 13:31:00",
-        "2026-10-25 02:30 CET": "2026-10-25 01:30:00",
-        "20261220T133102Z": "2026-12-20 13:31:02",  # as in the name of a backup
-        "10m": "2026-12-20 13:35:00",
-        "10 min": "2026-12-20 13:35:00",
-        "90s": "2026-12-20 13:43:30",
-        "2h": "2026-12-20 11:45:00",
-        "1d": "2026-12-19 13:45:00",
-    }.items(),
-)
-def test_a_time(text, expected):
-    assert f"{parse_time(text, NOW, '--at'):%Y-%m-%d %H:%M:%S}" == expected
 
 
 @pytest.mark.parametrize(
@@ -85,36 +52,6 @@ def test_no_time_and_no_revision(at, revision, message, monkeypatch):
     monkeypatch.setattr(run, "now", lambda: NOW)
     with pytest.raises(UsageError, match=message):
         parse_wanted(run, None, at, revision)
-
-
-@pytest.mark.parametrize(
-    ("zone", "typed", "ways"),
-    [
-        (
-            "America/New_York",
-            "2026-11-01 01:30",
-            ["2026-11-01 01:30-04:00", "2026-11-01 01:30-05:00"],
-        ),
-        (
-            "Europe/Berlin",
-            "2026-11-01 01:30 America/New_York",
-            ["2026-11-01 01:30-04:00", "2026-11-01 01:30-05:00"],
-        ),
-    ],
-)
-def test_the_hint_for_an_hour_that_comes_twice_names_both_times(
-    zone, typed, ways, monkeypatch
-):
-    """Whoever copies one must not get a time of another zone."""
-    monkeypatch.setenv("TZ", zone)
-    time.tzset()
-    with pytest.raises(UsageError) as refused:
-        parse_time(typed, None, "--at")
-    assert refused.value.hint.split("'")[1::2] == ways
-    assert [f"{parse_time(way, None, '--at'):%H:%M}" for way in ways] == [
-        "05:30",
-        "06:30",
-    ]
 
 
 def moments(times: str, **more):
