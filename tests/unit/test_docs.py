@@ -38,6 +38,8 @@ from tests.unit.json_manual import ROOT, documented
 from tests.unit.probes import asked
 
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
+MANUAL = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+MOST_WORDS = 42_000
 IMAGES = sorted((ROOT / "docs" / "images").glob("*.svg"))
 TASKS = set(tasks.ns.task_names)
 BASE = "cluster: {name: a, version: 3.6.14}\nmembers: [{name: a, address: 192.0.2.1}]\n"
@@ -60,8 +62,42 @@ def anchors(page: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("version", NEWEST)
-def test_the_readme_names_the_newest_releases_of_etcd(version: str) -> None:
-    assert version in (ROOT / "README.md").read_text()
+def test_the_newest_releases_of_etcd_are_named_as_tested(version: str) -> None:
+    assert version in (ROOT / "docs/tested.md").read_text()
+
+
+def test_the_manual_stays_short() -> None:
+    assert sum(len(page.read_text().split()) for page in MANUAL) < MOST_WORDS
+
+
+def test_the_readme_leads_to_every_page() -> None:
+    readme, *pages = MANUAL
+    index = readme.read_text().partition("## Documentation")[2]
+    assert [page.name for page in pages if f"(docs/{page.name})" not in index] == []
+
+
+@pytest.mark.parametrize("page", MANUAL, ids=lambda page: page.name)
+def test_the_program_has_one_spelling(page: Path) -> None:
+    """Only the tasks that leave ``./inv`` in a new folder cannot be started by it."""
+    commands = re.findall(
+        r"(?:`|\$ |^ {4,})((?:\S*/)?(?:inv|etcdops))\s([\w.-]+)",
+        page.read_text(),
+        re.MULTILINE,
+    )
+    others = [
+        f"{program} {task}"
+        for program, task in commands
+        if program != "./inv" and task in TASKS - {"init", "adopt"}
+    ]
+    assert others == []
+
+
+def test_the_cost_of_losing_all_hosts_follows_from_the_defaults() -> None:
+    defaults = config()
+    random_delay = defaults.upkeep.every / 10
+    lost = defaults.backup.schedule.every + defaults.upkeep.every + random_delay
+    hours = lost / timedelta(hours=1)
+    assert f"**{hours:g} hours**" in (ROOT / "docs/backup.md").read_text()
 
 
 @each_page
@@ -87,11 +123,22 @@ def test_a_task_that_is_named_exists(page: Path) -> None:
     assert {name.removeprefix("etcd.") for name in named} <= TASKS
 
 
-def test_a_task_that_a_message_names_exists() -> None:
+def source_text() -> str:
+    """The code, the scripts and the templates."""
     sources = [*paths.PACKAGE.rglob("*.py"), *paths.FILES.rglob("*.*")]
     sources += paths.TEMPLATES.rglob("*.j2")
-    text = "\n".join(source.read_text() for source in sources)
-    named = set(re.findall(r"\binv ([a-z][a-z.-]*[a-z])", text))
+    return "\n".join(source.read_text() for source in sources)
+
+
+def test_a_section_that_a_message_names_exists() -> None:
+    named = set(re.findall(r"\b(docs/[\w-]+\.md)(?:#([\w-]+))?", source_text()))
+    assert named
+    for page, anchor in named:
+        assert anchor in {"", *anchors(ROOT / page)}, page
+
+
+def test_a_task_that_a_message_names_exists() -> None:
+    named = set(re.findall(r"\binv ([a-z][a-z.-]*[a-z])", source_text()))
     # where inv is the subject of a sentence
     assert named - TASKS == {"has", "instead", "knows", "of", "starts"}
 
@@ -114,7 +161,7 @@ def typed_commands(page: Path) -> Iterator[list[str]]:
         ends = [n for n, word in enumerate(words) if not word.strip("();<>|&")]
         for begin, end in pairwise([-1, *ends, len(words)]):
             program, *typed = [*words[begin + 1 : end], ""]
-            if program in {"./inv", "../inv"} and len(typed) > 2:
+            if program.endswith("/inv") and len(typed) > 2:
                 yield typed[:-1]
 
 
@@ -153,7 +200,7 @@ def test_a_task_has_a_page_or_a_section(name: str) -> None:
 
 def test_the_page_of_commands_lists_every_task() -> None:
     page = (ROOT / "docs" / "commands.md").read_text()
-    rows = [line.split("|")[1] for line in page.splitlines() if line.startswith("| `")]
+    rows = [line.split("|")[1] for line in page.splitlines() if line.startswith("| [`")]
     listed = set(re.findall(r"`([\w.-]+)`", " ".join(rows)))
     assert {name for name in TASKS if "." not in name} - {"test"} <= listed
 
