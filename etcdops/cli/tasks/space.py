@@ -42,7 +42,7 @@ def compact(run: Run, keep: int = 1000) -> None:
 
 @task("dry_run")
 def space(run: Run) -> None:
-    """Show database sizes; if the quota is full, make room.
+    """Show database sizes; from 80 % of the quota on, make room.
 
     If more than 80 % of the quota is used, or the alarm NOSPACE is raised, it makes
     a backup, deletes all old revisions (current values stay), and defragments every
