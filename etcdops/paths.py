@@ -5,6 +5,8 @@ docs/hosts.md lists what is where on a host.
 
 from __future__ import annotations
 
+import sys
+import sysconfig
 from pathlib import Path
 
 from etcdops import program_name
@@ -96,3 +98,12 @@ PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 CLIENT_PORT = 2379
 PEER_PORT = 2380
 METRICS_PORT = 2381  # on loopback
+
+
+def program() -> Path:
+    """./inv of this checkout, or the installed program."""
+    if not IS_INSTALLED:
+        return ROOT / "inv"
+    typed = Path(sys.argv[0]).absolute()
+    beside = Path(sysconfig.get_path("scripts"), program_name.INSTALLED)
+    return typed if typed.name == program_name.INSTALLED else beside

@@ -27,6 +27,7 @@ from etcdops.adopt.running_etcd import (
     parse_member,
 )
 from etcdops.atomic_file import NewFile
+from etcdops.config.folder_script import missing_script
 from etcdops.config.init import is_practice
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
@@ -78,6 +79,7 @@ class Adoption:
     files: Mapping[str, bytes]  # that are missing in pki.dir
     records: Mapping[str, bytes]  # by the name of the member
     differences: Mapping[str, Sequence[Difference]]  # by the name of the member
+    script: Sequence[NewFile] = ()  # ./inv, unless the folder has one
 
     @property
     def manager(self) -> str:
@@ -88,6 +90,7 @@ class Adoption:
     def written(self) -> list[tuple[str, str]]:
         """The files to write, each with its place: 'here', or the name of a host."""
         files = [("here", str(self.config.path))] if self.text else []
+        files += [("here", str(file.path)) for file in self.script]
         for name in sorted(self.files):
             files.append(("here", f"{self.config.pki.dir}/{name}"))
         return files + [(name, paths.ADOPTED) for name in self.records]
@@ -369,6 +372,7 @@ def _decide(
         certificates=collected,
         files={path: data for path, data in collected.files.items() if path not in pki},
         records=records,
+        script=missing_script(old.path) if records else (),
         # of the first deploy, which is for members that systemd runs
         differences=(
             {}
@@ -422,8 +426,8 @@ def _read_pki(config: Config) -> dict[str, bytes]:
 
 
 def _write(run: Run, old: OldConfig, plan: Adoption) -> None:
-    """Write pki.dir, then config.yaml, then the records: a member counts as adopted
-    only once all is there."""
+    """Write pki.dir, then config.yaml and ./inv, then the records: a member counts as
+    adopted only once all is there."""
     folder = plan.config.resolve(plan.config.pki.dir)
     if plan.files:
         run.ui.step(f"Write {plan.config.pki.dir}")
@@ -447,6 +451,9 @@ def _write(run: Run, old: OldConfig, plan: Adoption) -> None:
             new.insert(0, NewFile(copy, before, mode))
         with atomic_file.locked(path.parent):
             atomic_file.write(new)
+    for script in plan.script:
+        run.ui.step(f"Write {script.path}")
+        atomic_file.write([script])
     if plan.records:
         run.ui.step(f"Record it on {', '.join(plan.records)}")
         run.config = plan.config

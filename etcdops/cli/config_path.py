@@ -9,13 +9,13 @@ from pathlib import Path
 
 from invoke.context import Context
 
-from etcdops import file_encoding, paths
+from etcdops import file_encoding, paths, program_name
 
 
 def config_path(context: Context, *, makes_config: bool = False) -> Path:
     """The configuration file: ``inv -f PATH``, else ETCDOPS_CONFIG, else the
-    config.yaml of the current folder or the nearest above it, else that of the
-    checkout.
+    config.yaml beside the ./inv of a cluster's folder, else that of the current folder
+    or the nearest above it, else that of the checkout.
 
     A task that ``makes_config`` writes a new one into the current folder.
     """
@@ -26,6 +26,8 @@ def config_path(context: Context, *, makes_config: bool = False) -> Path:
         return Path(given).absolute()
     if makes_config:
         return Path.cwd() / "config.yaml"
+    if script := program_name.FOLDER_SCRIPT:
+        return Path(script).parent.resolve() / "config.yaml"
     return _nearest_config() or paths.PROJECT / "config.yaml"
 
 

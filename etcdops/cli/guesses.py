@@ -326,7 +326,10 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
             "name label tag comment"
         ),
     },
-    "init": {"afterwards: inv config cluster.name VALUE": "cluster-name name"},
+    "init": {
+        "inv init ADDRESS ... --name=VALUE": "cluster-name cluster",
+        "inv init VALUE@ADDRESS ...": "user ssh-user u",
+    },
     "add-member": {
         "leave it out: a new member is a learner first, and votes when in sync": (
             "learner"

@@ -23,7 +23,7 @@ from invoke.parser import Argument, Parser, ParserContext
 from invoke.program import Program
 from invoke.util import helpline
 
-from etcdops import __version__, program_name
+from etcdops import __version__, paths, program_name
 from etcdops.cli import guesses, help_text, parser
 from etcdops.cli.task import OpsTask, may_harm
 from etcdops.output import discard, printable
@@ -195,7 +195,7 @@ class Inv(Program):
         from its tasks.py."""
         # Invoke turns it on, and every start would compile the project
         sys.dont_write_bytecode = False
-        if program_name.NAME == program_name.INSTALLED:
+        if paths.IS_INSTALLED or program_name.NAME == program_name.INSTALLED:
             from etcdops.cli.tasks import ns
         else:
             from tasks import ns

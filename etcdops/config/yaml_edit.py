@@ -78,7 +78,7 @@ def _add_value(text: str, mapping: Node, path: Sequence[str], value: object) -> 
     *sections, name = path
     new = _pair(name, value, last_key)
     for section in reversed(sections):
-        new = _written(section, last_key.style) + ": {" + new + "}"
+        new = written(section, last_key.style) + ": {" + new + "}"
     return _append(text, mapping, new)
 
 
@@ -204,7 +204,7 @@ def _change(text: str, node: Node, value: object) -> str:
     if has_quoted_text and isinstance(value, str) and NEEDS_NO_ESCAPE.match(value):
         new = text[start:end].replace(node.value, value)
     else:
-        new = _written(value)
+        new = written(value)
     return text[:start] + new + text[end:]
 
 
@@ -218,10 +218,10 @@ def _joined(pairs: Sequence[str], mapping: Node, column: int) -> str:
 
 def _pair(name: str, value: object, like: Node) -> str:
     """``name: value``, with quotes if the key ``like`` has some, as in JSON."""
-    return f"{_written(name, like.style)}: {_written(value, like.style)}"
+    return f"{written(name, like.style)}: {written(value, like.style)}"
 
 
-def _written(value: object, quote: str | None = None) -> str:
+def written(value: object, quote: str | None = None) -> str:
     """``value`` as it stands in the file: in quotes where YAML may need them, or if its
     neighbour has a ``quote``."""
     if isinstance(value, str) and PLAIN.fullmatch(value) and not quote:

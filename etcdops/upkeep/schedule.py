@@ -9,13 +9,11 @@ import os
 import re
 import shlex
 import subprocess
-import sys
-import sysconfig
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from etcdops import atomic_file, paths, program_name
+from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
 from etcdops.errors import Locked, OpsError
@@ -93,7 +91,7 @@ def schedule(run: Run) -> None:
     """Install and start the timer, or print the line for cron on a machine without
     systemd."""
     config = run.config
-    command = [str(_program()), "-f", str(config.path), "upkeep"]
+    command = [str(paths.program()), "-f", str(config.path), "upkeep"]
     if not config.backup.keep.deletes:
         run.ui.warn(
             "backup.keep is not set, so no backup is ever deleted, and the store will"
@@ -173,15 +171,6 @@ def _calendar(config: Config) -> list[str]:
     return calendar(
         config.upkeep.every, due_offset(config.cluster.name, config.upkeep.every)
     )
-
-
-def _program() -> Path:
-    """./inv of this checkout, or the installed program."""
-    if not paths.IS_INSTALLED:
-        return paths.ROOT / "inv"
-    typed = Path(sys.argv[0]).absolute()
-    beside = Path(sysconfig.get_path("scripts"), program_name.INSTALLED)
-    return typed if typed.name == program_name.INSTALLED else beside
 
 
 def _warn_of_lingering(run: Run, units: Units) -> None:

@@ -131,11 +131,11 @@ def test_temporary_files_are_deleted_after_a_signal(name: str) -> None:
     assert re.search(rf"trap 'exit \d+' {signals}$", text, flags=re.MULTILINE)
 
 
-# config.yaml.j2 and the folders stay on this machine.
+# config.yaml.j2, inv.j2 and the folders stay on this machine.
 ON_HOSTS = [
     path
     for path in sorted(paths.TEMPLATES.glob("*"))
-    if path.is_file() and path.name != "config.yaml.j2"
+    if path.is_file() and path.name not in {"config.yaml.j2", "inv.j2"}
 ]
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+
+from etcdops import program_name
 from etcdops.cli.task import FLAGS, Run, task
 
 
@@ -10,22 +13,31 @@ from etcdops.cli.task import FLAGS, Run, task
     makes_config=True,
     help={
         "hosts": (
-            "Addresses of the members, such as 10.0.0.11,10.0.0.12,10.0.0.13 [examples"
-            " to replace]"
-        )
+            "Addresses of the members, such as 10.0.0.11,10.0.0.12,10.0.0.13, or with"
+            " the user for SSH: ops@10.0.0.11 [examples to replace]"
+        ),
+        "name": "The name of the cluster [asked for; without a terminal etcd-cluster]",
+        "yes": "Do not ask for the name.",
     },
 )
-def init(run: Run, hosts: str = "") -> None:
+def init(run: Run, hosts: str = "", name: str = "", yes: bool = False) -> None:
     """Write a new config.yaml to start from.
 
         inv init 10.0.0.11 10.0.0.12 10.0.0.13
 
-    It has comments that say what to fill in. A config.yaml that is there already
-    is not changed, and no host is touched.
+    It has comments that say what to fill in. Beside it comes a small script named
+    'inv', which runs the tasks for this cluster. Files that are there already are not
+    changed, and no host is touched.
     """
     from etcdops.config.init import write_new
 
-    run.ui.result(write_new(run.path, hosts))
+    script = run.path.with_name("inv")
+    is_new = not os.path.lexists(script)
+    is_terminal = os.isatty(0) and os.isatty(2)
+    result = write_new(run.path, hosts, name, ask=is_terminal and not yes)
+    if is_new:
+        program_name.recommend(script)
+    run.ui.result(result)
 
 
 @task(

@@ -1092,7 +1092,8 @@ def test_only_the_first_run_copies_the_old_config_yaml(tmp_path: Path) -> None:
     for new in ("first", "second"):
         config = SimpleNamespace(resolve=Path, pki=SimpleNamespace(dir="pki"))
         changes = cast(
-            Any, SimpleNamespace(config=config, files={}, records={}, text=new)
+            Any,
+            SimpleNamespace(config=config, files={}, records={}, text=new, script=()),
         )
         adopt._write(run, OldConfig(path, path.read_text()), changes)
         assert path.read_text() == new
@@ -1206,6 +1207,7 @@ def test_a_dry_run_of_adopt_writes_nothing(
     assert list(tmp_path.iterdir()) == []
     shown = capsys.readouterr().out
     assert f"here  write {path}\n" in shown
+    assert f"here  write {tmp_path}/inv\n" in shown
     assert f"etcd02  write {paths.ADOPTED}\n" in shown
 
 

@@ -138,7 +138,7 @@ def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
         ("space", "--quota", "8GiB", "quota-backend-bytes 8GiB; then inv deploy"),
         ("restore", "--until", "03:17", "inv restore --at='03:17'"),
         ("status", "--cluster-name", "b", "inv -f FOLDER/config.yaml status"),
-        ("init", "--cluster-name", "b", "inv config cluster.name b"),
+        ("init", "--cluster-name", "b", "inv init ADDRESS ... --name=b"),
         ("restore-keys", "--key", "/a", "inv restore-keys /a"),
         ("restore", "--from", "a.db", "inv restore a.db"),
         ("watch", "--key", "/a", ""),  # not that of ssh

@@ -1,0 +1,40 @@
+"""The script ``inv`` that init and adopt leave in the folder of a cluster.
+
+With it, ``./inv`` works there, however etcdops was installed.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+
+from jinja2 import Template
+
+from etcdops import paths
+from etcdops.atomic_file import NewFile
+
+
+def missing_script(config: Path) -> list[NewFile]:
+    """The script for the folder of the file ``config``; nothing if its name is
+    taken."""
+    path = config.with_name("inv")
+    if os.path.lexists(path):
+        return []
+    template = Template(
+        (paths.TEMPLATES / "inv.j2").read_text(encoding="utf-8"),
+        keep_trailing_newline=True,
+    )
+    text = template.render(
+        clone="" if paths.IS_INSTALLED else _clone_from(path.parent.resolve()),
+        installed=shlex.quote(str(paths.program())),
+    )
+    return [NewFile(path, os.fsencode(text), 0o755)]
+
+
+def _clone_from(folder: Path) -> str:
+    """The path of this clone, as a word for the shell. It is relative for a folder
+    inside the clone, because the two are moved together."""
+    if folder.is_relative_to(paths.ROOT):
+        return f'$(dirname -- "$0")/{os.path.relpath(paths.ROOT, folder)}'
+    return shlex.quote(str(paths.ROOT))
