@@ -16,9 +16,10 @@ from ruamel.yaml.error import YAMLError
 from etcdops.adopt.kept_settings import common_limits, common_settings
 from etcdops.adopt.running_etcd import RunningMember
 from etcdops.config import yaml_edit
-from etcdops.config.load import ConfigError, new_reader, parse_config
+from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.settings import ClusterSection, Config, Member, MemberDefaults
 from etcdops.config.yaml_edit import PLAIN
+from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
 from etcdops.etcd.releases import minor, parse_version
 

@@ -16,8 +16,8 @@ from typing import Any
 
 from ruamel.yaml.error import YAMLError
 
-from etcdops.config.load import new_reader
 from etcdops.config.settings import MANAGED_SETTINGS
+from etcdops.config.yaml_reader import new_reader
 from etcdops.etcd import flags
 from etcdops.etcd.flag_values import duration_from_file
 from etcdops.etcd.flags import shown

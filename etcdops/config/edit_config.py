@@ -22,11 +22,11 @@ from etcdops import atomic_file, file_encoding
 from etcdops.config import yaml_edit
 from etcdops.config.load import (
     ConfigError,
-    new_reader,
     parse_config,
     similar_keys,
 )
 from etcdops.config.settings import Config, Member
+from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
 from etcdops.etcd.flags import is_setting
 

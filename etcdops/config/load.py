@@ -14,14 +14,12 @@ from typing import Any, get_args
 
 from pydantic import ValidationError
 from pydantic.fields import FieldInfo
-from ruamel.yaml import YAML
 from ruamel.yaml.constructor import (
     ConstructorError,
     RoundTripConstructor,
     SafeConstructor,
 )
 from ruamel.yaml.error import YAMLError
-from ruamel.yaml.scanner import RoundTripScanner
 
 from etcdops import file_encoding, paths
 from etcdops.config import typing_mistakes
@@ -33,11 +31,13 @@ from etcdops.config.settings import (
     Section,
 )
 from etcdops.config.types import certificate_name
+from etcdops.config.yaml_reader import MAX_SIZE, TOO_LARGE, RefusedYAML, new_reader
 from etcdops.errors import UsageError
 from etcdops.etcd import flag_values, flags
 
 Location = tuple[int | str, ...]  # of a value in the file
 MISSING = "is missing"
+MOST_SHOWN = 20  # mistakes; with more, it is probably another kind of file
 FOLDERS = {  # settings that users expect to work, and why they do not
     "data-dir": "write cluster.data_dir instead",
     "wal-dir": "write cluster.wal_dir instead",
@@ -65,7 +65,9 @@ class ConfigError(UsageError):
 
     def __init__(self, path: Path, problems: list[Problem]) -> None:
         self.problems = sorted(problems, key=attrgetter("line", "key"))
-        lines = [f"{path}:{problem}" for problem in self.problems]
+        lines = [f"{path}:{problem}" for problem in self.problems[:MOST_SHOWN]]
+        if more := self.problems[MOST_SHOWN:]:
+            lines[-1] += f" (and {len(more):,} more from line {more[0].line} on)"
         super().__init__("\n".join(lines))
 
 
@@ -75,7 +77,8 @@ def load_config(path: Path) -> Config:
     ``ConfigError`` if it has mistakes, ``UsageError`` if it cannot be read.
     """
     try:
-        data = path.read_bytes()
+        with path.open("rb") as stream:
+            data = stream.read(MAX_SIZE + 1)
     except OSError as error:
         way = "inv init writes one"
         if isinstance(error, IsADirectoryError):
@@ -87,6 +90,11 @@ def load_config(path: Path) -> Config:
         if isinstance(error, FileNotFoundError) and path.is_symlink():
             what = f"is a link to {path.readlink()}, which does not exist"
         raise UsageError(f"{path}: {what}", hint=hint) from None
+    if len(data) > MAX_SIZE:
+        raise UsageError(
+            f"{path}: {TOO_LARGE}, the limit for a config.yaml",
+            hint="shorten it; or name another file with -f or ETCDOPS_CONFIG",
+        )
     return parse_config(file_encoding.decode(data), path)
 
 
@@ -99,7 +107,10 @@ def parse_config(text: str, path: Path) -> Config:
     """
     try:
         return _check(text, path)
-    except (YAMLError, RecursionError) as error:
+    except RefusedYAML as error:
+        problem = Problem(_line_of(error, text), "", str(error.problem))
+        raise ConfigError(path, [problem]) from None
+    except YAMLError as error:
         line, what = typing_mistakes.find(text, _line_of(error, text))
         raise ConfigError(path, [Problem(line, "", what)]) from None
 
@@ -153,25 +164,6 @@ def member_from_options(
     except ValidationError as error:
         mistakes = [f"--{item['loc'][0]}: {_explain(item)}" for item in error.errors()]
         raise UsageError("; ".join(mistakes)) from None
-
-
-class _Scanner(RoundTripScanner):
-    def scan_to_next_token(self) -> Any:
-        """Skip tabs after a key or a value.
-
-        ruamel.yaml refuses ``name: prod<tab># comment``.
-        """
-        if not self.allow_simple_key:
-            while self.reader.peek() in " \t":
-                self.reader.forward()
-        return super().scan_to_next_token()
-
-
-def new_reader() -> YAML:
-    """A reader that keeps the line and column of each value."""
-    yaml = YAML()
-    yaml.Scanner = _Scanner
-    return yaml
 
 
 class _Constructor(RoundTripConstructor):

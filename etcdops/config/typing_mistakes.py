@@ -71,6 +71,7 @@ IN_WRONG_LINES: tuple[Mistake, ...] = (
         r"variables are not replaced here: write what \1 stands for",
     ),
 )
+LONGEST_LINE = 1000  # nobody types more, and the patterns would take too long
 NO_VALUE = "'#' begins a comment: put quotes around text that begins with it"
 UNKNOWN = (
     "this line, or the one before it, is not valid YAML: compare the spaces at their"
@@ -101,6 +102,8 @@ def explain(line: str) -> str:
 
 
 def _match(line: str, mistakes: Iterable[Mistake]) -> str:
+    if len(line) > LONGEST_LINE:
+        return ""
     code = QUOTED.sub(_without_content, line)
     for pattern, message in mistakes:
         if match := re.search(pattern, code):

@@ -11,8 +11,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from etcdops.config.load import new_reader
 from etcdops.config.settings import Member
+from etcdops.config.yaml_reader import new_reader
 
 # A node of ruamel.yaml. ``value`` is the text of a scalar, the nodes of a list, or the
 # pairs of nodes of a mapping. ``flow_style`` says that it is in braces or brackets,

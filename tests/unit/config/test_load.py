@@ -106,7 +106,7 @@ MISTAKES = {
     # not YAML
     "two documents": (
         GOOD + "---\na: b\n",
-        [f"3: {UNKNOWN}"],
+        ["3: a second document begins here: remove it, or the '---'"],
     ),
     "wrong tag": (section("x: !!int y"), [f"3: {UNKNOWN}"]),
     # keys
@@ -1257,3 +1257,58 @@ def test_the_option_ssh_may_have_a_port(option: str, ssh: str, port: int) -> Non
 def test_the_option_ssh_takes_no_impossible_port(port: int) -> None:
     with pytest.raises(UsageError, match=f"--ssh: .* not {port}"):
         member_from_options(config().cluster, "etcd04", "10.0.0.4", f"jump:{port}")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{GOOD}---",
+        f"---\n{GOOD}--- # the end\n\n# of it\n",
+        f"{GOOD}...\n---\n---\n",
+        f"---\n# a licence\n---\n{GOOD}",
+    ],
+)
+def test_empty_documents_do_not_count(text: str) -> None:
+    assert parse_config(text, PATH) == parse_config(GOOD, PATH)
+
+
+def aliases(first: str, times: int, levels: int) -> str:
+    """Lists that each have the one before them so many ``times``."""
+    lines = [f"x0: &a0 {first}"]
+    for level in range(1, levels + 1):
+        lines.append(f"x{level}: &a{level} [{f'*a{level - 1},' * times}]")
+    return "\n".join(lines)
+
+
+@pytest.mark.parametrize(
+    ("lines", "said"),
+    [
+        ("x: " + "[" * 19 + "]" * 19, "3: x: unknown key"),
+        ("x: " + "[" * 20 + "]" * 20, "3: lists and mappings are nested more than 20"),
+        ("x: " + "[" * 10_000, "3: lists and mappings are nested"),
+        ("x:\n" + "- " * 10_000, "4: lists and mappings are nested"),
+        (aliases("a", 1, 21), "24: lists and mappings are nested"),
+        (aliases("a", 9, 9), "9: with its aliases written out, this is larger than"),
+        (aliases("a" * 1000, 1000, 1), "4: with its aliases written out"),
+        ("pki: &p {names: [*p]}", "3: an alias stands inside the value that it names"),
+    ],
+    ids=range(8),
+)
+def test_the_limits_of_depth_and_size(lines: str, said: str) -> None:
+    (mistake,) = mistakes(section(lines))
+    assert mistake.startswith(said)
+
+
+def test_a_large_file_is_not_read(tmp_path: Path) -> None:
+    path = tmp_path / "config.yaml"
+    path.write_text(GOOD.ljust(256 << 10, "#"))
+    assert load_config(path).names == parse_config(GOOD, PATH).names
+    path.write_text(GOOD.ljust((256 << 10) + 1, "#"))
+    with pytest.raises(UsageError, match="is larger than 256 KiB"):
+        load_config(path)
+
+
+def test_at_most_twenty_mistakes_are_printed() -> None:
+    said = mistakes(GOOD + "".join(f"x{number}: 1\n" for number in range(50)))
+    assert len(said) == 20
+    assert said[-1].endswith("(and 30 more from line 23 on)")

@@ -1,0 +1,109 @@
+"""ruamel.yaml's reader, with limits, and with what people write although it refuses
+that."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from ruamel.yaml import YAML
+from ruamel.yaml.composer import Composer
+from ruamel.yaml.error import MarkedYAMLError
+from ruamel.yaml.events import AliasEvent
+from ruamel.yaml.nodes import MappingNode, ScalarNode
+from ruamel.yaml.scanner import RoundTripScanner
+
+from etcdops.output import KIB
+
+# Without limits, a log that was named by mistake takes minutes, and so do 500 bytes of
+# aliases that name each other.
+MAX_SIZE = 256 * KIB
+MAX_DEPTH = 20
+TOO_LARGE = f"is larger than {MAX_SIZE // KIB} KiB"
+TOO_DEEP = f"lists and mappings are nested more than {MAX_DEPTH} levels deep"
+
+
+class RefusedYAML(MarkedYAMLError):
+    """Valid YAML that is not read. ``problem`` says why, in words for the user."""
+
+
+class _Extent(NamedTuple):
+    """Of a node, if each alias in it is written out."""
+
+    size: int  # characters
+    depth: int  # levels of lists and mappings
+
+
+def new_reader() -> YAML:
+    """A reader that keeps the line and column of each value."""
+    yaml = YAML()
+    yaml.Scanner = _Scanner
+    yaml.Composer = _Composer
+    return yaml
+
+
+class _Scanner(RoundTripScanner):
+    def scan_to_next_token(self) -> Any:
+        """Skip tabs after a key or a value.
+
+        ruamel.yaml refuses ``name: prod<tab># comment``.
+        """
+        if not self.allow_simple_key:
+            while self.reader.peek() in " \t":
+                self.reader.forward()
+        return super().scan_to_next_token()
+
+    def fetch_more_tokens(self) -> Any:
+        """Stop early: each further level of brackets takes longer than the last."""
+        if len(self.indents) + self.flow_level > MAX_DEPTH:
+            raise RefusedYAML(problem=TOO_DEEP, problem_mark=self.reader.get_mark())
+        return super().fetch_more_tokens()
+
+
+class _Composer(Composer):
+    def __init__(self, loader: Any = None) -> None:
+        super().__init__(loader)
+        self._extents: dict[Any, _Extent] = {}  # of the nodes that are complete
+
+    def get_single_node(self) -> Any:
+        """The one document that is not empty: a file may end with ``---``."""
+        document = None
+        while self.check_node():
+            mark = self.parser.peek_event().start_mark
+            node = self.get_node()
+            if node.value == "":
+                continue
+            if document is not None:
+                problem = "a second document begins here: remove it, or the '---'"
+                raise RefusedYAML(problem=problem, problem_mark=mark)
+            document = node
+        return document
+
+    def compose_node(self, parent: Any, index: Any) -> Any:
+        event = self.parser.peek_event()
+        node = super().compose_node(parent, index)
+        if not isinstance(event, AliasEvent):
+            self._extents[node] = self._measure(node)
+        if problem := _beyond_limits(self._extents.get(node)):
+            raise RefusedYAML(problem=problem, problem_mark=event.start_mark)
+        return node
+
+    def _measure(self, node: Any) -> _Extent:
+        if isinstance(node, ScalarNode):
+            return _Extent(len(node.value) + 1, 0)
+        children = node.value
+        if isinstance(node, MappingNode):
+            children = [child for pair in children for child in pair]
+        extents = [self._extents[child] for child in children]
+        return _Extent(
+            1 + sum(extent.size for extent in extents),
+            1 + max((extent.depth for extent in extents), default=0),
+        )
+
+
+def _beyond_limits(extent: _Extent | None) -> str:
+    """Why a node is refused, or ''. ``extent`` is None if it has not ended yet."""
+    if not extent:
+        return "an alias stands inside the value that it names"
+    if extent.size > MAX_SIZE:
+        return f"with its aliases written out, this {TOO_LARGE}"
+    return TOO_DEEP if extent.depth > MAX_DEPTH else ""
