@@ -14,6 +14,7 @@ from invoke.parser.parser import ParseMachine
 from invoke.tasks import Task
 
 from etcdops.cli.task import OpsTask
+from etcdops.cli.typed_words import AS_TEXT, TAKE_KEYS
 
 # arguments that may be the name of a task
 ANY_WORD = {"name", "snapshot", "value", "which"}
@@ -81,6 +82,15 @@ def _handle(self: Any, word: str) -> None:
     """Parse a word. One with a dash is a flag: Invoke would take ``--help`` for a value
     and run the task."""
     context = self.context
+    if word.startswith(AS_TEXT):
+        _handle_text(self, word.removeprefix(AS_TEXT))
+        return
+    if (
+        word in ("--key", "--value")
+        and word in context.flags
+        and context.flags[word].got_value
+    ):
+        self.error(f"the {word.removeprefix('--')} is given twice")
     if not word and context.name in TAKE_NOTHING_EMPTY:
         self.error("the version is empty")
     if isinstance(context, TaskContext) and not self.waiting_for_flag_value:
@@ -103,3 +113,21 @@ def _handle(self: Any, word: str) -> None:
         _invoke_handle(self, word)
     except ValueError:
         self.error(f"{self.flag} takes a number, not {word!r}")
+
+
+def _handle_text(self: Any, text: str) -> None:
+    """Parse a key or a value that may look like a flag."""
+    context = self.context
+    if self.waiting_for_flag_value:
+        try:
+            self.see_value(text)
+        except ValueError:
+            self.error(f"{self.flag} takes a number, not {text!r}")
+    elif context.name not in TAKE_KEYS:
+        self.error(f"{context.name} accepts nothing after --")
+    elif context.missing_positional_args:
+        self.see_positional_arg(text)
+    elif argument := context.argument_for("", ()):
+        argument.value = text
+    else:
+        self.error(f"{text[:20]!r} is one word too many; write all flags before --")

@@ -24,7 +24,7 @@ from invoke.program import Program
 from invoke.util import helpline
 
 from etcdops import __version__, paths, program_name
-from etcdops.cli import guesses, help_text, parser
+from etcdops.cli import guesses, help_text, parser, typed_words
 from etcdops.cli.task import OpsTask, may_harm
 from etcdops.output import discard, printable
 
@@ -66,6 +66,7 @@ class Inv(Program):
             with self._usage():
                 self.parse_core(argv)
                 self._pass_on_words()
+                self.core.unparsed = typed_words.prepare(self.core.unparsed, sys.argv)
                 self.parse_collection()
                 if self.args.config.value:
                     program_name.remember_config(self.args.config.value)
@@ -130,6 +131,8 @@ class Inv(Program):
         task_name = context.name or ""
         if word.startswith("-"):
             flags = [*self.initial_context.flags, *context.flags]
+            if task_name in typed_words.TAKE_KEYS:
+                hint = typed_words.DASH_HINT
             if meant := guesses.similar_flag(word, flags):
                 hint = f"did you mean {', '.join(meant)}? {hint}"
             instead = guesses.instead_of_flag(task_name, word, self._value_of(word))

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import builtins
 import importlib
+import shlex
 import signal
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from invoke.tasks import Task
 import tasks
 from etcdops.cli.program import Inv
 from etcdops.cli.task import _words, boundary
+from etcdops.cli.typed_words import prepare
 from etcdops.runs.run import Run
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -195,7 +197,7 @@ def test_bare_and_flag_forms_are_one(line: Line, name: str) -> None:
 
 @pytest.mark.parametrize("name", NEEDY)
 @pytest.mark.parametrize(
-    "word", ["--help", "-h", "-x", "--force", "-1", "--", "--dry-run"]
+    "word", ["--help", "-h", "-x", "--force", "-x1", "--", "--dry-run"]
 )
 def test_a_dash_is_never_a_bare_argument(line: Line, name: str, word: str) -> None:
     given = values(tasks.ns[name])
@@ -248,6 +250,68 @@ def test_flags_of_the_program_may_stand_among_bare_arguments(line: Line) -> None
     assert line("put", "-f", "a.yaml", "/key", "--json", "value") == 0
     assert line.calls == [
         ("etcdops.keys.key_tasks.put", ["/key", "value", None], {"in_hex": False})
+    ]
+
+
+@pytest.mark.parametrize(
+    ("words", "key", "value"),
+    [
+        (["/n", "-5"], "/n", "-5"),
+        (["/n", "-----BEGIN X-----\nAA==\n"], "/n", "-----BEGIN X-----\nAA==\n"),
+        (["-dash/a", "- item"], "-dash/a", "- item"),
+        (["/n", "--", "-Xmx2g"], "/n", "-Xmx2g"),
+        (["--json", "--", "--help", "--"], "--help", "--"),
+        (["/n", "--value=--hex"], "/n", "--hex"),
+    ],
+)
+def test_a_key_or_value_may_begin_with_a_dash(
+    line: Line, words: list[str], key: str, value: str
+) -> None:
+    assert line("put", *words) == 0
+    assert line.calls == [
+        ("etcdops.keys.key_tasks.put", [key, value, None], {"in_hex": False})
+    ]
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("put /n -Xmx2g", "begins with a dash stands after --"),
+        ("put /n --key=-x --value=1", "the key is given twice"),
+        ("del /a -- --dry-run", "'--dry-run' is one word too many"),
+        ("keys restore -- latest", "restore accepts nothing after --"),
+    ],
+)
+def test_a_word_with_a_dash_that_has_no_place(
+    line: Line, capsys: pytest.CaptureFixture[str], words: str, said: str
+) -> None:
+    assert line(*words.split()) == 2
+    assert said in capsys.readouterr().err
+    assert line.calls == []
+
+
+@pytest.mark.parametrize(
+    "quoted",
+    [
+        "who --since '2026-12-26 04:49'",
+        "who '--since=2026-12-26 04.49' /a/",
+        "who --since 'Sat Dec 26 02:31:05 PM CET 2026' 2026",
+        "who --since '14:31 CST' --json",
+        "logs --since 'an hour ago' etcd02",
+        "logs --since 1h 10.20.0.11",
+        "get --at 'yesterday 2:31 pm' name",
+        "snapshot.changes --since 35 2026-12-26.db",
+        "restore 'Dec 26 04:49:05' --dry-run",
+    ],
+)
+def test_a_time_needs_no_quotes(quoted: str) -> None:
+    assert prepare(quoted.replace("'", "").split(), []) == shlex.split(quoted)
+
+
+def test_the_task_gets_the_whole_time(line: Line) -> None:
+    assert line("who", "--since", "2026-12-26", "04:49") == 0
+    assert line.calls == [
+        ("etcdops.status.who.who", ["", "2026-12-26 04:49"], {"in_hex": False})
     ]
 
 
