@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import codecs
 import os
+import shlex
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -13,6 +15,8 @@ from etcdops.errors import (
     UsageError,
 )
 from etcdops.keys.cluster_etcdctl import LASTING, ONCE, choose_host, run_etcdctl
+from etcdops.output import printable
+from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
 from etcdops.ssh import endless_input
 
@@ -34,13 +38,20 @@ def etcdctl(run: Run) -> int:
 
 def watch(run: Run, prefix: str) -> int:
     """Print each change of the keys that begin with ``prefix``, until Ctrl-C."""
+    words = ["watch", "--prefix", prefix]
+    script = LASTING
+    # etcdctl takes it for a flag, and after -- for a command that it is to run
+    if prefix.startswith("-"):
+        script = LASTING.after(f"export ETCDCTL_WATCH_KEY={shlex.quote(words.pop())}")
+    show = _writer(sys.stdout.buffer)
+    if sys.stdout.isatty():
+        show = _escaping(show)
     with suppress(KeyboardInterrupt):
-        return _pass_on(run, ["watch", "--prefix", prefix])
+        return _relay(run, words, endless_input(), script, show)
     return 0
 
 
 def _pass_on(run: Run, words: list[str]) -> int:
-    relay = (_writer(sys.stdout.buffer), _writer(sys.stderr.buffer))
     stdin: bytes | Iterator[bytes] = b""
     script = ONCE
     is_lasting = words[0] in ("watch", "lock", "elect") or words[:2] == KEEP_ALIVE
@@ -55,6 +66,17 @@ def _pass_on(run: Run, words: list[str]) -> int:
         # etcdctl has no terminal there, and this one would show what is typed
         stdin = _new_password(words[2:3])
         words.append("--interactive=false")
+    return _relay(run, words, stdin, script, _writer(sys.stdout.buffer))
+
+
+def _relay(
+    run: Run,
+    words: list[str],
+    stdin: bytes | Iterator[bytes],
+    script: ShellProgram,
+    show: Callable[[bytes], None],
+) -> int:
+    relay = (show, _writer(sys.stderr.buffer))
     name = choose_host(run)
     return run_etcdctl(
         run, name, words, stdin, script=script, relay=relay, timeout=DAY
@@ -81,3 +103,15 @@ def _writer(stream: BinaryIO) -> Callable[[bytes], None]:
         stream.flush()
 
     return write
+
+
+def _escaping(write: Callable[[bytes], None]) -> Callable[[bytes], None]:
+    """``write`` for a terminal, which would obey the control characters in a key."""
+    # a chunk may end in the middle of a character
+    decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace")
+
+    def write_escaped(chunk: bytes) -> None:
+        lines = decoder.decode(chunk).split("\n")
+        write("\n".join(map(printable, lines)).encode())
+
+    return write_escaped

@@ -139,24 +139,40 @@ def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -
 
 
 def show_all(run: Run, entries: Iterable[KeyValue], *, in_hex: bool) -> None:
-    """Print keys with their values.
-
-    The document also says which keys had a lease: restore-keys must not write these.
-    """
-    document = [
-        {
-            "key": to_text(entry.key, in_hex),
-            "value": to_text(entry.value, in_hex),
-            **({"lease": True} if entry.lease else {}),
-        }
-        for entry in entries
-    ]
+    """Print keys with their values."""
+    document = [_fields(entry, in_hex) for entry in entries]
+    if run.json and (unclear := sum(map(may_be_binary, document))):
+        run.ui.warn(
+            f"{count(unclear, 'key')} with bytes that are no text: restore-keys cannot"
+            " read this; add --hex"
+        )
 
     def show() -> None:
         for pair in document:
             run.ui.data(f"{pair['key']} = {pair['value']}")
 
     run.emit(document, show)
+
+
+def _fields(entry: KeyValue, in_hex: bool) -> dict[str, Any]:
+    r"""A key in the document, with what restore-keys must know: it must not write one
+    that had a lease, and the \x86 in C:\x86 is text."""
+    key = to_text(entry.key, in_hex)
+    value = to_text(entry.value, in_hex)
+    fields: dict[str, Any] = {"key": key, "value": value}
+    if entry.lease:
+        fields["lease"] = True
+    is_text = (key.encode(), value.encode()) == (entry.key, entry.value)
+    if is_text and may_be_binary(fields):
+        fields["text"] = True
+    return fields
+
+
+def may_be_binary(fields: Mapping[str, Any]) -> bool:
+    r"""Whether a key in the document may have bytes that were written as \x80 to
+    \xff."""
+    escape = re.search(r"\\x[89a-f][0-9a-f]", fields["key"] + " " + fields["value"])
+    return bool(escape) and not fields.get("text")
 
 
 def _parse_name(key: str, in_hex: bool) -> bytes:

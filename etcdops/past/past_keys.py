@@ -4,7 +4,6 @@ from a file that `inv get PREFIX --prefix --json` has written."""
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterable
 from itertools import takewhile
 from pathlib import Path
@@ -26,7 +25,7 @@ from etcdops.etcd.key_format import (
 from etcdops.etcd_files.change_groups import group, worst
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.keys.key_client import KeyClient
-from etcdops.keys.key_tasks import show_all, show_value
+from etcdops.keys.key_tasks import may_be_binary, show_all, show_value
 from etcdops.output import MIB
 from etcdops.past.changes import ROWS, ways_back
 from etcdops.past.find_moment import find_moment
@@ -70,15 +69,18 @@ def read_document(path: Path, in_hex: bool) -> dict[bytes, KeyValue]:
         content = path.read_bytes()
     try:
         pairs = json.loads(content)
-        text = "".join(pair["key"] + pair["value"] for pair in pairs)
+        unclear = [pair for pair in pairs if may_be_binary(pair)]
     except (ValueError, LookupError, TypeError):
         raise UsageError(
             f"{path}: is not what inv get PREFIX --prefix --json writes"
         ) from None
-    if not in_hex and re.search(r"\\x[0-9a-f]{2}", text):
+    if not in_hex and unclear:
         raise UsageError(
             f"{path}: may have bytes that are no text",
-            hint="write it again with --hex, and restore it with --hex",
+            hint=(
+                "write it again with --hex, and restore it with --hex; or, if"
+                f' {unclear[0]["key"]!r} has only text, add "text": true to it'
+            ),
         )
     entries = [
         KeyValue(

@@ -21,7 +21,7 @@ from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.etcd.etcdctl_output import View
-from etcdops.etcd.key_format import on_one_line, parse_key, to_text
+from etcdops.etcd.key_format import on_one_line, parse_key, that_begins_with, to_text
 from etcdops.etcd.why_unhealthy import no_member
 from etcdops.hosts.script_report import Report
 from etcdops.output import format_size
@@ -78,7 +78,11 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     def show() -> None:
         run.ui.line(_how_far(reader, reached, wanted))
         if not clients:
-            run.ui.result("nobody has written such a key since then")
+            # not what was asked for, if the log begins later
+            begin = typed_times.show(datetime.fromisoformat(reached)) if reached else ""
+            where = f"since {begin}" if begin else f"in the log of {reader}"
+            key = f"a key{that_begins_with(start, in_hex)}"
+            run.ui.data(f"nobody has written {key} {where}")
             return
         columns = ("client", "writes", "size", "slow", "through", "mostly below")
         rows = [_row(client, run.config, in_hex) for client in clients]

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import signal
+from datetime import datetime, timedelta
 from typing import Any
 
 import pytest
@@ -430,6 +431,36 @@ def test_what_goes_on_until_ctrl_c_leaves_nothing_behind(
     assert watch.end().ok().stdout == "PUT\n/own/watched\nit\n"
     assert "Stopping etcd.service" in logs.end().ok().stdout
     hosts.eventually(lambda: set(hosts.each(LASTING).values()) == {""})
+
+
+def test_keys_with_dashes_and_control_characters_stay_text(
+    cluster: Project, hosts: Hosts
+) -> None:
+    def write() -> str:
+        hosts.eventually(lambda: "etcdctl" in "".join(hosts.each(LASTING).values()))
+        cluster.inv("put", "--", "-own\x1b[35m", "-\x1b]0;title\x07last").ok()
+        return ""
+
+    answers = {"": write, "last": "\x03"}
+    shown = cluster.terminal("watch", "--", "-own", answers=answers, seconds=60).stdout
+    assert "-own\\x1b[35m\n-\\x1b]0;title\\x07last\n" in shown
+    cluster.inv("put", "-own/number", "-5").ok()
+    assert cluster.inv("get", "-own/number").ok().stdout == "-5"
+    cluster.inv("del", "--prefix", "--yes", "--", "-own").ok()
+
+
+def test_an_answer_names_its_time_or_is_refused(cluster: Project) -> None:
+    then = datetime.now().astimezone() - timedelta(minutes=20)
+    cluster.inv("put", "/own/timed", "1").ok()
+    unquoted = f"{then:%b %d %H:%M:%S}".split()
+    for task, named in (("who", "/own/"), ("logs", "etcd01")):
+        done = cluster.inv(task, named, "--since", *unquoted).ok()
+        assert f"{then:%F %T}" in done.stderr
+        assert named in done.stdout
+    seconds = f"{then.timestamp():.0f}"
+    cluster.inv("snapshot.changes", "--since", seconds).failed(2, f"@{seconds}")
+    done = cluster.inv("snapshot.changes", "/own/timed", f"--since=@{seconds}").ok()
+    assert "added /own/timed" in done.stdout
 
 
 def test_etcdctl_passes_words_output_and_exit_code_through(cluster: Project) -> None:

@@ -20,6 +20,7 @@ from etcdops.errors import HostError, OpsError, Refused, Unreachable, UsageError
 from etcdops.etcd.key_format import KeyValue
 from etcdops.keys import cluster_etcdctl, etcdctl_task, key_tasks
 from etcdops.keys.key_client import KeyClient
+from etcdops.past.past_keys import read_document
 from etcdops.runs.run import Run
 from etcdops.ssh import Completed
 from tests.unit.build import config
@@ -194,6 +195,43 @@ def test_watch_ends_with_the_connection(
     monkeypatch.setattr(etcdctl_task, "run_etcdctl", run_etcdctl)
     etcdctl_task.watch(run_of(Fleet(ended(""))), prefix)
     assert scripts == [cluster_etcdctl.LASTING]
+
+
+@pytest.mark.parametrize(
+    ("is_terminal", "shown"),
+    [
+        (True, "PUT\n/\\x1b[31mü\n\\x07\\xff\n".encode()),
+        (False, b"PUT\n/\x1b[31m\xc3\xbc\n\x07\xff\n"),
+    ],
+)
+def test_watch_escapes_only_for_a_terminal(
+    monkeypatch: pytest.MonkeyPatch, is_terminal: bool, shown: bytes
+) -> None:
+    def run_etcdctl(*_: Any, relay: Any, **__: Any) -> Any:
+        relay[0](b"PUT\n/\x1b[31m\xc3")
+        relay[0](b"\xbc\n\x07\xff\n")
+        return SimpleNamespace(rc=0)
+
+    stdout = SimpleNamespace(buffer=io.BytesIO(), isatty=lambda: is_terminal)
+    monkeypatch.setattr(etcdctl_task, "choose_host", lambda run: "etcd01")
+    monkeypatch.setattr(etcdctl_task, "run_etcdctl", run_etcdctl)
+    monkeypatch.setattr(etcdctl_task.sys, "stdout", stdout)
+    etcdctl_task.watch(run_of(Fleet(ended(""))), "/")
+    assert stdout.buffer.getvalue() == shown
+
+
+def test_a_document_gives_text_back_or_warns(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = Run(Path("config.yaml"), json=True)
+    path = tmp_path / "keys.json"
+    key_tasks.show_all(run, [KeyValue(b"/a", rb"C:\x86\tool", 1)], in_hex=False)
+    said = capsys.readouterr()
+    path.write_text(said.out)
+    assert read_document(path, False)[b"/a"].value == rb"C:\x86\tool"
+    assert not said.err
+    key_tasks.show_all(run, [KeyValue(b"/a", b"C:\x86", 1)], in_hex=False)
+    assert "1 key with bytes that are no text" in capsys.readouterr().err
 
 
 TOO_LARGE = "Error: rpc error: code = ResourceExhausted desc = "  # etcdctl's own limit
