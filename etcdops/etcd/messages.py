@@ -131,6 +131,7 @@ STARTS = "Starting "
 IS_UP = "Started "
 OF_SYSTEMD = re.compile(
     rf"{IS_UP}|Stopp(ing|ed) |Failed to start |\S+\.service: (?!Failed (at|to) )"
+    r"|\S+\.service: .*, ignoring: "
 )
 # in a line that is no JSON
 TELLING = re.compile("(?i)error|invalid|unknown|denied|panic|not ready")
