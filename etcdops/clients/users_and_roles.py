@@ -6,7 +6,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from etcdops.clients.application import Application
@@ -197,12 +197,18 @@ def difference(wanted: Application, access: Access) -> str:
     """How the cluster differs from what client.add has recorded, or ''."""
     if wanted.name not in access.users:
         return "has no user for it"
-    if plan(wanted, access):
+    granted = access.roles.get(wanted.name, ())
+    needed = needed_by(wanted)
+    # who may read and write keys may read them
+    reads = [replace(right, kind=READ) for right in granted if right.kind == READWRITE]
+    if plan(wanted, replace(access, roles={wanted.name: [*granted, *reads]})):
         return "gives it fewer rights"
     more = _other_roles(wanted, access)
-    if _has_other_rights(wanted, access):
-        more.append("other keys")
-    return f"gives it more: {', '.join(more)}" if more else ""
+    for right in granted:
+        if right not in needed:
+            is_own = replace(right, kind=READ) in needed
+            more.append("the right to write" if is_own else "other keys")
+    return f"gives it more: {', '.join(dict.fromkeys(more))}" if more else ""
 
 
 def step(

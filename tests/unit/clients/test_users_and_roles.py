@@ -197,6 +197,14 @@ def test_somebody_elses_rights(
     assert all(reason in message for reason, message in zip(reasons, said, strict=True))
 
 
+def test_who_may_write_and_should_only_read_has_more_rights() -> None:
+    reader = Application(name="shop", prefix="/shop/", read_only=True)
+    more = "gives it more: the right to write"
+    assert users_and_roles.difference(reader, GOOD) == more
+    reads = Access(users=GOOD.users, roles={"shop": needed_by(reader)})
+    assert users_and_roles.difference(SHOP, reads) == "gives it fewer rights"
+
+
 def test_the_answer_of_etcdctl() -> None:
     """Zero values are left out, and who does not exist has no answer."""
     key, end = (base64.b64encode(edge).decode() for edge in (b"/shop/", b"/shop0"))
