@@ -18,6 +18,7 @@ HELPERS = {
     "data-folder",
     "leave-kubeadm",
     "member",
+    "old-wal",
     "report-member",
     "static-pods",
     "takeover",
@@ -126,7 +127,7 @@ REPLAY = _for_member("temporary-etcd", "replay-memory", "replay")
 
 # Changes
 APPLY = _for_member("leave-kubeadm", "takeover", "data-folder", "wal-folder", "apply")
-SERVICE = _for_member("service")
+SERVICE = _for_member("old-wal", "service")
 RESTORE = _for_member("wal-folder", "restore")
 CANARY = _for_member("client", "canary")
 RAFT_LOG = _for_member("client", "raft-snapshot")  # for the steps that ask etcd
@@ -140,5 +141,5 @@ CLEAN_HOST = _program("remove-metrics", "clean-host")
 # hosts have an old copy until it is installed again.
 BACKUP = _for_member("client", "backup")
 METRICS = _for_member("client", "metrics")
-RECORD_TIMES = _for_member("client", "record-times")
+RECORD_TIMES = _for_member("client", "old-wal", "record-times")
 NOTIFY = ShellProgram(("notify",))

@@ -31,6 +31,7 @@ report_service() {
     existing /var/lib/etcd
     fact room "$(stat -f -c '%a %S' "$dir" 2>/dev/null || echo 1 0)" # free blocks, and their size
     [ -w "$dir" ] || fact read_only yes
+    [ -z "$(find "$member_data/member/old-wal" -name '*.wal' -links 1 2>/dev/null)" ] || fact old_wal yes
     is_adopted || report_files_of_service # an adopted etcd has its own paths, and needs its drop-ins
 }
 report_files_of_service() {

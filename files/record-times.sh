@@ -4,6 +4,10 @@
 set -u
 export LC_ALL=C
 file=$1 # systemd sets $STATE_DIRECTORY only from 240 on
+wal=${2:-$member_wal}
+
+# First of all, because a full disk may be why etcd does not answer.
+if [ "$percent" = 0 ]; then rm -rf -- "$wal/../old-wal"; else shrink_old_wal "$wal" "$percent"; fi
 
 # The answer to a read names the cluster and its newest revision, even if the read is of an older one.
 ask() {
@@ -61,18 +65,5 @@ fi
     echo "$now $revision $entry"
 } >"$file.new" 2>/dev/null && mv -fT -- "$file.new" "$file.applied"
 
-# Every 30 seconds, etcd deletes all but the newest files of its log. Links keep them for $minutes, because `restore --at` can
-# repeat a log. They take at most a quarter of the space that would be free without them. They are beside the log, so
-# that they are on its disk and go when it goes.
-cd -- "${2:-$member_wal}" 2>/dev/null && mkdir -p -m 700 ../old-wal || exit 0
-ln -- *.wal ../old-wal 2>/dev/null # those that are there stay as they are
-cd -P ../old-wal 2>/dev/null || exit 0
-find . -name '*.wal' -links 1 -mmin "+$minutes" -exec rm -f -- {} +
-sizes=$(find . -name '*.wal' -links 1 -exec stat -c '%n %s' -- {} + | sort -r) # the newest first
-room=$(($(stat -f -c '%a * %S' .)))
-for size in $(echo "$sizes" | cut -d ' ' -f 2); do room=$((room + size)); done
-room=$((room / 4))
-echo "$sizes" | while read -r name size; do
-    room=$((room - ${size:-0}))
-    [ $room -ge 0 ] || rm -f -- "$name"
-done
+# Only while etcd serves: if its database is damaged, old files may be all that has its writes.
+[ "$percent" = 0 ] || keep_old_wal "$wal" "$minutes"

@@ -9,6 +9,7 @@ if [ "$1" = stop ]; then
     stop_member $(($2 + 200)) # etcdops waits a little longer
     exit
 fi
+shrink_old_wal "$member_wal" 100 # as far as the member needs the room
 if [ -z "$member_unit" ]; then # a container does not say when it is ready
     [ "$1" != restart ] || stop_member "$2"
     start_member

@@ -1,5 +1,5 @@
 # Finds the files of this member's write-ahead log. A file is called SEQUENCE-INDEX.wal, both hexadecimal; INDEX is its first
-# entry. Those that etcd has deleted since may still be in ../old-wal (record-times.sh).
+# entry. Those that etcd has deleted since may still be in ../old-wal (old-wal.sh).
 find_member
 cd -- "$member_wal" || give_up 'its log is not there'
 log_names() { { ls && ls ../old-wal; } 2>/dev/null | grep -x '[0-9a-f]*-[0-9a-f]*\.wal' | sort -u; }

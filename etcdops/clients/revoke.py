@@ -103,13 +103,13 @@ def _without_list(plan: deploy.Plan, *, for_members: bool) -> list[str]:
     ]
 
 
-def _is_as_configured(plan: deploy.Plan) -> bool:
+def _is_as_configured(run: Run, plan: deploy.Plan) -> bool:
     """Whether only the list is missing.
 
     What a newer etcdops changes may come with it: the record of times, and the programs
     of its timers. No member restarts for that.
     """
-    with_it = (*revision_times.resources(), Reloaded())
+    with_it = (*revision_times.resources(run.config), Reloaded())
     return not (plan.restart or plan.certificates) and all(
         change.resource in with_it or change.resource.path.startswith(paths.LIBRARY)
         for changes in plan.changes.values()
@@ -133,7 +133,7 @@ def _reasons_against(
             ),
             kind="own-revocation-list",
         )
-    elif not resumes and not _is_as_configured(plan):
+    elif not resumes and not _is_as_configured(run, plan):
         yield Refused(
             "the hosts are not as in config.yaml, and this would change that, too",
             hint="run inv deploy first",

@@ -294,7 +294,10 @@ class ScheduleSection(Section):
 
 class BackupSection(Section):
     """Where backups are stored: in ``dir`` on this machine, in ``s3``, or on an
-    ``sftp`` host."""
+    ``sftp`` host.
+
+    ``old_wal_percent``: the share of a host's free space for old files of the log.
+    """
 
     dir: types.FilledPath = "backups"
     keep: KeepSection = KeepSection()
@@ -302,6 +305,7 @@ class BackupSection(Section):
     sftp: Annotated[SftpSection | None, types.Given] = None
     age: Annotated[AgeSection | None, types.Given] = None
     schedule: ScheduleSection = ScheduleSection()
+    old_wal_percent: int = Field(default=25, ge=0, le=90)
 
 
 class MonitoringSection(Section):

@@ -45,6 +45,7 @@ class ServiceFacts:
     foreign_file: str = ""  # one in its data that belongs to another account
     read_only: bool = False  # of the disk with its data
     free_bytes: int = LOG_FILE
+    has_old_wal: bool = False  # files on that disk that only our links keep
     port: str = ""  # one that it needs, and that another program has
     port_owner: str = ""  # that program, or its unit
     runs: bool = False  # there is a process
@@ -74,6 +75,7 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         foreign_file=known.get("foreign", ""),
         read_only="read_only" in known,
         free_bytes=free * size if size else LOG_FILE,
+        has_old_wal="old_wal" in known,
         port=port,
         port_owner=owner,
         runs="runs" in known,
@@ -137,10 +139,10 @@ def _causes(
         yield f"etcd does not run, and {folder} is read-only", on_host(mount, START)
     if service.free_bytes < LOG_FILE:
         left = f"only {service.free_bytes // 1_000_000} MB left"
-        yield (
-            f"etcd does not run, and {folder} has {left}",
-            f"free some space, then {START}",
-        )
+        way = f"free some space, then {START}"
+        if service.has_old_wal:
+            way = f"{START} deletes old files of its log, which etcd does not need"
+        yield f"etcd does not run, and {folder} has {left}", way
     if service.port:
         stop = f"systemctl stop {service.port_owner}"
         if process := re.search(r"\(pid (\d+)\)", service.port_owner):

@@ -56,7 +56,7 @@ def resources(config: Config, facts: HostFacts) -> list[Resource]:
         Symlink(paths.BACKUP_ENABLED, paths.BACKUP_TIMER),
     ]
     if facts.runtime.in_container:  # all other members have these from `inv deploy`
-        times = revision_times.resources(in_container=True)
+        times = revision_times.resources(config, in_container=True)
         files += [resource for resource in times if resource not in files]
     return files
 

@@ -184,7 +184,7 @@ def configure(want: DesiredHost) -> list[Resource]:
         *(_scheduled_backups(want) if paths.BACKUP in want.facts.paths else []),
         File(paths.CONF, etcd_conf(want)),
         File(paths.UNIT, _unit(want)),
-        *revision_times.resources(),
+        *revision_times.resources(want.config),
         *identity_file(want),
         Reloaded(),
     ]

@@ -10,6 +10,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from etcdops import paths, programs
+from etcdops.config.settings import Config
 from etcdops.hosts.render import render
 from etcdops.hosts.resources import Directory, File, Resource, Symlink
 
@@ -17,7 +18,7 @@ PERIOD = timedelta(minutes=1)  # between two records; it must divide an hour
 KEPT_FOR = timedelta(days=3)
 
 
-def resources(*, in_container: bool = False) -> list[Resource]:
+def resources(config: Config, *, in_container: bool = False) -> list[Resource]:
     """A timer, and files/record-times.sh with how much it keeps.
 
     ``in_container``: etcd runs in one, where only root can reach its files.
@@ -25,7 +26,9 @@ def resources(*, in_container: bool = False) -> list[Resource]:
     program, service, timer, enabled = paths.TIMES_FILES
     minute = timedelta(minutes=1)
     script = programs.RECORD_TIMES.given(
-        records=KEPT_FOR // PERIOD, minutes=KEPT_FOR // minute
+        records=KEPT_FOR // PERIOD,
+        minutes=KEPT_FOR // minute,
+        percent=config.backup.old_wal_percent,
     ).text
     return [
         Directory(paths.LIBRARY, 0o755),

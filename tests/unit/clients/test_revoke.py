@@ -162,7 +162,7 @@ def test_a_cluster_of_an_older_release_gets_the_record_of_times_with_the_list(
 
     Other changes are for the operator to see first.
     """
-    times = [*revision_times.resources(), backup_units.program(), Reloaded()]
+    times = [*revision_times.resources(config()), backup_units.program(), Reloaded()]
     assert planned(tmp_path, monkeypatch, {}, using=NAMES, missing=times) == []
     with pytest.raises(Refused):
         planned(

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from etcdops import programs
+from etcdops.etcd.messages import is_damage
 from etcdops.etcd.why_down import ServiceFacts, find_cause, parse
 from etcdops.hosts.script_report import Report
 
@@ -57,6 +58,11 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
         {"free_bytes": 47_000_000, "failure": "no space left on device"},
         "etcd does not run, and /var/lib/etcd has only 47 MB left; free some space,"
         " then inv start",
+    ),
+    "full disk, with old files of the log": (
+        {"free_bytes": 0, "has_old_wal": True},
+        "etcd does not run, and /var/lib/etcd has only 0 MB left; inv start deletes old"
+        " files of its log, which etcd does not need",
     ),
     "read-only disk": (
         {"read_only": True},
@@ -269,3 +275,16 @@ def test_registers_are_no_reason() -> None:
     service = reported(state, "Starting etcd\n" + trace)
     assert service
     assert (service.exit_status, service.failure) == ("2", "")
+
+
+def test_what_systemd_ignores_does_not_hide_damaged_data() -> None:
+    state = "ActiveState=failed Result=exit-code ExecMainStatus=2 MainPID=0"
+    journal = (
+        "Starting etcd\n"
+        "panic: assertion failed: Page expected to be: 67, but self identifies as 0\n"
+        "etcd.service: Failed to kill control group /system.slice/etcd.service,"
+        " ignoring: Input/output error\n"
+    )
+    service = reported(state, journal)
+    assert service
+    assert is_damage(service.failure)

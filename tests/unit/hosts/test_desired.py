@@ -485,7 +485,7 @@ def test_configure() -> None:
     for file, where in ((conf_file, layout.CONF), (unit, layout.UNIT)):
         assert isinstance(file, File)
         assert (file.path, file.mode, file.owner) == (where, 0o644, ROOT_OWNER)
-    assert times == revision_times.resources()
+    assert times == revision_times.resources(config())
     assert reloaded == Reloaded()
 
 

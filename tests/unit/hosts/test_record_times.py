@@ -12,8 +12,10 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
+from etcdops.config.settings import BackupSection
 from etcdops.hosts import revision_times
 from etcdops.hosts.resources import File
+from tests.unit.build import config
 
 pytestmark = pytest.mark.linux
 
@@ -46,7 +48,12 @@ CASES = {
 
 
 def record(
-    folder: Path, before: list[str], oldest: int, now: int, cluster: int = 1
+    folder: Path,
+    before: list[str],
+    oldest: int,
+    now: int,
+    cluster: int = 1,
+    percent: int = 25,
 ) -> list[str]:
     """The lines after it has run."""
     etcdctl = folder / "etcdctl"
@@ -57,9 +64,11 @@ def record(
     (folder / "times.cluster").write_text(f"{cluster}\n")
     environment = {"PATH": f"{folder}:/usr/bin:/bin"}
     environment |= {"OLDEST": str(oldest), "NOW": str(now)}
+    backup = BackupSection(old_wal_percent=percent)
+    configured = config().model_copy(update={"backup": backup})
     program = next(
         resource
-        for resource in revision_times.resources()
+        for resource in revision_times.resources(configured)
         if isinstance(resource, File) and resource.path == paths.TIMES
     )
     subprocess.run(
@@ -161,24 +170,52 @@ def test_log_files_go_after_three_days(log: Path, tmp_path: Path) -> None:
     assert kept(log) == ["1-a.wal"]
 
 
-def test_the_oldest_log_files_go_if_they_take_too_much(
-    log: Path, tmp_path: Path
-) -> None:
-    """They may have a quarter of what would be free without them: here 40 bytes."""
-    stat = tmp_path / "stat"
+def test_old_log_files_stay_while_etcd_is_down(log: Path, tmp_path: Path) -> None:
+    """They may have the only copy of what a damaged database has lost."""
+    names = only_kept(log, free=4000)
+    for name in names:
+        os.utime(log.parent / "old-wal" / name, (0, 0))
+    record(tmp_path, HOUR, 100, now=0)
+    assert kept(log) == names
+    record(tmp_path, HOUR, 100, now=160)
+    assert kept(log) == []
+
+
+def only_kept(log: Path, free: int) -> list[str]:
+    """Three files of 100 MiB that etcd has deleted, on a disk with ``free`` MiB."""
+    stat = log.parents[1] / "stat"
+    answer = f'echo "{free} * 1048576"'
     stat.write_text(
-        '#!/bin/sh\n[ "$1" = -f ] && echo "130 * 1" || exec /usr/bin/stat "$@"\n'
+        f'#!/bin/sh\n[ "$1" = -f ] && {answer} || exec /usr/bin/stat "$@"\n'
     )
     stat.chmod(0o755)
     names = ["0-0.wal", "1-a.wal", "2-b.wal"]
+    (log.parent / "old-wal").mkdir()
     for name in names:
-        (log / name).write_text("x" * 15)
-    record(tmp_path, HOUR, 100, 160)
-    assert kept(log) == names
-    for name in names:
-        (log / name).unlink()
-    record(tmp_path, HOUR, 100, 160)
-    assert kept(log) == names[1:]
+        with (log.parent / "old-wal" / name).open("wb") as file:
+            file.truncate(100 << 20)
+    return names
+
+
+@pytest.mark.parametrize("now", [160, 0], ids=["serves", "down"])
+@pytest.mark.parametrize(
+    ("free", "percent", "staying"),
+    [(900, 25, 3), (899, 25, 2), (900, 10, 1), (400, 90, 1), (200, 25, 0), (0, 90, 0)],
+)
+def test_the_oldest_log_files_go_if_they_take_too_much(
+    log: Path, tmp_path: Path, now: int, free: int, percent: int, staying: int
+) -> None:
+    """They have their share of what would be free without them, and leave 512 MiB."""
+    names = only_kept(log, free)
+    record(tmp_path, HOUR, 100, now, percent=percent)
+    assert kept(log) == names[len(names) - staying :]
+
+
+def test_no_log_file_is_kept_with_a_share_of_0(log: Path, tmp_path: Path) -> None:
+    only_kept(log, free=4000)
+    (log / "3-c.wal").touch()
+    assert len(record(tmp_path, [], 1, 160, percent=0)) == 1
+    assert [path.name for path in log.parent.rglob("*")] == ["wal", "3-c.wal"]
 
 
 def test_how_far_the_cluster_has_come(tmp_path: Path) -> None:
