@@ -17,7 +17,8 @@ from typing import ClassVar
 
 from etcdops import programs
 from etcdops.backup.last_backup import LastBackup
-from etcdops.backup.manifest import Manifest
+from etcdops.backup.manifest import Manifest, by_age
+from etcdops.backup.of_this_cluster import has_our_address, of_our_name
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Config
@@ -76,13 +77,16 @@ class MissingWrites:
 
     @property
     def reason(self) -> Reason:
-        now = f"the cluster is at revision {self.revision}, but was"
+        before = f"{self.furthest.revision} before ({self.furthest.source})"
+        fall = f"the cluster is at revision {self.revision}, but was at {before}"
         if since := self.furthest.behind_since:
-            now = f"on {since:%F %H:%M} UTC the cluster was no longer"
+            fall = (
+                f"the cluster was at revision {before}, and had fallen behind that on"
+                f" {since:%F %H:%M} UTC"
+            )
         return Reason(
             "writes are missing, because old data has come back, for example with a"
-            f" snapshot of a virtual machine: {now} at {self.furthest.revision} before"
-            f" ({self.furthest.source})",
+            f" snapshot of a virtual machine: {fall}",
             self.command or "look for a backup from before: inv snapshot.list",
         )
 
@@ -97,10 +101,10 @@ def of_backup(backup: Manifest) -> Reached:
     )
 
 
-def of_schedules(views: Mapping[str, View]) -> list[Reached]:
+def _scheduled(views: Mapping[str, View]) -> list[Manifest]:
     """The newest scheduled backup on each host."""
     schedules = filter(None, map(SCHEDULE.of, views.values()))
-    return [of_backup(schedule.newest) for schedule in schedules if schedule.newest]
+    return [schedule.newest for schedule in schedules if schedule.newest]
 
 
 def _parse_record(report: Report) -> Reached | None:
@@ -156,10 +160,13 @@ def of_members_ahead(views: Mapping[str, View]) -> dict[str, Reached]:
 
 
 def compare(
-    views: Mapping[str, View], reached: Sequence[Reached]
+    views: Mapping[str, View], reached: Sequence[Reached], own: Iterable[Manifest] = ()
 ) -> MissingWrites | None:
     """None if the cluster is as far as it has ever been, or if nobody can tell: without
-    a quorum, the members that are away may have the rest."""
+    a quorum, the members that are away may have the rest.
+
+    ``own``: the backups of this cluster, whatever id it had.
+    """
     ahead = of_members_ahead(views)
     now: dict[int, int] = {}
     for name, view in views.items():
@@ -191,7 +198,26 @@ def compare(
         and has_missing_writes(one)
     ]
     newest = max(useful, key=lambda one: (one.revision, bool(one.taken)), default=None)
+    newest = _under_later_id(newest or furthest, own) or newest
     return MissingWrites(revision, furthest, newest.command if newest else "")
+
+
+def _under_later_id(best: Reached, own: Iterable[Manifest]) -> Reached | None:
+    """The newest backup with another id, if it is newer than ``best``.
+
+    A restore gives the cluster a new id. But the old id comes back with old data, and
+    with a pod of kubeadm that starts without any. Where ``best`` has no date, its
+    revision decides: a restore raises the revisions.
+    """
+    later = [
+        backup
+        for backup in own
+        if of_backup(backup).cluster_id != best.cluster_id
+        and (
+            backup.taken > best.taken if best.taken else backup.revision > best.revision
+        )
+    ]
+    return of_backup(max(later, key=by_age)) if later else None
 
 
 def find(
@@ -206,16 +232,14 @@ def find(
     """
     last = LastBackup.read(run.config)
     seen = FellBehind.read(run.config)
+    known = [*backups, *([last.manifest] if last else []), *_scheduled(views)]
     reached = [
-        *map(of_backup, backups),
-        *([of_backup(last.manifest)] if last else []),
-        *of_schedules(views),
         *of_records(views),
         *of_members_ahead(views).values(),
         *_silent_members(run, views),
         *([seen.furthest] if seen else []),
     ]
-    if not compare(views, reached):
+    if not compare(views, [*map(of_backup, known), *reached]):
         return None
     # The cluster may have come that far only after its members were asked. After a
     # successful health check, a member has everything from before that.
@@ -224,8 +248,10 @@ def find(
         from etcdops.backup.stores.choose import open_store  # `inv status` is faster so
 
         with suppress(OpsError), open_store(run.config) as store:
-            reached += map(of_backup, store.manifests())
-    missing = compare(ask_members(run, list(views)), reached)
+            known += store.manifests()
+    reached = [*map(of_backup, known), *reached]
+    own = [backup for backup in of_our_name(run, known) if has_our_address(run, backup)]
+    missing = compare(ask_members(run, list(views)), reached, own)
     if missing and not (seen and seen.furthest.revision == missing.furthest.revision):
         _remember(run, missing)
     return missing

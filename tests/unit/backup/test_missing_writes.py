@@ -24,6 +24,7 @@ from etcdops.backup.prune import expired
 from etcdops.config.settings import KeepSection
 from etcdops.errors import OpsError, Refused
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd_files.verify import RecordedMember
 from etcdops.runs.run import Run
 from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
 from tests.unit.fake_host import FakeHosts
@@ -137,7 +138,10 @@ def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
     assert find(run_with(tmp_path, behind), behind, newer)
     missing = find(run_with(tmp_path, further), further, newer)
     assert missing
-    assert "the cluster was no longer at 200" in missing.reason.message
+    assert (
+        f"the cluster was at revision 200 before (backup {newer[0].name}), and had"
+        " fallen behind that on 20"
+    ) in missing.reason.message
     assert missing.reason.hint == f"inv restore {newer[0].name}"
 
 
@@ -160,6 +164,29 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
     missing = find(run_with(tmp_path, further), further, [older, later])
     assert missing
     assert missing.reason.hint.endswith("inv snapshot.list")
+
+
+@pytest.mark.parametrize(
+    ("hours", "address", "is_advised"),
+    [(1, "192.0.2.1", True), (9, "192.0.2.1", False), (1, "192.0.2.99", False)],
+    ids=["after a restore", "before it", "of another cluster"],
+)
+def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
+    tmp_path: Path, hours: int, address: str, is_advised: bool
+) -> None:
+    """The data is lost, and the empty cluster has its first id again."""
+    first = manifest(revision=583, cluster_id=f"{CLUSTER_ID:x}", age=timedelta(hours=5))
+    other = manifest(
+        revision=10**15,
+        cluster_id="b",
+        age=timedelta(hours=hours),
+        members=[RecordedMember("1", "etcd01", (f"https://{address}:2380",))],
+    )
+    empty = Answers(at(*[(12, 20)] * 3))
+    for _ in ("seen first", "remembered"):
+        missing = find(run_with(tmp_path, empty), empty, [first, other])
+        assert missing
+        assert missing.command == f"inv restore {(other if is_advised else first).name}"
 
 
 def test_data_that_nobody_can_read_is_not_set_aside(
