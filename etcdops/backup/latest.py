@@ -54,6 +54,15 @@ def latest_backup(
             f" {UNKNOWN}",
             hint="name the backup that you want: inv snapshot.list",
         )
+    clusters = sorted({backup.cluster for backup in manifests} - {name})
+    if not own and clusters:
+        raise OpsError(
+            f"{store.where}: has no backup of '{name}', only of {', '.join(clusters)}",
+            hint=(
+                "if one of these is this cluster, write its name as cluster.name into"
+                f" {run.config.path.name}; {newer_on_hosts(run)}"
+            ),
+        )
     if not own:
         raise OpsError(
             f"{store.where}: has no backup of '{name}'",
@@ -88,6 +97,20 @@ def warn_of_doubts(
     age = run.now() - latest.taken
     if age > run.config.backup.schedule.every:
         run.ui.warn(f"{latest.name} is {describe_age(age)}; {newer_on_hosts(run)}")
+    rescues = [
+        rescue
+        for rescue in of_our_name(run, manifests, rescues=True)
+        if rescue.purpose == "rescue"
+        and rescue.taken >= latest.taken
+        and rescue.revision > latest.revision
+        and member_addresses(rescue) & member_addresses(latest)
+    ]
+    if rescues:
+        run.ui.warn(
+            f"{rescues[0].name} has later writes than {latest.name}: it is the data"
+            " from before a restore or a recover; if you need them, name it instead of"
+            " latest"
+        )
     if not has_our_address(run, latest):
         where = ", ".join(sorted(member_addresses(latest)))
         run.ui.warn(

@@ -350,6 +350,30 @@ def test_restore_warns_that_hosts_may_have_newer_backups(
     assert HOSTS not in capsys.readouterr().err
 
 
+def test_latest_names_the_clusters_that_the_store_has(run: Run) -> None:
+    store(run, cluster="shop")
+    store(run, cluster="blog")
+    with pytest.raises(OpsError, match="of 'prod', only of blog, shop") as caught:
+        backups(run).find_for_restore(Latest())
+    assert "cluster.name" in caught.value.hint
+
+
+def test_restore_warns_of_later_writes_that_only_a_rescue_has(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def warnings() -> str:
+        backups(run).find_for_restore(Latest())
+        return capsys.readouterr().err
+
+    latest = store(run, 4)
+    store(run, 3, purpose="rescue", revision=latest.revision)
+    assert "later writes" not in warnings()
+    rescue = store(run, 2, purpose="rescue", revision=latest.revision + 502)
+    assert f"{rescue.name} has later writes than {latest.name}" in warnings()
+    store(run, 1)
+    assert "later writes" not in warnings()
+
+
 def test_restore_warns_if_latest_is_of_other_addresses(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
