@@ -17,10 +17,11 @@ from etcdops.answers import Answers
 from etcdops.backup import missing_writes, schedule_status
 from etcdops.backup.how_far_back import BEGINS, describe_begin, how_far_back
 from etcdops.backup.last_backup import LastBackup
+from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.schedule_status import ScheduleStatus
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Member
-from etcdops.errors import Reason, UsageError
+from etcdops.errors import OpsError, Reason, UsageError
 from etcdops.etcd import quota_and_defrag, restore_state
 from etcdops.etcd.cluster_health import (
     check_health,
@@ -121,6 +122,7 @@ def status(run: Run) -> None:
         ages = [now - own.manifest.taken] if own else []
         if backup and backup.newest:
             ages.append(backup.age)
+        ages = ages or _ages_in_store(run)
         run.ui.result(headline(document, views, min(ages, default=None)))
         run.ui.table(COLUMNS, [_status_cells(row, quota) for row in rows])
         for note in (
@@ -142,6 +144,19 @@ def status(run: Run) -> None:
     if backup:
         reasons += backup.reasons
     raise_errors(views, [*reasons, *upkeep_reasons])
+
+
+def _ages_in_store(run: Run) -> list[timedelta]:
+    """For a new folder on this machine, which has no record of the last backup."""
+    from etcdops.backup.stores.choose import open_store  # `inv status` is faster so
+
+    try:
+        with open_store(run.config) as store:
+            backups = own_backups(run, store.manifests())
+    except OpsError as error:
+        run.ui.warn(f"there may be backups in a store that cannot be read: {error}")
+        return []
+    return [run.now() - backup.taken for backup in backups]
 
 
 def _mark_given_up(views: Views) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.answers import Answers
+from etcdops.backup.stores.folder import FolderStore
 from etcdops.errors import HostError, OpsError
 from etcdops.etcd import quota_and_defrag
 from etcdops.etcd.etcdctl_output import View
@@ -16,7 +17,9 @@ from etcdops.pki import ca_rollover
 from etcdops.pki.ca import CA
 from etcdops.runs.run import Run
 from etcdops.status import status
+from tests.unit import snapshots
 from tests.unit.build import NAMES, config, silent, view
+from tests.unit.fake_host import FakeHosts
 from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
 from tests.unit.probes import answer_lines, asked
 
@@ -187,3 +190,15 @@ def test_a_host_that_answers_only_the_second_question_stays_silent(
     marked = status._with_older_clusters(Run(Path("config.yaml")), views)
     assert [marked[name].error for name in marked] == ["", status.OLDER]
     assert marked.errors == {"etcd03": silent_host}
+
+
+def test_a_new_folder_learns_of_the_last_backup_from_the_store(
+    tmp_path: Path, fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str]
+) -> None:
+    data = snapshots.content("3.6.16")
+    backup = snapshots.manifest(data, taken=datetime.now(UTC) - timedelta(hours=5))
+    source = snapshots.put(tmp_path / "source", data)
+    FolderStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
+    with pytest.raises(OpsError):  # nothing is deployed
+        status.status(fake_hosts.run(snapshots.config(tmp_path)))
+    assert "last backup 5 h ago" in capsys.readouterr().out
