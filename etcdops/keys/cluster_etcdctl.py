@@ -11,6 +11,7 @@ from typing import Any
 
 from etcdops import programs
 from etcdops.cluster import health_gate
+from etcdops.errors import OpsError
 from etcdops.etcd.credentials import Credentials
 from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
@@ -64,9 +65,27 @@ def choose_host(run: Run, probe: str = ":") -> str:
     reached = {name: done.rc for name, done in answers.items() if done}
     if not reached:
         answers.raise_errors()
-    if all(reached.values()):
+    name = min(reached, key=lambda name: reached[name] != 0)
+    if reached[name]:
         health_gate.require_quorum(run)
-    return min(reached, key=lambda name: reached[name] != 0)
+        if answers.errors:
+            _require_answer(run, name, list(answers.errors))
+    return name
+
+
+def _require_answer(run: Run, name: str, away: list[str]) -> None:
+    """``OpsError`` if no member answers a read from the host ``name``.
+
+    The members on hosts that are ``away`` for SSH may still be a quorum. If they are
+    not, `etcdctl txn` would wait for ever; `etcdctl get` ends after five seconds.
+    """
+    done = run_etcdctl(run, name, ["get", "etcdops", "--keys-only"])
+    if done.rc and "context deadline exceeded" in done.stderr:
+        raise OpsError(
+            f"no quorum: no member answers a read from {name}, and {', '.join(away)}"
+            " cannot be reached",
+            hint="inv status; docs/night.md says what to do",
+        )
 
 
 def run_etcdctl(

@@ -24,6 +24,7 @@ from etcdops.past.past_keys import read_document
 from etcdops.runs.run import Run
 from etcdops.ssh import Completed
 from tests.unit.build import config
+from tests.unit.fake_host import FakeHosts
 from tests.unit.fleet import Answer, Fleet, ended, run_of
 
 pytestmark = pytest.mark.linux
@@ -538,7 +539,7 @@ def test_host_that_says_nothing_is_not_waited_for(
     settings, end = config(), threading.Event()
 
     def host(name: str, rc: int | None) -> SimpleNamespace:
-        def run(probe: str, check: bool) -> Completed:
+        def run(*words: object, **how: object) -> Completed:
             if rc is None:
                 end.wait(0.2 if chosen == "etcd01" else 30)
                 raise Unreachable("no answer", host=name)
@@ -611,3 +612,18 @@ def test_a_new_password_is_not_shown_while_it_is_typed(
     else:
         with pytest.raises(UsageError, match="the passwords differ"):
             etcdctl_task.etcdctl(run)
+
+
+def test_a_survivor_that_waits_for_its_peers_is_no_quorum(
+    fake_hosts: FakeHosts,
+) -> None:
+    """It was restarted, so it does not even say that it has no leader."""
+    etcdctl = """case "$*" in
+        *txn*) sleep 20 ;;
+        *) echo 'Error: context deadline exceeded' >&2; exit 1 ;;
+    esac"""
+    fake_hosts["etcd01"].program("etcdctl", etcdctl)
+    fake_hosts["etcd01"].put("/etc/systemd/system/etcd.service")
+    fake_hosts["etcd02"].is_reachable = fake_hosts["etcd03"].is_reachable = False
+    with pytest.raises(OpsError, match=r"no quorum: .* etcd02, etcd03 cannot be"):
+        key_tasks.get(fake_hosts.run(), "/a")
