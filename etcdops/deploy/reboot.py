@@ -8,6 +8,7 @@ of the note was not rebooted.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from concurrent.futures import wait
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.output import count
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, within
+from etcdops.ssh.background import in_background
 
 BOOT = 1800.0  # seconds: a large server tests its memory first
 BEFORE = 7200.0  # seconds for the operator's command, such as an upgrade of packages
@@ -179,11 +181,22 @@ def _reboot_host(run: Run, name: str) -> None:
     # it may have booted since the run began
     boot = run.fleet.on(name, lambda host: host.run(REBOOT).stdout).strip()
 
-    def current_boot() -> str:
+    def ask() -> str:
         answers = run.fleet.try_all(lambda host: host.run(READ_BOOT).stdout, [name])
         return answers.get(name, "").strip()
 
-    waits = Reason(f"{name} has not booted yet")
+    def current_boot() -> str:
+        # A host that is off is silent for minutes, and Ctrl-C must not wait for that.
+        asking = in_background(ask)
+        while True:
+            run.interrupts.stop_if_interrupted()
+            if wait([asking], timeout=health_gate.POLL).done:
+                return asking.result()
+
+    waits = Reason(
+        f"{name} has not booted yet; it gets up to {BOOT / 60:.0f} min, and Ctrl-C ends"
+        " the wait"
+    )
     # It boots without us, and may never come back.
     with run.interrupts.allow(f"{name} is still booting"):
         health_gate.wait_until(

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import signal
+import threading
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,6 +16,7 @@ from etcdops.deploy import reboot
 from etcdops.deploy.reboot import unfinished
 from etcdops.deploy.start_stop_restart import restart
 from etcdops.errors import Refused
+from etcdops.runs.interrupts import Interrupted
 from etcdops.runs.run import Run
 from etcdops.runs.steps import lines_of
 from etcdops.ssh import Completed
@@ -64,6 +68,32 @@ def test_a_host_that_has_booted_since_the_run_began_is_waited_for(
     monkeypatch.setattr(reboot.health_gate, "wait_healthy", lambda run, settle: None)
     reboot._reboot_host(run, "etcd01")
     assert looks == [reboot.REBOOT, *[reboot.READ_BOOT] * 3]
+
+
+def test_the_first_ctrl_c_ends_the_wait_for_a_silent_host(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    scripts: list[str] = []
+    ended = threading.Event()
+
+    def answer(script: str) -> Completed:
+        scripts.append(script)
+        if len(scripts) < 3:
+            return Completed(0, "first\n", "", 0.0)
+        os.kill(os.getpid(), signal.SIGINT)
+        ended.wait(20)
+        return Completed(0, "second\n", "", 0.0)
+
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=answer))
+    run.interrupts.planned = True
+    monkeypatch.setattr(reboot, "PAUSE", 0)
+    monkeypatch.setattr(reboot.health_gate, "FIRST_MESSAGE", 0)
+    with run.interrupts, run.interrupts.defer(), pytest.raises(Interrupted):
+        reboot._reboot_host(run, "etcd01")
+    ended.set()
+    assert "etcd01 has not booted yet; it gets up to 30 min" in capsys.readouterr().err
 
 
 def test_the_cluster_is_checked_again_after_the_operators_command(
