@@ -11,12 +11,14 @@ from __future__ import annotations
 import atexit
 import gc
 import inspect
+import os
 import re
 import shlex
 import signal
 import sys
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from invoke.exceptions import Exit, ParseError
 from invoke.parser import Argument, Parser, ParserContext
@@ -260,7 +262,17 @@ def main() -> None:
     # The garbage collector would search the loaded modules again and again, which takes
     # a fifth of a second.
     gc.disable()  # a task enables it
-    atexit.register(_end)
+    code: object = 1  # as after an exception that nobody has caught
+    atexit.register(lambda: _end(code))
+    try:
+        _run_program()
+        code = 0
+    except SystemExit as ended:
+        code = ended.code or 0
+        raise
+
+
+def _run_program() -> None:
     try:
         try:
             name = program_name.NAME
@@ -277,9 +289,17 @@ def main() -> None:
         discard(sys.stdout)
 
 
-def _end() -> None:
+def _end(code: object) -> None:
     """Ignore Ctrl-C from now on: the task has ended, and a success must not look like
     an interrupted run."""
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     gc.freeze()
+    # A thread may still be connecting to a host whose answer was not needed. Python
+    # ends such a thread with pthread_exit. If it is in the Rust code of cryptography
+    # then, glibc aborts the process: "FATAL: exception not rethrown".
+    if threading.active_count() > 1 and isinstance(code, int):
+        for stream in filter(None, (sys.stdout, sys.stderr)):
+            with suppress(OSError, ValueError):
+                stream.flush()
+        os._exit(code)

@@ -444,6 +444,41 @@ def test_a_signal_that_comes_too_late_changes_nothing(number: signal.Signals) ->
     assert done.stdout.startswith("inv ")
 
 
+# Rust code calls back into Python, as it does all through a key exchange.
+STILL_CONNECTING = """
+import sys, threading, time
+from cryptography.hazmat.primitives.asymmetric import ec
+from etcdops.cli.program import main
+
+inside = threading.Event()
+
+class Curve(ec.SECP256R1):
+    @property
+    def name(self):
+        inside.set()
+        for _ in range(60_000):
+            time.sleep(0.001)
+
+class Late:
+    def __del__(self, sleep=time.sleep):
+        sleep(0.5)
+
+sys.late = Late()  # so that the thread wakes up while the interpreter ends
+threading.Thread(target=ec.generate_private_key, args=[Curve()], daemon=True).start()
+inside.wait(60)
+main()
+"""
+
+
+@pytest.mark.parametrize(("word", "code"), [("--version", 0), ("no-such-task", 2)])
+def test_a_thread_that_still_runs_does_not_spoil_the_end(word: str, code: int) -> None:
+    words = [sys.executable, "-c", STILL_CONNECTING, word]
+    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=120)
+    assert "FATAL" not in done.stderr
+    assert done.returncode == code
+    assert done.stderr if code else done.stdout
+
+
 def test_ctrl_c_before_a_task_runs(line: Line, monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupted(_: Inv) -> None:
         raise KeyboardInterrupt
