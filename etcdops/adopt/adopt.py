@@ -13,10 +13,11 @@ import stat
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
+from textwrap import indent
 from typing import Any
 
 from etcdops import atomic_file, file_encoding, output, paths, programs
-from etcdops.adopt import certificates, config_yaml, differences, refusals
+from etcdops.adopt import certificates, config_yaml, deployed, differences, refusals
 from etcdops.adopt.certificates import FoundCertificates
 from etcdops.adopt.config_yaml import OldConfig
 from etcdops.adopt.differences import Difference
@@ -43,6 +44,7 @@ from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
 OTHER_FILE = "use another file: inv -f FILE adopt --hosts=..., or set ETCDOPS_CONFIG"
+LOST_PKI = "put the pki folder back first; if it is lost, see docs/certificates.md"
 PURPOSES = {"server": "clients", "peer": "peers"}  # of a CA, by what it issues
 
 
@@ -54,7 +56,7 @@ def adopt(run: Run, hosts: str, name: str) -> None:
     run.config = config
     running = _find_members(run)
     if all(member.is_ours for member in running):
-        _report_deployed(run, old, running)
+        _describe_deployed(run, old, running, ssh_user)
         return
     plan = _decide(config, old, running, name, ssh_user, run.now())
     if plan.written and not run.dry_run:
@@ -298,6 +300,7 @@ def _ask_host(host: Host) -> RunningMember:
         "--",
         *process.certificate_files,
         paths.ADOPTED,
+        *(deployed.FILES if process.is_ours else ()),
         stdin=host.credentials.prepend_to(b""),
     )
     member = parse_member(report, process, done.stdout)
@@ -310,22 +313,34 @@ def _ask_host(host: Host) -> RunningMember:
     return member
 
 
-def _report_deployed(
-    run: Run, old: OldConfig, running: Sequence[RunningMember]
+def _describe_deployed(
+    run: Run, old: OldConfig, running: Sequence[RunningMember], ssh_user: str
 ) -> None:
-    line = (
-        "nothing to do: etcdops has already deployed"
-        f" {', '.join(member.name for member in running)}"
-    )
-    if not old.has("members"):
-        line += "; use the config.yaml and pki folder with which they were deployed"
+    """For a cluster of etcdops, only config.yaml may be missing."""
+    names = ", ".join(member.name for member in running)
+    lines = [f"nothing to do: etcdops has already deployed {names}"]
+    is_lost = not old.has("members")
+    if is_lost:
+        members = _describe_members([], running)
+        name = deployed.cluster_name(running[0])
+        text, config = config_yaml.describe(old, running, members, name, ssh_user)
+        lines = [f"here  write {old.path}", *indent(text, "    ").splitlines()]
+        if not run.dry_run:
+            _write_config(run, old, text)
+            lines = [
+                f"{old.path} describes {names} again, which etcdops has deployed",
+                "add what else it had, such as the section backup, and compare: inv"
+                " deploy --dry-run",
+            ]
+            if config.cluster.tls and not _read_pki(config):
+                lines.append(LOST_PKI)
     document = {
         "adopted": True,
         "members": [describe(member) for member in running],
         "left": [],
-        "written": [],
+        "written": [str(old.path)] if is_lost else [],
     }
-    run.emit(document, line)
+    run.emit(document, "\n".join(lines))
 
 
 def _decide(
@@ -395,6 +410,10 @@ def _describe_members(
         names = old.names
         if names is None:
             names = certificates.other_names(member, running) or None
+        data_dir, wal_dir = member.data_folder, member.log_folder
+        if member.is_ours:
+            data_dir = deployed.data_folder(member)
+            wal_dir = deployed.log_folder(member)
         is_apart = member.address != member.client_address
         members.append(
             _member(
@@ -407,8 +426,8 @@ def _describe_members(
                 peer_port=member.for_peers.port,
                 peer_address=member.address if is_apart else None,
                 listen=member.listens_on,
-                data_dir=member.data_folder,
-                wal_dir=member.log_folder,
+                data_dir=data_dir,
+                wal_dir=wal_dir,
             )
         )
     return members
@@ -439,18 +458,7 @@ def _write(run: Run, old: OldConfig, plan: Adoption) -> None:
         with atomic_file.locked(folder):
             atomic_file.write(new)
     if plan.text:
-        run.ui.step(f"Write {old.path}")
-        path = old.path.resolve()
-        mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
-        before = path.read_bytes() if path.exists() else b""
-        new = [NewFile(path, file_encoding.encode(plan.text, before), mode)]
-        copy = path.with_name(f"{path.name}.before-adopt")
-        # a second run must not replace the operator's file by ours
-        if old.text.strip() and not copy.exists():
-            run.ui.line(f"as it was: {copy}")
-            new.insert(0, NewFile(copy, before, mode))
-        with atomic_file.locked(path.parent):
-            atomic_file.write(new)
+        _write_config(run, old, plan.text)
     for script in plan.script:
         run.ui.step(f"Write {script.path}")
         atomic_file.write([script])
@@ -462,6 +470,21 @@ def _write(run: Run, old: OldConfig, plan: Adoption) -> None:
             lambda host: _write_record(host, plan.records[host.name]),
             plan.records,
         )
+
+
+def _write_config(run: Run, old: OldConfig, text: str) -> None:
+    run.ui.step(f"Write {old.path}")
+    path = old.path.resolve()
+    mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
+    before = path.read_bytes() if path.exists() else b""
+    new = [NewFile(path, file_encoding.encode(text, before), mode)]
+    copy = path.with_name(f"{path.name}.before-adopt")
+    # a second run must not replace the operator's file by ours
+    if old.text.strip() and not copy.exists():
+        run.ui.line(f"as it was: {copy}")
+        new.insert(0, NewFile(copy, before, mode))
+    with atomic_file.locked(path.parent):
+        atomic_file.write(new)
 
 
 def _write_record(host: Host, content: bytes) -> None:

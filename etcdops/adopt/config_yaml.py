@@ -13,6 +13,7 @@ from typing import Any
 
 from ruamel.yaml.error import YAMLError
 
+from etcdops.adopt import deployed
 from etcdops.adopt.kept_settings import common_limits, common_settings
 from etcdops.adopt.running_etcd import RunningMember
 from etcdops.config import yaml_edit
@@ -120,11 +121,14 @@ def describe(
         for key, values in common_limits(running).items()
     }
     service = {**limits, **cluster.unit.get("Service", {})}
+    unit = {**cluster.unit, "Service": service} if service else cluster.unit
+    if running[0].is_ours:
+        unit = {**deployed.unit(running[0]), **cluster.unit}
     wanted = {
         "version": version,
         "tls": running[0].uses_tls,
         "settings": {**common_settings(running), **cluster.settings},
-        "unit": {**cluster.unit, "Service": service} if service else cluster.unit,
+        "unit": unit,
         **common,
     }
     sections = {}

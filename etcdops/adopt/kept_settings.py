@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+from etcdops.adopt import deployed
 from etcdops.adopt.effective_settings import is_unknown
 from etcdops.adopt.running_etcd import RunningMember, most_common, unit_lines
 from etcdops.config.settings import MANAGED_SETTINGS
@@ -42,6 +43,7 @@ def common_settings(members: Sequence[RunningMember]) -> dict[str, str]:
         if not MANAGED_SETTINGS.fullmatch(name)
         and (value := most_common(members, name))
         and not why_dropped(name, value, members[0].version)
+        and not (members[0].is_ours and deployed.is_default(members[0], name, value))
     }
 
 

@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Sequence
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from types import SimpleNamespace
@@ -47,11 +48,13 @@ from etcdops.adopt.running_etcd import (
     unit_lines,
 )
 from etcdops.config.load import parse_config
-from etcdops.config.settings import Config, Member
+from etcdops.config.settings import ClusterSection, Config, Member
 from etcdops.errors import Refused, UsageError
 from etcdops.etcd.credentials import Credentials
 from etcdops.etcd.etcdctl_output import View
+from etcdops.hosts import desired
 from etcdops.hosts.facts import parse_conf
+from etcdops.hosts.render import render
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.programs import ShellProgram
@@ -1238,12 +1241,48 @@ def test_adopt_refuses_a_config_of_another_cluster(
         adopt_with(monkeypatch, path, three(), "")
 
 
-def test_adopt_does_nothing_if_every_member_is_deployed(
+def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    ours = three(of={"environ": {"ETCDOPS_STARTED_WITH": "x"}})
-    assert adopt_with(monkeypatch, tmp_path / "config.yaml", ours) == {}
-    assert "; use the config.yaml and pki folder with which" in capsys.readouterr().out
+    unit = {
+        "Unit": {"After": ["a.service", "b.service"]},
+        "Service": {"MemoryMax": "2G"},
+        "Install": {"WantedBy": "shop.target"},
+    }
+    cluster = ClusterSection(name="prod", version="3.5.30", unit=unit)
+    unit_text = render(
+        "etcd.service.j2",
+        cluster=cluster,
+        log_folder="",
+        extra=partial(desired._unit_lines, unit),
+    )
+    ours = three(
+        of={"environ": {"ETCDOPS_STARTED_WITH": "x"}, "unit_text": unit_text.decode()},
+        files={
+            **FILES,
+            paths.IDENTITY: b'{"cluster": "prod"}',
+            paths.MOUNT: render("var-lib-etcd.mount.j2", folder="/disks/data"),
+        },
+        links={f"{DATA}/member/wal": "/disks/log/etcd-20261220T143102Z/wal"},
+        auto_compaction_mode="periodic",
+        client_crl_file=paths.REVOKED,
+        snapshot_count="500",
+    )
+    path = tmp_path / "config.yaml"
+    assert adopt_with(monkeypatch, path, ours) == {}
+    assert "put the pki folder back" in capsys.readouterr().out
+    written = path.read_text()
+    assert parse_config(written, path).cluster == cluster.model_copy(
+        update={
+            "settings": {"snapshot-count": "500"},
+            "data_dir": "/disks/data",
+            "wal_dir": "/disks/log",
+        }
+    )
+    assert adopt_with(monkeypatch, path, ours) == {}
+    assert capsys.readouterr().out.startswith("nothing to do")
+    assert [*tmp_path.iterdir()] == [path]
+    assert path.read_text() == written
 
 
 def test_a_host_is_asked_about_its_etcd_by_two_scripts() -> None:
