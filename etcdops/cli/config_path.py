@@ -7,19 +7,16 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from invoke.context import Context
-
 from etcdops import file_encoding, paths, program_name
 
 
-def config_path(context: Context, *, makes_config: bool = False) -> Path:
-    """The configuration file: ``inv -f PATH``, else ETCDOPS_CONFIG, else the
+def config_path(given: str | None, *, makes_config: bool = False) -> Path:
+    """The configuration file: the one ``given`` with -f, else ETCDOPS_CONFIG, else the
     config.yaml beside the ./inv of a cluster's folder, else that of the current folder
     or the nearest above it, else that of the checkout.
 
     A task that ``makes_config`` writes a new one into the current folder.
     """
-    given = context.config._runtime_path
     if given is not None:
         return Path(given).absolute()
     if given := os.environ.get("ETCDOPS_CONFIG"):

@@ -13,6 +13,15 @@ from collections.abc import Collection, Iterable, Mapping
 
 from etcdops.etcd import flags
 
+# No task does these two jobs.
+NEW_PASSWORD = (
+    "for a new password, delete pki/clients/NAME/password, then: inv client.add NAME"  # noqa: S105
+)
+OWN_CA = (
+    "no task brings a CA of your own into a running cluster, and inv rotate-ca makes "
+    "new ones itself; deploy a new cluster with yours, and restore a backup there: "
+    "docs/certificates.md#a-ca-of-your-own"
+)
 # What does a job, and the words that people know for it. Words may be joined by any of
 # `.`, `-` and `_`, in any order, with or without an `s` at the end.
 OTHER_WORDS = {
@@ -50,7 +59,7 @@ OTHER_WORDS = {
     ),
     "inv snapshot.list": (
         "backups, snapshots, backup-list, list-backups, show-backups, backup-status, "
-        "backup-info, backup-show, backup-ls, info-backup"
+        "backup-info, backup-show, backup-ls, info-backup, restore-list"
     ),
     "inv snapshot.verify": (
         "backup-verify, verify-backup, backup-check, check-backup, backup-test, "
@@ -62,7 +71,10 @@ OTHER_WORDS = {
         "auto-backup, backup-timer, backup-enable, backup-auto, backup-hourly, "
         "backup-daily, backup-nightly, backup-weekly"
     ),
-    "inv snapshot.unschedule": "backup-unschedule, unschedule, backup-disable",
+    "inv snapshot.unschedule": (
+        "backup-unschedule, unschedule, backup-disable, snapshot-schedule-off, "
+        "snapshot-schedule-disable, snapshot-schedule-remove"
+    ),
     "inv snapshot.prune": (
         "prune, backup-prune, prune-backups, backup-delete, delete-backup, expire, "
         "snapshot-delete, snapshot-remove, backup-remove, backup-clean, retention"
@@ -77,8 +89,7 @@ OTHER_WORDS = {
     ),
     "inv status": (
         "show, info, ps, top, state, overview, cluster, cluster-status, "
-        "endpoint-status, cluster-info, member-status, who-is-leader, show-leader, "
-        "version, versions"
+        "endpoint-status, cluster-info, member-status, who-is-leader, show-leader"
     ),
     "inv health": (
         "healthy, ping, endpoint-health, cluster-health, healthcheck, health-check, "
@@ -86,7 +97,7 @@ OTHER_WORDS = {
     ),
     "inv members": "member, member-list, list-members, show-members",
     "inv doctor": (
-        "repair, fix, heal, diagnose, diag, debug, why, problem, problems, "
+        "check-fix, repair, fix, heal, diagnose, diag, debug, why, problem, problems, "
         "troubleshoot, analyze, help-me, trouble, network, clock, latency, slow, "
         "check-time, ntp, lost-quorum, quorum, no-quorum, lost-member, disaster"
     ),
@@ -199,14 +210,29 @@ OTHER_WORDS = {
     ),
     "inv adopt ADDRESS": "takeover, take-over, existing, attach, import-cluster",
     "inv recover": "force-new-cluster, disaster-recovery",
-    "inv stop stops the cluster; no task deletes a whole one": (
+    "no task deletes a whole cluster; the steps by hand: "
+    "docs/deploy.md#remove-a-cluster; inv stop only stops it": (
         "destroy, uninstall, purge, teardown, tear-down, wipe, reset, down, undeploy, "
         "delete-cluster, remove-cluster, cluster-delete, shutdown, halt, "
         "poweroff"
     ),
     "inv lab.demo": "demo, lab, try, sandbox, playground, example, vagrant, practice",
-    "inv TASK --help explains a task": "help, man, doc, docs, manual",
-    "git pull, or install the new package; then inv deploy --dry-run": (
+    "inv TASK --help explains a task; the manual begins at docs/commands.md": (
+        "man, doc, docs, manual"
+    ),
+    "inv status shows the version of etcd, inv --version that of this program": (
+        "version, versions"
+    ),
+    "inv replace-member OLD NEW ADDRESS, with the address that it has now": (
+        "rename, rename-member"
+    ),
+    NEW_PASSWORD: (
+        "client-passwd, client-password, new-password, rotate-password, "
+        "client-reset-password"
+    ),
+    OWN_CA: "import-ca, own-ca, set-ca, use-ca, add-ca",
+    "inv config KEY shows a setting": "config-get, config-show, config-list",
+    "docs/install.md#update-etcdops; then inv deploy --dry-run": (
         "self-update, update-etcdops, upgrade-etcdops"
     ),
     "inv certs shows how long the certificates are valid; inv rotate-certs "
@@ -274,6 +300,7 @@ IN_CONFIG: Mapping[str, Mapping[str, str]] = {
         "ssh.port VALUE": "port ssh-port",
         "ssh.gateway VALUE": "gateway jump bastion proxy",
         "ssh.command_timeout VALUE": "timeout",
+        "cluster.version VALUE": "version etcd-version",
         "cluster.data_dir VALUE": "data-dir datadir",
         "cluster.settings.quota-backend-bytes VALUE": "quota max-size",
     },
@@ -282,6 +309,7 @@ IN_CONFIG: Mapping[str, Mapping[str, str]] = {
 
 ONE_MEMBER = {
     "write the member without a flag: inv TASK VALUE": "limit only member node",
+    "leave it out: without a member, inv TASK takes all": "all",
 }
 # What to do instead of a flag that people know from etcdctl or expect.
 INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
@@ -299,6 +327,7 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         "inv logs --since=1h | grep 'VALUE'": "grep filter search",
         "inv logs --errors": "p err level priority severity",
         "inv logs --follow": "live watch",
+        "inv logs --lines=VALUE": "last limit count",
     },
     "del": {"inv del KEY --prefix": "R rf all"},
     "monitoring": {
@@ -313,6 +342,7 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         "to restore into another cluster, type this in its folder: inv restore BACKUP"
         " --of-cluster=NAME": "to target into host hosts",
         "inv restore --at='VALUE'": "when timestamp until",
+        "inv restore latest": "latest last newest",
         "write it without a flag: inv restore VALUE": "from file backup name",
     },
     "restore-keys": {
@@ -321,6 +351,10 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         "write it without a flag: inv restore-keys VALUE": "key keys",
     },
     "backup": {
+        "inv backup ./ also writes a copy into this folder": "download local copy",
+        "every backup is verified; inv snapshot.verify --drill also restores it": (
+            "verify check test"
+        ),
         "write the name of a file without a flag: inv backup VALUE": "out target",
         "a backup has no name of its own; for a copy: inv backup ./VALUE.db": (
             "name label tag comment"
@@ -336,6 +370,24 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         ),
     },
     "doctor": {"inv doctor names the command for each problem": "fix repair auto"},
+    "upgrade": {
+        "write it without a flag: inv upgrade VALUE": "release",
+        "inv upgrade without a version takes the newest patch release": "latest newest",
+    },
+    "downgrade": {"write it without a flag: inv downgrade VALUE": "release"},
+    "rotate-ca": {OWN_CA: "ca ca-cert ca-key ca-file cacert cert key from import"},
+    "gen-ca": {
+        "before the first deploy, put ca.pem and ca-key.pem into pki/: "
+        "docs/certificates.md#a-ca-of-your-own": "ca ca-cert ca-key cert key import",
+        "it keeps the CAs that exist; inv rotate-ca replaces them": "force new renew",
+    },
+    "client.renew": {NEW_PASSWORD: "password new-password pass"},
+    "compact": {"inv compact --keep=N keeps the newest N revisions": "revision rev to"},
+    "history": {"inv history --limit=0": "all"},
+    "who": {"inv who shows slow requests, too; inv doctor looks for the cause": "slow"},
+    "snapshot.list": {"it lists all backups; --set-aside lists old data": "all"},
+    "snapshot.verify": {"one at a time: inv snapshot.verify NAME": "all"},
+    "defrag": ONE_MEMBER,
     "reboot": ONE_MEMBER,
     "restart": ONE_MEMBER,
     "start": ONE_MEMBER,
@@ -344,6 +396,7 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         "one cluster at a time, in its folder, or: inv -f FOLDER/config.yaml status": (
             "all clusters"
         ),
+        "watch -n 5 inv status": "watch follow live refresh",
     },
     "client.add": {
         "an application whose program logs in with a password gets one: --for=PROGRAM;"
@@ -354,12 +407,14 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
     },
     "": {
         "inv TASK --dry-run shows what would change": "what-if simulate noop",
+        "no flag overrides a refusal; --yes answers questions": "force",
         "type it in the folder of that cluster, or: inv -f FOLDER/config.yaml TASK": (
             "cluster-name"
         ),
         "leave it out: inv knows all members, and their certificates": (
             "cluster endpoints endpoint cacert cert insecure-skip-tls-verify"
         ),
+        "this task has none; docs/json.md lists those that do": "json",
         "for scripts there is --json": "write-out w o output format csv yaml",
         "the members are in config.yaml: inv init ADDRESS ... writes one": (
             "host hosts inventory nodes"
@@ -370,6 +425,16 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
 INSTEAD_OF_WORD = {
     "rotate-certs": "inv rotate-certs replaces those of all members, without a restart",
     "history": "inv history shows all",
+    "config": "inv config KEY VALUE, with quotes around a value that has spaces",
+    "compact": "inv compact --keep=N keeps the newest N revisions",
+    "deploy": (
+        "inv deploy changes the members that differ from config.yaml;"
+        " inv restart NAME restarts one"
+    ),
+    **{
+        task: f"inv {task} is about all members; inv logs NAME shows the log of one"
+        for task in ("check", "doctor", "health", "status")
+    },
     "certs": (
         "inv certs shows all; for the names in one: openssl x509 -noout -text -in FILE"
     ),

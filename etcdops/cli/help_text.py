@@ -9,6 +9,9 @@ from invoke.parser import Argument
 from etcdops.cli.parser import TaskContext
 from etcdops.cli.task import FLAGS
 
+COMMON_FLAGS = (
+    "--dry-run changes nothing, --json is for scripts, -f FILE names a config.yaml."
+)
 WIDTH = 22  # of the column with the names of tasks
 # What stands for the value of an argument, if that is not its name in capitals.
 VALUES = {
@@ -16,6 +19,9 @@ VALUES = {
     "after": "KEY",
     "at": "TIME",
     "before": "COMMAND",
+    "client.renew name": "APPLICATION",
+    "client.revoke name": "APPLICATION",
+    "config key": "SETTING",
     "csr": "FILE",
     "days": "N",
     "dir": "FOLDER",
@@ -26,9 +32,12 @@ VALUES = {
     "lab.up hosts": "N",
     "limit": "N",
     "lines": "N",
+    "max-gap": "SECONDS",
     "move-leader to": "MEMBER",
+    "move-member name": "MEMBER",
     "of-cluster": "CLUSTER",
     "old": "MEMBER",
+    "remove-member name": "MEMBER",
     "restore-keys to": "PREFIX",
     "revision": "N",
     "since": "TIME",
@@ -38,6 +47,7 @@ VALUES = {
     "ttl": "DURATION",
     "which": "RUN",
     "with": "NAME",
+    "without": "MEMBER",
 }
 
 
@@ -51,22 +61,40 @@ def usage(context: TaskContext) -> str:
         for argument in context.positional_args
         if argument.name != context.optional
     ]
-    words = [_value(context, argument) for argument in required]
+    words = [value_of(context, argument) for argument in required]
     shown = {*FLAGS, *(argument.name for argument in required)}
     if context.optional:
         more = "..." if context.takes_several else ""
-        words.append(f"[{_value(context, context.args[context.optional])}{more}]")
+        words.append(f"[{value_of(context, context.args[context.optional])}{more}]")
         shown.add(context.optional)
     for flag, argument in context.flags.items():
         if argument.name not in shown:
-            value = "" if argument.kind is bool else f"={_value(context, argument)}"
-            words.append(f"[{flag}{value}]")
+            words.append(f"[{_with_value(flag, context, argument)}]")
     if any(argument.name in FLAGS for argument in context.args.values()):
         words.append("[OPTIONS]")
     return " ".join(words)
 
 
-def _value(context: TaskContext, argument: Argument) -> str:
+def flags(context: TaskContext) -> list[tuple[str, str]]:
+    """Each flag of a task under its own name, with its text:
+    ``("--at=TIME", "As the cluster was at this time")``."""
+    off = {flag: inverse for inverse, flag in context.inverse_flags.items()}
+    rows = []
+    for flag, argument in context.flags.items():
+        text = argument.help or ""
+        if flag in off:
+            rows.append((off[flag], f"Leave this out: {text}"))
+        else:
+            rows.append((_with_value(flag, context, argument), text))
+    return rows
+
+
+def _with_value(flag: str, context: TaskContext, argument: Argument) -> str:
+    return f"{flag}={value_of(context, argument)}" if argument.takes_value else flag
+
+
+def value_of(context: TaskContext, argument: Argument) -> str:
+    """The kind of value that an argument takes, such as TIME."""
     name = str(argument.names[0])
     return VALUES.get(f"{context.name} {name}") or VALUES.get(name) or name.upper()
 
@@ -79,5 +107,5 @@ def grouped(
     for title, names in groups.items():
         lines += ["", title]
         lines += [f"  {name:{WIDTH}}{descriptions[name]}" for name in names.split()]
-    lines += ["", f"{program} TASK --help explains a task."]
+    lines += ["", COMMON_FLAGS, f"{program} TASK --help explains a task and its flags."]
     return "\n".join(lines)

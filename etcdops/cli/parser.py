@@ -29,8 +29,12 @@ OTHER_FLAGS = {
     "follow": "-f --tail",
     "lines": "-n",
     "prefix": "-r --recursive",
+    "to": "--version",
     "yes": "-y",
 }
+# Flags of the program. After a task, Invoke would ignore them and run it, or list the
+# tasks for `backup --list`.
+BEFORE_TASKS = {"--list", "--version", "-V"}
 TEXT = ("prefix", str)
 # Tasks that do something else without a value: an empty one is typed by scripts whose
 # variable is not set.
@@ -96,6 +100,8 @@ def _handle(self: Any, word: str) -> None:
     if isinstance(context, TaskContext) and not self.waiting_for_flag_value:
         if word == "--yes" and word not in context.flags:
             return  # this task asks nothing
+        if word in BEFORE_TASKS and word not in context.flags:
+            self.error(f"No idea what {word!r} is!")
         if context.missing_positional_args and _is_flag(word):
             if word in {"-h", "--help"}:
                 # to show the help, no arguments are needed

@@ -2,8 +2,7 @@
 parser.
 
 docs/design.md has the reasons: for example, Invoke would take ``--help`` for the value
-of a positional argument. Only this file and task.py use Invoke, and tasks/__init__.py,
-which collects the tasks.
+of a positional argument. Only this package uses Invoke.
 """
 
 from __future__ import annotations
@@ -26,7 +25,8 @@ from invoke.program import Program
 from invoke.util import helpline
 
 from etcdops import __version__, paths, program_name
-from etcdops.cli import guesses, help_text, parser, typed_words
+from etcdops.cli import completion, guesses, help_text, parser, typed_words
+from etcdops.cli.config_path import config_path
 from etcdops.cli.task import OpsTask, may_harm
 from etcdops.output import discard, printable
 
@@ -41,7 +41,10 @@ REWORDED: dict[str, str | Callable[[re.Match[str]], str]] = {
 # What to type after these tasks, for those who have left something out
 EXAMPLES = {
     "put": "inv put KEY - < FILE reads the value from a file",
-    "config": "such as: inv config backup.dir /mnt/backups; inv check checks the file",
+    "config": (
+        "inv config backup.dir /mnt/backups changes a setting, and inv config"
+        " backup.dir shows it; docs/config.md lists them"
+    ),
 }
 
 
@@ -70,6 +73,8 @@ class Inv(Program):
                 self._pass_on_words()
                 self.core.unparsed = typed_words.prepare(self.core.unparsed, sys.argv)
                 self.parse_collection()
+                if self.args.complete.value:
+                    self._complete()
                 if self.args.config.value:
                     program_name.remember_config(self.args.config.value)
                 self.parse_tasks()
@@ -82,6 +87,31 @@ class Inv(Program):
             sys.exit(end.code)
         except KeyboardInterrupt:
             sys.exit(130)
+
+    def parse_core_args(self) -> None:
+        """Invoke's, with `help TASK` for `--help TASK`, and our completion scripts."""
+        if self.argv[1:2] == ["help"]:
+            self.argv = [self.argv[0], "--help", *self.argv[2:]]
+        super().parse_core_args()
+        if shell := self.args["print-completion-script"].value:
+            if shell not in completion.SCRIPTS:
+                shells = ", ".join(completion.SCRIPTS)
+                raise Exit(f"no completion for '{shell}', only for {shells}")
+            print(completion.SCRIPTS[shell])  # noqa: T201
+            raise Exit
+
+    def _complete(self) -> None:
+        """Answer ``--complete -- inv WORDS``, which a shell runs for the Tab key."""
+        typed = self.argv[self.argv.index("--") + 2 :] if "--" in self.argv else []
+        offers = completion.offers(
+            typed,
+            self.initial_context,
+            list(self.collection.task_names),
+            lambda name: parser.TaskContext(name, self.collection[name]),
+            config_path(completion.named_config(typed)),
+        )
+        print("\n".join(offers))  # noqa: T201
+        raise Exit
 
     def _pass_on_words(self) -> None:
         """Take all words after `etcdctl` and `ssh` for theirs, also if the two dashes
@@ -132,17 +162,31 @@ class Inv(Program):
         instead."""
         task_name = context.name or ""
         if word.startswith("-"):
-            flags = [*self.initial_context.flags, *context.flags]
             if task_name in typed_words.TAKE_KEYS:
                 hint = typed_words.DASH_HINT
-            if meant := guesses.similar_flag(word, flags):
+            # of the program's flags, only these mean something after a task
+            flags = [*context.flags, "--config", "--help"]
+            known = flags if task_name else self.initial_context.flags
+            if meant := guesses.similar_flag(word, known):
                 hint = f"did you mean {', '.join(meant)}? {hint}"
             instead = guesses.instead_of_flag(task_name, word, self._value_of(word))
+            instead = instead or self._task_with(task_name, word.lstrip("-"))
             return f"unknown flag '{word}'", instead or hint
         if task_name:
-            instead = guesses.instead_of_word(task_name, word)
+            instead = self._task_with(task_name, word)
+            instead = instead or guesses.instead_of_word(task_name, word)
             return f"unknown word '{word}'", instead or hint
         return f"unknown task '{word}'", self._task_for(word) or hint
+
+    def _task_with(self, task_name: str, word: str) -> str:
+        """The other task that somebody meant with ``backup --list`` or ``members
+        add``, as a hint."""
+        if not task_name:
+            return ""
+        phrase = f"{task_name} {word}"
+        meant = guesses.same_words(phrase, self.collection.task_names)
+        answer = f"inv {meant[0]}" if meant else guesses.task_for(phrase)
+        return "" if answer == f"inv {task_name}" else answer
 
     def _value_of(self, flag: str) -> str:
         """What was typed for a flag that nobody knows: '1h' in ``--every 1h``."""
@@ -181,15 +225,11 @@ class Inv(Program):
 
     def core_args(self) -> list[Argument]:
         """Invoke's own flags, without those that no task uses."""
-        arguments = [
+        return [
             argument
             for argument in super().core_args()
             if argument.name not in self.meaningless
         ]
-        for argument in arguments:
-            if argument.name == "config":
-                argument.help = "Use this file instead of config.yaml."
-        return arguments
 
     def task_args(self) -> list[Argument]:
         """No flags to load other tasks than ours."""
@@ -228,16 +268,22 @@ class Inv(Program):
         self.list_tasks()
         raise Exit
 
+    def print_help(self) -> None:
+        """``--help`` without a task: the tasks of an operator, in groups."""
+        from etcdops.cli.tasks import GROUPS, ns
+
+        descriptions = {
+            name: program_name.with_typed_name(helpline(ns[name]) or "")
+            for name in ns.task_names
+        }
+        print(help_text.grouped(GROUPS, descriptions, self.name))  # noqa: T201
+
     def list_flat(self) -> None:
         """``--list``: the tasks of an operator in groups, or all of one collection."""
         if self.list_root or self.list_depth:
             super().list_flat()
-            return
-        from etcdops.cli.tasks import GROUPS
-
-        names = self.collection.task_names
-        descriptions = {name: helpline(self.collection[name]) or "" for name in names}
-        print(help_text.grouped(GROUPS, descriptions, self.name))  # noqa: T201
+        else:
+            self.print_help()
 
     def print_task_help(self, name: str) -> None:
         """``--help`` of a task: how to call it, what it does, and its flags."""
@@ -245,8 +291,8 @@ class Inv(Program):
         print(f"Usage: {self.name} {name} {help_text.usage(context)}\n")  # noqa: T201
         print(f"{inspect.getdoc(self.collection[name])}\n")  # noqa: T201
         flags = [
-            (flag, program_name.with_typed_name(text or ""))
-            for flag, text in context.help_tuples()
+            (flag, program_name.with_typed_name(text))
+            for flag, text in help_text.flags(context)
         ]
         if flags:
             print("Options:")  # noqa: T201
@@ -276,12 +322,7 @@ def _run_program() -> None:
     try:
         try:
             name = program_name.NAME
-            Inv(
-                name=name,
-                binary=name,
-                binary_names=[name.removeprefix("./")],
-                version=__version__,
-            ).run()
+            Inv(name=name, binary=name, version=__version__).run()
         finally:
             if sys.stdout:  # None if the program was started with it closed
                 sys.stdout.flush()

@@ -119,7 +119,7 @@ def task(
                 if value == NOT_GIVEN:
                     given[name] = None
             run = Run(
-                config_path(context, makes_config=makes_config),
+                config_path(context.config._runtime_path, makes_config=makes_config),
                 words=_words(),
                 command=shlex.join([program_name.NAME, *sys.argv[1:]]),
                 task=task_.row,

@@ -41,6 +41,11 @@ def renew(run: Run, name: str = "") -> None:
         issue(keystore, client, now)
         folder = application.shown_folder(run.config, client.name)
         run.ui.result(f"renewed {client.name}: copy {folder}/*.pem to its host")
+        if client.kind.uses_gateway:
+            run.ui.line(
+                f"its password stays; for a new one, delete {folder}/password, then:"
+                f" inv client.add {client.name}"
+            )
 
     steps = []
     for client in clients:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from ruamel.yaml.error import YAMLError
 
@@ -29,15 +30,6 @@ from etcdops.config.settings import Config, Member
 from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
 from etcdops.etcd.flags import is_setting
-
-# what brings a changed setting to the hosts, or to the timer on this machine
-TASKS_AFTER = {
-    "cluster.": "deploy",
-    "pki.names": "deploy",
-    "backup.schedule.": "snapshot.schedule",
-    "upkeep.": "upkeep.schedule",
-    "notify.": "upkeep.schedule and inv snapshot.schedule",
-}
 
 
 @dataclass(frozen=True)
@@ -146,24 +138,29 @@ def change_settings(config: Config, values: Mapping[str, object]) -> Edit:
 
 def change_as_typed(
     config: Config, key: str, typed: str, *, only_check: bool = False
-) -> str:
-    """Set the value of a key to what somebody has typed, unless ``only_check``; return
-    what to do next, '' if that is nothing."""
-    if is_setting(key):
-        key = f"cluster.settings.{key}"
+) -> None:
+    """Set the value of a key to what somebody has typed, unless ``only_check``."""
     try:
-        edit = _edit_as_typed(config, key, typed)
+        edit = _edit_as_typed(config, whole_key(key), typed)
     except UsageError as error:
-        meant = similar_keys(config, key)
-        if len(meant) == 1:
-            error.hint = f"inv config {meant[0]} {shlex.quote(typed)}"
-        elif meant:
-            error.hint = f"did you mean {' or '.join(meant)}?"
+        error.hint = other_key(config, whole_key(key), typed) or error.hint
         raise
     if not only_check:
         edit.write()
-    tasks = (task for start, task in TASKS_AFTER.items() if key.startswith(start))
-    return "".join(f"; next: inv {task}" for task in tasks)
+
+
+def whole_key(key: str) -> str:
+    """A setting of etcd needs no section: snapshot-count is
+    cluster.settings.snapshot-count."""
+    return f"cluster.settings.{key}" if is_setting(key) else key
+
+
+def other_key(config: Config, key: str, *value: str) -> str:
+    """A hint with the keys that somebody may have meant; '' if there are none."""
+    meant = similar_keys(config, key)
+    if len(meant) == 1:
+        return shlex.join(["inv", "config", meant[0], *value])
+    return f"did you mean {' or '.join(meant)}?" if meant else ""
 
 
 def _edit_as_typed(config: Config, key: str, typed: str) -> Edit:
@@ -181,9 +178,14 @@ def _edit_as_typed(config: Config, key: str, typed: str) -> Edit:
         raise
 
 
+def as_written(config: Config) -> Any:
+    """The content of config.yaml, without defaults and before any value is checked."""
+    return new_reader().load(file_encoding.decode(config.path.read_bytes()))
+
+
 def _with_values(config: Config, values: Mapping[str, object]) -> Config:
     """What config.yaml means with these values."""
-    data = new_reader().load(file_encoding.decode(config.path.read_bytes()))
+    data = as_written(config)
     for key, value in values.items():
         *sections, name = key.split(".")
         node = data

@@ -316,14 +316,20 @@ def _section(location: Location) -> type[Section]:
 def similar_keys(config: Config, typed: str) -> list[str]:
     """At most three keys that have all words of ``typed``: for ``quota``
     cluster.settings.quota-backend-bytes. None if ``typed`` is a key itself."""
-    settings = flags.known(config.cluster.version) or ()
-    keys = list(_keys(Config))
-    keys += [f"cluster.settings.{name}" for name in sorted(settings)]
+    keys = all_keys(config)
     words = re.findall(r"[a-z]+", typed.lower())
     if typed in keys or not words:
         return []
     similar = [key for key in keys if all(word in key for word in words)]
-    return similar[:3]
+    # in a wrong section, as in etcd.snapshot-count
+    ending = f".{typed.rpartition('.')[2]}"
+    return (similar or [key for key in keys if key.endswith(ending)])[:3]
+
+
+def all_keys(config: Config) -> list[str]:
+    """Every key of config.yaml, with the settings that its etcd release has."""
+    settings = flags.known(config.cluster.version) or ()
+    return [*_keys(Config), *(f"cluster.settings.{name}" for name in sorted(settings))]
 
 
 def _keys(section: type[Section]) -> Iterator[str]:

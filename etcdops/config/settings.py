@@ -418,6 +418,8 @@ class Config(Section):
 
         ``UsageError`` if there is no such member.
         """
+        if members == "all" and members not in self.names:
+            raise UsageError("no member is called 'all'", hint="for all, leave it out")
         names = [self.name_of(word.strip()) for word in members.split(",") if word]
         return [self.member(name).name for name in names]
 

@@ -200,7 +200,7 @@ def _change(text: str, node: Node, value: object) -> str:
     """Replace a value, and keep the quotes around a text."""
     start = node.start_mark.index
     end = _end(text, node)
-    has_quoted_text = node.style and node.value
+    has_quoted_text = isinstance(node.value, str) and node.value and node.style
     if has_quoted_text and isinstance(value, str) and NEEDS_NO_ESCAPE.match(value):
         new = text[start:end].replace(node.value, value)
     else:

@@ -8,6 +8,7 @@ state.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -26,6 +27,7 @@ from etcdops.cluster.canary import running_canary
 from etcdops.cluster.host_changes import Changes
 from etcdops.cluster.rolling_restart import Rollback
 from etcdops.cluster.start_order import restart_hanging, start_members
+from etcdops.config.settings import Config
 from etcdops.errors import Unhealthy
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
@@ -276,12 +278,27 @@ def record_plan(run: Run, plan: Plan) -> None:
     two, a configuration that etcd rejects, a release that cannot be downloaded.
     """
     rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
+    if closed := closed_client_ports(run.config, plan.facts):
+        run.ui.warn(
+            f"port {', '.join(closed)} closes when its members restart: that shuts out"
+            " every client that does not know the new client_port yet"
+        )
     run.record_plan(plan.lines())
     if run.dry_run:
         if plan.restart:
             run.announce_restarts()
         host_changes.test_config(run, _testable_changes(run, plan))
         host_changes.fetch_archives(run, plan.facts, plan.changes)
+
+
+def closed_client_ports(config: Config, facts: Facts) -> list[str]:
+    """The ports at which members serve clients now, if config.yaml names others."""
+    closed = set()
+    for name, fact in facts.items():
+        urls = fact.running.get("ETCD_ADVERTISE_CLIENT_URLS", "")
+        ports = set(re.findall(r":(\d+)(?:,|$)", urls))
+        closed |= ports - {str(config.member(name).for_clients.port)}
+    return sorted(closed)
 
 
 def _testable_changes(run: Run, plan: Plan) -> Changes:

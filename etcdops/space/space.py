@@ -40,9 +40,9 @@ client --command-timeout=10s alarm disarm
 STILL_FULL = "there is still not enough space"
 
 
-def space(run: Run) -> None:
+def space(run: Run, *, ask: bool = False) -> None:
     """Show the sizes of the databases. If the quota is nearly full, make space, and end
-    the alarm if there is one.
+    the alarm if there is one. ``ask``: ask first, if clients can still write.
 
     ``Unhealthy`` if there is still not enough space; the alarm stays then.
     """
@@ -51,6 +51,11 @@ def space(run: Run) -> None:
     if share <= NEARLY_FULL and not raised:
         run.ui.result(f"{100 * share:.0f} % of the quota is used; nothing to do")
         return
+    if ask and not raised:
+        run.confirm(
+            f"{100 * share:.0f} % of the quota is used. To make room, this makes a"
+            " backup and deletes all old revisions; the present values stay"
+        )
     names = list(databases)
     first = names[0]
     steps = [

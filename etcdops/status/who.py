@@ -89,6 +89,8 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
         run.ui.table(columns, rows)
 
     run.emit(document, show)
+    if not run.json:
+        run.ui.line("if etcd is slow, inv doctor looks at its disks and its network")
 
 
 def _sum_log(

@@ -38,6 +38,11 @@ OLDER = f"as in --to={NEWEST[SUPPORTED_MINORS[-2]]}"
 def upgrade(run: Run, to: str, *, plan: bool) -> None:
     """Upgrade every member to release ``to``, '' for the next one; with ``plan`` only
     show how."""
+    if to in ("latest", "newest"):
+        raise UsageError(
+            f"'{to}' is no version: inv upgrade alone takes the newest patch release",
+            hint=_newer(run),
+        )
     to = to or _next_release(run)
     target = _version(to, NEWER if to else _newer(run))
     facts = _look(run)
@@ -59,6 +64,8 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
 def downgrade(run: Run, to: str, *, plan: bool) -> None:
     """Downgrade every member to release ``to``, as far as etcd supports it; with
     ``plan`` only show how."""
+    if to in ("previous", "last"):
+        raise UsageError(f"'{to}' is no version", hint=_release_before(run))
     target = _version(to, OLDER if to else _release_before(run))
     facts = _look(run)
     start = max((fact.installed_version for fact in facts.values()), key=parse_version)

@@ -64,6 +64,7 @@ def test_the_list_of_a_group(inv: Inv) -> None:
         "get --help",
         "put -h",
         "--help put",
+        "help put",
         "deploy --help",
         "lab.demo -h",
         "start get -h",
@@ -75,12 +76,11 @@ def test_help_asks_for_no_configuration(inv: Inv, nowhere: Path, words: str) -> 
     assert done.stdout.startswith("Usage: inv ")
 
 
-@pytest.mark.parametrize("words", ["--help", "-h"])
+@pytest.mark.parametrize("words", ["--help", "-h", "help"])
 def test_the_help_of_the_program(inv: Inv, words: str) -> None:
     done = inv(*words.split())
     assert (done.returncode, done.stderr) == (0, "")
-    assert "--config" in done.stdout
-    assert "--dry" not in done.stdout
+    assert done.stdout == (HERE / "list.txt").read_text()
 
 
 def test_the_version(inv: Inv) -> None:

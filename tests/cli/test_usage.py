@@ -9,7 +9,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from invoke.context import Context
 
 from etcdops.cli.config_path import config_path
 
@@ -43,7 +42,7 @@ BROKEN = (
         (["--help", "bogus"], "'bogus'"),
         (["--list", "bogus"], "'bogus'"),
         (["--list-depth=deep", "--list"], "'deep'"),
-        (["--print-completion-script=tcsh"], '"tcsh"'),
+        (["--print-completion-script=tcsh"], "'tcsh'"),
         (["-f"], "--config"),
         (["etcdctl"], "inv etcdctl member list"),
         (["etcdctl", "--"], "inv etcdctl member list"),
@@ -242,7 +241,7 @@ def test_a_faulty_config_of_this_folder_is_not_replaced_by_another_cluster(
         path.symlink_to("/mnt/not/mounted")
     monkeypatch.chdir(path.parent)
     monkeypatch.delenv("ETCDOPS_CONFIG", raising=False)
-    assert config_path(Context()) == path
+    assert config_path(None) == path
 
 
 def test_init_writes_into_this_folder_and_over_the_config_for_practice(

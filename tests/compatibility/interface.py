@@ -8,7 +8,6 @@ with what was written down.
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -41,20 +40,9 @@ def interface() -> dict[str, Any]:
 
 def options() -> list[str]:
     """Those of ``./inv`` itself, such as ``-f``."""
-    text = subprocess.run(
-        [ROOT / "inv", "--help"],
-        capture_output=True,
-        text=True,
-        check=True,
-        timeout=300,
-    ).stdout
-    return sorted(
-        {
-            word
-            for line in text.splitlines()
-            for word in re.findall(r"(?:^  |, )(--?[\w-]+)", line)
-        }
-    )
+    from etcdops.cli.program import Inv
+
+    return sorted(Inv().initial_context.flag_names())
 
 
 def tasks() -> dict[str, Any]:

@@ -146,3 +146,22 @@ def test_completion(user: Newcomer, clone: Path) -> None:
         user.types(lines).ok()
         (user.home / "tab").write_text(script)
         assert user.types(f"{shell} tab").ok().stdout.split() == ["rotate-certs"], shell
+
+
+def test_init_leaves_inv_which_a_copy_of_the_folder_keeps(
+    user: Newcomer, clone: Path, tmp_path: Path
+) -> None:
+    installs(user, "uv tool install WHEEL", clone)
+    prod = user.home / "prod"
+    prod.mkdir()
+    assert "./inv check" in user.types("etcdops init ops@192.0.2.1", prod).ok().stdout
+    assert "./inv deploy" in user.types("./inv config snapshot-count 7", prod).stdout
+    assert user.types("prod/inv config ssh.user").ok().lines == ["ops"]
+    assert user.types("./inv --help", prod).ok().stdout.startswith("Usage: ./inv ")
+
+    colleague = Newcomer(tmp_path / "colleague")
+    copy = prod.rename(colleague.home / "prod")
+    user.types("uv tool uninstall etcdops").ok()
+    colleague.types("./inv status", copy).failed(2, "uv tool install")
+    installs(colleague, "uv tool install WHEEL", clone)
+    assert colleague.types("./inv config snapshot-count", copy).ok().lines == ["7"]

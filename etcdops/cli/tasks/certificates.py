@@ -62,6 +62,8 @@ def rotate_ca(run: Run) -> None:
     Members restart one at a time. The command asks before a step that locks out
     clients without a new CA or certificate. If a run was killed, run the same
     command again; inv status shows the stage that it has reached.
+
+    It makes the new CAs itself, also in the place of a CA of your own.
     """
     from etcdops.certificates.rotate_ca import rotate_ca
 

@@ -66,7 +66,8 @@ def renew(run: Run, name: str = "") -> None:
         inv client.renew patroni
 
     Without a name, those that expire soon or are from an old CA. Then copy the files
-    to the application's host. The old certificate works until it expires.
+    to the application's host. The old certificate works until it expires. A password
+    stays: for a new one, delete pki/clients/NAME/password and run inv client.add NAME.
     """
     from etcdops.clients.certificate import renew
 

@@ -41,24 +41,33 @@ def init(run: Run, hosts: str = "", name: str = "", yes: bool = False) -> None:
 
 
 @task(
+    positional="value",
     help={
         "key": "Which setting, such as backup.dir or cluster.settings.snapshot-count",
-        "value": "Its new value",
+        "value": "Its new value [show the present one]",
         "dry_run": FLAGS["dry_run"],
     },
 )
-def config(run: Run, key: str, value: str, dry_run: bool = False) -> None:
+def config(run: Run, key: str, value: str | None = None, dry_run: bool = False) -> None:
     """Change a setting in config.yaml: inv config backup.dir /mnt/etcd.
 
-    The rest of the file stays as it is, with its comments. No host is touched. The
-    settings are explained in docs/config.md.
+    The rest of the file stays as it is, with its comments. No host is touched. Without
+    a value, it shows the present one. The settings are explained in docs/config.md.
     """
-    from etcdops.config.edit_config import change_as_typed
+    from etcdops.config import one_setting
 
+    if value is None:
+        if present := one_setting.read(run.config, key):
+            run.ui.data(present)
+        else:
+            run.ui.line(f"{key} is not set")
+        return
     # dry_run is no flag of @task: that would keep a record, and notify.url is a secret
-    following = change_as_typed(run.config, key, value, only_check=dry_run)
+    rest = one_setting.change(run.config, key, value, dry_run=dry_run)
     state = "would be" if dry_run else "is now"
-    run.ui.result(f"{key} {state} {value}{following}")
+    run.ui.result(f"{key} {state} {value} {rest}")
+    if warning := one_setting.warning(run.config, key, value):
+        run.ui.warn(warning)
 
 
 @task("dry_run", "without")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from etcdops.cli.task import Run, task
 
 
@@ -40,15 +42,15 @@ def compact(run: Run, keep: int = 1000) -> None:
     compact(run, keep)
 
 
-@task("dry_run")
+@task("dry_run", "yes")
 def space(run: Run) -> None:
     """Show database sizes; from 80 % of the quota on, make room.
 
     If more than 80 % of the quota is used, or the alarm NOSPACE is raised, it makes
     a backup, deletes all old revisions (current values stay), and defragments every
-    member, without a question. If there is enough space then, it ends the alarm and
-    tests that every member accepts writes.
+    member. On a terminal it asks first, unless the alarm is raised. If there is enough
+    space then, it ends the alarm and tests that every member accepts writes.
     """
     from etcdops.space.space import space
 
-    space(run)
+    space(run, ask=sys.stdin.isatty())

@@ -162,7 +162,8 @@ def test_a_flag_that_people_know_is_answered(
         ("upkeep.schedule", "12h", "upkeep.every 12h"),
         ("backup", "s3://mine", "backup.s3.bucket mine"),
         ("check", "perf", "inv doctor"),
-        ("status", "etcd02", ""),
+        ("status", "etcd02", "all members"),
+        ("members", "xyzzy", ""),
     ],
 )
 def test_a_word_that_a_task_does_not_take_is_answered(
@@ -205,6 +206,7 @@ SETTINGS = [line for lines in guesses.IN_CONFIG.values() for line in lines]
 KEY = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 VALUES = {
     "every": "6h",
+    "version": "3.6.16",
     "recipients": KEY,
     "dir": "/srv/etcd",
     "data_dir": "/srv/etcd",

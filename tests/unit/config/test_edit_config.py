@@ -15,7 +15,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from etcdops.cli.tasks import cluster
-from etcdops.config import edit_config, yaml_edit
+from etcdops.config import edit_config, one_setting, yaml_edit
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Refused, UsageError
@@ -739,8 +739,8 @@ def test_a_setting_as_it_was_typed(
 def test_the_answer_names_the_tasks_that_use_a_new_setting(
     tmp_path: Path, key: str, typed: str, following: str
 ) -> None:
-    config = written(tmp_path, MEMBERS)
-    assert edit_config.change_as_typed(config, key, typed) == following
+    said = one_setting.change(written(tmp_path, MEMBERS), key, typed, dry_run=False)
+    assert said.endswith(f"(before: not set){following}")
 
 
 @pytest.mark.parametrize(
@@ -749,6 +749,7 @@ def test_the_answer_names_the_tasks_that_use_a_new_setting(
         ("quota", "cluster.settings.quota-backend-bytes"),
         ("tls.min-version", "cluster.settings.tls-min-version"),
         ("ssh_user", "ssh.user"),
+        ("etcd.snapshot-count", "cluster.settings.snapshot-count"),
     ],
 )
 def test_a_part_of_a_key_is_answered_with_the_whole(
@@ -791,5 +792,5 @@ def test_a_dry_run_does_not_say_that_a_setting_has_changed(tmp_path: Path) -> No
         ui=SimpleNamespace(result=said.append),
     )
     inspect.unwrap(cluster.config.body)(run, "backup.dir", "/mnt/b", dry_run=True)
-    assert said == ["backup.dir would be /mnt/b"]
+    assert said == ["backup.dir would be /mnt/b (before: backups)"]
     assert run.config.path.read_text() == MEMBERS

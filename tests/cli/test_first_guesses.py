@@ -1,0 +1,98 @@
+"""What people type after they have read only the list of tasks, and the Tab key."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from etcdops.paths import ROOT
+
+Inv = Callable[..., subprocess.CompletedProcess[str]]
+BACKUP = "test-20261226T045707Z-r2-8964"
+GUESSES = {
+    "config etcd.snapshot-count 5": "inv config cluster.settings.snapshot-count 5",
+    "config get backup.dir": "inv config backup.dir",
+    "backup --download": "inv backup ./",
+    "backup --list": "inv snapshot.list",
+    "restore --latest": "inv restore latest",
+    "client.renew shop --password": "inv client.add NAME",
+    "replace-member m3 m13": "inv replace-member m3 m13 192.0.2.3",
+    "rotate-ca --ca-cert F --ca-key F": "docs/certificates.md#a-ca-of-your-own",
+    "upgrade latest": "inv upgrade alone takes the newest patch release",
+    "upgrade --version 3.6": "--to=3.6",
+    "deploy --version": "inv config cluster.version",
+    "destroy": "docs/deploy.md#remove-a-cluster",
+    "members add": "inv add-member",
+    "check data": "inv check-data",
+    "certs --renew": "inv rotate-certs",
+    "alarms --clear": "inv space",
+    "snapshot.schedule --off": "inv snapshot.unschedule",
+    "restart all": "leave it out",
+    "status m2": "all members",
+    "logs --last 5": "inv logs --lines=5",
+}
+
+
+@pytest.mark.parametrize("typed", GUESSES)
+def test_a_guess_is_answered_before_any_host_is_asked(
+    inv: Inv, config: Path, typed: str
+) -> None:
+    done = inv(*typed.split(), config=config)
+    assert done.returncode == 2
+    assert GUESSES[typed] in done.stderr
+
+
+@pytest.fixture
+def folder(config: Path) -> Path:
+    """That of a cluster with a backup and an application."""
+    (config.parent / "backups").mkdir()
+    (config.parent / f"backups/{BACKUP}.json").touch()
+    (config.parent / "pki/clients/shop").mkdir(parents=True)
+    return config.parent
+
+
+@pytest.mark.parametrize(
+    ("typed", "offered"),
+    [
+        ("restart ''", "m1 m2 m3"),
+        ("restart --dry-run m1 m", "m1 m2 m3"),
+        ("restart", "restart m1 m2 m3"),
+        ("ssh ''", "all m1 m2 m3"),
+        ("logs -f ''", "m1 m2 m3"),
+        ("replace-member ''", "m1 m2 m3"),
+        ("replace-member m1 ''", ""),
+        ("deploy --without = m", "m1 m2 m3"),
+        ("restore ''", f"latest {BACKUP}"),
+        ("restore --at ''", ""),
+        ("restore-keys /a --snapshot =", f"latest {BACKUP}"),
+        ("restore-keys /a --snapshot=l", f"--snapshot=latest --snapshot={BACKUP}"),
+        ("client.revoke ''", "shop"),
+        ("-f ''", ""),
+        ("-f nowhere.yaml restart ''", ""),
+    ],
+)
+def test_completion_offers_what_the_folder_has(
+    inv: Inv, folder: Path, typed: str, offered: str
+) -> None:
+    done = inv("--complete", "--", "inv", *shlex.split(typed), cwd=folder)
+    assert (done.stdout.split(), done.stderr) == (offered.split(), "")
+
+
+def test_bash_completes_a_setting_with_the_program_that_was_typed(
+    folder: Path, environment: dict[str, str]
+) -> None:
+    (folder / "inv").symlink_to(ROOT / "inv")
+    script = """
+        source <(./inv --print-completion-script bash)
+        COMP_WORDS=(./inv config cluster.settings.quo) COMP_CWORD=2
+        _complete_etcdops ./inv cluster.settings.quo config
+        echo "${COMPREPLY[@]}"
+    """
+    offered = subprocess.check_output(
+        ["bash", "-c", script], cwd=folder, env=environment, text=True, timeout=30
+    )
+    assert offered == "cluster.settings.quota-backend-bytes\n"
