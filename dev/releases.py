@@ -139,7 +139,9 @@ def _describe(archive: Path) -> dict[str, set[str]]:
     """The flags of a release with their defaults, its metrics, and which of
     ``messages`` its programs contain."""
     with tempfile.TemporaryDirectory() as scratch, tarfile.open(archive) as tar:
-        tar.extractall(scratch, filter="data")
+        # Debian 12's Python 3.11.2 has no filters
+        tar.extraction_filter = getattr(tarfile, "data_filter", None)
+        tar.extractall(scratch)  # noqa: S202
         (folder,) = Path(scratch).iterdir()
         said = run_program([folder / "etcd", "--help"])
         return {

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+import tarfile
 from pathlib import Path
 from typing import Any
 
+from dev import go_modules
 from tests.hosts import Hosts, Project
 from tests.lab.restarts import watched
 from tests.lab.writer import Writer
+from tests.namespaces import outside
 
 RUNS = "readlink /proc/$(systemctl show etcd -P MainPID)/exe"
 BREAK = (
@@ -23,6 +26,15 @@ def archives(hosts: Hosts, *versions: str) -> dict[str, str]:
     folders = {hosts.archive(version).parent for version in versions}
     (folder,) = folders
     return {"archive": f"{folder}/etcd-v{{version}}-linux-{{arch}}.tar.gz"}
+
+
+def unpack(version: str, folder: Path) -> Path:
+    """The folder with the programs of a release, in the empty ``folder``."""
+    with outside():
+        archive = go_modules.obtain_etcd(version, print)
+    with tarfile.open(archive) as tar:
+        tar.extractall(folder)
+    return next(folder.iterdir())
 
 
 def on(hosts: Hosts) -> set[str]:

@@ -7,7 +7,6 @@ import os
 import re
 import shutil
 import subprocess
-import tarfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -17,12 +16,11 @@ from pathlib import Path
 
 import pytest
 
-from dev import go_modules
 from etcdops.etcd import messages
 from etcdops.etcd.releases import NEWEST
 from etcdops.pki.ca import CA, LeafRequest
 from tests.hosts import OLD, VERSION
-from tests.namespaces import outside
+from tests.lab.releases import unpack
 from tests.ssh.conftest import free_port
 
 # what etcd says changes with its releases only, and dev.releases runs this for each
@@ -104,14 +102,6 @@ class Member:
             argv, input=stdin, capture_output=True, text=True, env=ENV, timeout=60
         )
         return done.stdout + done.stderr
-
-
-def unpack(version: str, folder: Path) -> Path:
-    with outside():
-        archive = go_modules.obtain_etcd(version, print)
-    with tarfile.open(archive) as tar:
-        tar.extractall(folder, filter="data")
-    return next(folder.iterdir())
 
 
 @pytest.fixture(scope="module")
