@@ -40,7 +40,10 @@ REWORDED: dict[str, str | Callable[[re.Match[str]], str]] = {
 
 # What to type after these tasks, for those who have left something out
 EXAMPLES = {
-    "put": "inv put KEY - < FILE reads the value from a file",
+    "put": (
+        "inv put KEY - < FILE reads the value from a file; one that begins with a dash"
+        " stands after --"
+    ),
     "config": (
         "inv config backup.dir /mnt/backups changes a setting, and inv config"
         " backup.dir shows it; docs/config.md lists them"

@@ -109,6 +109,7 @@ def get(run: Run, key: str, revision: int = 0, *, in_hex: bool = False) -> None:
     Byte for byte, but on a terminal control characters as text.
     """
     name = _parse_name(key, in_hex)
+    _refuse_negative(revision)
     entries = KeyClient(run).send(f"get --rev={revision}", name).get("kvs", ())
     if not entries:
         raise OpsError(f"there is no key {on_one_line(name, in_hex)}", hint="inv keys")
@@ -135,6 +136,7 @@ def show_value(
 def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -> None:
     """Print the keys that begin with ``prefix``, with their values."""
     first, end = _key_range(parse_key(prefix, in_hex))
+    _refuse_negative(revision)
     show_all(run, KeyClient(run).read(first, end, revision), in_hex=in_hex)
 
 
@@ -173,6 +175,14 @@ def may_be_binary(fields: Mapping[str, Any]) -> bool:
     \xff."""
     escape = re.search(r"\\x[89a-f][0-9a-f]", fields["key"] + " " + fields["value"])
     return bool(escape) and not fields.get("text")
+
+
+def _refuse_negative(revision: int) -> None:
+    """etcd would answer with the present value, as if nothing had changed."""
+    if revision < 0:
+        raise UsageError(
+            f"--revision is the number of a revision, such as 4711, not {revision}"
+        )
 
 
 def _parse_name(key: str, in_hex: bool) -> bytes:

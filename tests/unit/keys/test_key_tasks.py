@@ -221,6 +221,12 @@ def test_watch_escapes_only_for_a_terminal(
     assert stdout.buffer.getvalue() == shown
 
 
+@pytest.mark.parametrize("get", [key_tasks.get, key_tasks.get_all])
+def test_a_negative_revision_is_not_the_present(get: Callable[..., None]) -> None:
+    with pytest.raises(UsageError, match="such as 4711, not -1"):
+        get(run_of(Fleet(ended(""))), "/a", -1)
+
+
 def test_a_document_gives_text_back_or_warns(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
