@@ -165,6 +165,9 @@ class Inv(Program):
         instead."""
         task_name = context.name or ""
         if word.startswith("-"):
+            # Invoke has cut a value such as -foo into letters
+            if task_name == "put" and not word.startswith("--"):
+                return f"unknown flag '{word}'", typed_words.DASH_HINT
             if task_name in typed_words.TAKE_KEYS:
                 hint = typed_words.DASH_HINT
             # of the program's flags, only these mean something after a task

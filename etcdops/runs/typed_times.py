@@ -62,12 +62,15 @@ def parse_by_hosts(
 
 
 def take_time(run: Run, text: str, flag: str) -> datetime:
-    """``parse_time``, and say which time that is: 21:50 means yesterday until it is
-    21:50 today."""
-    now = run.now()
-    when = parse_time(text, now, flag)
-    run.ui.line(f"{flag} is {show(when)}, {format_duration(now - when)} ago")
+    """``parse_time``, and say which time that is."""
+    when = parse_time(text, run.now(), flag)
+    say_taken(run, when, flag)
     return when
+
+
+def say_taken(run: Run, when: datetime, flag: str) -> None:
+    """A user may have meant another time: 21:50 is of yesterday until 21:50 today."""
+    run.ui.line(f"{flag} is {show(when)}, {format_duration(run.now() - when)} ago")
 
 
 def _ask_for_time(host: Host) -> None:

@@ -62,8 +62,9 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     had to wait."""
     start = parse_key(prefix, in_hex)
     views = ask_members(run)
-    wanted = typed_times.take_time(run, since, "--since")
+    wanted = typed_times.parse_time(since, run.now(), "--since")
     reader, report = _sum_log(run, views, wanted, start)
+    typed_times.say_taken(run, wanted, "--since")
     reached = report["since"]
     members = member_names(views)
     slow = _slow_requests(run, wanted, start)

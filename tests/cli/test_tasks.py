@@ -277,6 +277,7 @@ def test_a_key_or_value_may_begin_with_a_dash(
     ("words", "said"),
     [
         ("put /n -Xmx2g", "begins with a dash stands after --"),
+        ("put /n -foo", "begins with a dash stands after --"),
         ("put /n --key=-x --value=1", "the key is given twice"),
         ("del /a -- --dry-run", "'--dry-run' is one word too many"),
         ("keys restore -- latest", "restore accepts nothing after --"),
