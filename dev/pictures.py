@@ -9,8 +9,10 @@ import re
 import shlex
 import subprocess
 import tempfile
+import termios
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -140,7 +142,7 @@ def _draw_undo(run: Run, config: Path) -> None:
     scenes = ["del /school/ --prefix --yes", "snapshot.changes"]
     shown = [(words, _output(config, words.split())) for words in scenes]
     changes = shown[-1][1]
-    match = re.search(r"(restore-keys .*)", changes)
+    match = re.search(r"(restore-keys [^\n\x1b]*)", changes)
     assert match, changes
     back = f"{match[1].strip()} --yes"
     shown.append((back, _output(config, shlex.split(back))))
@@ -151,7 +153,7 @@ def _draw_undo(run: Run, config: Path) -> None:
 def _last_lines(output: str) -> str:
     """Without the steps that a task goes through."""
     lines = output.splitlines()
-    return "\n".join(line for line in lines if not line.startswith(("==>", "    prod")))
+    return "\n".join(line for line in lines if not re.search("==> |^    prod", line))
 
 
 def _draw(run: Run, config: Path, name: str, words: Sequence[str]) -> None:
@@ -164,25 +166,31 @@ def _draw(run: Run, config: Path, name: str, words: Sequence[str]) -> None:
 
 
 def _output(config: Path, words: Sequence[str]) -> str:
-    """What the task prints, with the styles of a terminal."""
-    argv = ["./inv", *words]
-    # rich writes styles into a pipe, too
-    style = {"FORCE_COLOR": "1", "TERM": "xterm-256color"}
-    done = subprocess.run(
-        argv,
-        env={**os.environ, **style},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        timeout=SECONDS,
+    """What the task leaves on a terminal, with its colours."""
+    reader, terminal = os.openpty()
+    termios.tcsetwinsize(terminal, (24, WIDTH))
+    process = subprocess.Popen(
+        ["timeout", str(SECONDS), "./inv", *words],
+        env={**os.environ, "TERM": "xterm-256color", "NO_COLOR": ""},
+        stdin=subprocess.DEVNULL,
+        stdout=terminal,
+        stderr=terminal,
         cwd=config.parent,  # then the commands in messages need no -f
     )
-    if done.returncode not in {0, 3}:
+    os.close(terminal)
+    received = b""
+    with suppress(OSError):  # EIO: the task has ended
+        while chunk := os.read(reader, 65536):
+            received += chunk
+    os.close(reader)
+    # the sign of life is erased with a carriage return
+    lines = [line.rpartition("\r")[2] for line in received.decode().split("\r\n")]
+    output = "\n".join(lines).replace(f"{config.parent}/", "")
+    if process.wait() not in {0, 3}:
         raise OpsError(
-            f"'inv {' '.join(words)}' ended with {done.returncode}:"
-            f" {done.stdout.strip()}"
+            f"'inv {' '.join(words)}' ended with {process.returncode}: {output.strip()}"
         )
-    return done.stdout.replace(f"{config.parent}/", "")
+    return output
 
 
 def picture(command: str, output: str) -> str:

@@ -18,6 +18,7 @@ class OpsError(Exception):
     """
 
     exit_code = 1
+    label = "error"  # the word before its lines
 
     def __init__(
         self,
@@ -96,6 +97,7 @@ class Refused(OpsError):
     """
 
     exit_code = 3
+    label = "refused"
 
     def __init__(
         self,
@@ -217,3 +219,9 @@ class Unhealthy(OpsError):
     """The command is done, but the cluster is not healthy."""
 
     exit_code = 5
+
+
+class NeedsCare(Unhealthy):
+    """The command is done, and has found only warnings."""
+
+    label = "warning"

@@ -53,21 +53,46 @@ def recommend(script: Path) -> None:
         NAME = f"./{script.name}"
 
 
+def typed_command() -> str:
+    """The command line of this run."""
+    return shlex.join([NAME, *sys.argv[1:]])
+
+
+def users_text() -> str:
+    """A pattern for the text in a message that is not ours: what stands in quotes, and
+    each typed word that could be taken for a command or a page of the manual."""
+    # messages show a flag's value alone, and control characters escaped
+    words = re.split(r"\0--[a-z-]+=|[\0-\x1f]", "\0".join(sys.argv))[1:]
+    typed = [re.escape(word) for word in words if re.search(r"inv \S|docs/.", word)]
+    # a hint begins after a semicolon, and is ours even if the user has typed the same
+    patterns = [rf"(?<!; ){word}" for word in typed]
+    return "|".join([*patterns, r"(?<![\w'])'[^']*'(?!\w)"])
+
+
 def with_typed_name(text: str) -> str:
     """A message of ours, with the commands in it as the user has to type them, and
-    with the pages of the manual where they are."""
-    text = re.sub(r"(?<![\w/.-])docs(?=/[a-z-]+\.md)", lambda match: _manual(), text)
-    if NAME == INSTALLED:  # the PATH of sudo does not have ~/.local/bin
-        text = re.sub(r"sudo (\./)?inv ", lambda _: f"sudo {_whole_path()} ", text)
-    name = shlex.quote(NAME)
-    typed = shlex.join([NAME, *_options])
-    # the group: what needs no configuration, or names it
-    command = r"(?<![\w/.-])(?:\./)?inv (?=(-f |--|lab\.)|[a-z-]|TASK|\.\.\.)"
-    return re.sub(command, lambda match: f"{name if match[1] else typed} ", text)
+    with the pages of the manual where they are. The user's text in it stays."""
+    # `alone`: it needs no configuration, or names it. `key`: as in inv get docs/KEY
+    command = (
+        r"(?P<sudo>sudo )?(?P<program>(?:\./)?inv )"
+        r"(?=(?P<alone>-f |--|lab\.)|[a-z-]|TASK|\.\.\.)"
+        r"(?P<key>[a-z.-]+ docs/)?"
+    )
+    page = r"docs/(?P<page>[a-z-]+\.md)"
+    return re.sub(rf"{users_text()}|(?<![\w/.=-])(?:{command}|{page})", _as_typed, text)
 
 
-def _whole_path() -> str:
-    return shlex.quote(str(Path(sys.argv[0]).absolute()))
+def _as_typed(match: re.Match[str]) -> str:
+    if match["program"]:
+        program = [NAME]
+        if match["sudo"]:  # the PATH of sudo does not have ~/.local/bin
+            whole_path = str(Path(sys.argv[0]).absolute())
+            program = ["sudo", whole_path if NAME == INSTALLED else NAME]
+        options = [] if match["alone"] else _options
+        return f"{shlex.join([*program, *options])} {match['key'] or ''}"
+    if match["page"] and (MANUAL / match["page"]).exists():
+        return f"{_manual()}/{match['page']}"
+    return match[0]
 
 
 def _manual() -> str:

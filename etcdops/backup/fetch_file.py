@@ -10,7 +10,7 @@ from pathlib import Path
 from etcdops.atomic_file import create_private, file_errors, sync_file
 from etcdops.errors import HostError, OpsError
 from etcdops.hosts.script_report import Report
-from etcdops.output import MIB
+from etcdops.output import MIB, format_size
 from etcdops.ssh import Completed, Host
 from etcdops.ssh.background import in_background
 
@@ -26,7 +26,8 @@ def require_room(folder: Path, size: int) -> None:
     free = shutil.disk_usage(folder).free
     if free < size + MIN_FREE:
         raise OpsError(
-            f"{folder}: {free // MIB} MiB free, {(size + MIN_FREE) // MIB} MiB needed",
+            f"{folder}: {format_size(free)} free,"
+            f" {format_size(size + MIN_FREE)} needed",
             hint="free some space there, or set backup.dir to another disk",
         )
 

@@ -8,7 +8,6 @@ import gc
 import getpass
 import inspect
 import os
-import shlex
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, nullcontext
@@ -23,7 +22,7 @@ from invoke.tasks import Task
 from etcdops import paths, program_name
 from etcdops.cli.config_path import config_path
 from etcdops.errors import OpsError, UsageError
-from etcdops.output import discard, ignore_write_errors
+from etcdops.output import discard, ignore_write_errors, sign_of_life
 
 if TYPE_CHECKING:
     from etcdops.runs.run import Run as Run
@@ -106,6 +105,9 @@ def task(
         defaults |= {"canary": canary, "max_gap": MAX_GAP}
 
     def decorate(function: Callable[..., None]) -> Task[Any]:
+        # the tasks for developers hand the terminal to pytest and other tools
+        is_product = not function.__module__.startswith("dev.")
+
         @functools.wraps(function)
         def body(context: Context, **given: Any) -> None:
             complete_environment()
@@ -121,7 +123,7 @@ def task(
             run = Run(
                 config_path(context.config._runtime_path, makes_config=makes_config),
                 words=_words(),
-                command=shlex.join([program_name.NAME, *sys.argv[1:]]),
+                command=program_name.typed_command(),
                 task=task_.row,
                 warn_of_restarts=_warn_of_restarts,
                 **{flag: given.pop(flag) for flag in flags},
@@ -129,16 +131,17 @@ def task(
             break_lock = given.pop("break_lock", False)
             # one that only looks changes nothing, and waits for nobody
             changing = changes and not (run.dry_run or given.get("plan"))
+            name = getattr(task_, "full_name", task_.name)
             with (
                 ignore_write_errors() if changing else nullcontext(),
                 boundary(run),
+                sign_of_life.during(name) if is_product else nullcontext(),
             ):
                 if run.words and not words:
                     raise UsageError(
                         f"{task_.name} accepts nothing after --",
                         hint="write all flags before it",
                     )
-                name = getattr(task_, "full_name", task_.name)
                 with (
                     run.changing(name, break_lock=break_lock)
                     if changing
@@ -215,12 +218,7 @@ def boundary(run: Run) -> Iterator[None]:
         hint = "run the same command as the owner of this file, or with sudo"
         run.ui.error(OpsError(f"{error.filename}: {error.strerror}", hint=hint))
         raise Exit(code=OpsError.exit_code) from None
-    except (BrokenPipeError, SystemExit) as error:
-        # The reader of stdout has ended, as in `inv keys | head`. rich makes a
-        # SystemExit of that.
-        cause = error.__context__ if isinstance(error, SystemExit) else error
-        if not isinstance(cause, BrokenPipeError):
-            raise
+    except BrokenPipeError:  # the reader of stdout has ended, as in `inv keys | head`
         discard(sys.stdout)
         raise Exit(code=0) from None
 

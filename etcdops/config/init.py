@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from etcdops.config.load import ConfigError, parse_config
 from etcdops.config.yaml_edit import written
 from etcdops.errors import Refused, UsageError
 from etcdops.etcd.releases import NEWEST
+from etcdops.output import Reporter
 
 DEFAULT_NAME = "etcd-cluster"
 EXAMPLE = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
@@ -64,13 +64,11 @@ def offered_name(path: Path) -> str:
 
 def _ask_name(path: Path) -> str:
     offered = offered_name(path)
-    question = f"Name of the cluster, which cannot change after deploy [{offered}]: "
-    print(question, end="", file=sys.stderr, flush=True)  # noqa: T201 - no result
-    try:
-        return input().strip() or offered
-    except EOFError:  # Ctrl-D
-        print(file=sys.stderr)  # noqa: T201 - ends the line of the question
-        raise Refused("no name; nothing was written", kind="not-confirmed") from None
+    question = f"Name of the cluster, which cannot change after deploy [{offered}]:"
+    answer = Reporter().ask(question)
+    if answer is None:
+        raise Refused("no name; nothing was written", kind="not-confirmed")
+    return answer.strip() or offered
 
 
 def _refuse_existing(path: Path) -> None:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
 from etcdops.errors import OpsError, UsageError
+from etcdops.output import sign_of_life
 from etcdops.paths import ROOT
 
 if TYPE_CHECKING:
@@ -90,12 +91,13 @@ def _install(lock: str) -> None:
         uv_alone.writelines(re.findall(r"^uv==.*\n(?:[ #].*\n)*", lock, re.MULTILINE))
         uv_alone.flush()
         call([*pip, uv_alone.name])
-    if subprocess.run(
-        [*UV, "install", "--python", sys.executable, *LOCKED, DEV_LOCK]
-    ).returncode:
+    try:
+        call([*UV, "install", "--python", sys.executable, *LOCKED, str(DEV_LOCK)], None)
+    except OpsError:
         call([*pip, str(DEV_LOCK)])
 
 
+@sign_of_life.paused()
 def call(argv: Sequence[str], stdout: TextIO | None = sys.stderr) -> None:
     """Run a tool, and show its output. ``OpsError`` if it fails."""
     code = subprocess.run(argv, cwd=ROOT, stdout=stdout, check=False).returncode

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from etcdops.doctor.checkup import Checkup
-from etcdops.doctor.rules.rule import LEVELS, Finding, Rule
-from etcdops.errors import Unhealthy, reason_lines
+from etcdops.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
+from etcdops.errors import NeedsCare, Unhealthy, reason_lines
 from etcdops.output import count
 from etcdops.runs.run import Run
 
@@ -58,7 +58,8 @@ def report(
     cluster.hosts.raise_errors()
     if troubles:
         where = [result.rule for result in results if result.state in SERIOUS]
-        raise Unhealthy(
+        kind = Unhealthy if counts["error"] else NeedsCare
+        raise kind(
             f"{' and '.join(troubles)}: {', '.join(where)}",
             hint="each line of the table says what to do",
         )
@@ -75,10 +76,11 @@ class RuleResult:
     @property
     def state(self) -> str:
         """The worst level; without any, whether something was seen at all."""
+        is_seen = self.summary and not isinstance(self.summary, NotKnownYet)
         return min(
             (finding.level for finding in self.findings),
             key=LEVELS.index,
-            default="ok" if self.summary else "unseen",
+            default="ok" if is_seen else "unseen",
         )
 
     @property

@@ -12,6 +12,7 @@ from etcdops.errors import Refused
 from etcdops.extras import extra_missing
 from etcdops.hosts.facts import read_facts
 from etcdops.hosts.refusals.trusted_cas import NEWEST_COPY
+from etcdops.output import sign_of_life
 from etcdops.pki.folder import CLIENT_CA
 from etcdops.runs.run import Run
 
@@ -68,4 +69,5 @@ def verify(run: Run) -> NoReturn:
         "-q",
         checks,
     ]
-    os.execv(sys.executable, [sys.executable, "-m", "pytest", *words, *run.words])  # noqa: S606
+    with sign_of_life.paused():
+        os.execv(sys.executable, [sys.executable, "-m", "pytest", *words, *run.words])  # noqa: S606

@@ -8,7 +8,7 @@ import shlex
 from typing import NamedTuple
 
 from etcdops.errors import UsageError
-from etcdops.output import printable
+from etcdops.output import one_line
 
 
 class KeyValue(NamedTuple):
@@ -93,4 +93,4 @@ def that_begins_with(prefix: bytes, in_hex: bool) -> str:
 
 def on_one_line(name: bytes, in_hex: bool) -> str:
     """``to_text``, with line breaks and control characters escaped."""
-    return printable(to_text(name, in_hex)).replace("\n", r"\n")
+    return one_line(to_text(name, in_hex))

@@ -15,7 +15,7 @@ from etcdops.errors import (
     UsageError,
 )
 from etcdops.keys.cluster_etcdctl import LASTING, ONCE, choose_host, run_etcdctl
-from etcdops.output import printable
+from etcdops.output import printable, sign_of_life
 from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
 from etcdops.ssh import endless_input
@@ -78,11 +78,13 @@ def _relay(
 ) -> int:
     relay = (show, _writer(sys.stderr.buffer))
     name = choose_host(run)
-    return run_etcdctl(
-        run, name, words, stdin, script=script, relay=relay, timeout=DAY
-    ).rc
+    with sign_of_life.paused():
+        return run_etcdctl(
+            run, name, words, stdin, script=script, relay=relay, timeout=DAY
+        ).rc
 
 
+@sign_of_life.paused()
 def _new_password(user: Sequence[str]) -> bytes:
     """A line with the password that the user has typed twice."""
     password = getpass(f"New password of {' '.join(user)}: ")

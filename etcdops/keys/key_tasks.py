@@ -34,7 +34,7 @@ from etcdops.etcd.key_format import (
 )
 from etcdops.keys.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
 from etcdops.keys.key_client import KeyClient
-from etcdops.output import count
+from etcdops.output import count, sign_of_life
 from etcdops.runs.run import Run
 
 # Errors of etcdctl or of our own SSH connection after which a write may have happened
@@ -127,10 +127,11 @@ def show_value(
     if run.json:
         run.ui.json({"key": key, "value": to_text(value, in_hex), **revisions})
     elif sys.stdout.isatty():
-        run.ui.data(os.fsdecode(value).removesuffix("\n"))
+        run.ui.data(os.fsdecode(value).removesuffix("\n"), keep_line_breaks=True)
     else:
-        sys.stdout.buffer.write(value)
-        sys.stdout.flush()
+        with sign_of_life.paused():
+            sys.stdout.buffer.write(value)
+            sys.stdout.flush()
 
 
 def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -> None:
@@ -151,7 +152,7 @@ def show_all(run: Run, entries: Iterable[KeyValue], *, in_hex: bool) -> None:
 
     def show() -> None:
         for pair in document:
-            run.ui.data(f"{pair['key']} = {pair['value']}")
+            run.ui.data(f"{pair['key']} = {pair['value']}", keep_line_breaks=True)
 
     run.emit(document, show)
 
@@ -208,7 +209,8 @@ def put(
                 "missing: 'value'", hint=f"inv put {shlex.quote(key)} - < FILE"
             )
         value = "-"
-    content = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
+    with sign_of_life.paused():  # the value may be typed
+        content = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
     name = _parse_name(key, in_hex)
     # an empty time is that of a script whose variable is not set
     command = "put" if ttl is None else f"put --lease={_new_lease(run, ttl)}"

@@ -158,7 +158,7 @@ class Keystore(PkiFolder):
             atomic_file.secret_folder(self.folder)
         elif not all(ca for _, ca in self.cas()):
             raise UsageError(
-                f"{self.folder}: there is no CA yet", hint="run 'inv gen-ca'"
+                f"{self.folder}: there is no CA yet", hint="run inv gen-ca"
             )
         if leaves:
             self._correct_rotation(now)

@@ -21,8 +21,7 @@ from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable, UsageErr
 from etcdops.etcd import credentials
 from etcdops.etcd.credentials import Credentials
 from etcdops.hosts.facts import HostFacts, changes_since, read_facts
-from etcdops.output import Reporter, printable
-from etcdops.program_name import with_typed_name
+from etcdops.output import Reporter, sign_of_life
 from etcdops.runs.interrupts import Interrupts
 from etcdops.runs.operation import Operation
 from etcdops.ssh import Clock, Fleet
@@ -110,7 +109,7 @@ class Run:
             if not again:
                 # which one: the file may be that of another folder
                 file = config.shown(self.path.name)
-                self.ui.step(f"Cluster {config.cluster.name}, described by {file}")
+                self.ui.heading(f"Cluster {config.cluster.name}, described by {file}")
             operation.take_lock(fleet, self.names)
             if self._loaded is config and not again:
                 self._refuse_changed_config(
@@ -189,14 +188,8 @@ class Run:
                 kind="no-terminal",
             )
         asked = "Go on? [yes/no]" if answer == "yes" else f"Type '{answer}' to go on:"
-        question = printable(f"{with_typed_name(what)}. {asked} ")
-        print(question, end="", file=sys.stderr, flush=True)  # noqa: T201 - not among results
         with self.interrupts.asking():
-            try:
-                given = input()
-            except EOFError:  # Ctrl-D
-                print(file=sys.stderr)  # noqa: T201 - ends the line of the question
-                given = ""
+            given = self.ui.ask(f"{what}. {asked}") or ""
         accepted = {"y", "yes"} if answer == "yes" else {answer.lower()}
         if given.strip().lower() not in accepted:
             raise Refused(f"not confirmed; {otherwise}", kind="not-confirmed")
@@ -360,7 +353,8 @@ def password_prompt() -> Callable[[str], str] | None:
 
     def ask(prompt: str) -> str:
         try:
-            return getpass(prompt)
+            with sign_of_life.paused():
+                return getpass(prompt)
         except EOFError:  # Ctrl-D
             return ""
 

@@ -21,7 +21,7 @@ from etcdops.etcd.quorum_and_leader import leader_last, quorum, without_quorum
 from etcdops.etcd.quota_and_defrag import DatabaseSize, quota
 from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.hosts.run_etcdctl import EtcdctlFailed, etcdctl
-from etcdops.output import MIB, format_size
+from etcdops.output import format_size
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
@@ -90,8 +90,8 @@ def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) ->
     """Defragment ``names``, each only while the whole cluster is healthy."""
     reasons = [
         Refused(
-            f"{sizes[name].free // MIB} MiB free on the disk,"
-            f" {sizes[name].disk_needed // MIB} MiB needed",
+            f"{format_size(sizes[name].free)} free on the disk,"
+            f" {format_size(sizes[name].disk_needed)} needed",
             host=name,
             kind="no-space",
         )

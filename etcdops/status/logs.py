@@ -13,6 +13,7 @@ from etcdops import programs
 from etcdops.errors import HostError, UsageError
 from etcdops.hosts import task_table
 from etcdops.hosts.facts import read_runtime
+from etcdops.output import sign_of_life
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
 from etcdops.ssh import Host, by_line, endless_input
@@ -60,7 +61,7 @@ def logs(
         begin = f"@{time.timestamp():.0f}"
     if follow:
         which = f"--since={begin}" if since else f"--lines={lines}"
-        with suppress(KeyboardInterrupt):
+        with suppress(KeyboardInterrupt), sign_of_life.paused():
             run.fleet.all(partial(_follow, run, which, errors), names)
         return
     left_out = USUAL if errors else NOTHING
@@ -70,7 +71,8 @@ def logs(
     )
     entries = []
     for name, done in answers.items():
-        for line in reversed(done.stdout.splitlines()):
+        # not splitlines: it also splits at characters that a field may have
+        for line in reversed(re.findall(".+", done.stdout)):
             entries.append((line[:SECONDS], readable(line, name)))
     for _, text in sorted(entries, key=itemgetter(0)):
         run.ui.data(text)

@@ -10,6 +10,7 @@ from typing import Any, NoReturn
 
 from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
+from etcdops.output import sign_of_life
 from etcdops.runs.run import Run
 from etcdops.ssh.openssh import Address, member_address, split_address
 
@@ -42,7 +43,8 @@ def _become_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
     from etcdops.ssh.ssh_config import UserConfig
 
     argv = ssh_command(run.config, member, UserConfig().lookup)
-    os.execvp("ssh", [*argv, *command])  # noqa: S606 - as the user would type it
+    with sign_of_life.paused():
+        os.execvp("ssh", [*argv, *command])  # noqa: S606 - as a user would
 
 
 def _run_everywhere(run: Run, command: str) -> int:

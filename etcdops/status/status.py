@@ -41,7 +41,7 @@ from etcdops.hosts.facts import read_facts
 from etcdops.hosts.probe import Probe
 from etcdops.hosts.script_report import Report
 from etcdops.hosts.tls_stage import STAGE
-from etcdops.output import format_duration, format_size
+from etcdops.output import Style, format_duration, format_size
 from etcdops.pki import ca_rollover, read_certificate
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
@@ -123,7 +123,8 @@ def status(run: Run) -> None:
         if backup and backup.newest:
             ages.append(backup.age)
         ages = ages or _ages_in_store(run)
-        run.ui.result(headline(document, views, min(ages, default=None)))
+        answer = headline(document, views, min(ages, default=None))
+        run.ui.result(answer, Style.BAD if reasons else Style.GOOD)
         run.ui.table(COLUMNS, [_status_cells(row, quota) for row in rows])
         for note in (
             backup and backup_line(backup),

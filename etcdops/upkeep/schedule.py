@@ -101,7 +101,7 @@ def schedule(run: Run) -> None:
         run.ui.warn(
             "this machine has no systemd; this line does the same in cron (crontab -e):"
         )
-        run.ui.data(cron_line(config, command))
+        run.ui.data(cron_line(config, command), keep_line_breaks=True)
         return
     units = Units.of(config)
     files = atomic_file.outdated(unit_files(config, command, units))

@@ -496,24 +496,12 @@ def test_a_system_exit_keeps_its_code(end: SystemExit) -> None:
 
 
 def test_a_reader_that_has_gone_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
-    """rich ends the program with 1 when it meets a broken pipe."""
     gone: list[object] = []
     monkeypatch.setattr("etcdops.cli.task.discard", gone.append)
-    for pipe in (BrokenPipeError(), _as_rich_does()):
-        with pytest.raises(Exit) as raised, boundary(Run(Path("config.yaml"))):
-            raise pipe
-        assert raised.value.code == 0
-    assert gone == [sys.stdout, sys.stdout]
-
-
-def _as_rich_does() -> SystemExit:
-    try:
-        try:
-            raise BrokenPipeError
-        except BrokenPipeError:
-            raise SystemExit(1)  # noqa: B904
-    except SystemExit as end:
-        return end
+    with pytest.raises(Exit) as raised, boundary(Run(Path("config.yaml"))):
+        raise BrokenPipeError
+    assert raised.value.code == 0
+    assert gone == [sys.stdout]
 
 
 @pytest.mark.parametrize(

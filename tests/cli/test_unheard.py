@@ -23,7 +23,6 @@ from invoke import Collection
 from etcdops.cli.program import main
 from etcdops.errors import Refused
 from etcdops.cli.task import task
-from etcdops.output import LARGE
 
 @task("yes")
 def changes(run):
@@ -32,7 +31,7 @@ def changes(run):
     sys.stdin.readline()
     for _ in range(2):
         with run.ui.transfer("send to") as progress:
-            progress("etcd01", LARGE, LARGE)
+            progress("etcd01", 1, 1)
             run.ui.line("a detail")
         run.ui.result("a result")
         run.ui.table(["member"], [["etcd01"]])
@@ -96,7 +95,7 @@ def run(
         with open(told, "rb") as begun:
             assert begun.readline() == b"begun\n"
         if read is not None:
-            assert b"==> Begin" in os.read(read, 100)
+            assert b"Begin" in os.read(read, 100)
             os.close(read)
         process.communicate(b"\n", timeout=30)
         return process.returncode

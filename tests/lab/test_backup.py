@@ -357,7 +357,7 @@ def test_disk_of_the_store_is_full(cluster: Project, hosts: Hosts, small: Path) 
     with (small / "filler").open("wb") as filler:
         filler.write(bytes(60 << 20))
     done = cluster.inv("backup").failed(
-        1, f"error: {small}/.work-", " MiB free, ", "set backup.dir to another disk"
+        1, f"error: {small}/.work-", "B free, ", "set backup.dir to another disk"
     )
     assert "etcd0" not in done.stderr.splitlines()[-1]
     (small / "filler").unlink()

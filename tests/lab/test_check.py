@@ -3,7 +3,6 @@ mended."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from datetime import UTC, datetime, timedelta
@@ -15,6 +14,7 @@ from etcdops.pki.ca import CA
 from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.findings import OFF_CLOCK, calm, findings, states
+from tests.terminal import visible_lines
 
 Fault = Callable[[Project], AbstractContextManager[None]]
 SSHD = (
@@ -204,7 +204,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "machine",
         "error",
         "etcd02",
-        "64 MiB free for /var/lib/etcd/default.etcd, 512 MiB needed; ",
+        "64.0 MiB free for /var/lib/etcd/default.etcd, 512.0 MiB needed; ",
     ),
     "read-only folder": (
         on("etcd02", READ_ONLY, "umount /usr/local"),
@@ -305,7 +305,7 @@ def test_fault(
         if level == "note":
             calm(done)
         else:
-            done.failed(5, "error: ", check)
+            done.failed(5, check)
         said = findings(done, check, level)
         assert [
             text for name, text in said if name == member and text.startswith(words)
@@ -353,11 +353,7 @@ def test_terminal_of_eighty_columns(fresh: Project, hosts: Hosts) -> None:
     finally:
         fresh.env = {}
         hosts.firewall("etcd02", "")
-    lines = [
-        line.rstrip()
-        for line in re.sub("\x1b[^m]*m", "", shown).splitlines()
-        if not line.startswith("error: ")
-    ]
+    lines = visible_lines(shown)
     assert max(map(len, lines)) <= 80, shown
     assert [
         rule for rule in CHECK if not any(rule in line.split() for line in lines)

@@ -408,7 +408,7 @@ def test_fault(
     patient: Project, fault: Fault, check: str, level: str, member: str, words: str
 ) -> None:
     with fault(patient):
-        done = patient.inv("doctor", "--json").failed(5, "error: ", check)
+        done = patient.inv("doctor", "--json").failed(5, check)
         assert not done.json()["well"]
         said = findings(done, check, level)
         assert [

@@ -274,7 +274,7 @@ def test_full_disk_of_one_host_stops_nothing(
             written = len(writer.acknowledged)
             hosts.eventually(lambda: len(writer.acknowledged) > written)
         words = (
-            "MiB free for /var/lib/etcd"
+            "B free for /var/lib/etcd"
             if when == "before"
             else "the snapshot arrived damaged, or the disk is full"
         )

@@ -346,7 +346,7 @@ def test_no_defragmentation_without_room_on_the_disk(
     stat = f"#!/bin/sh\n{answer}\n"
     hosts.put("etcd03", "/usr/local/sbin/stat", stat)
     done = cluster.inv("defrag", "--force").failed(
-        3, "etcd03: 3 MiB free on the disk", "nothing was defragmented"
+        3, "etcd03: ", "B free on the disk", "nothing was defragmented"
     )
     assert done.lines == []
     hosts.sh("etcd03", "rm /usr/local/sbin/stat")
@@ -354,7 +354,7 @@ def test_no_defragmentation_without_room_on_the_disk(
 
 def test_space_says_what_there_is(cluster: Project) -> None:
     done = cluster.inv("space").ok()
-    assert "2048.0 MiB" in done.stdout
+    assert "2.0 GiB" in done.stdout
     assert done.lines[-1] == "0 % of the quota is used; nothing to do"
 
 

@@ -42,15 +42,15 @@ def room(cluster: Checkup) -> FindingsAndSummary:
         if space.get(log_folder, SPACE_FOR_LOG) < SPACE_FOR_LOG:
             yield Finding(
                 "warning",
-                f"{space[log_folder] // MIB} MiB free for its write-ahead log in"
+                f"{format_size(space[log_folder])} free for its write-ahead log in"
                 f" {log_folder}: a full disk stops the member",
                 name,
-                f"free some space there, {SPACE_FOR_LOG // MIB} MiB or more",
+                f"free some space there, {format_size(SPACE_FOR_LOG)} or more",
             )
         if folder in space:
-            rooms.append(space[folder] / (1 << 30))
+            rooms.append(space[folder])
     if rooms:
-        yield f"{min(rooms):.1f} GiB or more free for {paths.DATA_DIR}"
+        yield f"{format_size(min(rooms))} or more free for {paths.DATA_DIR}"
 
 
 def database(cluster: Checkup) -> FindingsAndSummary:
@@ -71,9 +71,9 @@ def database(cluster: Checkup) -> FindingsAndSummary:
         if sizes.quota and sizes.free < may_grow:
             yield Finding(
                 "warning",
-                f"{sizes.free // MIB} MiB free on the disk, and its database may grow"
-                f" by {may_grow // MIB} MiB: a full disk stops the member, a full quota"
-                " only its writes",
+                f"{format_size(sizes.free)} free on the disk, and its database may"
+                f" grow by {format_size(may_grow)}: a full disk stops the member, a"
+                " full quota only its writes",
                 name,
                 "free some space, or set quota-backend-bytes in cluster.settings, then"
                 " inv deploy",

@@ -9,7 +9,7 @@ from etcdops.backup.latest import CLOCK_SKEW
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.hosts import refusals
-from etcdops.output import format_duration
+from etcdops.output import count, format_duration
 
 # the oldest systemd that knows every setting of the unit; others ignore what they do
 # not know
@@ -80,9 +80,10 @@ def account(cluster: Checkup) -> FindingsAndSummary:
                 name,
                 f"on the host: usermod --shell /usr/sbin/nologin {paths.USER}",
             )
-    if cluster.hosts:
-        existing = sum(fact.has_user for fact in cluster.hosts.values())
-        yield f"user {paths.USER} exists on {existing} of {len(cluster.hosts)} hosts"
+    if missing := sum(not host.has_user for host in cluster.hosts.values()):
+        yield f"inv deploy will make the user {paths.USER} on {count(missing, 'host')}"
+    elif cluster.hosts:
+        yield f"user {paths.USER} exists on {count(len(cluster.hosts), 'host')}"
 
 
 def clock(cluster: Checkup) -> FindingsAndSummary:

@@ -10,7 +10,7 @@ from etcdops import paths
 from etcdops.doctor.checkup import WRITE_SECONDS, Checkup
 from etcdops.doctor.etcd_metrics import ENOUGH
 from etcdops.doctor.rules import network
-from etcdops.doctor.rules.rule import Finding, FindingsAndSummary
+from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, NotKnownYet
 from etcdops.etcd.releases import minor
 from etcdops.status.slow_requests import SLOW_REQUESTS
 
@@ -124,7 +124,7 @@ def _slowest(cluster: Checkup, *kinds: str) -> str:
         if any(known):
             shown.append(f"p99 of {what} {1000 * max(known):.1f} ms or less")
     few = f"not known yet: fewer than {ENOUGH} events since the start"
-    return ", ".join(shown) or few
+    return ", ".join(shown) or NotKnownYet(few)
 
 
 def requests(cluster: Checkup) -> FindingsAndSummary:

@@ -36,6 +36,10 @@ class Finding:
         return Reason(self.message, self.hint, self.host)
 
 
+class NotKnownYet(str):
+    """A summary that says why a rule could not check anything."""
+
+
 FindingsAndSummary = Iterator[Finding | str]
 Rule = Callable[[Checkup], FindingsAndSummary]
 

@@ -15,6 +15,7 @@ from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts import tls_stage
 from etcdops.hosts.facts import HostFacts
 from etcdops.hosts.refusals import tls
+from etcdops.output import format_size
 
 MOVE_DATA_AWAY = f"mv {paths.DATA_DIR} {paths.DATA_DIR}.old, if its data is not needed"
 # the first that knows @system-service; an older one would leave etcd no system call
@@ -403,7 +404,7 @@ def not_enough_space(config: Config, facts: HostFacts) -> Iterator[Refused]:
         free = facts.free_space[path]
         if free < need:
             yield facts.refused(
-                f"{free >> 20} MiB free for {path}, {need >> 20} MiB needed",
+                f"{format_size(free)} free for {path}, {format_size(need)} needed",
                 "free some space or mount a larger file system there",
                 kind="no-space",
             )

@@ -13,6 +13,7 @@ from etcdops import paths
 from etcdops.doctor import check_hosts, checkup, doctor, etcd_metrics
 from etcdops.doctor.checkup import WRITE_SECONDS, Connection, HostCheckup, parse
 from etcdops.doctor.etcd_metrics import ENOUGH
+from etcdops.doctor.rules.rule import Finding
 from etcdops.errors import OpsError, Unhealthy
 from etcdops.etcd.known_bugs import ACCEPTS_REVOKED, known_bugs
 from etcdops.hosts.script_report import Report
@@ -263,5 +264,12 @@ def test_as_many_errors_are_counted_as_the_table_shows(
         emit=lambda value, show: None,
     )
     monkeypatch.setattr(checkup, "with_newest_backup", lambda run, cluster: cluster)
-    with pytest.raises(Unhealthy, match=r"^1 error: service$"):
+    with pytest.raises(Unhealthy, match=r"^1 error: service$") as raised:
         doctor.doctor(run)
+    assert raised.value.label == "error"
+
+    warns = {"disk": lambda cluster: iter([Finding("warning", "slow")])}
+    monkeypatch.setattr(doctor, "DOCTOR", warns)
+    with pytest.raises(Unhealthy, match=r"^1 warning: disk$") as raised:
+        doctor.doctor(run)
+    assert (raised.value.label, raised.value.exit_code) == ("warning", 5)

@@ -22,7 +22,7 @@ from etcdops.doctor.check_hosts import CHECK
 from etcdops.doctor.checkup import Checkup, Connection, HostCheckup
 from etcdops.doctor.doctor import DOCTOR
 from etcdops.doctor.findings_table import apply
-from etcdops.doctor.rules.rule import Finding, Rule
+from etcdops.doctor.rules.rule import Finding, NotKnownYet, Rule
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.etcd import runtime
 from etcdops.etcd.credentials import Denied
@@ -176,6 +176,11 @@ def test_nothing_is_found_on_healthy_members_and_new_hosts() -> None:
         for result in apply(DOCTOR, cluster())
         if result.rule not in {"config", "trust", "pki"}
     )
+
+
+def test_what_is_not_known_yet_is_not_ok() -> None:
+    (result,) = apply({"disk": lambda _: iter([NotKnownYet("too early")])}, cluster())
+    assert result.lines == [("unseen", "disk", "too early")]
 
 
 def test_doctor_finds_only_that_etcd_does_not_run_on_new_hosts() -> None:
@@ -430,8 +435,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             )
         ),
         [
-            "warning etcd02: 100 MiB free for its write-ahead log in /srv/log: a full"
-            " disk stops the member; free some space there, 256 MiB or more"
+            "warning etcd02: 100.0 MiB free for its write-ahead log in /srv/log: a full"
+            " disk stops the member; free some space there, 256.0 MiB or more"
         ],
     ),
     "data in memory": (
@@ -990,7 +995,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "database",
         cluster(database(db_size=2000 * MIB, db_in_use=1999 * MIB)),
         [
-            "error etcd02: takes 2000.0 MiB of its quota of 2048.0 MiB; inv space makes"
+            "error etcd02: takes 2.0 GiB of its quota of 2.0 GiB; inv space makes"
             " room, or says that the keys themselves fill it"
         ],
     ),
@@ -1011,8 +1016,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "database",
         cluster(database(free=GIB, db_size=48 * MIB, db_in_use=48 * MIB)),
         [
-            "warning etcd02: 1024 MiB free on the disk, and its database may grow by"
-            " 2000 MiB: a full disk stops the member, a full quota only its writes;"
+            "warning etcd02: 1.0 GiB free on the disk, and its database may grow by"
+            " 2.0 GiB: a full disk stops the member, a full quota only its writes;"
             f" {SPACE}"
         ],
     ),

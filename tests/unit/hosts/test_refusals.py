@@ -342,11 +342,11 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             (
-                f"etcd02: 511 MiB free for {DATA}, 512 MiB needed; free some space or"
+                f"etcd02: 511.0 MiB free for {DATA}, 512.0 MiB needed; free some space or"
                 " mount a larger file system there"
             ),
             (
-                "etcd02: 0 MiB free for /opt/etcd, 256 MiB needed; free some space or"
+                "etcd02: 0 B free for /opt/etcd, 256.0 MiB needed; free some space or"
                 " mount a larger file system there"
             ),
         ],
@@ -358,7 +358,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             serving("etcd02", free_space={layout.DATA_DIR: 0, layout.RELEASES: 0}),
         ),
         [
-            "etcd02: 0 MiB free for /opt/etcd, 256 MiB needed; free some space or mount"
+            "etcd02: 0 B free for /opt/etcd, 256.0 MiB needed; free some space or mount"
             " a larger file system there"
         ],
     ),
@@ -374,7 +374,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             (
-                f"etcd02: 1 MiB free for {DATA}, 512 MiB needed; free some space or"
+                f"etcd02: 1.0 MiB free for {DATA}, 512.0 MiB needed; free some space or"
                 " mount a larger file system there"
             ),
             (
@@ -392,7 +392,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
         ),
         [
             (
-                "etcd02: 1 MiB free for /wal, 512 MiB needed; free some space or mount"
+                "etcd02: 1.0 MiB free for /wal, 512.0 MiB needed; free some space or mount"
                 " a larger file system there"
             ),
             (

@@ -8,6 +8,7 @@ import pytest
 
 from etcdops.backup.manifest import Manifest
 from etcdops.etcd_files.verify import SnapshotInfo
+from etcdops.output import format_size
 from etcdops.restore import restore_refusals
 from etcdops.restore.hosts_with_old_data import OldCluster
 from tests.unit import build, snapshots
@@ -130,7 +131,7 @@ def test_snapshot_that_exceeds_the_quota_is_refused(
     config = build.config(settings=settings)
     large = replace(info(), size=size)
     (reason,) = restore_refusals.snapshot_does_not_fit(config, large, None, "")
-    assert f"the data has {size >> 20}.0 MiB, and with a quota of " in reason.message
+    assert f"the data has {format_size(size)}, and with a quota of " in reason.message
     assert (
         reason.hint
         == "set quota-backend-bytes under cluster.settings in config.yaml, for example"

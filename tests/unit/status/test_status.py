@@ -72,7 +72,7 @@ def test_pki_folder_that_this_user_may_not_read(
     ("quota", "size", "shown"),
     [
         (2 << 30, 20480, "20 KiB (0 %)"),
-        (2 << 30, 2040 << 20, "2040.0 MiB (100 %)"),
+        (2 << 30, 2040 << 20, "2.0 GiB (100 %)"),
         (0, 20480, "20 KiB"),
     ],
 )

@@ -256,7 +256,7 @@ def test_host_without_space_for_the_release_is_refused(
         for reason in getattr(caught.value, "reasons", ())
     ]
     assert reasons == (
-        [] if ready else ["etcd02: 1 MiB free for /opt/etcd, 256 MiB needed"]
+        [] if ready else ["etcd02: 1.0 MiB free for /opt/etcd, 256.0 MiB needed"]
     )
 
 

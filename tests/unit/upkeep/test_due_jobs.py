@@ -94,7 +94,7 @@ EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
     "little to free": (look(cluster=sized(100, 10)), {}),
     "free pages fill the quota": (
         look(cluster=sized(1700, 1400)),
-        {"defrag": "etcd01: 1700.0 MiB, 300.0 MiB of it unused, and 2 more"},
+        {"defrag": "etcd01: 1.7 GiB, 300.0 MiB of it unused, and 2 more"},
     ),
     "data fills the quota": (
         look(cluster=sized(1800, 1740)),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import json
 import os
 import threading
@@ -17,18 +16,19 @@ from etcdops.cli.task import boundary
 from etcdops.errors import (
     HostError,
     HostsFailed,
+    NeedsCare,
     OpsError,
     Refused,
     Unhealthy,
     UsageError,
 )
 from etcdops.output import (
-    LARGE,
     Reporter,
     error_lines,
     format_size,
     group_by_line,
     ignore_write_errors,
+    one_line,
 )
 from etcdops.runs.run import Run
 
@@ -65,6 +65,7 @@ ERRORS: dict[str, tuple[OpsError, list[str]]] = {
         ["error: unknown task; inv --list"],
     ),
     "unhealthy": (Unhealthy("no leader"), ["error: no leader"]),
+    "only warnings": (NeedsCare("1 warning: disk"), ["warning: 1 warning: disk"]),
     "what would command the terminal": (
         OpsError("a\x1b[2Jb\u2028c\udcff"),
         ["error: a\\x1b[2Jb\\u2028c\\xff"],
@@ -173,41 +174,6 @@ def test_json_is_the_only_thing_on_stdout(capsys: pytest.CaptureFixture[str]) ->
     assert json.loads(capsys.readouterr().out) == {"names": ["b", "a"], "text": "ü"}
 
 
-def test_a_table_folds_nothing_where_there_is_no_terminal(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    url = "https://" + 150 * "x"
-    Reporter().table(("member", "peer URLs"), [("etcd01", url), ("[red]etcd02", "")])
-    lines = capsys.readouterr().out.splitlines()
-    assert any("etcd01" in line and url in line for line in lines)
-    # no markup: text of a host is only text
-    assert any("[red]etcd02" in line for line in lines)
-
-
-class Terminal(io.StringIO):
-    def isatty(self) -> bool:
-        return True
-
-
-def test_on_a_terminal_large_transfers_have_a_bar(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setenv("TERM", "xterm")
-    monkeypatch.setattr("sys.stderr", terminal := Terminal())
-    with Reporter().transfer("send to") as progress:
-        for name, total in (("etcd01", LARGE), ("etcd02", LARGE - 1)):
-            progress(name, 0, total)
-            progress(name, total, total)
-    assert "send to etcd01" in terminal.getvalue()
-    assert "etcd02" not in terminal.getvalue()
-
-
-def test_elsewhere_there_is_no_bar(capsys: pytest.CaptureFixture[str]) -> None:
-    with Reporter().transfer("send to") as progress:
-        progress("etcd01", LARGE, LARGE)
-    assert capsys.readouterr() == ("", "")
-
-
 def test_a_long_transfer_is_told_in_lines(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -285,25 +251,12 @@ def test_changing_run_goes_on_when_output_cannot_be_written(
         assert seen.out.splitlines()[-2:] == ["{}", "done"] and not seen.err
 
 
-def test_progress_bar_goes_on_when_output_cannot_be_written(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setenv("TERM", "xterm")
-    master, slave = os.openpty()
-    with open(slave, "w", encoding="utf-8") as stream:
-        monkeypatch.setattr("sys.stderr", stream)
-        with ignore_write_errors(), Reporter().transfer("send to") as progress:
-            progress("etcd01", 0, LARGE)
-            os.close(master)
-            progress("etcd01", LARGE, LARGE)
-
-
 def test_a_stream_that_was_closed_from_the_beginning(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("sys.stderr", None)
     with ignore_write_errors(), Reporter().transfer("send to") as progress:
-        progress("etcd01", LARGE, LARGE)
+        progress("etcd01", 1, 1)
         Reporter().step("Look")
 
 
@@ -348,6 +301,38 @@ def test_messages_repeat_the_configuration_that_was_named(
     )
 
 
+@pytest.mark.parametrize(
+    "key", ["docs/nope.md", "docs/night.md", "ask inv about", "a; inv stop", "a\ninv b"]
+)
+def test_a_typed_key_stays_as_it_is(monkeypatch: pytest.MonkeyPatch, key: str) -> None:
+    monkeypatch.setattr(program_name, "NAME", "etcdops")
+    monkeypatch.setattr(program_name, "_manual", lambda: "/manual")
+    monkeypatch.setattr("sys.argv", ["inv", "del", f"--key={key}"])
+    text = f"no key {one_line(key)}; inv keys; docs/keys.md"
+    shown = f"no key {one_line(key)}; etcdops keys; /manual/keys.md"
+    assert program_name.with_typed_name(text) == shown
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["get docs/night.md", "get 'ask inv about'", "keys --prefix=docs/night.md"],
+)
+def test_a_key_of_the_cluster_stays_as_it_is_in_a_hint(
+    monkeypatch: pytest.MonkeyPatch, words: str
+) -> None:
+    monkeypatch.setattr(program_name, "NAME", "etcdops")
+    monkeypatch.setattr(program_name, "_manual", lambda: "/manual")
+    assert program_name.with_typed_name(f"inv {words}") == f"etcdops {words}"
+
+
+def test_a_line_break_makes_a_new_line_only_in_a_value(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    Reporter().data("by app\nline2")
+    Reporter().data("a\nb", keep_line_breaks=True)
+    assert capsys.readouterr().out.splitlines() == [r"by app\nline2", "a", "b"]
+
+
 def test_file_of_another_user_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(Exit) as caught, boundary(Run(Path("config.yaml"))):
         raise PermissionError(13, "Permission denied", "pki/ca-key.pem")
@@ -365,6 +350,8 @@ def test_file_of_another_user_is_one_line(capsys: pytest.CaptureFixture[str]) ->
         (1024, "1 KiB"),
         (20_480, "20 KiB"),
         (4_299_161, "4.1 MiB"),
+        (2 << 30, "2.0 GiB"),
+        (3 << 39, "1.5 TiB"),
     ],
 )
 def test_format_size(size: int, text: str) -> None:

@@ -1,0 +1,187 @@
+"""All that a task prints goes through its ``Reporter``."""
+
+from __future__ import annotations
+
+import json
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any, TextIO
+
+from etcdops.errors import OpsError
+from etcdops.output import message, table
+from etcdops.output.screen import Screen, Style
+from etcdops.output.sign_of_life import sign_of_life
+from etcdops.output.text import (
+    count,
+    error_lines,
+    format_size,
+    group_by_line,
+    one_line,
+    printable,
+)
+from etcdops.program_name import with_typed_name
+
+MANY_CHANGES = 8  # lines; more are counted instead
+LINE_SECONDS = 10  # between two lines about a transfer
+# how a message begins, and what that means
+LABELS = {
+    "error: ": Style.BAD,
+    "refused: ": Style.BAD,
+    "warning: ": Style.WARNING,
+    "==> ": Style.HEADING,
+}
+# name of a transfer, bytes done, bytes in all (0: unknown)
+Progress = Callable[[str, int, int], None]
+
+
+class Reporter:
+    """Prints the output of one run. All methods may be called from any thread."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self.details = False  # show every change, however many there are
+        # is called with each line, except of tables and JSON
+        self.on_line: Callable[[str], None] = lambda text: None
+
+    def heading(self, title: str) -> None:
+        self._say(f"==> {title}")
+
+    def step(self, title: str) -> None:
+        """Print what the task does now. The sign of life repeats it."""
+        self.heading(title)
+        sign_of_life.activity = one_line(with_typed_name(title))
+
+    def line(self, text: str) -> None:
+        self._say(f"    {text}")
+
+    def changes(self, title: str, by_host: Mapping[str, Sequence[object]]) -> None:
+        """Print ``title`` with the hosts that change, and the changes on each, or how
+        many they are if nobody would read them all.
+
+        Lines that several hosts share are printed once.
+        """
+        hosts = [host for host in by_host if by_host[host]]
+        if hosts:
+            self.step(f"{title} {', '.join(hosts)}")
+        lines = group_by_line(by_host)
+        if len(lines) > MANY_CHANGES and not self.details:
+            numbers = {host: [count(len(by_host[host]), "change")] for host in hosts}
+            lines = [*group_by_line(numbers), "inv history latest lists them"]
+        for line in lines:
+            self.line(line)
+
+    def warn(self, text: str) -> None:
+        self._say(f"warning: {text}")
+
+    def error(self, error: OpsError) -> None:
+        """Print an error, one line for each thing that went wrong, with what to do
+        next."""
+        for line in error_lines(error):
+            self._say(line)
+
+    def result(self, text: str, style: Style = Style.PLAIN) -> None:
+        """Print a line of the result.
+
+        Commands in it get the program name that the user typed.
+        """
+        self.on_line(with_typed_name(text))
+        self._print(_laid_out(text, Screen.of(sys.stdout), style), sys.stdout)
+
+    def data(self, text: str, *, keep_line_breaks: bool = False) -> None:
+        """Print a line of the user's own text, such as the name of a key."""
+        self.on_line(text)
+        self._print(printable(text) if keep_line_breaks else one_line(text), sys.stdout)
+
+    def json(self, value: Any) -> None:
+        self._print(json.dumps(value, indent=2), sys.stdout)
+
+    def table(self, columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+        lines = table.lay_out(columns, rows, Screen.of(sys.stdout))
+        self._print("\n".join(lines), sys.stdout)
+
+    def ask(self, question: str) -> str | None:
+        """Print a question on stderr, and return the answer; None after Ctrl-D."""
+        shown = _laid_out(question, Screen.of(sys.stderr))
+        with sign_of_life.paused():
+            self._print(shown, sys.stderr, end=" ")
+            try:
+                return input()
+            except EOFError:
+                self._print("", sys.stderr)  # ends the line of the question
+                return None
+
+    @contextmanager
+    def transfer(self, title: str) -> Iterator[Progress]:
+        """Show how far the transfers have come: on a terminal in the sign of life, else
+        in a line every few seconds.
+
+        Yields ``advance(name, done, total)``.
+        """
+        if not sign_of_life.is_on:
+            yield self._transfer_in_lines(title)
+            return
+        transfers: dict[str, tuple[int, int]] = {}
+
+        def advance(name: str, done: int, total: int) -> None:
+            with self._lock:
+                transfers[name] = done, total
+                amount = _amount(*map(sum, zip(*transfers.values(), strict=True)))
+                names = one_line(", ".join(transfers))
+                sign_of_life.transfer = f"{amount}  {title} {names}"
+
+        try:
+            yield advance
+        finally:
+            sign_of_life.transfer = ""
+
+    def _transfer_in_lines(self, title: str) -> Progress:
+        due: dict[str, float] = {}
+
+        def advance(name: str, done: int, total: int) -> None:
+            now = time.monotonic()
+            if now >= due.setdefault(name, now + LINE_SECONDS):
+                due[name] = now + LINE_SECONDS
+                self.line(f"{title} {name}: {_amount(done, total)}")
+
+        return advance
+
+    @contextmanager
+    def line_after(self, seconds: float, text: str) -> Iterator[None]:
+        """Print a line if the block takes longer than so many seconds."""
+        timer = threading.Timer(seconds, self.line, [text])
+        timer.daemon = True
+        timer.start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+
+    def _say(self, text: str) -> None:
+        self.on_line(with_typed_name(text))
+        self._print(_laid_out(text, Screen.of(sys.stderr)), sys.stderr)
+
+    def _print(self, text: str, stream: TextIO, end: str = "\n") -> None:
+        with sign_of_life.paused(), self._lock:
+            print(text, end=end, file=stream, flush=True)
+
+
+def _amount(done: int, total: int) -> str:
+    """Such as '2.0 MiB of 8.0 MiB'; ``total`` is 0 if it is unknown."""
+    return format_size(done) + (f" of {format_size(total)}" if total else "")
+
+
+def _laid_out(text: str, screen: Screen, style: Style = Style.PLAIN) -> str:
+    """One of our messages as the screen shows it."""
+    if not screen.width:
+        return printable(with_typed_name(text))
+    lines = []
+    for line in printable(text).split("\n"):
+        spaces = line.removesuffix(line.lstrip())
+        label = next(filter(line.startswith, LABELS), spaces)
+        first = screen.paint(label, LABELS.get(label, Style.PLAIN))
+        indent = len(spaces) + 2
+        lines += message.lay_out(line.removeprefix(label), screen, first, indent)
+    return "\n".join(screen.paint(line, style) for line in lines)
