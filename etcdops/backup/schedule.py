@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from etcdops import paths, programs
+from etcdops.backup.first_backup import first_backup
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.cluster import host_timers
 from etcdops.cluster.host_changes import on_hosts
@@ -36,7 +37,7 @@ FIND_CALLER = "command -v curl || wget --version 2>/dev/null || :"
 
 
 def schedule(run: Run, given: Mapping[str, object]) -> None:
-    """Install and start the timer on every host.
+    """Install and start the timer on every host, and have the first backup made.
 
     A host where it runs as configured is left alone. ``given``: settings to change in
     config.yaml before that; those that are empty stay.
@@ -61,7 +62,10 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
             unwanted=[path for path in unwanted if path in fact.paths],
             writes_to=[run.config.backup.schedule.dir],
         )
-    steps = [host_timers.install(run, "Schedule backups on", "etcdops-backup", timers)]
+    steps = [
+        host_timers.install(run, "Schedule backups on", "etcdops-backup", timers),
+        first_backup(run, facts),
+    ]
     if edit and edit.new != edit.old:
         line = f"here  {edit.path.name}: {', '.join(changes)}"
         steps.insert(0, Step([line], edit.write))

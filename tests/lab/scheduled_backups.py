@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.hosts import NAMES, Hosts
+from tests.hosts import NAMES, Hosts, Project
+from tests.process import Done
 
 DIR = "/var/backups/etcd"
 UNIT = "etcdops-backup.service"
@@ -57,3 +58,10 @@ def one(hosts: Hosts, names: tuple[str, ...] = NAMES) -> str:
     assert len(made) == 1, {name: said(hosts, name) for name in names}
     ((name, _),) = made
     return name
+
+
+def schedule_only(project: Project) -> Done:
+    """`snapshot.schedule`, and then no backup on the hosts, not even its first one."""
+    done = project.inv("snapshot.schedule").ok()
+    project.hosts.each(f"rm -f {DIR}/*")
+    return done

@@ -12,7 +12,7 @@ import pytest
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
 from tests.lab.authentication import SECRET, WORD, every_task, joins_and_leaves
-from tests.lab.scheduled_backups import one
+from tests.lab.scheduled_backups import one, schedule_only
 
 LOGIN = "etcdops logs in as root with a certificate"
 # Stands before the real etcdctl: notes the arguments of all processes of the host.
@@ -207,7 +207,7 @@ def test_every_task_by_certificate(secure: Project) -> None:
 
 @pytest.mark.slow
 def test_scheduled_backups_by_certificate(secure: Project, hosts: Hosts) -> None:
-    secure.inv("snapshot.schedule").ok()
+    schedule_only(secure)
     one(hosts)
     assert secure.inv("status", "--json").ok().json()["backup"]["overdue"] is False
     assert secure.inv("auth-enable").ok()

@@ -62,6 +62,7 @@ def test_deploy_backup_remove_and_upgrade(
     assert project.inv("deploy").ok().lines[-1].startswith("nothing to do")
 
     project.inv("snapshot.schedule").ok()
+    hosts.each(f"rm -f {BACKUPS}/*", (PLAIN, HARDENED))  # the first backup
     results = hosts.each(RUN_BACKUP, (PLAIN, HARDENED))
     assert set(results.values()) == {"Result=success"}
     files = "".join(hosts.each(f"ls {BACKUPS}", (PLAIN, HARDENED)).values())

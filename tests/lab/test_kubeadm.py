@@ -65,7 +65,6 @@ def test_kubeadm_s_etcd(control_plane: Project, hosts: Hosts) -> None:
     rows = ours.inv("status", "--json").ok().json()["members"]
     assert {row["certificate_days_left"] for row in rows} <= {364, 365}
     ours.inv("snapshot.schedule").ok()
-    hosts.each("systemctl start etcdops-backup")
     made = hosts.each("ls /var/backups/etcd | grep -c db$; true")
     assert sorted(made.values()) == ["0", "0", "1"]
     ours.inv("deploy").failed(3, "kubeadm runs this etcd", "deploy --from-kubeadm")
@@ -78,7 +77,7 @@ def test_kubeadm_s_etcd(control_plane: Project, hosts: Hosts) -> None:
     assert "kubectl -n kube-system get configmap kubeadm-config" in moved.stderr
     taken_over(ours, hosts, VERSION)
     # the deploy has given the scheduled backups to etcd's own account
-    assert ours.inv("snapshot.schedule").ok().stdout.startswith("nothing to do")
+    assert "etcdops-backup.timer" not in ours.inv("snapshot.schedule").ok().stderr
 
 
 @contextmanager
@@ -244,7 +243,6 @@ def test_docker_s_etcd(in_docker: Project, hosts: Hosts) -> None:
     ours.inv("put", "/a", "1").ok()
     ours.inv("backup").ok()
     ours.inv("snapshot.schedule").ok()
-    hosts.each("systemctl start etcdops-backup")
     ours.inv("doctor").ok()
     back_beyond_the_history(ours, hosts)
     ours.inv("deploy").failed(3, "Docker runs this etcd")

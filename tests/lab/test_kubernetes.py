@@ -121,7 +121,6 @@ def test_a_namespace_comes_back_and_etcd_leaves_the_pods(
 ) -> None:
     ours = kubernetes
     ours.inv("snapshot.schedule").ok()
-    hosts.each("systemctl start etcdops-backup")
     kubectl(hosts, "create namespace shop")
     kubectl(hosts, "--namespace=shop create configmap prices --from-literal=tea=3")
     before = shop(hosts)

@@ -20,7 +20,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.kept import Moment
 from tests.lab.moments import back_to, record
 from tests.lab.restores import is_restored, is_untouched
-from tests.lab.scheduled_backups import DIR, one
+from tests.lab.scheduled_backups import DIR, one, schedule_only
 from tests.lab.writer import Writer
 
 LEADER = "/service/shop/leader"
@@ -139,7 +139,7 @@ def test_from_a_backup_that_the_members_have_made(
     kept.fill(with_store, "before")
     then, moment = Moment.of(with_store), record(hosts)
     kept.wipe(with_store)
-    with_store.inv("snapshot.schedule").ok()
+    schedule_only(with_store)
     name = one(hosts)
     with_store.inv("snapshot.unschedule").ok()
     for file in hosts.sh(name, f"ls {DIR}").split():

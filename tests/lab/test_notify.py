@@ -14,6 +14,7 @@ import pytest
 
 from etcdops.lab.network import IPV4
 from tests.hosts import NAMES, Hosts, Project, install
+from tests.lab.scheduled_backups import schedule_only
 
 UNIT = "etcdops-backup.service"
 RUN = f"systemctl start {UNIT} 2>&1; systemctl show --value --property=Result {UNIT}"
@@ -156,7 +157,7 @@ def test_members_tell_how_their_backups_end(
 def test_service_that_never_answers_fails_no_backup(
     notifying: Project, hosts: Hosts, listener: Listener
 ) -> None:
-    done = notifying.inv("snapshot.schedule").ok()
+    done = schedule_only(notifying)
     assert "warning: etcd01, etcd02, etcd03: without curl or GNU wget" in done.stderr
     add_program(hosts, "wget")
     listener.silent = True

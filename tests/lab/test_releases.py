@@ -87,6 +87,7 @@ def test_restart_backup_and_restore(mixed: Project) -> None:
 
 def test_one_of_them_has_the_turn_to_back_up(mixed: Project, hosts: Hosts) -> None:
     mixed.inv("snapshot.schedule").ok()
+    hosts.each("rm -f /var/backups/etcd/*", NAMES)  # the first backup
     assert set(hosts.each(RUN_BACKUP, NAMES).values()) == {"Result=success"}
     files = "".join(hosts.each("ls /var/backups/etcd", NAMES).values()).split()
     assert sorted(Path(name).suffix for name in files) == [".db", ".json"]

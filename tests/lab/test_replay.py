@@ -14,7 +14,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.kubernetes_client import KubernetesClient, differing
 from tests.lab.moments import back_to, record
 from tests.lab.releases import archives
-from tests.lab.scheduled_backups import one
+from tests.lab.scheduled_backups import one, schedule_only
 
 MANY = 12  # moments that are compared
 
@@ -48,7 +48,7 @@ def test_a_moment_that_kubernetes_has_compacted(
     with_store: Project, hosts: Hosts
 ) -> None:
     """From a backup that a member has made by itself."""
-    with_store.inv("snapshot.schedule").ok()
+    schedule_only(with_store)
     one(hosts)
     with_store.inv("snapshot.unschedule").ok()
     with KubernetesClient(with_store, compact=2) as api:

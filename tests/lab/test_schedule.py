@@ -18,7 +18,16 @@ from tests.hosts import NAMES, VERSION, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled
 from tests.lab.restarts import leader
-from tests.lab.scheduled_backups import DIR, START, UNIT, backups, one, run, said
+from tests.lab.scheduled_backups import (
+    DIR,
+    START,
+    UNIT,
+    backups,
+    one,
+    run,
+    said,
+    schedule_only,
+)
 
 TRACES = (
     "ls -d /usr/local/lib/etcdops/backup /etc/systemd/system/etcdops-backup.*"
@@ -73,7 +82,7 @@ def configured(cluster: Project, **schedule: Any) -> Iterator[None]:
 @pytest.fixture
 def scheduled(cluster: Project, hosts: Hosts) -> Iterator[Project]:
     """The shared cluster with a schedule, which it does not keep."""
-    cluster.inv("snapshot.schedule").ok()
+    schedule_only(cluster)
     yield cluster
     cluster.inv("snapshot.unschedule").ok()
     assert set(hosts.each(TRACES).values()) == {""}
@@ -123,6 +132,9 @@ def test_from_the_first_schedule_to_a_file_that_can_be_restored(
     done = new.inv("snapshot.schedule").ok()
     assert done.stdout.startswith("done: a backup every 6 h, the next at ")
     assert listed.stdout.count("systemctl restart etcdops-backup.timer") == 3
+    assert "the first backup" in listed.stdout
+    ((_, first),) = backups(hosts)
+    assert first in done.stderr
     assert new.inv("snapshot.schedule", "--dry-run").ok().lines == ["nothing to do"]
     before = hosts.listing()
     assert new.inv("snapshot.schedule").ok().stdout.startswith("nothing to do: ")
@@ -140,6 +152,8 @@ def test_from_the_first_schedule_to_a_file_that_can_be_restored(
     assert {f"{moment};" in done.stdout for moment in elapses.values()} == {True}, (
         elapses
     )
+    assert [name for _, name in backups(hosts)] == [first]
+    hosts.each(f"rm -f {DIR}/*")
     status = new.inv("status").ok()
     assert "backup: no scheduled one yet, one is due every 6 h" in status.lines
 
@@ -330,6 +344,18 @@ def test_full_disk(scheduled: Project, hosts: Hosts) -> None:
     scheduled.inv("status").ok()
 
 
+@pytest.mark.slow
+def test_first_backup_that_fails(scheduled: Project, hosts: Hosts) -> None:
+    hosts.each(
+        "mount -t tmpfs -o size=8M,mode=700,uid=$(id -u etcd),gid=$(id -g etcd) tmpfs"
+        f" {DIR}"
+    )
+    scheduled.inv("snapshot.schedule").failed(1, f"no room in {DIR}")
+    hosts.each(f"umount {DIR}")
+    scheduled.inv("snapshot.schedule").ok()
+    assert len(backups(hosts)) == 1
+
+
 def turn(hosts: Hosts, number: int) -> str:
     """Who has the turn after ``number`` periods."""
     turns(hosts, number)
@@ -411,8 +437,8 @@ def test_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
 def test_unschedule(cluster: Project, hosts: Hosts) -> None:
     assert cluster.inv("snapshot.unschedule").ok().lines == ["nothing to do"]
     cluster.inv("snapshot.schedule").ok()
-    one(hosts)
     kept = backups(hosts)
+    assert kept
     listed = cluster.inv("snapshot.unschedule", "--dry-run").ok()
     assert listed.stdout.count("remove /") == 4 * 3
     assert set(hosts.each("systemctl is-active etcdops-backup.timer").values()) == {

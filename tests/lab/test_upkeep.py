@@ -47,7 +47,6 @@ def test_backup_of_a_member_comes_into_the_store(
     # not the shared cluster: what is due depends on all that was done to it before
     cluster = project().deployed()
     cluster.inv("snapshot.schedule").ok()
-    assert set(hosts.each(START).values()) == {"success"}
     try:
         planned = cluster.inv("upkeep", "--dry-run", "--json").ok().json()["plan"]
         processes = hosts.each(PROCESS)
@@ -144,7 +143,6 @@ def test_backup_outlives_the_host_that_has_made_it(
     new.inv("deploy").ok()
     new.inv("put", "/kept", "value").ok()
     new.inv("snapshot.schedule").ok()
-    hosts.each(START)
     assert "collect" in done(new)
     (lost,) = [name for name, files in hosts.each(f"ls {DIR}").items() if files]
     hosts.sh(
