@@ -319,14 +319,18 @@ def _describe_deployed(
     """For a cluster of etcdops, only config.yaml may be missing."""
     names = ", ".join(member.name for member in running)
     lines = [f"nothing to do: etcdops has already deployed {names}"]
-    is_lost = not old.has("members")
-    if is_lost:
+    written = []
+    if not old.has("members"):
         members = _describe_members([], running)
         name = deployed.cluster_name(running[0])
         text, config = config_yaml.describe(old, running, members, name, ssh_user)
-        lines = [f"here  write {old.path}", *indent(text, "    ").splitlines()]
+        script = missing_script(old.path)
+        written = [str(old.path), *(str(file.path) for file in script)]
+        lines = [f"here  write {path}" for path in written]
+        lines += indent(text, "    ").splitlines()
         if not run.dry_run:
             _write_config(run, old, text)
+            atomic_file.write(script)
             lines = [
                 f"{old.path} describes {names} again, which etcdops has deployed",
                 "add what else it had, such as the section backup, and compare: inv"
@@ -338,7 +342,7 @@ def _describe_deployed(
         "adopted": True,
         "members": [describe(member) for member in running],
         "left": [],
-        "written": [str(old.path)] if is_lost else [],
+        "written": written,
     }
     run.emit(document, "\n".join(lines))
 

@@ -1281,7 +1281,7 @@ def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
     )
     assert adopt_with(monkeypatch, path, ours) == {}
     assert capsys.readouterr().out.startswith("nothing to do")
-    assert [*tmp_path.iterdir()] == [path]
+    assert not (tmp_path / "pki").exists()
     assert path.read_text() == written
 
 
