@@ -198,7 +198,8 @@ def compare(
         and has_missing_writes(one)
     ]
     newest = max(useful, key=lambda one: (one.revision, bool(one.taken)), default=None)
-    newest = _under_later_id(newest or furthest, own) or newest
+    if not newest or newest.taken:  # what a member has now is newer than any backup
+        newest = _under_later_id(newest or furthest, own) or newest
     return MissingWrites(revision, furthest, newest.command if newest else "")
 
 

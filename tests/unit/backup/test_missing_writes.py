@@ -189,6 +189,14 @@ def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
         assert missing.command == f"inv restore {(other if is_advised else first).name}"
 
 
+def test_the_data_of_a_member_goes_before_a_backup_with_another_id() -> None:
+    views = at((200, 501), (100, 500), (100, 500))
+    earlier_cluster = manifest(revision=900, cluster_id="b")
+    missing = compare(views, [*of_members_ahead(views).values()], [earlier_cluster])
+    assert missing
+    assert missing.command == "inv restore etcd01"
+
+
 def test_data_that_nobody_can_read_is_not_set_aside(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
