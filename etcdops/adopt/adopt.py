@@ -414,7 +414,8 @@ def _describe_members(
         names = old.names
         if names is None:
             names = certificates.other_names(member, running) or None
-        data_dir, wal_dir = member.data_folder, member.log_folder
+        data_dir = member.data_folder
+        wal_dir = member.log_folder
         if member.is_ours:
             data_dir = deployed.data_folder(member)
             wal_dir = deployed.log_folder(member)
