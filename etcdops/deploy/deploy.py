@@ -295,7 +295,7 @@ def closed_client_ports(config: Config, facts: Facts) -> list[str]:
     """The ports at which members serve clients now, if config.yaml names others."""
     closed = set()
     for name, fact in facts.items():
-        urls = fact.running.get("ETCD_ADVERTISE_CLIENT_URLS", "")
+        urls = fact.running.get("ETCD_LISTEN_CLIENT_URLS", "")
         ports = set(re.findall(r":(\d+)(?:,|$)", urls))
         closed |= ports - {str(config.member(name).for_clients.port)}
     return sorted(closed)

@@ -136,3 +136,26 @@ def test_a_prefix_that_covers_other_keys_is_named(
     cluster.run.dry_run = True
     add(cluster.run, "shop", *wanted)
     assert said == warnings
+
+
+def test_without_its_file_the_password_is_made_anew(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """client.renew names this as the way to a new password."""
+    cluster = Cluster(tmp_path, monkeypatch)
+    make_ca(cluster.run.keystore, datetime.now(UTC))
+    told: list[str] = []
+
+    def change(run: Any, member: str, commands: list[Command], password: str) -> None:
+        if ("user", "add", "app", "--interactive=false") in commands:
+            told.append(password)
+
+    monkeypatch.setattr(users_and_roles, "change", change)
+    (tmp_path / "clients/app").mkdir(parents=True)
+    (tmp_path / "clients/app/application.json").write_text(OLD.model_dump_json())
+    add(cluster.run, "app", "/new/", "patroni")
+    file = tmp_path / "clients/app/password"
+    file.unlink()
+    add(cluster.run, "app", "")
+    first, second = told
+    assert first != second == file.read_text().strip()

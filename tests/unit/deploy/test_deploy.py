@@ -418,3 +418,16 @@ def test_a_member_that_does_not_answer_does_not_count_as_leader() -> None:
         "etcd02",
         "etcd03",
     ]
+
+
+@pytest.mark.parametrize("port", [2379, 4001])
+def test_a_client_port_that_closes_is_warned_of(
+    log: Log, capsys: pytest.CaptureFixture[str], port: int
+) -> None:
+    def listening(name: str) -> HostFacts:
+        urls = f"http://{address(name)}:{port},http://[::1]:{port}"
+        fact = plain(name)
+        return replace(fact, running={**fact.running, "ETCD_LISTEN_CLIENT_URLS": urls})
+
+    deploy.deploy(run_with(three(listening), dry_run=True))
+    assert (f"port {port} closes" in capsys.readouterr().err) == (port != 2379)
