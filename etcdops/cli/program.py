@@ -28,7 +28,8 @@ from etcdops import __version__, paths, program_name
 from etcdops.cli import completion, guesses, help_text, parser, typed_words
 from etcdops.cli.config_path import config_path
 from etcdops.cli.task import OpsTask, may_harm
-from etcdops.output import discard, printable
+from etcdops.errors import UsageError
+from etcdops.output import Reporter, discard, printable
 
 # Invoke's messages, and what they become
 REWORDED: dict[str, str | Callable[[re.Match[str]], str]] = {
@@ -84,6 +85,9 @@ class Inv(Program):
                 self.parse_cleanup()
             self.update_config()
             self.execute()
+        except UsageError as error:
+            Reporter().error(error)
+            sys.exit(error.exit_code)
         except Exit as end:
             if end.message:
                 print(printable(end.message), file=sys.stderr)  # noqa: T201
@@ -142,7 +146,7 @@ class Inv(Program):
                 raise
             raise self._wrong_usage(error.message, ParserContext()) from None
 
-    def _wrong_usage(self, message: str, context: ParserContext) -> Exit:
+    def _wrong_usage(self, message: str, context: ParserContext) -> UsageError:
         """Invoke's ``message`` in our words, with what to type instead.
 
         ``context`` has no name if the mistake is not among the words of a task.
@@ -155,8 +159,7 @@ class Inv(Program):
             hint = EXAMPLES.get(task_name, hint)
         if unknown := re.fullmatch(r"No idea what '(.*)' is!", message):
             message, hint = self._explain_unknown(unknown[1], context, hint)
-        hint = program_name.with_typed_name(hint)
-        return Exit(f"error: {message.rstrip('.!')}; {hint}", code=2)
+        return UsageError(message.rstrip(".!"), hint=hint)
 
     def _explain_unknown(
         self, word: str, context: ParserContext, hint: str
