@@ -29,6 +29,7 @@ from etcdops.errors import DamagedData, OpsError
 # flags of a page
 BRANCH = 0x01
 LEAF = 0x02
+META = 0x04
 FREELIST = 0x10
 BUCKET = 0x01  # flag of a leaf's element: the value is a bucket
 MAX_KEY = 32768  # bytes; bbolt accepts no longer key

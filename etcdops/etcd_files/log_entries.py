@@ -58,7 +58,7 @@ KINDS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class LogEntry:
     """An entry of the log.
 
@@ -77,12 +77,14 @@ class Request(NamedTuple):
     ``client`` is the CN of its certificate, or the user that it has logged in as; '' if
     it has neither. ``member`` has the lowest 16 bits of the id of the member that took
     the request. ``content`` is the message of this ``kind``, such as a PutRequest.
+    ``auth_revision``: how often users and roles had changed when it was sent.
     """
 
     kind: str
     client: str
     member: int
     content: bytes
+    auth_revision: int = 0
 
 
 def last_entry_in(snapshot: Path) -> int:
@@ -92,29 +94,48 @@ def last_entry_in(snapshot: Path) -> int:
         return int.from_bytes(dict(db.bucket(b"meta")).get(b"consistent_index", b""))
 
 
-def read_entries(stream: BinaryIO) -> Iterator[LogEntry]:
-    """The entries in the files of a log, which follow each other in ``stream``.
+class EntryReader:
+    """Reads the files of one log, one after the other.
 
-    An entry that a new leader has replaced is left out. If a member was sent a snapshot
-    because it had been away for long, the entries before that are missing: the indexes
-    then have a gap. A damaged record leaves a gap, too.
+    ``tail`` has the last entries, of which the log does not say that they are
+    committed. A new leader may replace them.
     """
-    waiting: deque[LogEntry] = deque()  # a new leader may replace these
-    committed = 0
-    for kind, content, _, _ in wal.records(stream):
-        if kind == wal.ENTRY:
-            entry = _parse(content)
-            while waiting and waiting[-1].index >= entry.index:
-                waiting.pop()
-            waiting.append(entry)
-        elif kind == wal.STATE:
-            numbers, _ = read_fields(content)
-            committed = numbers[3]
-        elif kind == wal.DAMAGED:
-            waiting.clear()  # it may have replaced them
-        while waiting and waiting[0].index <= committed:
-            yield waiting.popleft()
-    yield from waiting
+
+    def __init__(self) -> None:
+        self.tail: deque[LogEntry] = deque()
+        self._committed = 0
+
+    def committed_in(self, stream: BinaryIO) -> Iterator[LogEntry]:
+        """The committed entries in the next file.
+
+        If a member was sent a snapshot because it had been away for long, the entries
+        before that are missing: the indexes then have a gap. A damaged record leaves a
+        gap, too.
+        """
+        tail = self.tail
+        for kind, content, _, _ in wal.records(stream):
+            if kind == wal.ENTRY:
+                entry = _parse(content)
+                while tail and tail[-1].index >= entry.index:
+                    tail.pop()
+                tail.append(entry)
+            elif kind == wal.STATE:
+                self._committed = read_fields(content)[0][3]
+            elif kind == wal.SNAPSHOT:  # what it stands for may be other entries
+                index = read_fields(content)[0][1]
+                while tail and tail[0].index <= index:
+                    tail.popleft()
+            elif kind == wal.DAMAGED:
+                tail.clear()  # it may have replaced them
+            while tail and tail[0].index <= self._committed:
+                yield tail.popleft()
+
+
+def read_entries(stream: BinaryIO) -> Iterator[LogEntry]:
+    """All entries in the files of a log, which follow each other in ``stream``."""
+    reader = EntryReader()
+    yield from reader.committed_in(stream)
+    yield from reader.tail
 
 
 def _parse(content: bytes) -> LogEntry:
@@ -140,4 +161,5 @@ def parse_request(entry: LogEntry) -> Request | None:
         client=header_texts[2].decode(errors="replace"),
         member=id_ >> 48,
         content=content,
+        auth_revision=header_numbers[3],
     )

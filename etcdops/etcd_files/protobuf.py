@@ -5,21 +5,23 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import lru_cache
+
+LONGEST_VARINT = 10  # bytes
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
     """The integer that begins at ``at``, and where it ends."""
     number = shift = 0
-    while at < len(data):
-        byte = data[at]
+    for byte in data[at : at + LONGEST_VARINT]:
         number |= (byte & 0x7F) << shift
-        at += 1
         shift += 7
         if byte < 0x80:
             break
-    return number, at
+    return number, at + shift // 7
 
 
+@lru_cache(maxsize=1024)  # lengths, and the revision that is being written
 def varint(number: int) -> bytes:
     """``number`` as protobuf writes it."""
     encoded = bytearray()
@@ -40,23 +42,33 @@ def message(*fields: tuple[int, int | bytes]) -> bytes:
     return encoded
 
 
-def all_fields(message: bytes) -> Iterator[tuple[int, int | bytes]]:
+def all_fields(message: bytes) -> list[tuple[int, int | bytes]]:
     """The number of each field of a message, and its value: an integer or bytes; in
     order, and some may be repeated.
 
     Stops at the first field that is neither an integer nor a byte string.
     """
+    fields: list[tuple[int, int | bytes]] = []
     at = 0
-    while at < len(message):
-        tag, at = read_varint(message, at)
-        value, at = read_varint(message, at)
+    last = len(message) - 1
+    while at < last:
+        tag = message[at]
+        value = message[at + 1]
+        if tag | value < 0x80:  # as most are; a log has millions
+            at += 2
+        elif tag < 0x80:
+            value, at = read_varint(message, at + 1)
+        else:
+            tag, at = read_varint(message, at)
+            value, at = read_varint(message, at)
         if tag & 7 == 0:
-            yield tag >> 3, value
+            fields.append((tag >> 3, value))
         elif tag & 7 == 2:
-            yield tag >> 3, message[at : at + value]
+            fields.append((tag >> 3, message[at : at + value]))
             at += value
         else:
-            return
+            break
+    return fields
 
 
 def all_strings(message: bytes) -> Iterator[tuple[int, bytes]]:

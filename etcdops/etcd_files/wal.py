@@ -101,6 +101,39 @@ def read(stream: BinaryIO) -> Log:
     return Log(position, end, crc, own_term, vote, member_id, cluster_id, is_damaged)
 
 
+@dataclass(frozen=True)
+class Beginning:
+    """What the first records of a log's file tell.
+
+    ``has_first_entry``: the log begins with its cluster; that of a member which has
+    joined later may begin with a snapshot. ``is_empty``: the cluster had no data then,
+    as it has after a restore.
+    """
+
+    cluster_id: int = 0
+    has_first_entry: bool = False
+    is_empty: bool = False
+
+
+def read_beginning(stream: BinaryIO) -> Beginning:
+    """The first entries of a cluster add its members. Before the first leader writes
+    one, only a restore has recorded a snapshot."""
+    cluster_id = 0
+    has_first_entry = False
+    for kind, content, _, _ in records(stream):
+        numbers, _ = read_fields(content)
+        if kind == METADATA:
+            cluster_id = numbers[2]
+        elif kind == SNAPSHOT and numbers[1]:
+            break
+        elif kind == ENTRY:
+            has_first_entry = has_first_entry or numbers[3] == 1
+            changes_members = numbers[1] > 0
+            if not changes_members:
+                return Beginning(cluster_id, has_first_entry, is_empty=has_first_entry)
+    return Beginning(cluster_id, has_first_entry)
+
+
 def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
     """The type, content and checksum of each complete record, and where it ends.
 

@@ -3,6 +3,7 @@ journal."""
 
 from __future__ import annotations
 
+import io
 import subprocess
 from collections import Counter
 from pathlib import Path
@@ -10,7 +11,9 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths, programs
+from etcdops.etcd_files import wal
 from etcdops.etcd_files.log_entries import parse_request
+from etcdops.etcd_files.protobuf import read_fields
 from etcdops.hosts.script_report import Report
 from etcdops.status import slow_requests
 from etcdops.status.who import Client, waiting, writing
@@ -96,7 +99,10 @@ def test_a_log_with_a_gap_is_not_summed_up(tmp_path: Path) -> None:
     """Its member was away for so long that it has got a snapshot instead."""
     (tmp_path / "times.applied").write_text("2026-12-20T14:00:00Z 1 5\n")
     (tmp_path / "times.cluster").write_text("1\n")
-    indexes = [entry.index for entry in read("snapshot")]
+    records = wal.records(io.BytesIO(log("snapshot")))
+    indexes = [
+        read_fields(data)[0][3] for kind, data, *_ in records if kind == wal.ENTRY
+    ]
     gap = next(index for index in range(6, indexes[-1]) if index not in indexes)
     assert f"missing\t{gap}\n" in sum_log(tmp_path, "snapshot")
 

@@ -1,0 +1,206 @@
+"""All that a member holds at one moment: keys, leases, users, roles and alarms."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from etcdops.errors import Refused
+from etcdops.etcd.key_format import KeyValue
+from etcdops.etcd_files.log_entries import KINDS, Request
+from etcdops.etcd_files.protobuf import all_strings, read_fields
+from etcdops.etcd_state.keys import Keys, Stored
+from etcdops.etcd_state.operations import (
+    DECODERS,
+    Condition,
+    Delete,
+    Get,
+    Operation,
+    Put,
+    Transaction,
+    parts_of,
+    signed,
+)
+from etcdops.etcd_state.users import READ, WRITE, Rejected, Users, require
+
+LONGEST_LEASE = 9_000_000_000  # seconds
+# kinds of alarms, and what a request does with one
+NOSPACE = 1
+CORRUPT = 2
+RAISE = 1
+END = 2
+CHANGES_USERS = {
+    kind
+    for kind in KINDS.values()
+    if kind.startswith(("auth ", "user ", "role "))
+    and not kind.endswith((" get", " list", " status"))
+}
+
+
+@dataclass
+class Lease:
+    """``seconds_left`` is 0 unless etcd has stored it, which few clusters do."""
+
+    seconds: int
+    seconds_left: int = 0
+
+
+@dataclass
+class State:
+    """The defaults are those of a new cluster.
+
+    ``compacted``: to which revision. ``alarms``: the member and the kind of each.
+    """
+
+    keys: Keys
+    revision: int = 1
+    compacted: int = 0
+    leases: dict[int, Lease] = field(default_factory=dict)
+    users: Users = field(default_factory=Users)
+    alarms: set[tuple[int, int]] = field(default_factory=set)
+
+    def apply(self, request: Request) -> list[KeyValue]:
+        """Do what etcd has done with a request, and return the changes of keys.
+
+        ``Refused`` if no known release writes such a request.
+        """
+        try:
+            changes = self._apply(request)
+        except Rejected:
+            return []
+        if changes:
+            self.revision += 1
+        return changes
+
+    def _apply(self, request: Request) -> list[KeyValue]:
+        kind = request.kind
+        if kind in DECODERS:
+            return self._write(request, DECODERS[kind](request.content))
+        numbers, _ = read_fields(request.content)
+        if kind == "lease revoke":
+            return self._revoke(request, numbers[1])
+        if kind == "lease grant":
+            self._grant(numbers[2], signed(numbers[1]))
+        elif kind == "lease checkpoint":
+            self._note_seconds_left(request.content)
+        elif kind == "compact":
+            require(not self._has(CORRUPT) and numbers[1] <= self.revision)
+            self.compacted = max(self.compacted, numbers[1])
+        elif kind == "alarm":
+            self._change_alarm(numbers[1], (numbers[2], numbers[3]))
+        elif kind in CHANGES_USERS:
+            self.users.apply(request)
+        elif kind not in KINDS.values():
+            raise Refused(
+                f"the log has a request of the unknown kind {kind}",
+                hint="a newer etcdops may know it",
+                kind="unknown-request",
+            )
+        return []
+
+    # Keys
+
+    def _write(self, request: Request, operation: Operation) -> list[KeyValue]:
+        if self.alarms:
+            require(not self._has(CORRUPT) and not _needs_room(operation))
+        if self.users.is_enabled:
+            for part in parts_of(operation):
+                self._check_rights(request, part)
+        # etcd decides everything before it changes anything
+        steps = self._steps(operation)
+        revision = self.revision + 1
+        changes: list[KeyValue] = []
+        for step in steps:
+            if isinstance(step, Put):
+                changes.append(self.keys.put(self._new(step, revision), len(changes)))
+            else:
+                names = self.keys.names_in_range(step.key, step.end)
+                changes += [self.keys.delete(name, revision) for name in names]
+        return changes
+
+    def _steps(self, operation: Operation) -> list[Put | Delete]:
+        """What an operation writes now. ``Rejected`` if any part of it fails."""
+        if isinstance(operation, Transaction):
+            holds = all(map(self._holds, operation.conditions))
+            branch = operation.then if holds else operation.otherwise
+            return [step for inner in branch for step in self._steps(inner)]
+        if isinstance(operation, Get):
+            revision = operation.revision
+            require(not revision or self.compacted <= revision <= self.revision)
+            return []
+        if isinstance(operation, Put):
+            if operation.lease:
+                require(operation.lease in self.leases)
+            if operation.keeps_value or operation.keeps_lease:
+                require(self.keys.get(operation.key))
+        return [operation]
+
+    def _holds(self, condition: Condition) -> bool:
+        keys = self.keys.in_range(condition.key, condition.end)
+        first = next(keys, None)
+        return condition.holds_for(first) and all(map(condition.holds_for, keys))
+
+    def _new(self, put: Put, revision: int) -> Stored:
+        old = self.keys.get(put.key)
+        if not old:
+            return Stored(put.key, revision, revision, 1, put.value, put.lease)
+        value = old.value if put.keeps_value else put.value
+        lease = old.lease if put.keeps_lease else put.lease
+        return Stored(put.key, old.created, revision, old.version + 1, value, lease)
+
+    def _check_rights(
+        self, request: Request, part: Condition | Get | Put | Delete
+    ) -> None:
+        end = b"" if isinstance(part, Put) else part.end
+        writes = isinstance(part, Put | Delete)
+        self.users.check(request, WRITE if writes else READ, part.key, end)
+        if isinstance(part, Put | Delete) and part.returns_old:
+            self.users.check(request, READ, part.key, end)
+        if isinstance(part, Put) and part.lease:
+            self._check_lease_rights(request, part.lease)
+
+    # Leases
+
+    def _check_lease_rights(self, request: Request, lease: int) -> None:
+        """Whoever uses a lease must have the right to write all of its keys."""
+        if not self.users.is_admin(request):
+            for name in self.keys.names_with(lease):
+                self.users.check(request, WRITE, name)
+
+    def _grant(self, id_: int, seconds: int) -> None:
+        require(not self.alarms and id_ and id_ not in self.leases)
+        require(seconds <= LONGEST_LEASE)
+        self.leases[id_] = Lease(max(seconds, 0))  # etcd raises it to its minimum
+
+    def _revoke(self, request: Request, id_: int) -> list[KeyValue]:
+        require(id_ in self.leases and not self._has(CORRUPT))
+        self._check_lease_rights(request, id_)
+        del self.leases[id_]
+        names = self.keys.names_with(id_)
+        return [self.keys.delete(name, self.revision + 1) for name in names]
+
+    def _note_seconds_left(self, checkpoints: bytes) -> None:
+        for _, checkpoint in all_strings(checkpoints):
+            numbers, _ = read_fields(checkpoint)
+            if lease := self.leases.get(numbers[1]):
+                lease.seconds_left = numbers[2]
+
+    # Alarms
+
+    def _has(self, kind: int) -> bool:
+        return any(raised == kind for _, raised in self.alarms)
+
+    def _change_alarm(self, action: int, alarm: tuple[int, int]) -> None:
+        _, kind = alarm
+        if action == RAISE and kind in (NOSPACE, CORRUPT):
+            self.alarms.add(alarm)
+        elif action == END:
+            self.alarms.discard(alarm)
+
+
+def _needs_room(operation: Operation) -> bool:
+    """Whether etcd rejects it while its quota is full. It does not look into the
+    transactions of a transaction."""
+    if isinstance(operation, Transaction):
+        steps = (*operation.then, *operation.otherwise)
+        return any(isinstance(step, Put) for step in steps)
+    return isinstance(operation, Put)

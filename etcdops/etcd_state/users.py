@@ -1,0 +1,229 @@
+"""The users and roles of a member: who may do what, and how requests change them."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from etcdops.etcd_files.log_entries import Request
+from etcdops.etcd_files.protobuf import all_strings, message, read_fields
+from etcdops.etcd_state.keys import ALL_THAT_FOLLOW
+
+ROOT = b"root"
+# types of a permission
+READ = 0
+WRITE = 1
+READ_WRITE = 2
+BEYOND_ALL = b"\xff" * 256  # sorts after every key that a role names
+BCRYPT_COST = 10  # etcd's default
+BCRYPT_BYTES = 72  # of a password count
+
+Bucket = Mapping[bytes, bytes]
+
+
+class Rejected(Exception):
+    """etcd has answered a request with an error, and changed nothing."""
+
+
+def require(condition: object) -> None:
+    if not condition:
+        raise Rejected
+
+
+class StoredRight(NamedTuple):
+    key: bytes
+    end: bytes
+    type: int
+
+    @classmethod
+    def decode(cls, data: bytes) -> StoredRight:
+        numbers, strings = read_fields(data)
+        return cls(strings[2], strings[3], numbers[1])
+
+    def encode(self) -> bytes:
+        return message((1, self.type), (2, self.key), (3, self.end))
+
+
+@dataclass
+class StoredUser:
+    password: bytes  # its hash
+    has_no_password: bool
+    roles: set[bytes] = field(default_factory=set)
+
+    @classmethod
+    def decode(cls, data: bytes) -> StoredUser:
+        _, strings = read_fields(data)
+        options, _ = read_fields(strings[4])
+        return cls(strings[2], bool(options[1]), set(_repeated(data, 3)))
+
+    def encode(self, name: bytes) -> bytes:
+        roles = [(3, role) for role in sorted(self.roles)]
+        options = message((1, int(self.has_no_password)))
+        return message((1, name), (2, self.password), *roles, (4, options))
+
+
+@dataclass
+class Users:
+    """``revision`` counts the changes. etcd rejects a request that was sent before the
+    last of them."""
+
+    is_enabled: bool = False
+    revision: int = 1
+    users: dict[bytes, StoredUser] = field(default_factory=dict)
+    roles: dict[bytes, list[StoredRight]] = field(default_factory=dict)
+
+    @classmethod
+    def from_buckets(cls, auth: Bucket, users: Bucket, roles: Bucket) -> Users:
+        return cls(
+            auth.get(b"authEnabled") == b"\1",
+            int.from_bytes(auth.get(b"authRevision", b"\1")),
+            {name: StoredUser.decode(data) for name, data in users.items()},
+            {
+                name: [*map(StoredRight.decode, _repeated(data, 2))]
+                for name, data in roles.items()
+            },
+        )
+
+    def buckets(self) -> dict[bytes, Bucket]:
+        return {
+            b"auth": {
+                b"authEnabled": bytes([self.is_enabled]),
+                b"authRevision": self.revision.to_bytes(8),
+            },
+            b"authUsers": {
+                name: user.encode(name) for name, user in self.users.items()
+            },
+            b"authRoles": {
+                name: message((1, name), *((2, right.encode()) for right in rights))
+                for name, rights in self.roles.items()
+            },
+        }
+
+    def is_admin(self, request: Request) -> bool:
+        user = self.users.get(request.client.encode())
+        return not self.is_enabled or (user is not None and ROOT in user.roles)
+
+    def check(self, request: Request, type_: int, key: bytes, end: bytes = b"") -> None:
+        """``Rejected`` unless the client may read, or write, this range of keys."""
+        if not self.is_enabled:
+            return
+        require(request.auth_revision >= self.revision)
+        if self.is_admin(request):
+            return
+        rights = [
+            right
+            for role in self._user(request.client.encode()).roles
+            for right in self.roles.get(role, ())
+            if right.type in (type_, READ_WRITE)
+        ]
+        require(_covers(rights, key, end))
+
+    def apply(self, request: Request) -> None:
+        """Change users or roles, or turn authentication on or off."""
+        require(self.is_admin(request))
+        _, fields = read_fields(request.content)
+        name = fields[1]
+        match request.kind.split(maxsplit=1):
+            case ["auth", "enable"]:
+                require(ROOT in self._user(ROOT).roles)
+                self.is_enabled = True
+                return  # the only change that etcd does not count
+            case ["auth", "disable"]:
+                require(self.is_enabled)
+                self.is_enabled = False
+            case ["user", action]:
+                self._change_user(action, name, fields)
+            case ["role", action]:
+                self._change_role(action, name, fields)
+        self.revision += 1
+
+    def _change_user(
+        self, action: str, name: bytes, fields: Mapping[int, bytes]
+    ) -> None:
+        if action == "add":
+            require(name and name not in self.users)
+            options, _ = read_fields(fields[3])
+            password = b"" if options[1] else _hashed(fields[2], fields[4])
+            self.users[name] = StoredUser(password, bool(options[1]))
+            return
+        user = self._user(name)
+        is_needed = self.is_enabled and name == ROOT
+        role = fields[2]
+        match action:
+            case "delete":
+                require(not is_needed)
+                del self.users[name]
+            case "password" if not user.has_no_password:
+                user.password = _hashed(fields[2], fields[3])
+            case "grant role":
+                require(role not in user.roles and role in (ROOT, *self.roles))
+                user.roles.add(role)
+            case "revoke role":
+                require(role in user.roles and not (is_needed and role == ROOT))
+                user.roles.remove(role)
+
+    def _change_role(
+        self, action: str, name: bytes, fields: Mapping[int, bytes]
+    ) -> None:
+        if action == "add":
+            require(name and name not in self.roles)
+            self.roles[name] = []
+            return
+        require(name in self.roles)
+        rights = self.roles[name]
+        match action:
+            case "delete":
+                require(not (self.is_enabled and name == ROOT))
+                del self.roles[name]
+                for user in self.users.values():
+                    user.roles.discard(name)
+            case "grant permission":
+                _grant(rights, StoredRight.decode(fields[2]))
+            case "revoke permission":
+                revoked = (fields[2], fields[3])
+                kept = [right for right in rights if (right.key, right.end) != revoked]
+                require(kept != rights)
+                self.roles[name] = kept
+
+    def _user(self, name: bytes) -> StoredUser:
+        require(name in self.users)
+        return self.users[name]
+
+
+def _grant(rights: list[StoredRight], new: StoredRight) -> None:
+    """As etcd does it: ``new`` replaces only the first right with its key."""
+    require(new.key and new.key < _end_of(new.key, new.end))
+    same_key = [right for right in rights if right.key == new.key]
+    if same_key and same_key[0].end == new.end:
+        rights[rights.index(same_key[0])] = new
+    else:
+        rights.append(new)
+        rights.sort(key=lambda right: right.key)
+
+
+def _covers(rights: Iterable[StoredRight], key: bytes, end: bytes) -> bool:
+    """Whether the ``rights`` together have the whole range."""
+    covered = key  # everything from ``key`` to before this one
+    for right in sorted(rights):
+        if right.key <= covered:
+            covered = max(covered, _end_of(right.key, right.end))
+    return covered > key and covered >= _end_of(key, end)
+
+
+def _end_of(key: bytes, end: bytes) -> bytes:
+    return BEYOND_ALL if end == ALL_THAT_FOLLOW else end or key + b"\0"
+
+
+def _hashed(plain: bytes, encoded_hash: bytes) -> bytes:
+    """etcd 3.4 has the password itself in its log, and newer releases its hash."""
+    if encoded_hash or not plain:
+        return base64.b64decode(encoded_hash)
+    import bcrypt
+
+    return bcrypt.hashpw(plain[:BCRYPT_BYTES], bcrypt.gensalt(BCRYPT_COST))
+
+
+def _repeated(data: bytes, number: int) -> list[bytes]:
+    return [value for field_, value in all_strings(data) if field_ == number]

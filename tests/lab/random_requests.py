@@ -1,0 +1,314 @@
+"""A real etcd on 127.0.0.1, and random requests of every kind for it, also wrong ones.
+
+To record the files of tests/golden/states anew, where FOLDER/VERSION has the programs
+of a release: python -m tests.lab.random_requests FOLDER
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import http.client
+import json
+import lzma
+import random
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from etcdops.etcd.releases import parse_version
+
+GOLDEN = Path(__file__).parents[1] / "golden" / "states"
+KEYS = [f"/{folder}/{name}" for folder in "abc" for name in "123"]
+ENDS = ["", "", "", "/a0", "/b/2", "/c0", "\0"]
+LEASES = [0, 0, 0, 1, 2, 2**62, -5]
+USERS = ["root", "anna", "blog", "shop"]
+ROLES = ["root", "read", "write", "both"]
+PASSWORD = "secret"
+Body = dict[str, Any]
+
+
+def coded(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def _free_url() -> str:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        return f"http://127.0.0.1:{server.getsockname()[1]}"
+
+
+class Etcd:
+    """A cluster of one member, with its data in ``data``."""
+
+    def __init__(self, programs: Path, data: Path) -> None:
+        self.programs = programs
+        self.data = data
+        self.url = _free_url()
+        self.peer = _free_url()
+        self.tokens: dict[str, str] = {}
+        self.flags = [
+            f"--data-dir={data}",
+            f"--initial-cluster=default={self.peer}",
+            f"--initial-advertise-peer-urls={self.peer}",
+        ]
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        argv = [
+            self.programs / "etcd",
+            *self.flags,
+            f"--listen-client-urls={self.url}",
+            f"--advertise-client-urls={self.url}",
+            f"--listen-peer-urls={self.peer}",
+            "--bcrypt-cost=4",
+        ]
+        with Path(f"{self.data}.said").open("w") as said:
+            process = subprocess.Popen(argv, stdout=said, stderr=said)
+        try:
+            for _ in range(600):
+                with contextlib.suppress(OSError):
+                    answer = self.ask("maintenance/alarm", {})
+                    if "code" not in answer or "user name" in str(answer):
+                        break
+                assert process.poll() is None, Path(f"{self.data}.said").read_text()
+                time.sleep(0.1)
+            yield
+        finally:
+            process.terminate()
+            process.wait(60)
+
+    def ask(self, path: str, body: Body, user: str = "root") -> Body:
+        """etcd's answer, also if it refuses."""
+        headers = {"Authorization": self.tokens[user]} if self.tokens.get(user) else {}
+        address = self.url.removeprefix("http://")
+        with contextlib.closing(
+            http.client.HTTPConnection(address, timeout=30)
+        ) as link:
+            link.request("POST", f"/v3/{path}", json.dumps(body), headers)
+            answer: Body = json.load(link.getresponse())
+        return answer
+
+    def log_in(self, user: str) -> bool:
+        self.tokens.pop(user, None)
+        body = {"name": user, "password": PASSWORD}
+        self.tokens[user] = self.ask("auth/authenticate", body, user).get("token", "")
+        return bool(self.tokens[user])
+
+    def all_keys(self) -> list[Body]:
+        self.log_in("root")
+        answer = self.ask("kv/range", {"key": coded("\0"), "range_end": coded("\0")})
+        assert "header" in answer, answer
+        return list(answer.get("kvs", []))
+
+    def save(self, target: Path) -> None:
+        user = ["--user", f"root:{PASSWORD}"] if self.log_in("root") else []
+        self._run(
+            "etcdctl", f"--endpoints={self.url}", *user, "snapshot", "save", target
+        )
+
+    def restore(self, snapshot: Path) -> None:
+        tool = "etcdutl" if (self.programs / "etcdutl").exists() else "etcdctl"
+        self._run(tool, "snapshot", "restore", snapshot, *self.flags)
+
+    def log(self) -> bytes:
+        (file,) = self.data.glob("member/wal/*.wal")
+        return file.read_bytes().rstrip(b"\0") + bytes(64)
+
+    def _run(self, program: str, *words: str | Path) -> None:
+        argv = [self.programs / program, *words]
+        done = subprocess.run(argv, capture_output=True, timeout=60, check=False)
+        assert done.returncode == 0, done.stderr
+
+
+class RandomClient:
+    """Sends the same requests for the same ``seed``."""
+
+    def __init__(self, etcd: Etcd, seed: int) -> None:
+        self.etcd = etcd
+        self.chance = random.Random(seed)
+        self.revision = 1
+        self.has_alarm = False
+        etcd.log_in("root")
+        version = etcd.ask("maintenance/status", {})["version"]
+        self.is_old = parse_version(version) < (3, 5, 30)
+
+    def send(self, count: int) -> None:
+        kinds = {
+            lambda: ("kv/put", self._put()): 20,
+            lambda: ("kv/deleterange", self._delete()): 4,
+            lambda: ("kv/txn", self._transaction(depth=2)): 25,
+            lambda: ("kv/compaction", {"revision": self._near()}): 1,
+            self._lease: 8,
+            self._alarm: 1,
+            self._user: 8,
+            self._role: 12,
+        }
+        for _ in range(count):
+            (make,) = self.chance.choices(list(kinds), list(kinds.values()))
+            path, body = make()
+            is_admin = self._one_in(2) or path.startswith(("auth/", "maintenance/"))
+            user = "root" if is_admin and not self._one_in(20) else self._any(USERS)
+            # Old releases check no rights while the quota is full, and too few in a
+            # transaction. A replay does not repeat these faults.
+            if self.is_old and (self.has_alarm or path == "kv/txn"):
+                user = "root"
+            self.etcd.log_in(user)
+            header = self.etcd.ask(path, body, user).get("header", {})
+            self.revision = max(self.revision, int(header.get("revision", 0)))
+
+    def set_authentication(self, action: str) -> None:
+        self.etcd.log_in("root")
+        self.etcd.ask("auth/user/add", {"name": "root", "password": PASSWORD})
+        self.etcd.ask("auth/user/grant", {"user": "root", "role": "root"})
+        self.etcd.ask("auth/user/changepw", {"name": "root", "password": PASSWORD})
+        self.etcd.log_in("root")
+        assert "header" in self.etcd.ask(f"auth/{action}", {})
+
+    def end_alarms(self) -> None:
+        self.etcd.log_in("root")
+        self.etcd.ask("maintenance/alarm", {"action": 2, "memberID": 7, "alarm": 1})
+
+    def _any(self, values: list[Any]) -> Any:
+        return self.chance.choice(values)
+
+    def _one_in(self, number: int) -> bool:
+        return self.chance.randrange(number) == 0
+
+    def _near(self) -> int:
+        return max(self.revision - self.chance.randrange(-1, 12), 0)
+
+    def _range(self) -> Body:
+        return {"key": coded(self._any(KEYS)), "range_end": coded(self._any(ENDS))}
+
+    def _put(self) -> Body:
+        put = {"key": coded(self._any(KEYS)), "prev_kv": self._one_in(8)}
+        value = {"value": coded(self._any(["", "x", "y", "z" * 200]))}
+        put |= {"ignore_value": True} if self._one_in(8) else value
+        lease = {"lease": self._any(LEASES)}
+        return put | ({"ignore_lease": True} if self._one_in(8) else lease)
+
+    def _delete(self) -> Body:
+        return self._range() | {"prev_kv": self._one_in(4)}
+
+    def _condition(self) -> Body:
+        others = {
+            "version": self.chance.randrange(4),
+            "create_revision": self._any([0, self._near()]),
+            "mod_revision": self._any([0, self._near()]),
+            "value": coded(self._any(["", "x", "y"])),
+            "lease": self._any(LEASES),
+        }
+        target, field = self._any(list(enumerate(others)))
+        relation = self.chance.randrange(4)
+        return self._range() | {
+            "target": target,
+            "result": relation,
+            field: others[field],
+        }
+
+    def _transaction(self, depth: int) -> Body:
+        steps = [
+            *[lambda: {"request_put": self._put()}] * 4,
+            lambda: {"request_delete_range": self._delete()},
+            lambda: {"request_range": self._range() | {"revision": self._revision()}},
+            *[lambda: {"request_txn": self._transaction(depth - 1)}] * (depth > 0),
+        ]
+        return {
+            "compare": [self._condition() for _ in range(self.chance.randrange(3))],
+            "success": [self._any(steps)() for _ in range(self.chance.randrange(4))],
+            "failure": [self._any(steps)() for _ in range(self.chance.randrange(3))],
+        }
+
+    def _revision(self) -> int:
+        return self._any([0, self._near()])
+
+    def _lease(self) -> tuple[str, Body]:
+        id_ = self._any(LEASES[3:])
+        if self._one_in(3):
+            return "lease/revoke", {"ID": id_}
+        return "lease/grant", {"ID": id_, "TTL": self._any([3600, 86_400, 10**10])}
+
+    def _alarm(self) -> tuple[str, Body]:
+        self.has_alarm = self._one_in(6)
+        action = 1 if self.has_alarm else 2
+        return "maintenance/alarm", {"action": action, "memberID": 7, "alarm": 1}
+
+    def _user(self) -> tuple[str, Body]:
+        name = self._any(USERS[1:])
+        role = self._any(ROLES[1:] * 5 + ROLES)
+        options = {"no_password": self._one_in(8)}
+        return self._any(
+            [
+                *[
+                    (
+                        "auth/user/add",
+                        {"name": name, "password": PASSWORD, "options": options},
+                    )
+                ]
+                * 3,
+                *[("auth/user/grant", {"user": name, "role": role})] * 8,
+                ("auth/user/revoke", {"name": name, "role": role}),
+                ("auth/user/changepw", {"name": name, "password": PASSWORD}),
+                ("auth/user/delete", {"name": self._any(USERS)}),
+            ]
+        )
+
+    def _role(self) -> tuple[str, Body]:
+        name = self._any(ROLES[1:])
+        # not an end before the key: only old releases accept that
+        key = self._any([*KEYS, "/", "/", "/", "/"])
+        end = self._any([end for end in ENDS if not "\0" < end <= key])
+        keys = {"key": coded(key), "range_end": coded(end)}
+        right = keys | {"permType": self._any([0, 1, 2, 2])}
+        return self._any(
+            [
+                *[("auth/role/add", {"name": name})] * 6,
+                *[("auth/role/grant", {"name": name, "perm": right})] * 12,
+                *[("auth/role/revoke", {"role": name, **keys})] * 3,
+                ("auth/role/delete", {"role": self._any(ROLES)}),
+            ]
+        )
+
+
+def record(etcd: Etcd, seed: int, count: int) -> tuple[Path, Path]:
+    """Send four times ``count`` requests, most with authentication on, and return a
+    snapshot from the middle and one from the end."""
+    middle = etcd.data.with_name("middle.db")
+    end = etcd.data.with_name("end.db")
+    client = RandomClient(etcd, seed)
+    client.send(count)
+    client.set_authentication("enable")
+    client.send(count)
+    etcd.save(middle)
+    client.set_authentication("disable")
+    client.send(count // 2)
+    client.set_authentication("enable")
+    client.send(count * 3 // 2)
+    client.end_alarms()
+    etcd.save(end)
+    return middle, end
+
+
+def main(folder: Path) -> None:
+    GOLDEN.mkdir(exist_ok=True)
+    for programs in sorted(folder.iterdir()):
+        with tempfile.TemporaryDirectory() as work:
+            etcd = Etcd(programs, Path(work, "data"))
+            with etcd.running():
+                middle, end = record(etcd, seed=1, count=300)
+            files = {
+                "wal": etcd.log(),
+                "middle.db": middle.read_bytes(),
+                "end.db": end.read_bytes(),
+            }
+        for name, content in files.items():
+            (GOLDEN / f"{programs.name}.{name}.xz").write_bytes(lzma.compress(content))
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))
