@@ -111,7 +111,8 @@ WHO_WRITES = _for_member("wal-files", "who-writes")
 # For a ``Probe``, which adds them to FACTS or STATUS
 SCHEDULE_STATUS = _program("schedule-status")
 HIGHEST_REVISION = _program("highest-revision")
-HOW_FAR_BACK = _for_member("how-far-back")
+MEMBER_LOGS = _for_member("member-logs")
+RECORDED_TIMES = _program("recorded-times")
 SLOW_REQUESTS = _for_member("slow-requests")
 DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS
 
@@ -119,11 +120,8 @@ DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS
 SNAPSHOT = _for_member("client", "report-member", "snapshot")
 SAVE_STOPPED_MEMBER = _for_member("temporary-etcd", "save-stopped-member")
 DRILL = _for_member("temporary-etcd", "drill")
-SEND_WAL = _for_member(
-    "client", "report-member", "wal-files", "replay-memory", "send-wal"
-)
+SEND_LOG_FILE = _program("send-log-file")
 WAL_SINCE = _for_member("wal-files", "wal-since")
-REPLAY = _for_member("temporary-etcd", "replay-memory", "replay")
 
 # Changes
 APPLY = _for_member("leave-kubeadm", "takeover", "data-folder", "wal-folder", "apply")

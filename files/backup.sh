@@ -180,8 +180,9 @@ name=$ETCDOPS_CLUSTER-$(date -u -d "@$now" +%Y%m%dT%H%M%SZ)-r$revision
     echo
     echo '  ],'
     echo '  "times": ['
-    grep -aEx '[0-9TZ:-]+ [0-9]+' /var/lib/etcdops/times 2>/dev/null | sed -e 's/.*/    "&"/' -e '$!s/$/,/'
+    recorded_times "$(echo "$status" | field ClusterID)" | grep -aEx '[0-9TZ:-]+ [0-9]+' | sed -e 's/.*/    "&"/' -e '$!s/$/,/'
     echo '  ],'
+    echo '  "scheduled": true,'
     echo "  \"size\": $size,"
     echo "  \"sha256\": \"$sum\","
     echo "  \"tool_version\": $(json "$ETCDOPS_VERSION"),"

@@ -54,6 +54,12 @@ give_up() { # also where stderr cannot be written
 }
 last_words() { grep -v '^{' "$@" | tail -n 1; } # etcdctl and etcdutl log JSON before they say what is wrong
 number() { sed -n "s/.*\"$1\":\([0-9][0-9]*\).*/\1/p"; } # NAME: that number in the JSON document on standard input
+# CLUSTER: prints what record-times.sh has recorded of the cluster with this decimal id.
+# In the first minute after a restore, the file is still that of the cluster before.
+recorded_times() {
+    { read -r recorded_for </var/lib/etcdops/times.cluster; } 2>/dev/null || return 0
+    [ "$recorded_for" != "$1" ] || cat /var/lib/etcdops/times 2>/dev/null || :
+}
 digest() { # SHA-256 of standard input; openssl is three times as fast as sha256sum
     if command -v openssl >/dev/null; then openssl dgst -sha256 -r; else sha256sum; fi
 }

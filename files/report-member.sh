@@ -5,6 +5,7 @@ report_member() { # STATUS MEMBERS: what `etcdctl endpoint status` and `member l
     report cluster_id "$(echo "$1" | number cluster_id)"
     report member_id "$(echo "$1" | number member_id)"
     report version "$(echo "$1" | sed -n 's/.*"version":"\([^"]*\)".*/\1/p')"
-    report times "$(base64 -w0 /var/lib/etcdops/times 2>/dev/null)"
+    report times "$(recorded_times "$(echo "$1" | number cluster_id)" | base64 -w0)"
+    [ ! -e /etc/systemd/system/etcdops-backup.timer ] || report scheduled yes
     report members "$(printf %s "$2" | base64 -w0)"
 }

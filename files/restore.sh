@@ -87,6 +87,8 @@ swap() { # ID
     for each in $own; do [ ! -e "/$each" ] && [ ! -L "/$each" ] || present="$present $each"; done
     # shellcheck disable=SC2086 # a list of paths
     tar -C / -cf old/host.tar --files-from /dev/null $present || exit 1
+    # The log in the old data has no times, and record-times.sh soon deletes these.
+    cp -p -- /var/lib/etcdops/times* old 2>/dev/null
     to_disk old/host.tar old || exit 1 # before `swapping`, which says that they are complete
     had=nothing boot=disabled
     [ ! -d "$data" ] || had=data

@@ -6,10 +6,10 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
+from etcdops import programs
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup import last_backup, missing_writes, moment, workspace
 from etcdops.backup.fetch_file import require_room
-from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.prune import prune_store
 from etcdops.backup.record_metrics import exporting, record
@@ -29,18 +29,8 @@ from etcdops.errors import (
 from etcdops.etcd import cluster_health, quorum_and_leader
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views, quorum
-from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.output import format_size
 from etcdops.runs.run import Run
-
-# Files that files/record-times.sh has written, unless they are of another cluster
-READ_TIMES = r"""
-exec 2>/dev/null
-cluster=$1
-shift
-cd /var/lib/etcdops && [ "$(cat times.cluster)" = "$cluster" ] || exit 0
-cat -- "$@" || :
-"""
 
 
 def backup(run: Run, file: str = "", *, new_store: bool = False) -> None:
@@ -187,7 +177,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
             manifest = snapshot_member(run, views, name, path, quorum=True)
             # this member may have been down for a while, or no member yet
             others = [other for other in views if other != name]
-            times = recorded_times(run, manifest.cluster_id, ["times"], others)
+            times = _recorded_times(run, manifest.cluster_id, others)
             return manifest.model_copy(
                 update={"times": moment.completed(manifest, times)}
             )
@@ -199,27 +189,27 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
     raise HostsFailed(failed, hint="no backup was made; inv status")
 
 
-def recorded_times(
-    run: Run,
-    cluster_id: str,
-    files: Sequence[str],
-    names: Sequence[str] | None = None,
-) -> list[str]:
-    """At which revision the cluster was when, as each of the members ``names`` (None:
-    all) has recorded it in these ``files``."""
-    words = READ_TIMES, str(int(cluster_id, 16)), *files
+def _recorded_times(run: Run, cluster_id: str, names: Sequence[str]) -> list[str]:
+    """At which revision the cluster was when, as each of these members has recorded."""
+    words = programs.COMMON.then('recorded_times "$1"'), str(int(cluster_id, 16))
     answers = run.fleet.try_all(lambda host: host.run(*words), names)
     return [done.stdout for done in answers.values()]
 
 
-def snapshot_with_history(run: Run, views: Views, work: Path) -> Snapshot:
-    """A snapshot of the running cluster in ``work``, for what no backup has yet."""
-    run.ui.step("Take a snapshot of the running cluster: no backup is as new")
-    path = work / "running.db"
-    manifest = snapshot_cluster(run, views, path).model_copy(
-        update={"purpose": "rescue"}
-    )
-    return Snapshot(manifest.name, path, verify_snapshot(path), manifest)
+def snapshot_as_it_is(run: Run, views: Views, path: Path) -> Manifest:
+    """``snapshot_cluster``; but without a quorum, or if the members' data differs, what
+    the furthest member has. All ``views`` have a status."""
+    if is_backed_up_whole(views):
+        return snapshot_cluster(run, views, path)
+    statuses = quorum_and_leader.statuses_of(views)
+    furthest = max(views, key=lambda name: (statuses[name].term, statuses[name].index))
+    return snapshot_member(run, views, furthest, path, quorum=False)
+
+
+def is_backed_up_whole(views: Views) -> bool:
+    """Whether a snapshot can have all that the cluster has committed."""
+    can_commit = any(view.can_commit for view in views.values())
+    return can_commit and not quorum_and_leader.is_corrupt(views)
 
 
 def snapshot_member(

@@ -73,6 +73,7 @@ class Manifest(BaseModel):
     members: tuple[RecordedMember, ...] = ()
     # when the cluster was at which revision: '2026-12-20T14:31:02Z 81240', one a minute
     times: tuple[str, ...] = ()
+    scheduled: bool = False  # the member's host made backups by itself then
     size: int = Field(ge=0)
     sha256: HexDigest
     tool_version: str

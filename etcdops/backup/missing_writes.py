@@ -267,6 +267,12 @@ def _remember(run: Run, missing: MissingWrites) -> None:
         FellBehind(furthest=furthest).write(run.config)
 
 
+def known_loss(config: Config) -> Reached | None:
+    """How far the cluster had come when it was last found to have lost writes."""
+    seen = FellBehind.read(config)
+    return seen.furthest if seen else None
+
+
 def backups_to_keep(config: Config, backups: Iterable[Manifest]) -> list[Manifest]:
     """The backup that has most of the missing writes, if there is one: it must not be
     deleted."""

@@ -25,10 +25,12 @@ by_revision = attrgetter("revision")
 
 @dataclass(frozen=True)
 class Moment:
-    """The cluster was at ``revision`` at this ``time``."""
+    """The cluster was at ``revision`` at this ``time``, and at least at ``entry`` of
+    its log, if that is known."""
 
     time: datetime
     revision: int
+    entry: int = 0
 
     def __str__(self) -> str:
         return f"revision {self.revision} at {show(self.time)}"
@@ -55,8 +57,14 @@ def recorded(
     same_cluster = [
         other for other in others if other.cluster_id == manifest.cluster_id
     ]
-    for other in sorted(same_cluster, key=by_revision, reverse=True):
-        known = _fill_gaps(known, _known_to(other))
+    return filled_from(known, same_cluster)
+
+
+def filled_from(known: list[Moment], backups: Iterable[Manifest]) -> list[Moment]:
+    """``known``, with what backups of the same cluster know of the times before it and
+    in its gaps."""
+    for backup in sorted(backups, key=by_revision, reverse=True):
+        known = _fill_gaps(known, _known_to(backup))
     return known
 
 
@@ -67,6 +75,11 @@ def completed(manifest: Manifest, records: Iterable[str]) -> tuple[str, ...]:
     for text in records:
         known = _fill_gaps(known, _parse_records(text.splitlines()))
     known.pop()  # the moment of the backup itself is no record
+    return as_lines(known)
+
+
+def as_lines(known: Iterable[Moment]) -> tuple[str, ...]:
+    """For ``Manifest.times``."""
     return tuple(
         f"{moment.time:%Y-%m-%dT%H:%M:%SZ} {moment.revision}" for moment in known
     )
@@ -115,14 +128,14 @@ def _known_to(backup: Manifest) -> list[Moment]:
 
 
 def _parse_records(lines: Iterable[str]) -> list[Moment]:
-    """Such as '2026-12-20T14:31:02Z 81240'."""
+    """Such as '2026-12-20T14:31:02Z 81240', perhaps with an entry behind it."""
     moments = []
     for line in lines:
         # a host may have been switched off while it wrote the line
         with suppress(ValueError):
-            when, revision = line.split()
+            when, revision, entry, *_ = [*line.split(), "0"]
             utc = datetime.fromisoformat(when).astimezone(UTC)
-            moments.append(Moment(utc, int(revision)))
+            moments.append(Moment(utc, int(revision), int(entry)))
     return moments
 
 

@@ -158,6 +158,7 @@ def manifest_of(
         compact_revision=data.compact_revision,
         members=members or info.members,
         times=tuple(decode(report["times"]).splitlines()),
+        scheduled="scheduled" in report,
         size=info.size,
         sha256=info.sha256,
         tool_version=__version__,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -14,6 +15,8 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 
 WORKSPACE = ".work-"
+KEPT_CHANGES = ".changes-"  # past/kept_changes.py
+KEPT_SECONDS = 3600
 LOCK_TIMEOUT = 60.0  # seconds; another run may be copying its backup to this disk
 
 
@@ -49,6 +52,10 @@ def workspace(folder: Path) -> Iterator[Path]:
 
 
 def _delete_unused(folder: Path) -> None:
+    for kept in folder.glob(f"{KEPT_CHANGES}*"):
+        with suppress(OSError):  # another run may delete it now
+            if abs(time.time() - kept.stat().st_mtime) > KEPT_SECONDS:
+                kept.unlink()
     for old in folder.glob(f"{WORKSPACE}*"):
         # a run that is alive holds the lock
         with suppress(OpsError), atomic_file.locked(old, 0):

@@ -128,7 +128,9 @@ def way_without_majority(views: Views) -> str:
     others = len(views.names) - len(lost)
     if has_quorum(views) or not lacking or others >= quorum(len(views.names)):
         return ""
-    return "inv restore latest" if len(lost) == len(views) else "inv recover"
+    # a member with a damaged database still has its log
+    has_data = len(lost) < len(views) or any(view.is_damaged for view in views.values())
+    return "inv recover" if has_data else "inv restore latest"
 
 
 def too_many_lack_data(total: int, answers: Iterable[View]) -> bool:

@@ -95,7 +95,8 @@ def _on_terminal(
     yield screen.paint(header.rstrip(), Style.HEADING)
     yield screen.paint(_rule(min(len(header), screen.width), screen), Style.MINOR)
     for row in sorted(rows, key=_rank):
-        beside, below = row[: len(widths)], row[len(widths) :]
+        beside = row[: len(widths)]
+        below = row[len(widths) :]
         yield from _row_lines(beside, widths, screen)
         yield from _lines_below([cell for cell in below if cell.text], screen)
 

@@ -8,14 +8,11 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
-from etcdops.backup import create, find, moment
-from etcdops.backup.find import Snapshot
+from etcdops.backup import find, moment
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.moment import MAX_GAP, Moment
-from etcdops.backup.of_this_cluster import own_backups
-from etcdops.backup.stored import Latest, parse_stored
-from etcdops.cluster.ask_members import ask_members
-from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.backup.stored import parse_stored
+from etcdops.errors import UsageError
 from etcdops.etcd.key_format import (
     as_argument,
     on_one_line,
@@ -23,12 +20,10 @@ from etcdops.etcd.key_format import (
     that_begins_with,
     to_text,
 )
-from etcdops.etcd.quorum_and_leader import statuses_of
-from etcdops.etcd_files.change_groups import Group, group, worst
-from etcdops.etcd_files.read_keys import read_changes
-from etcdops.past import replay
+from etcdops.etcd_files.change_groups import Group, worst
+from etcdops.past.seen_changes import Seen, seen_in_backup, seen_until_now
 from etcdops.past.wanted_moment import AtRevision, AtTime, Wanted
-from etcdops.past.writers import UNKNOWN, find_writers, one_for_each_client
+from etcdops.past.writers import UNKNOWN, one_for_each_client
 from etcdops.program_name import with_typed_name
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
@@ -55,51 +50,27 @@ def changes(
     start = parse_key(prefix, in_hex)
     wanted = _parse_since(run, since)
     with find.open_backups(run) as backups:
-        manifests = backups.manifests
         if named:
-            snapshot, is_current = backups.find_for_restore(named), False
+            seen = seen_in_backup(backups, named, wanted, start)
         else:
-            snapshot, is_current = _newest(backups)
-        _refuse_unreached(wanted, snapshot, is_current=is_current)
-        if wanted and not named:
-            try:
-                snapshot = replay.with_history(backups, wanted, snapshot)
-            except Refused as error:
-                run.ui.warn(f"{error}; this is all that {snapshot.name} has")
-        known = moment.recorded(snapshot.manifest, manifests)
-        oldest = snapshot.info.compact_revision or 0
-        after = oldest
-        match wanted:
-            case AtRevision(revision):
-                after = max(oldest, revision - 1)
-            case AtTime(time):
-                if not known:
-                    run.ui.warn(f"{snapshot.name} has no times, so all of it is shown")
-                before = [record.revision for record in known if record.time <= time]
-                after = max([oldest, *before])
-                begin = moment.time_of(oldest, known)
-                if begin and begin > time:
-                    run.ui.line(where_older(begin, manifests))
-        writers = find_writers(run, snapshot, after, backups.work)
-        groups = group(
-            read_changes(snapshot.path),
-            start,
-            after,
-            lambda revision: writers.get(revision, UNKNOWN),
-        )
+            seen = seen_until_now(backups, wanted, start)
+        manifests = backups.manifests
+    _refuse_unreached(wanted, seen)
+    groups = seen.groups
+    known = seen.known
+    after = seen.after
     largest = groups.largest(ROWS)
     mistake = worst(largest)
     left_out = groups.count - sum(group.count for group in largest)
-    newest = snapshot.info.revision
     document = {
-        "name": snapshot.name,
+        "name": seen.name,
         "after_revision": after,
-        "revision": newest,
+        "revision": seen.revision,
         "changes": [
             {
                 **_fields(group, known, in_hex),
                 "by": [writer._asdict() for writer in sorted(group.writers)]
-                if writers
+                if seen.has_writers
                 else None,
             }
             for group in largest
@@ -109,6 +80,10 @@ def changes(
     }
 
     def show() -> None:
+        further = older_backup(seen, manifests)
+        if not wanted and not named:
+            further = _hour_further(seen, run.now())
+        run.ui.line(describe_span(seen, wanted, further))
         if not largest:
             what = f"no key{that_begins_with(start, in_hex)}"
             run.ui.result(f"{what} was changed after revision {after}")
@@ -120,7 +95,7 @@ def changes(
                 " more"
             )
         if named:
-            run.ui.line(f"this backup ends with revision {newest}")
+            run.ui.line(f"this backup ends with revision {seen.revision}")
         if mistake and mistake.is_single and mistake.kind == "changed":
             key = as_argument(mistake.prefix)
             run.ui.result(
@@ -128,10 +103,7 @@ def changes(
             )
         if mistake:
             run.ui.result(f"to go back to before revision {mistake.first}:")
-            # what a log has given is not stored, and restore gets it in the same way
-            is_stored = snapshot.manifest in manifests
-            name = which or (snapshot.name if is_stored else "")
-            for command in ways_back(mistake, name):
+            for command in ways_back(mistake, which or seen.stored):
                 run.ui.data(f"    {command}")
         elif any(group.kind == "deleted" and not group.leased for group in largest):
             run.ui.line(
@@ -148,54 +120,55 @@ def _parse_since(run: Run, since: str) -> Wanted | None:
     return AtTime(typed_times.parse_by_hosts(run, since, "--since")) if since else None
 
 
-def _refuse_unreached(
-    wanted: Wanted | None, snapshot: Snapshot, *, is_current: bool
-) -> None:
-    """``UsageError`` if the snapshot ends before the ``wanted`` moment, so that it
-    cannot tell what happened since. ``is_current``: the cluster has nothing newer."""
-    newest = snapshot.info.revision
-    taken = snapshot.manifest and snapshot.manifest.taken
+def _refuse_unreached(wanted: Wanted | None, seen: Seen) -> None:
+    """``UsageError`` if what was ``seen`` ends before the ``wanted`` moment, so that it
+    cannot tell what happened since."""
+    end = seen.known[-1].time if seen.known and not seen.is_current else None
     match wanted:
         # the next revision is what a script asks for that has seen the newest one
-        case AtRevision(revision) if revision > newest + 1:
+        case AtRevision(revision) if revision > seen.revision + 1:
             is_time = typed_times.is_time(f"@{revision}")
             raise UsageError(
-                f"{'the cluster' if is_current else snapshot.name} has not reached"
-                f" revision {revision}, only {newest}",
+                f"{'the cluster' if seen.is_current else seen.name} has not reached"
+                f" revision {revision}, only {seen.revision}",
                 hint=f"for a time, write --since={f'@{revision}' if is_time else '1h'}",
             )
-        case AtTime(time) if taken and taken < time and not is_current:
+        case AtTime(time) if end and end < time:
             raise UsageError(
-                f"{snapshot.name} ends at {typed_times.show(taken)}, before that time",
+                f"{seen.name} ends at {typed_times.show(end)}, before that time",
                 hint="choose an earlier time, or a later backup: inv snapshot.list",
             )
 
 
-def where_older(begin: datetime, manifests: Sequence[Manifest]) -> str:
-    """That the history begins later than somebody wants to see, as after a restore, and
-    which backup has what was before."""
-    older = [manifest for manifest in manifests if manifest.taken < begin]
-    text = f"this history begins at {typed_times.show(begin)}"
-    if older:
-        text += f"; older changes: inv snapshot.changes {max(older, key=by_age).name}"
-    return text
+def describe_span(seen: Seen, wanted: Wanted | None, further: str) -> str:
+    """From when on the changes were looked at; and how to look ``further``, if that is
+    not as far as was ``wanted``."""
+    text = f"looked at all changes after revision {seen.after}"
+    if not seen.known:
+        return f"{text}; no times are known"
+    if seen.after and wanted and wanted.revision_before(seen.known) == seen.after:
+        return text
+    if begin := moment.time_of(seen.after, seen.known):
+        text += f", since {typed_times.show(begin)}"
+    return f"{text}; {further or 'nothing older is known'}"
 
 
-def _newest(backups: find.Backups) -> tuple[Snapshot, bool]:
-    """The latest backup; or a snapshot of the running cluster, if that has newer
-    changes. Also whether it is known to have all changes until now."""
-    run = backups.run
-    views = ask_members(run)
-    statuses = statuses_of(views).values()
-    reached = max((status.revision for status in statuses), default=0)
-    own = own_backups(run, backups.manifests)
-    if reached > max((backup.revision for backup in own), default=0):
-        try:
-            return create.snapshot_with_history(run, views, backups.work), True
-        except OpsError as error:
-            run.ui.warn(f"{error}; so this is what the latest backup has")
-    latest = backups.find_for_restore(Latest())
-    return latest, reached == latest.info.revision
+def _hour_further(seen: Seen, now: datetime) -> str:
+    begin = moment.time_of(seen.after, seen.known) or now
+    hours = max(round((now - begin) / timedelta(hours=1)), 0) + 1
+    return f"to look further back, add --since={hours}h"
+
+
+def older_backup(seen: Seen, backups: Sequence[Manifest]) -> str:
+    begin = moment.time_of(seen.after, seen.known)
+    older = [
+        backup
+        for backup in backups
+        if begin and backup.taken < begin and backup.revision != seen.after
+    ]
+    if not older:
+        return ""
+    return f"older changes: inv snapshot.changes {max(older, key=by_age).name}"
 
 
 def _lines(groups: Sequence[Group], known: Sequence[Moment], in_hex: bool) -> list[str]:

@@ -12,7 +12,6 @@ from etcdops.atomic_file import file_errors
 from etcdops.backup import find
 from etcdops.backup.find import Snapshot
 from etcdops.backup.stored import Latest, Stored
-from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd import messages
 from etcdops.etcd.key_format import (
@@ -27,8 +26,9 @@ from etcdops.etcd_files.read_keys import read_changes
 from etcdops.keys.key_client import KeyClient
 from etcdops.keys.key_tasks import may_be_binary, show_all, show_value
 from etcdops.output import MIB
+from etcdops.past import kept_changes
 from etcdops.past.changes import ROWS, ways_back
-from etcdops.past.find_moment import find_moment
+from etcdops.past.reach_moment import find_moment
 from etcdops.past.wanted_moment import Wanted, parse_wanted
 from etcdops.runs.run import Run
 
@@ -46,8 +46,7 @@ def get_at(
     began with ``key``. ``revision`` must be 0: it excludes a time."""
     name = parse_key(key, in_hex)
     wanted = parse_wanted(run, None, at, str(revision) if revision else None)
-    id_ = KeyClient(run).cluster_id()
-    source, keys, _ = read_backup(run, id_, wanted, name)
+    source, keys, _ = read_backup(run, "", wanted, name)
     if prefix:
         run.ui.line(f"from {source}")
         show_all(run, [keys[one] for one in sorted(keys)], in_hex=in_hex)
@@ -118,11 +117,11 @@ def read_backup(
 
     Returns the name of the backup, its keys, and how to take them from elsewhere.
 
-    If no backup is from after that moment, the running cluster has the history, or a
-    member's log. ``id_`` is the id of this cluster.
+    ``id_`` is the id of this cluster, if known.
     """
     with find.open_backups(run, id_) as backups:
-        elsewhere = ELSEWHERE
+        if isinstance(source, Wanted):
+            return *_keys_at(backups, source, prefix), ELSEWHERE
         if not source and not backups.manifests:
             raise OpsError(
                 f"{backups.store.where}: there is no backup",
@@ -131,23 +130,35 @@ def read_backup(
                     " takes the keys from the cluster's own history"
                 ),
             )
-        if isinstance(source, Wanted):
-            views = ask_members(run)
-            snapshot, revision, moment_in_words = find_moment(backups, source, views)
-            is_stored = source.backup or snapshot.manifest in backups.manifests
-            origin = snapshot.name if is_stored else "the running cluster"
-            name = f"{origin} at {moment_in_words}"
-        else:
-            snapshot = backups.find_for_restore(source or Latest())
-            name = snapshot.name
-            revision = snapshot.info.revision
-            word = source.word if source else name
-            elsewhere = _before_backup(snapshot, word, prefix)
-        changes = takewhile(
-            lambda change: change.changed <= revision, read_changes(snapshot.path)
-        )
-        keys = newest(change for change in changes if change.key.startswith(prefix))
-        return name, keys, elsewhere
+        snapshot = backups.find_for_restore(source or Latest())
+        keys = _keys_after(read_changes(snapshot.path), snapshot.info.revision, prefix)
+        word = source.word if source else snapshot.name
+        return snapshot.name, keys, _before_backup(snapshot, word, prefix)
+
+
+def _keys_at(
+    backups: find.Backups, wanted: Wanted, prefix: bytes
+) -> tuple[str, dict[bytes, KeyValue]]:
+    """The keys at a moment, and in words where they are from."""
+    location = find_moment(backups, wanted)
+    chosen = location.chosen
+    origin = "the log"
+    if kept := location.kept_changes:
+        keys = _keys_after(kept_changes.read(kept), chosen.revision, prefix)
+    elif snapshot := location.with_keys:
+        is_stored = wanted.backup or snapshot.manifest in backups.manifests
+        origin = snapshot.name if is_stored else "the running cluster"
+        keys = _keys_after(read_changes(snapshot.path), chosen.revision, prefix)
+    else:
+        keys = location.replay(lambda state: newest(state.keys.with_prefix(prefix)))
+    return f"{origin} at {chosen.words}", keys
+
+
+def _keys_after(
+    changes: Iterable[KeyValue], revision: int, prefix: bytes
+) -> dict[bytes, KeyValue]:
+    earlier = takewhile(lambda change: change.changed <= revision, changes)
+    return newest(change for change in earlier if change.key.startswith(prefix))
 
 
 def _before_backup(snapshot: Snapshot, name: str, prefix: bytes) -> str:

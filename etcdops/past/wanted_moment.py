@@ -2,25 +2,39 @@
 
 Both kinds answer the same questions. ``known`` are the recorded times of revisions
 (backup/moment.py). ``oldest`` and ``newest`` are the revisions between which a history
-is complete; ``oldest`` is None if it was never compacted.
+is complete.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from itertools import pairwise
 from operator import attrgetter
 
-from etcdops.backup.manifest import Manifest
-from etcdops.backup.moment import MAX_GAP, Moment, by_revision, recorded
+from etcdops.backup.moment import MAX_GAP, Moment
 from etcdops.backup.stored import Stored
 from etcdops.errors import Refused, UsageError
 from etcdops.output import format_duration
 from etcdops.runs.run import Run
 from etcdops.runs.typed_times import parse_by_hosts, show
+
+
+@dataclass(frozen=True)
+class Chosen:
+    """The moment to go back to, also in ``words``.
+
+    Users and leases change without a new revision. So a moment that was asked for by
+    its time has the ``time`` of the record that tells its revision, and perhaps the
+    ``entry`` of the log.
+    """
+
+    revision: int
+    words: str
+    time: datetime | None = None
+    entry: int = 0
 
 
 @dataclass(frozen=True)
@@ -30,21 +44,13 @@ class AtRevision:
     revision: int
     backup: Stored | None = None
 
-    order = by_revision  # of backups
+    def revision_before(self, known: Sequence[Moment]) -> int:
+        return self.revision - 1
 
-    def is_reached_in(self, backup: Manifest) -> bool:
-        return backup.revision >= self.revision
-
-    def is_before(self, oldest: int | None, known: Sequence[Moment]) -> bool:
-        return self.revision < (oldest or 1)
-
-    def choose(
-        self, known: Sequence[Moment], oldest: int, newest: int
-    ) -> tuple[int, str]:
-        """The revision to go back to, also in words. ``Refused`` if it is not in the
-        history."""
+    def choose(self, known: Sequence[Moment], oldest: int, newest: int) -> Chosen:
+        """``Refused`` if it is not in the history."""
         if oldest <= self.revision <= newest:
-            return self.revision, f"revision {self.revision}"
+            return Chosen(self.revision, f"revision {self.revision}")
         times = ""
         if covered := _between(known, oldest, newest):
             times = f" ({show(covered[0].time)} to {show(covered[-1].time)})"
@@ -65,19 +71,12 @@ class AtTime:
     backup: Stored | None = None
     typed: str = ""
 
-    order = attrgetter("taken")  # of backups
+    def revision_before(self, known: Sequence[Moment]) -> int:
+        """The last one that is known to be from before the time; 0 if none is."""
+        before = (record.revision for record in known if record.time <= self.time)
+        return max(before, default=0)
 
-    def is_reached_in(self, backup: Manifest) -> bool:
-        return backup.taken >= self.time
-
-    def is_before(self, oldest: int | None, known: Sequence[Moment]) -> bool:
-        if oldest is None:
-            return False
-        return all(one.time > self.time for one in known if one.revision >= oldest)
-
-    def choose(
-        self, known: Sequence[Moment], oldest: int, newest: int
-    ) -> tuple[int, str]:
+    def choose(self, known: Sequence[Moment], oldest: int, newest: int) -> Chosen:
         """The last recorded revision before the time, and in words how exact that is.
 
         Nothing that was written later is in it. ``Refused`` if nobody knows it.
@@ -100,16 +99,18 @@ class AtTime:
                 kind="revision-unknown",
             )
         (revision,) = matching
-        when = max(
-            moment.time
+        records = [
+            moment
             for moment in known
             if moment.revision == revision and moment.time <= self.time
+        ]
+        record = max(records, key=attrgetter("time"))
+        early = format_duration(self.time - record.time)
+        words = (
+            f"revision {revision} (as it was at {show(record.time)}, {early} before the"
+            " time asked for)"
         )
-        early = format_duration(self.time - when)
-        return revision, (
-            f"revision {revision} (as it was at {show(when)}, {early} before the time"
-            " asked for)"
-        )
+        return Chosen(revision, words, record.time, record.entry)
 
 
 Wanted = AtTime | AtRevision
@@ -137,23 +138,6 @@ def parse_wanted(
             f"--revision is the number of a revision, such as 4711, not {revision!r}"
         )
     return AtRevision(int(revision), backup)
-
-
-def first_after(wanted: Wanted, backups: Iterable[Manifest]) -> Manifest | None:
-    """The first of the ``backups`` after a moment.
-
-    If that one has no history of it any more, a later one may: what a log has given for
-    an earlier restore.
-    """
-    later = sorted(filter(wanted.is_reached_in, backups), key=wanted.order)
-    for backup in later:
-        known = recorded(backup)
-        # A scheduled backup does not say where its history begins, but its records do.
-        oldest = backup.compact_revision or known[0].revision
-        is_same_cluster = backup.cluster_id == later[0].cluster_id
-        if is_same_cluster and not wanted.is_before(oldest, known):
-            return backup
-    return later[0] if later else None
 
 
 def _between(known: Sequence[Moment], oldest: int, newest: int) -> list[Moment]:

@@ -17,6 +17,7 @@ from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Snapshot
+from etcdops.backup.manifest import Manifest
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Config
 from etcdops.errors import HostError
@@ -71,14 +72,18 @@ def kind_of(client: str, config: Config) -> str:
     return "operator" if client in (ROOT, config.auth.user) else "application"
 
 
-def member_names(views: Mapping[str, View]) -> dict[int, str]:
+def member_names(
+    views: Mapping[str, View], backups: Iterable[Manifest] = ()
+) -> dict[int, str]:
     """The names of the members by the lowest 16 bits of their ids, which each request
     in a log has; those that two members share are left out."""
     members = {
-        member.id: member.name
-        for view in views.values()
-        for member in view.members or ()
+        int(member.id, 16): member.name
+        for backup in backups
+        for member in backup.members
     }
+    for view in views.values():
+        members |= {member.id: member.name for member in view.members or ()}
     ends = [id_ & 0xFFFF for id_ in members]
     return {
         id_ & 0xFFFF: name
@@ -111,8 +116,8 @@ def find_writers(
     oldest = max(snapshot.info.compact_revision or 0, 1)
     newest = snapshot.info.revision
     words = int(manifest.cluster_id, 16), max(after, oldest), oldest, newest
-    # What comes later in the log is not in the backup. But one that was made from a log
-    # (replay.py) counts the entries in another way.
+    # What comes later in the log is not in the backup. But a rescue may be
+    # from another etcd, which counts the entries in another way.
     is_stored = manifest.purpose == "backup"
     last = last_entry_in(snapshot.path) if is_stored else sys.maxsize
     why: object = "this backup is from before a restore, or of another cluster"

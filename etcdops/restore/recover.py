@@ -1,9 +1,12 @@
 """recover: quorum is lost for good, and what the survivors hold becomes a new cluster.
-No backup is needed.
+No backup is needed, unless every database is damaged.
 
 A survivor's own data is neither started nor changed. A copy of it is started, which
 gives a snapshot with everything that its write-ahead log holds. The newest of these
 snapshots is then restored on every host that can be reached.
+
+A member whose database is damaged still has its log. If that leads further from a
+backup than any survivor has come, the result is restored instead.
 
 Lost members that come back are not in the new cluster. If a quorum of them does, they
 form the old cluster beside it. Nothing here can prevent that, so the user is told never
@@ -12,6 +15,7 @@ to start them again.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -38,8 +42,10 @@ from etcdops.etcd_files import wal
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import read_facts
-from etcdops.restore import hosts_with_old_data, on_host, swap_data
+from etcdops.output import format_size
+from etcdops.restore import afterwards, hosts_with_old_data, on_host, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
+from etcdops.restore.past_snapshot import snapshot_of_logs
 from etcdops.restore.restore_refusals import (
     data_cannot_be_replaced,
     exceeds_quota,
@@ -66,11 +72,12 @@ def recover(run: Run) -> None:
         return
     refusals.refuse(_reasons_against(run, part, hosts, not_lost))
     _show(run, hosts)
-    recovery = Recovery(run, part, hosts)
-    seconds = carry_out(run, recovery.steps(), recovery.ask)
-    if seconds is not None:
-        run.ui.result(f"recovered in {seconds:.1f} s: {recovery.result}")
-        hosts_with_old_data.warn_of_given_up(run, hosts)
+    with open_backups(run, hosts.recorded_id) as backups:
+        recovery = Recovery(run, part, hosts, backups)
+        if not hosts.survivors:
+            recovery.read_logs()
+        later = afterwards.steps(part, hosts.facts, backups.own)
+        carry_out(run, [*recovery.steps(), *later], recovery.ask)
 
 
 def _reasons_against(
@@ -101,8 +108,8 @@ def _show(run: Run, hosts: OldCluster) -> None:
     for name, failure in hosts.damaged.items():
         run.ui.line(f"{name}: its data is damaged ({failure}), and will be set aside")
     run.ui.line(
-        f"survivors with data: {', '.join(hosts.survivors)}; needed for a quorum:"
-        f" {quorum(len(run.names))}"
+        f"survivors with data: {', '.join(hosts.survivors) or 'none'}; needed for a"
+        f" quorum: {quorum(len(run.names))}"
     )
 
 
@@ -113,7 +120,24 @@ class Recovery:
     run: Run
     part: Run  # on the hosts that can be reached
     hosts: OldCluster
-    result: str = ""  # what the user has after it
+    backups: Backups
+    from_logs: Snapshot | None = None  # if there is no survivor
+    began: float = 0.0  # when the user had agreed
+
+    def read_logs(self) -> None:
+        """Without a survivor no log changes any more, so the user can see the result
+        before the question."""
+        snapshot = snapshot_of_logs(self.backups)
+        if not snapshot:
+            raise Refused(
+                "no host that can be reached has data, or a log that leads on from a"
+                " backup",
+                hint="inv restore latest",
+                kind="no-data",
+            )
+        refusals.refuse(exceeds_quota(self.run.config, snapshot.info.size))
+        self.run.ui.line(f"{snapshot.name}: {format_size(snapshot.info.size)}")
+        self.from_logs = snapshot
 
     def ask(self) -> None:
         run = self.run
@@ -121,14 +145,16 @@ class Recovery:
         damaged = [f"the data of {name}" for name in hosts.damaged]
         lost = [*hosts.given_up(run.config), *damaged]
         make = f"Give up {', '.join(lost)} and make" if lost else "Make"
+        source = f"the data of {', '.join(hosts.survivors)}"
         run.confirm(
-            f"{make} a new cluster {run.config.cluster.name} from the data of"
-            f" {', '.join(hosts.survivors)}",
+            f"{make} a new cluster {run.config.cluster.name} from"
+            f" {self.from_logs.name if self.from_logs else source}",
             hosts.facts,
             answer=run.config.cluster.name,
         )
         # pki.dir may be another one by now
         refusals.refuse(data_cannot_be_replaced(self.part, hosts))
+        self.began = time.monotonic()
 
     def steps(self) -> list[Step]:
         new_keys = certificates.for_new_cluster(self.part, self.hosts.facts.values())
@@ -159,27 +185,56 @@ class Recovery:
                 restart_survivors(self.part, self.hosts)
             raise
         swap.commit()
-        self.result = swap.result
+        seconds = time.monotonic() - self.began
+        self.run.ui.result(f"recovered in {seconds:.1f} s: {swap.result}")
+        hosts_with_old_data.warn_of_given_up(self.run, self.hosts)
+
+    def _newest_data(self) -> Snapshot:
+        """Save what the survivors hold, and what the logs of damaged members add."""
+        hosts = self.hosts
+        backups = self.backups
+        snapshot = self.from_logs
+        if not snapshot:
+            saved = save_survivors(self.part, hosts.survivors, backups)
+            snapshot = self._beyond(saved) if hosts.damaged else None
+            if not snapshot:
+                return saved
+        assert snapshot.manifest
+        backups.add_rescue(snapshot.path, snapshot.manifest)
+        return snapshot
+
+    def _beyond(self, saved: Snapshot) -> Snapshot | None:
+        """The end of all logs, if that is later than what a survivor has ``saved``."""
+        names = ", ".join(self.hosts.damaged)
+        why = "no backup is there from which it leads on"
+        try:
+            snapshot = snapshot_of_logs(self.backups)
+        except Refused as error:
+            snapshot = None
+            why = error.message
+        if not snapshot:
+            self.run.ui.warn(f"the log of {names} may have later writes, but {why}")
+        elif snapshot.info.revision > saved.info.revision:
+            self.run.ui.line(f"the log of {names} has later writes: {snapshot.name}")
+            return snapshot
+        return None
 
     def _start_new_cluster(self, new_keys: Sequence[Step]) -> DataSwap:
         run = self.run
         part = self.part
         hosts = self.hosts
-        with open_backups(run) as backups:
-            snapshot = save_survivors(part, hosts.survivors, backups)
-            refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
-            do_all(new_keys)
-            old = replace(hosts, facts=part.fleet.all(read_facts))
-            seen = swap_data.newest_revision(run, backups.manifests, [])
-            swap = DataSwap.plan(part, old, snapshot, seen)
-            swap.prepare()
-            with swap.discard_on_error():
-                # saving and sending may have taken long
-                _refuse_if_any_answers(run, list(hosts.facts.errors))
-                refusals.refuse(
-                    running_members_not_in_config(run, hosts.facts, "health")
-                )
-            swap.start_new_cluster()
+        snapshot = self._newest_data()
+        refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
+        do_all(new_keys)
+        old = replace(hosts, facts=part.fleet.all(read_facts))
+        seen = swap_data.newest_revision(run, self.backups.manifests, [])
+        swap = DataSwap.plan(part, old, snapshot, seen)
+        swap.prepare()
+        with swap.discard_on_error():
+            # saving and sending may have taken long
+            _refuse_if_any_answers(run, list(hosts.facts.errors))
+            refusals.refuse(running_members_not_in_config(run, hosts.facts, "health"))
+        swap.start_new_cluster()
         return swap
 
 
@@ -313,7 +368,7 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
             f"{error}; etcd does not start there as long as /var/lib/etcd/restoring"
             " exists"
         )
-    if not failed and all(done.values()):
+    if not failed and all(done.values()) and hosts.survivors:
         part.ui.line(
             f"{', '.join(hosts.survivors)}: the data is unchanged, and etcd runs again"
             " where it ran before"
@@ -381,7 +436,7 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
 def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
     """No host has data, or they have that of different clusters."""
     tokens = {name: hosts.facts[name].token for name in hosts.survivors}
-    if not tokens:
+    if not tokens and not hosts.damaged:
         yield Refused(
             "no host that can be reached has data",
             hint="inv restore latest",

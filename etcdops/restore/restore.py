@@ -3,6 +3,7 @@ restore-undo."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -17,24 +18,23 @@ from etcdops.backup.manifest import by_age
 from etcdops.backup.stored import Backup, Latest, LocalFile
 from etcdops.cluster import auth_state, certificates, host_changes
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
-from etcdops.etcd import quorum_and_leader
 from etcdops.etcd.restore_state import NO_RESTORE
 from etcdops.etcd.runtime import KubeadmPods
-from etcdops.etcd_files.cut_at_revision import cut
-from etcdops.etcd_files.read_keys import count_keys
 from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.etcd_state.snapshots import users_in
 from etcdops.hosts import connected_clients, desired, refusals
 from etcdops.hosts.facts import read_facts, views_of
 from etcdops.output import count, format_size
-from etcdops.past.find_moment import find_moment
-from etcdops.past.wanted_moment import AtRevision, AtTime, Wanted
+from etcdops.past.wanted_moment import AtRevision, AtTime
 from etcdops.restore import (
+    afterwards,
     hosts_with_old_data,
     on_host,
     restore_refusals,
     swap_data,
 )
 from etcdops.restore.hosts_with_old_data import OldCluster
+from etcdops.restore.past_snapshot import snapshot_at
 from etcdops.restore.recover import restart_survivors, save_survivors
 from etcdops.restore.source import OfMember, Source, parse_source
 from etcdops.restore.swap_data import DataSwap
@@ -91,7 +91,7 @@ def restore(
             case OfMember(name):
                 _with_data_of_member(backups, old, name, restore_from)
             case AtTime() | AtRevision():
-                restore_from(snapshot_at(backups, old, source))
+                restore_from(snapshot_at(backups, source))
 
 
 def _with_data_of_member(
@@ -150,13 +150,8 @@ def _replace_data(
     restore_refusals.check(run, old, snapshot, of_cluster)
     _show(run, old, snapshot)
     restoration = Restoration(backups, old, snapshot)
-    seconds = carry_out(run, restoration.steps(), restoration.ask)
-    if seconds is None:
-        return
-    run.ui.result(f"restored in {seconds:.1f} s: {restoration.result}")
-    if old.is_kubeadm:
-        run.ui.warn(RESTART_KUBELETS)
-    hosts_with_old_data.warn_of_given_up(run, old)
+    later = afterwards.steps(run, old.facts, backups.own)
+    carry_out(run, [*restoration.steps(), *later], restoration.ask)
 
 
 def _refuse_other_time(old: OldCluster, source: Source) -> None:
@@ -178,7 +173,7 @@ class Restoration:
     backups: Backups
     old: OldCluster
     snapshot: Snapshot
-    result: str = ""  # what the user has after it
+    began: float = 0.0  # when the user had agreed
 
     def ask(self) -> None:
         run = self.backups.run
@@ -193,6 +188,7 @@ class Restoration:
         )
         # pki.dir may be another one by now
         refusals.refuse(restore_refusals.data_cannot_be_replaced(run, old))
+        self.began = time.monotonic()
 
     def steps(self) -> list[Step]:
         run = self.backups.run
@@ -227,7 +223,11 @@ class Restoration:
             swap = replace(swap, old=now)
         swap.start_new_cluster()
         swap.commit()
-        self.result = swap.result
+        seconds = time.monotonic() - self.began
+        run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
+        if old.is_kubeadm:
+            run.ui.warn(RESTART_KUBELETS)
+        hosts_with_old_data.warn_of_given_up(run, self.old)
 
 
 def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
@@ -253,29 +253,6 @@ def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
     views = views_of(old.facts)
     manifest = create.snapshot_member(run, views, name, path, quorum=False)
     return Snapshot(manifest.name, path, verify_snapshot(path), manifest)
-
-
-def snapshot_at(backups: Backups, old: OldCluster, wanted: Wanted) -> Snapshot:
-    """The cluster as it was at a time or right after a revision."""
-    run = backups.run
-    source, revision, moment_in_words = find_moment(
-        backups, wanted, views_of(old.facts)
-    )
-    manifest = source.manifest
-    # the cluster may drop this history at any time
-    is_new = not wanted.backup and manifest not in backups.manifests
-    if is_new and manifest and not run.dry_run:
-        backups.add_rescue(source.path, manifest)
-    run.ui.step(f"Take a copy of {source.name} back to {moment_in_words}")
-    path = backups.work / f"revision-{revision}.db"
-    cut(source.path, path, revision)
-    info = replace(verify_snapshot(path), raw=source.info.raw)
-    if manifest:
-        same = {"size": info.size, "sha256": info.sha256, "revision": info.revision}
-        manifest = manifest.model_copy(
-            update={**same, "keys": count_keys(path), "hash": None}
-        )
-    return Snapshot(f"{source.name} at revision {revision}", path, info, manifest)
 
 
 def undo(run: Run) -> None:
@@ -349,27 +326,13 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
         )
         path = backups.work / f"{id_:x}.db"
         run.ui.step("Take a last snapshot of the cluster as it is")
-        # If the members' data differs, nobody can tell which is right: that must not
-        # stop the restore.
-        can_commit = any(view.can_commit for view in views.values())
-        healthy = can_commit and not quorum_and_leader.is_corrupt(views)
         try:
-            if healthy:
-                manifest = create.snapshot_cluster(run, views, path)
-            else:
-                furthest = max(
-                    views,
-                    key=lambda name: (
-                        old.statuses[name].term,
-                        old.statuses[name].index,
-                    ),
-                )
-                manifest = create.snapshot_member(
-                    run, views, furthest, path, quorum=False
-                )
+            manifest = create.snapshot_as_it_is(run, views, path)
             backups.add_rescue(path, manifest)
         except OpsError as error:
-            if healthy:
+            # If the members' data differs, nobody can tell which is right: that must
+            # not stop the restore.
+            if create.is_backed_up_whole(views):
                 raise
             run.ui.warn(
                 f"no last snapshot: {error}; the restore goes on, and the old data"
@@ -500,9 +463,10 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         head += "; a raw database without a SHA-256, so some damage cannot be found"
     run.ui.line(head)
     if info.auth_enabled:
+        users = b", ".join(users_in(snapshot.path).users).decode(errors="replace")
         run.ui.line(
             "authentication is on in this snapshot: its users come back, with the"
-            " passwords of that time"
+            f" passwords that it has: {users}"
         )
     elif old.statuses and _authenticates(run):
         run.ui.warn(
@@ -511,6 +475,11 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         )
     if not old.statuses:
         run.ui.line("no member answers now")
+        if old.damaged:
+            run.ui.warn(
+                f"the logs on {', '.join(old.damaged)} may have later writes than this"
+                " snapshot; inv recover brings them back"
+            )
         return
     members = {
         address for member in run.config.members for address in member.own_addresses

@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Any
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup import missing_writes, schedule_status
-from etcdops.backup.how_far_back import BEGINS, describe_begin, how_far_back
 from etcdops.backup.last_backup import LastBackup
+from etcdops.backup.manifest import Manifest
+from etcdops.backup.missing_writes import known_loss
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.schedule_status import ScheduleStatus
 from etcdops.cluster.ask_members import ask_members
@@ -31,6 +32,7 @@ from etcdops.etcd.cluster_health import (
 from etcdops.etcd.etcdctl_output import NOSPACE, View
 from etcdops.etcd.quorum_and_leader import (
     Views,
+    cluster_id_of,
     has_quorum,
     is_without_quorum,
     statuses_of,
@@ -42,6 +44,8 @@ from etcdops.hosts.probe import Probe
 from etcdops.hosts.script_report import Report
 from etcdops.hosts.tls_stage import STAGE
 from etcdops.output import Style, format_duration, format_size
+from etcdops.past.histories import describe_begin, how_far_back
+from etcdops.past.member_logs import LOGS
 from etcdops.pki import ca_rollover, read_certificate
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
@@ -70,7 +74,7 @@ def _parse_certificate(report: Report) -> bytes:
 
 
 CERTIFICATE = Probe(_parse_certificate, query="certificate")
-PROBES = (*missing_writes.PROBES, BEGINS, STAGE, CERTIFICATE)
+PROBES = (*missing_writes.PROBES, LOGS, STAGE, CERTIFICATE)
 
 
 def status(run: Run) -> None:
@@ -93,7 +97,8 @@ def status(run: Run) -> None:
     reasons += _unfinished_restores(views)
     backup = schedule_status.summarize(views)
     own = LastBackup.read(config)
-    back_to = how_far_back(views, [own.manifest] if own else [])
+    known = _backups_before_restore(run, views) + ([own.manifest] if own else [])
+    back_to = how_far_back(views, known, known_loss(config))
     upkeep = LastRun.read(config)
     upkeep_reasons = [*upkeep.reasons(datetime.now(UTC))] if upkeep else []
     ca_rotation = _ca_rotation(run)
@@ -145,6 +150,20 @@ def status(run: Run) -> None:
     if backup:
         reasons += backup.reasons
     raise_errors(views, [*reasons, *upkeep_reasons])
+
+
+def _backups_before_restore(run: Run, views: Views) -> list[Manifest]:
+    """Those that lead into the log of data that was set aside. A store elsewhere is not
+    asked: it would take longer than all the rest."""
+    backup = run.config.backup
+    logs = [log for view in views.values() for log in LOGS.of(view)]
+    if backup.s3 or backup.sftp or not any(log.aside for log in logs):
+        return []
+    from etcdops.backup.stores.choose import open_store
+
+    with suppress(OpsError), open_store(run.config) as store:
+        return own_backups(run, store.manifests(), cluster_id_of(views), rescues=True)
+    return []
 
 
 def _ages_in_store(run: Run) -> list[timedelta]:

@@ -15,7 +15,6 @@ from itertools import chain
 from etcdops.backup import create
 from etcdops.backup.backups_on_hosts import manifests_by_host
 from etcdops.backup.collect import collect
-from etcdops.backup.how_far_back import BEGINS
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import RECORD
@@ -37,6 +36,7 @@ from etcdops.hosts import desired, task_table
 from etcdops.hosts.resources import diff
 from etcdops.monitoring.prometheus_files import expires_soon, write_monitoring
 from etcdops.output import count, format_duration
+from etcdops.past.member_logs import LOGS
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
 from etcdops.restore import set_aside
@@ -75,7 +75,7 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
 
     Without ``backups_on_hosts``, only those in the store count.
     """
-    cluster = checkup.collect(run, SCHEDULE, BEGINS, RECORD)
+    cluster = checkup.collect(run, SCHEDULE, LOGS, RECORD)
     state = UpkeepState(
         **vars(checkup.with_store(run, cluster)),
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},

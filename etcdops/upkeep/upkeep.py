@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
 
 from etcdops.backup import missing_writes, schedule_status
-from etcdops.backup.how_far_back import describe_begin, how_far_back
+from etcdops.backup.missing_writes import known_loss
 from etcdops.backup.record_metrics import record
 from etcdops.errors import (
     Locked,
@@ -24,6 +24,7 @@ from etcdops.errors import (
 )
 from etcdops.etcd.cluster_health import check_health
 from etcdops.output import error_lines
+from etcdops.past.histories import describe_begin, how_far_back
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status.status import backup_line
@@ -214,7 +215,7 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
     # a full quota counts, and a host that does not answer
     health = check_health(run.config.names, views)
     stored = [backup for backup in state.backups if backup.name in state.stored]
-    back_to = how_far_back(views, stored)
+    back_to = how_far_back(views, stored, known_loss(run.config))
     document = {
         "cluster": run.config.cluster.name,
         "healthy": bool(health),

@@ -31,6 +31,7 @@ from tests.hosts import BARE
 from tests.lab import kept
 from tests.lab.addresses import CHANGE, FURTHER, new_address
 from tests.lab.members import address
+from tests.lab.moments import DAMAGE_DATABASE
 from tests.process import Process
 
 # Tasks on a whole cluster
@@ -174,6 +175,50 @@ def lost_quorum(walk: Walk) -> tuple[str, str]:
     return "quorum lost, recover and restore", "done"
 
 
+def going_back(after: str) -> Callable[[Walk], tuple[str, str]]:
+    """To a random write that only a log has: at once, or ``after`` a disaster."""
+
+    def make(walk: Walk) -> tuple[str, str]:
+        old = str(kept.cluster_id(walk.project, walk.names[0]))
+        walk.inv("backup").ok()
+        first = len(walk.clients.writes)
+        walk.clients.go_on(60)
+        writes = [
+            write for write in walk.clients.writes[first:] if write.cluster == old
+        ]
+        revision = walk.chance.choice(writes).revision
+        walk.inv("compact", "--keep=0").ok()
+        if after:
+            DISASTERS[after](walk)
+            walk.clients.restored(
+                str(kept.cluster_id(walk.project, walk.names[0])), Origin(old, ALL)
+            )
+            walk.nothing_lost()
+        walk.inv("restore", f"--revision={revision}", "--yes").ok()
+        walk.clients.restored(
+            str(kept.cluster_id(walk.project, walk.names[0])), Origin(old, revision)
+        )
+        walk.nothing_lost()
+        return f"go back{after and f' after {after}'}", "done"
+
+    return make
+
+
+def _recover_from_damage(walk: Walk, names: list[str]) -> None:
+    walk.hosts.each("systemctl kill --signal=KILL etcd; systemctl stop etcd", names)
+    walk.hosts.each(DAMAGE_DATABASE, names)
+    words = "recover", "--dry-run"
+    damaged = "its data is damaged"
+    walk.hosts.eventually(lambda: walk.inv(*words).stderr.count(damaged) == len(names))
+    walk.inv("recover", "--yes").ok()
+
+
+DISASTERS: dict[str, Callable[[Walk], None]] = {
+    "a recovery": lambda walk: _recover_from_damage(walk, walk.names[1:]),
+    "damage to all databases": lambda walk: _recover_from_damage(walk, walk.names),
+}
+
+
 def away_during_a_restore(walk: Walk) -> tuple[str, str]:
     """Most hosts are off while a backup is restored without them.
 
@@ -285,6 +330,8 @@ MOVES: tuple[Move, ...] = (
     Move("compact", 2, simple("compact", "compact")),
     Move("backup", 3, backup),
     Move("restore", 2, restore, lambda walk: bool(walk.backups)),
+    Move("go back", 2, going_back("")),
+    *(Move(f"go back after {one}", 1, going_back(one), harm=True) for one in DISASTERS),
     Move("add-member", 4, add, lambda walk: bool(walk.spare)),
     Move("remove-member", 3, remove, lambda walk: len(walk.names) > 3),
     Move("move-member", 2, move),

@@ -3,53 +3,17 @@ again."""
 
 from __future__ import annotations
 
-import base64
 import http.client
 import random
 import time
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
-from etcdops.etcd_files.read_keys import read_changes
 from tests.hosts import Project
 from tests.lab.writer import Client, b64, context, post
 
 LEASES = (2, 3, 60)  # seconds
 HELD = 1.5  # seconds between two moments that are kept
-
-
-def differing(moments: dict[int, list[dict[str, Any]]], snapshot: Path) -> list[int]:
-    """The ``moments`` at which ``snapshot`` does not have the same keys, with the same
-    values, revisions, versions and leases."""
-    state: dict[bytes, tuple[object, ...]] = {}
-    differ, waiting = [], sorted(moments)
-
-    def compare() -> None:
-        revision = waiting.pop(0)
-        said = {
-            base64.b64decode(pair["key"]): (
-                base64.b64decode(pair.get("value", "")),
-                int(pair["mod_revision"]),
-                int(pair["version"]),
-                int(pair.get("lease", 0)),
-            )
-            for pair in moments[revision]
-        }
-        if said != state:
-            differ.append(revision)
-
-    for change in read_changes(snapshot):
-        while waiting and waiting[0] < change.changed:
-            compare()
-        if change.version:
-            now = (change.value, change.changed, change.version, change.lease)
-            state[change.key] = now
-        else:
-            state.pop(change.key, None)
-    while waiting:
-        compare()
-    return differ
 
 
 def encoded(text: str) -> str:

@@ -4,6 +4,13 @@ from __future__ import annotations
 
 from tests.hosts import NAMES, Hosts
 
+# As a power cut may leave it. The log stays as it is.
+DAMAGE_DATABASE = """
+dd if=/dev/urandom of=/var/lib/etcd/default.etcd/member/snap/db bs=4096 count=64 \
+    conv=notrunc status=none
+systemctl start --no-block etcd
+"""
+
 
 def record(hosts: Hosts) -> str:
     """Record the revision on each host, as happens every minute.

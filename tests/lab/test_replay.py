@@ -3,6 +3,7 @@ five minutes: with an older backup and a member's log."""
 
 from __future__ import annotations
 
+import base64
 import json
 
 import pytest
@@ -11,7 +12,7 @@ from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
 from tests.lab.alarms import FLIP, UNLIKE
 from tests.lab.conftest import NewProject
-from tests.lab.kubernetes_client import KubernetesClient, differing
+from tests.lab.kubernetes_client import KubernetesClient
 from tests.lab.moments import back_to, record
 from tests.lab.releases import archives
 from tests.lab.scheduled_backups import one, schedule_only
@@ -29,19 +30,31 @@ def lasting(project: Project, name: str) -> list[dict[str, str]]:
 
 
 def check_all(project: Project, api: KubernetesClient) -> None:
-    """Go back to the first of the moments, and compare all of them with the history
-    that was stored for it."""
+    """Compare some of the moments with what the log gives, and go back to the first."""
+    for revision in sorted(api.moments)[1 :: len(api.moments) // 3]:
+        copy = f"/copy-{revision}/"
+        words = "/registry/", f"--revision={revision}", f"--to={copy}", "--yes"
+        project.inv("restore-keys", *words).ok()
+        copied = {
+            key.replace(copy, "/registry/"): value
+            for key, value in kept.keys(project).items()
+            if key.startswith(copy)
+        }
+        assert copied == {
+            text(pair["key"]): text(pair["value"])
+            for pair in api.moments[revision]
+            if "lease" not in pair
+        }
     revision = min(api.moments)
     done = project.inv("restore", f"--revision={revision}", "--yes").ok()
-    assert "in its log since" in done.stderr
+    assert "warning" not in done.stderr
     expected = [pair for pair in api.moments[revision] if "lease" not in pair]
     for name in NAMES:
         assert lasting(project, name) == expected
-    (stored,) = [
-        line.split()[0] for line in done.stderr.splitlines() if "-rescue.db in" in line
-    ][:1]
-    folder = project.folder / project.config["backup"]["dir"]
-    assert differing(api.moments, folder / stored) == []
+
+
+def text(encoded: str) -> str:
+    return base64.b64decode(encoded).decode()
 
 
 def test_a_moment_that_kubernetes_has_compacted(
@@ -67,7 +80,6 @@ def test_members_are_killed_added_and_removed(
     with KubernetesClient(new, compact=2) as api:
         hosts.eventually(lambda: api.writes > 100)
         new.inv("backup").ok()
-        api.moments = {}  # nothing goes back to before the first backup
         hosts.sh(NAMES[0], "systemctl kill --signal=KILL etcd")
         hosts.eventually(lambda: len(api.moments) >= MANY)
         new.inv("remove-member", NAMES[2], "--yes").ok()
@@ -139,26 +151,22 @@ def test_a_damaged_log_is_never_used(project: NewProject, hosts: Hosts) -> None:
 
 @pytest.mark.slow
 def test_what_no_log_can_give_is_refused(project: NewProject, hosts: Hosts) -> None:
-    """Without a backup from before, while the members differ, and after a restore."""
+    """While the log leads to other keys than the members have, and without a log."""
     new = project(cluster={"settings": UNLIKE})
     new.inv("deploy").ok()
-    new.inv("put", "/value", "too early").ok()
-    too_early = f"--revision={kept.revision(new)}"
-    new.inv("put", "/value", "first").ok()
-    new.inv("compact", "--keep=0").ok()
     new.inv("backup").ok()
-    new.inv("restore", too_early, "--yes").failed(3, "no backup is from before it")
-
     new.inv("put", "/value", "wanted").ok()
     wanted = f"--revision={kept.revision(new)}"
     new.inv("put", "/value", "the-truth-and-nothing-else").ok()
     new.inv("compact", "--keep=0").ok()
-    new.inv("backup").ok()
     new.inv("restore", wanted, "--dry-run").ok()
-    hosts.sh("etcd02", FLIP)
+    hosts.each(FLIP)
     hosts.eventually(lambda: new.inv("health").code == 0)
-    new.inv("restore", wanted, "--yes").failed(3, "etcd02 holds other data")
+    new.inv("restore", wanted, "--yes").failed(3)
+    assert new.refusal_kinds() == {"data-differs": []}
 
     new.inv("restore", "latest", "--yes").ok()
-    new.inv("restore", wanted, "--yes").failed(3, "etcd has dropped the history")
-    assert kept.keys(new) == {"/value": "the-truth-and-nothing-else"}
+    hosts.each("rm -r /var/lib/etcd/aside-*")
+    new.inv("restore", wanted, "--yes").failed(3)
+    assert new.refusal_kinds() == {"log-does-not-reach": []}
+    assert kept.keys(new) == {}

@@ -13,7 +13,6 @@ from typing import Any
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup import missing_writes
-from etcdops.backup.how_far_back import BEGINS
 from etcdops.config.settings import Config
 from etcdops.doctor.checkup import WRITE_SECONDS, HostCheckup
 from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
@@ -21,6 +20,7 @@ from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.runtime import OWN
 from etcdops.etcd.why_down import ServiceFacts
 from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
+from etcdops.past.member_logs import LOGS
 from etcdops.status.slow_requests import SLOW_REQUESTS, SlowRequests
 from tests.unit.probes import asked
 
@@ -181,7 +181,7 @@ def examined(
 ) -> HostCheckup:
     """A host that has answered all that doctor, check and upkeep ask."""
     answers = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
-    answered = asked(facts.view, *missing_writes.PROBES, BEGINS)
+    answered = asked(facts.view, *missing_writes.PROBES, LOGS)
     answered = replace(answered, probed={**answered.probed, **answers})
     return HostCheckup(**vars(replace(facts, view=answered)), **known)
 

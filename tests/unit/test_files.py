@@ -125,9 +125,7 @@ def test_temporary_files_are_deleted_after_a_signal(name: str) -> None:
     """A shell that dies of a signal runs no trap for EXIT."""
     # that one runs without a line
     signals = "HUP INT TERM" if name == "backup" else "HUP INT TERM PIPE"
-    text = {"drill": programs.DRILL.text, "replay": programs.REPLAY.text}.get(
-        name, SCRIPTS[name]
-    )
+    text = programs.DRILL.text if name == "drill" else SCRIPTS[name]
     assert re.search(rf"trap 'exit \d+' {signals}$", text, flags=re.MULTILINE)
 
 

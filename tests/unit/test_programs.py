@@ -31,9 +31,7 @@ NAMES = {
     "host-facts+checkup+etcd-status": programs.CHECKUP,
     "inspect-etcd+etcd-status": programs.INSPECT_ETCD,
     "remove-metrics+clean-host": programs.CLEAN_HOST,
-    "replay-memory+send-wal": programs.SEND_WAL,
     "temporary-etcd+drill": programs.DRILL,
-    "temporary-etcd+replay-memory+replay": programs.REPLAY,
     "while-connected": programs.ETCDCTL.then("exec etcdctl"),
     "set -eu": programs.LEAVE_KUBEADM.then("back_to_container"),
     'client move-leader "$1"': programs.CLIENT.then('\n  client move-leader "$1"\n:'),
@@ -55,6 +53,6 @@ def test_a_variable_reaches_the_program_as_text(text: str) -> None:
 
 
 def test_an_included_script_comes_once_and_before_the_client() -> None:
-    program = programs.STATUS.including(*programs.HOW_FAR_BACK.scripts)
-    assert program.scripts[-3:] == ("how-far-back", "client", "etcd-status")
+    program = programs.STATUS.including(*programs.MEMBER_LOGS.scripts)
+    assert program.scripts[-3:] == ("member-logs", "client", "etcd-status")
     assert program.scripts.count("common") == 1

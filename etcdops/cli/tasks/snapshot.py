@@ -33,7 +33,7 @@ def list_(run: Run, set_aside: bool = False) -> None:
     if set_aside:
         from etcdops.restore.set_aside import list_
     else:
-        from etcdops.backup.list import list_
+        from etcdops.past.list_backups import list_
     list_(run)
 
 

@@ -13,7 +13,6 @@ import pytest
 
 from etcdops.backup import create, find
 from etcdops.backup.find import Backups
-from etcdops.backup.list import list_
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.prune import prune, prune_store
 from etcdops.backup.stored import Backup, Latest, parse_stored
@@ -23,6 +22,7 @@ from etcdops.backup.verify import verify
 from etcdops.backup.workspace import workspace
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd_files.verify import RecordedMember, verify_snapshot
+from etcdops.past.list_backups import list_
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.fleet import Answering

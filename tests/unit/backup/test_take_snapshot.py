@@ -13,7 +13,7 @@ from typing import Any, cast
 import pytest
 
 from etcdops import programs
-from etcdops.backup import create, take_snapshot
+from etcdops.backup import take_snapshot
 from etcdops.backup.take_snapshot import fetch
 from etcdops.errors import HostError, OpsError
 from etcdops.ssh import Completed, Host
@@ -294,9 +294,10 @@ def test_the_times_of_another_cluster_are_not_read(
     if of:
         (tmp_path / "times").write_text("2026-12-20T13:08:59Z 40\n")
         (tmp_path / "times.cluster").write_text(f"{of}\n")
-    script = create.READ_TIMES.replace("/var/lib/etcdops", str(tmp_path))
+    program = programs.COMMON.then('recorded_times "$1"')
+    script = program.text.replace("/var/lib/etcdops", str(tmp_path))
     done = subprocess.run(
-        ["sh", "-c", script, "sh", "7", "times"],
+        ["sh", "-c", script, "sh", "7"],
         capture_output=True,
         text=True,
         check=True,

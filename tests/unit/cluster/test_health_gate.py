@@ -520,7 +520,7 @@ NO_QUORUM = view("etcd03", healthy=False, members=None)
     [
         ({}, "inv replace-member etcd02"),
         ({"etcd01": DAMAGED, "etcd03": NO_QUORUM}, "inv recover"),
-        ({"etcd01": DAMAGED, "etcd03": UNREACHABLE}, "inv restore latest"),
+        ({"etcd01": DAMAGED, "etcd03": UNREACHABLE}, "inv recover"),
         (
             {"etcd01": silent(), "etcd03": NO_QUORUM},
             "inv start, for the other members",
@@ -529,7 +529,7 @@ NO_QUORUM = view("etcd03", healthy=False, members=None)
     ids=[
         "the others serve",
         "only one has good data",
-        "none has",
+        "none has, but they have logs",
         "another one is stopped",
     ],
 )

@@ -9,10 +9,13 @@ from typing import Any
 
 import pytest
 
+from etcdops.backup.moment import Moment
 from etcdops.errors import UsageError
 from etcdops.etcd.key_format import KeyValue, as_argument
 from etcdops.etcd_files.change_groups import group
-from etcdops.past.changes import changes, describe, where_older
+from etcdops.past.changes import changes, describe, describe_span, older_backup
+from etcdops.past.seen_changes import Seen
+from etcdops.past.wanted_moment import AtRevision
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
@@ -89,11 +92,14 @@ def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
         snapshots.manifest(b"", taken=begin + timedelta(minutes=minutes))
         for minutes in (-9, -1, 5)
     ]
-    shown = "this history begins at 2026-11-22 14:40:00 "
-    said = where_older(begin, backups)
-    assert said.startswith(shown)
-    assert said.endswith(f"; older changes: inv snapshot.changes {backups[1].name}")
-    assert "older" not in where_older(begin, backups[2:])
+    seen = Seen("", "", 50, 60, group([]), [Moment(begin, 50)], has_writers=False)
+    assert older_backup(seen, backups).endswith(f" snapshot.changes {backups[1].name}")
+    assert older_backup(seen, backups[2:]) == ""
+    looked = "looked at all changes after revision 50"
+    assert describe_span(seen, AtRevision(51), "more") == looked
+    said = describe_span(seen, AtRevision(40), "more")
+    assert said.startswith(f"{looked}, since 2026-11-22 14:40:00 ")
+    assert said.endswith("; more")
 
 
 def test_since_that_is_no_time(tmp_path: Path, capsys: Any) -> None:

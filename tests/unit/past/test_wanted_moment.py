@@ -10,7 +10,7 @@ import pytest
 
 from etcdops.backup.moment import completed, recorded, recorded_by_members, time_of
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.past.wanted_moment import AtRevision, AtTime, first_after, parse_wanted
+from etcdops.past.wanted_moment import AtRevision, AtTime, parse_wanted
 from etcdops.runs.run import Run
 from tests.unit.fleet import Answering
 from tests.unit.snapshots import manifest
@@ -123,7 +123,7 @@ def test_the_revision_at_a_time(times, at, oldest, expected):
     known = moments(times)
     wanted = datetime.fromisoformat(f"2026-12-20T{at}Z")
     if isinstance(expected, int):
-        assert AtTime(wanted).choose(known, oldest, 900)[0] == expected
+        assert AtTime(wanted).choose(known, oldest, 900).revision == expected
         return
     with pytest.raises(Refused, match=expected) as refused:
         AtTime(wanted).choose(known, oldest, 900)
@@ -137,7 +137,7 @@ def test_a_snapshot_without_times():
 
 def test_a_revision():
     known = moments("30/100 31/110")
-    assert AtRevision(105).choose(known, 100, 900)[0] == 105
+    assert AtRevision(105).choose(known, 100, 900).revision == 105
     for outside in (99, 901):
         with pytest.raises(
             OpsError,
@@ -153,7 +153,7 @@ def test_it_says_how_exact_a_time_is():
         "revision 100 (as it was at 2026-12-20 14:30:00 CET, 53 s before the time asked"
         " for)"
     )
-    assert AtTime(wanted).choose(known, 1, 900) == (100, said)
+    assert AtTime(wanted).choose(known, 1, 900).words == said
     assert time_of(105, known) == datetime(2026, 12, 20, 13, 31, tzinfo=UTC)
     assert time_of(901, known) is None
 
@@ -191,7 +191,7 @@ def test_records_of_other_backups_fill_a_gap() -> None:
     # only where there is a gap does the clock of the other one count
     for minute in range(12, 60):
         wanted = datetime(2026, 12, 20, 13, minute, 10, tzinfo=UTC)
-        assert AtTime(wanted).choose(known, 1, 90)[0] == min(
+        assert AtTime(wanted).choose(known, 1, 90).revision == min(
             minute - (31 <= minute < 50), 40
         )
 
@@ -202,7 +202,9 @@ def test_a_backup_proves_its_revision_to_one_from_a_member_that_was_down() -> No
     times = ["2026-12-20T13:39:01Z 5", "2026-12-20T13:40:01Z 11"]
     new = manifest(taken=taken + timedelta(minutes=2), revision=17, times=times)
     assert (
-        AtTime(taken + timedelta(seconds=90)).choose(recorded(new, [proof]), 1, 17)[0]
+        AtTime(taken + timedelta(seconds=90))
+        .choose(recorded(new, [proof]), 1, 17)
+        .revision
         == 16
     )
 
@@ -231,9 +233,9 @@ def test_each_backup_fills_what_the_others_lack() -> None:
     )
     for minute in (*range(32), *range(40, 60)):
         assert (
-            AtTime(day.replace(hour=12, minute=minute, second=9)).choose(known, 1, 170)[
-                0
-            ]
+            AtTime(day.replace(hour=12, minute=minute, second=9))
+            .choose(known, 1, 170)
+            .revision
             == 100 + minute
         )
 
@@ -251,39 +253,11 @@ def test_what_was_written_right_after_a_backup_had_begun_is_not_from_before() ->
         times=["2026-12-20T14:30:00Z 150"],
     )
     assert (
-        AtTime(begun + timedelta(seconds=2)).choose(recorded(new, [old]), 1, 200)[0]
+        AtTime(begun + timedelta(seconds=2))
+        .choose(recorded(new, [old]), 1, 200)
+        .revision
         == 100
     )
-
-
-def test_the_first_backup_after_a_moment() -> None:
-    backups = [
-        manifest(age=timedelta(hours=age), revision=900 - age) for age in (1, 20, 30)
-    ]
-    assert first_after(AtRevision(875), backups) == backups[1]
-    assert first_after(AtRevision(880), backups) == backups[1]
-    assert first_after(AtRevision(900), backups) is None
-    assert (
-        first_after(AtTime(backups[1].taken - timedelta(seconds=1)), backups)
-        == backups[1]
-    )
-    assert first_after(AtTime(backups[0].taken + timedelta(seconds=1)), backups) is None
-
-
-@pytest.mark.parametrize(
-    "wanted", [AtRevision(1400), AtTime(datetime(2026, 12, 20, 14, 25, tzinfo=UTC))]
-)
-def test_what_a_log_has_given_is_used_again(wanted: AtRevision | AtTime) -> None:
-    """After a restore to 14:31, somebody tries 14:25. The old cluster's log is gone."""
-    hour = datetime(2026, 12, 20, 15, tzinfo=UTC)
-    scheduled = manifest(taken=hour, revision=2000, times=["2026-12-20T14:58:00Z 1990"])
-    repeated = manifest(
-        taken=hour + timedelta(minutes=10),
-        revision=2100,
-        times=["2026-12-20T14:01:00Z 1010", "2026-12-20T14:24:00Z 1400"],
-    )
-    assert first_after(wanted, [scheduled, repeated]) == repeated
-    assert first_after(AtRevision(1995), [scheduled, repeated]) == scheduled
 
 
 def test_a_backup_of_a_new_member_has_the_records_of_the_others_before_it_came() -> (
@@ -306,27 +280,6 @@ def test_a_backup_of_a_new_member_has_the_records_of_the_others_before_it_came()
     assert completed(new, []) == tuple(own)
 
 
-@pytest.mark.parametrize(
-    ("wanted", "oldest", "expected"),
-    [
-        (109, 110, True),
-        (110, 110, False),
-        (1, None, False),
-        ("13:31:30", 120, True),
-        ("13:32:00", 120, False),
-        # the cluster is not older than that
-        ("13:29:00", None, False),
-    ],
-)
-def test_a_moment_that_was_compacted(wanted, oldest, expected):
-    if isinstance(wanted, str):
-        wanted = AtTime(datetime.fromisoformat(f"2026-12-20T{wanted}Z"))
-    else:
-        wanted = AtRevision(wanted)
-    known = moments("30/100 31/110 32/120")
-    assert wanted.is_before(oldest, known) is expected
-
-
 def test_what_members_have_recorded_together():
     """One was down for some minutes, and another came later."""
     lines = [f"2026-12-20T13:{minute}:00Z {minute}" for minute in range(10, 20)]
@@ -334,3 +287,11 @@ def test_what_members_have_recorded_together():
         ["\n".join([*lines[:2], *lines[6:]]), "\n".join(lines[3:]), ""]
     )
     assert [moment.revision for moment in known] == [10, 11, *range(13, 20)]
+
+
+def test_a_record_may_tell_the_entry_of_the_log():
+    known = recorded_by_members(
+        ["2026-12-20T13:10:00Z 5 70\n2026-12-20T13:11:00Z 5 72"]
+    )
+    wanted = AtTime(datetime(2026, 12, 20, 13, 10, 30, tzinfo=UTC))
+    assert wanted.choose(known, 1, 9).entry == 70

@@ -73,8 +73,10 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
         commit=lambda: None,
         result="",
     )
-    backups = SimpleNamespace(work=tmp_path, manifests=[])
-    monkeypatch.setattr(recover, "open_backups", lambda run: nullcontext(backups))
+    backups = SimpleNamespace(work=tmp_path, manifests=[], own=[])
+    monkeypatch.setattr(recover, "open_backups", lambda *_: nullcontext(backups))
+    monkeypatch.setattr(recover.afterwards, "steps", lambda *_: [])
+    monkeypatch.setattr(recover, "snapshot_of_logs", lambda backups: None)
 
     def save(*_: object) -> SimpleNamespace:
         output.append("stopped")

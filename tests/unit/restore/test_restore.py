@@ -11,23 +11,24 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.answers import Answers
-from etcdops.backup import find
 from etcdops.backup.find import Backups, Snapshot
+from etcdops.backup.manifest import Manifest
 from etcdops.backup.stored import Backup
 from etcdops.errors import HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts.facts import HostFacts, PathFact
-from etcdops.past import find_moment
+from etcdops.past import sources
 from etcdops.past.wanted_moment import AtRevision
 from etcdops.restore import restore, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
+from etcdops.restore.past_snapshot import snapshot_at
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, serving, status, three, view, with_restores
 from tests.unit.fleet import Answering
+from tests.unit.logs_on_hosts import set_members
 from tests.unit.restore.failing_hosts import Fleet
 
 USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
@@ -97,6 +98,7 @@ def restore_again(
             run=run,
             manifests=[],
             on_hosts={},
+            own=[],
             work=Path(),
             find=lambda stored: source,
             find_for_restore=lambda stored: source,
@@ -427,28 +429,34 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         wanted: int, present: int, *backups: tuple[str, int], raw: bool = False
     ) -> tuple[str, Snapshot]:
         manifests = [
-            snapshots.manifest(cluster_id=id_, revision=revision)
+            # rescues, so that no log is tried
+            snapshots.manifest(cluster_id=id_, revision=revision, purpose="rescue")
             for id_, revision in backups
         ]
         path = snapshots.put(tmp_path / "source.db", snapshots.content(NAME))
         source = Snapshot("source", path, verify_snapshot(path, raw=raw), None)
         asked = [""]
 
-        def find_for_restore(backups: Backups, stored: Backup) -> Snapshot:
+        def find(backups: Backups, stored: Backup) -> Snapshot:
             asked[0] = stored.word
             return source
 
-        monkeypatch.setattr(find, "own_backups", lambda *_, **__: manifests)
-        monkeypatch.setattr(Backups, "find_for_restore", find_for_restore)
-        monkeypatch.setattr(
-            find_moment.create, "snapshot_with_history", lambda *_: source
-        )
+        def take(run: Run, views: object, target: Path) -> Manifest:
+            snapshots.put(target, path.read_bytes())
+            return snapshots.manifest()
+
+        monkeypatch.setattr(sources, "own_backups", lambda *_, **__: manifests)
+        monkeypatch.setattr(Backups, "find", find)
+        monkeypatch.setattr(sources.create, "snapshot_as_it_is", take)
         answer = view(status=status(cluster_id=0xB, revision=present))
-        old = OldCluster(Answers({"etcd01": serving(view=answer)} if present else {}))
+        set_members(monkeypatch, *[answer] * bool(present))
+        run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
+        run.config = config()
         store: Any = SimpleNamespace(manifests=lambda: manifests)
         (tmp_path / "work").mkdir()
-        chosen = Backups(Run(Path("config.yaml")), store, tmp_path / "work", "b")
-        snapshot = restore.snapshot_at(chosen, old, AtRevision(wanted))
+        chosen = Backups(run, store, tmp_path / "work", "b")
+        moment = AtRevision(wanted, Backup("source") if raw else None)
+        snapshot = snapshot_at(chosen, moment)
         return asked[0], snapshot
 
     return choose
@@ -475,7 +483,7 @@ def test_the_backup_that_has_a_revision(
     chosen: Any, present: int, backups: list[tuple[str, int]], expected: int | None
 ) -> None:
     name, snapshot = chosen(5, present, *backups)
-    assert name.endswith(f"-r{expected}" if expected else "")
+    assert name.endswith(f"-r{expected}-rescue" if expected else "")
     assert bool(name) == bool(expected)
     assert snapshot.info.revision == 5
 
@@ -484,9 +492,12 @@ def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(
     chosen: Any, capsys: Any
 ) -> None:
     chosen(5, 4, ("a", 50))
-    assert (
-        "warning: the cluster has only reached revision 4; " in capsys.readouterr().err
-    )
+    assert "warning: that moment is from before a restore" in capsys.readouterr().err
+
+
+def test_without_a_log_the_users_are_said_to_stay(chosen: Any, capsys: Any) -> None:
+    chosen(5, 99)
+    assert "warning: only the keys go back; users, roles" in capsys.readouterr().err
 
 
 def test_plan_is_the_same_each_time(run: Run, tmp_path: Path) -> None:

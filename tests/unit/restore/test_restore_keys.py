@@ -11,12 +11,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from etcdops.backup.find import Snapshot
+from etcdops.backup.manifest import Manifest
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd.key_format import KeyValue, unchanged_since
 from etcdops.etcd_files.read_keys import count_keys, read_changes
-from etcdops.etcd_files.verify import verify_snapshot
-from etcdops.past import find_moment, past_keys
+from etcdops.past import past_keys, sources
+from etcdops.past.member_logs import TIMES
 from etcdops.past.past_keys import newest, read_document
 from etcdops.restore import restore_keys
 from etcdops.restore.restore_keys import (
@@ -27,8 +27,9 @@ from etcdops.restore.restore_keys import (
 )
 from etcdops.runs.run import Run
 from tests.unit import snapshots
-from tests.unit.build import view
+from tests.unit.build import status, view
 from tests.unit.fleet import Answering, Fleet, ended, run_of
+from tests.unit.logs_on_hosts import set_members
 
 
 def at(key: str, value: str, revision: int = 1, lease: int = 0) -> KeyValue:
@@ -285,7 +286,8 @@ def test_earlier_moment_of_a_backup(
     path.with_suffix(".json").write_bytes(snapshots.manifest(path.read_bytes()).dump())
     cluster = Cluster()
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: cluster)
-    run = run_of(Answering({"etcd01": view()}))
+    run = run_of(Answering({}))
+    set_members(monkeypatch)
     run.config, run.yes = snapshots.config(tmp_path), True
     call(run, "/registry/pods/default/", str(path), to="/", **moment)
     newest = {
@@ -296,28 +298,28 @@ def test_earlier_moment_of_a_backup(
     assert newest == values
 
 
-def test_a_time_without_a_backup_means_the_first_one_after_it(
+def test_a_time_needs_no_name_of_a_backup(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: Any
 ) -> None:
     monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
-    run = run_of(Answering({"etcd01": view()}))
+    run = run_of(Answering({}))
     run.config, run.dry_run = snapshots.config(tmp_path, dir=str(tmp_path)), True
+    set_members(monkeypatch)
     for days in (1, 2, 3):
         data = snapshots.content("3.6.16")
         manifest = snapshots.manifest(data, age=timedelta(days=days))
         snapshots.put(tmp_path / manifest.file, data)
         snapshots.put(tmp_path / f"{manifest.name}.json", manifest.dump())
     call(run, at="2026-11-20 20:00 UTC")
-    assert "prod-20261120T200000Z-r36 at revision 36" in capsys.readouterr().err
+    assert "Z-r36 at revision 36" in capsys.readouterr().err
 
-    def take(run: object, views: object, work: Path) -> Snapshot:
-        times = ["2026-11-21T20:00:30Z 35", "2026-11-21T20:02:00Z 36"]
-        path = snapshots.put(work / "running.db", data)
-        return Snapshot(
-            "now", path, verify_snapshot(path), snapshots.manifest(data, times=times)
-        )
+    def take(run: object, views: object, target: Path) -> Manifest:
+        return snapshots.manifest(snapshots.put(target, data).read_bytes())
 
-    monkeypatch.setattr(find_moment.create, "snapshot_with_history", take)
+    monkeypatch.setattr(sources.create, "snapshot_as_it_is", take)
+    times = [("b", "2026-11-21T20:00:30Z 35\n2026-11-21T20:02:00Z 36")]
+    member = view(status=status(cluster_id=0xB, revision=36), probed={TIMES: times})
+    set_members(monkeypatch, member)
     call(run, at="2026-11-21 20:01 UTC")
     assert "the running cluster at revision 35 " in capsys.readouterr().err
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
-from etcdops.backup.how_far_back import BEGINS, describe_begin, how_far_back
 from etcdops.backup.latest import describe_age
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.missing_writes import known_loss
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.backup.stores.choose import open_store
@@ -15,6 +15,8 @@ from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import OpsError
 from etcdops.etcd.quorum_and_leader import cluster_id_of
 from etcdops.output import format_duration, format_size
+from etcdops.past.histories import describe_begin, how_far_back
+from etcdops.past.member_logs import LOGS
 from etcdops.runs.run import Run
 
 
@@ -49,11 +51,11 @@ def list_(run: Run) -> None:
 def _back_to(run: Run, manifests: Sequence[Manifest]) -> datetime | None:
     """How far back a restore can go; None if no host answers."""
     try:
-        views = ask_members(run, queries="status", also=(SCHEDULE, BEGINS))
+        views = ask_members(run, queries="status", also=(SCHEDULE, LOGS))
     except OpsError:  # such as a password that is wrong: it was not needed for the list
         return None
     own = own_backups(run, manifests, cluster_id_of(views), rescues=True)
-    return how_far_back(views, own)
+    return how_far_back(views, own, known_loss(run.config))
 
 
 def _show(

@@ -1,0 +1,249 @@
+"""All sources of the cluster's past, and how far back they reach.
+
+A restore or a recovery gives the cluster a new id, and begins a new history. Within one
+history, each snapshot has the keys of all revisions since its last compaction. And a
+log leads from a backup to every later moment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+
+from etcdops.backup import moment
+from etcdops.backup.manifest import Manifest, by_age
+from etcdops.backup.missing_writes import Reached
+from etcdops.backup.moment import Moment
+from etcdops.backup.schedule_status import SCHEDULE
+from etcdops.etcd.cluster_health import RAISED
+from etcdops.etcd.etcdctl_output import View
+from etcdops.hosts.revision_times import PERIOD
+from etcdops.past.member_logs import FOREVER, LOGS, TIMES, MemberLog
+
+HostLog = tuple[str, MemberLog]  # with the name of its host
+Span = tuple[datetime, datetime]  # in which every moment can be had
+
+
+@dataclass
+class History:
+    """What there is of the cluster under one id.
+
+    ``backups``: the oldest first. ``running``: the members that answer. ``known``: when
+    it had which revision. ``fell_behind``: when old data was found to have come back,
+    after which the same revisions stand for other writes.
+    """
+
+    cluster_id: str
+    backups: list[Manifest]
+    logs: list[HostLog]
+    running: dict[str, View]
+    fell_behind: datetime | None = None
+    known: list[Moment] = field(default_factory=list)
+
+    @property
+    def revision(self) -> int:
+        """The newest that a member or a backup has."""
+        statuses = [view.status for view in self.running.values() if view.status]
+        return max((one.revision for one in statuses or self.backups), default=0)
+
+    @property
+    def ended(self) -> datetime:
+        """``FOREVER`` if a member still has this history."""
+        times = [backup.taken for backup in self.backups]
+        times += [log.until for _, log in self.logs]
+        return FOREVER if self.running else max(times)
+
+    @property
+    def ends_in_log(self) -> bool:
+        """Whether only a log may have its last writes.
+
+        A restore or a recovery saves the last ones as a rescue, if it can.
+        """
+        if self.running or not self.logs:
+            return False
+        is_aside = all(log.aside for _, log in self.logs)
+        return not (is_aside and self.backups and self.backups[-1].purpose == "rescue")
+
+    @property
+    def begins_empty(self) -> bool:
+        """Whether a log has all of it, so that it needs no backup."""
+        return any(_is_complete(log) for _, log in self.logs)
+
+    @property
+    def bases(self) -> list[Manifest]:
+        """The backups from which a log can go on, by their revisions.
+
+        No rescue: another etcd may have made it, whose log had other numbers.
+        """
+        made = [backup for backup in self.backups if backup.purpose == "backup"]
+        return sorted(made, key=moment.by_revision)
+
+    def first_after(self, revision: int) -> Manifest | None:
+        """The first backup that has this revision in its history, or else the first
+        that has reached it."""
+        later = [
+            backup
+            for backup in sorted(self.backups, key=moment.by_revision)
+            if backup.revision >= revision
+            and not (self.fell_behind and backup.taken < self.fell_behind)
+        ]
+        # A scheduled backup does not say where its history begins, but its records do.
+        with_it = (
+            backup
+            for backup in later
+            if (backup.compact_revision or moment.recorded(backup)[0].revision)
+            <= revision
+        )
+        return next(with_it, later[0] if later else None)
+
+    def distance_to(self, revision: int) -> int:
+        """How far a revision is from those that this history is known to have."""
+        revisions = [self.revision, *(record.revision for record in self.known)]
+        beginnings = [log.beginning for _, log in self.logs]
+        is_restored = max(revisions) >= RAISED or any(
+            one.has_first_entry and not one.is_empty for one in beginnings
+        )
+        first = min(filter(None, revisions), default=1) if is_restored else 1
+        return max(first - revision, revision - max(revisions), 0)
+
+    def spans(self) -> Iterator[Span]:
+        for backup in self.backups:
+            if backup.since:
+                yield backup.since, backup.taken
+        taken = [backup.taken for backup in self.bases]
+        for host, log in self.logs:
+            if log.history_since and host in self.running and not log.aside:
+                yield log.history_since, FOREVER
+            if log.recorded_since and _is_complete(log):
+                yield log.recorded_since, log.until
+            yield from _spans_of(log, taken)
+
+
+def _is_complete(log: MemberLog) -> bool:
+    return log.beginning.is_empty and log.files[0].number == 0
+
+
+def _spans_of(log: MemberLog, backups: Iterable[datetime]) -> Iterator[Span]:
+    for taken in backups:
+        if log.since <= taken <= log.until:
+            yield taken, log.until
+
+
+def histories_of(
+    views: Mapping[str, View], backups: Iterable[Manifest], loss: Reached | None
+) -> list[History]:
+    """The histories of the cluster, the newest first. The ``views`` have the answers to
+    ``LOGS``.
+
+    ``loss``: what the cluster had reached before old data came back. The backups and
+    logs with those writes are left out.
+    """
+    backups = sorted({backup.name: backup for backup in backups}.values(), key=by_age)
+    logs = [(host, log) for host, view in views.items() for log in LOGS.of(view)]
+    running = {
+        host: f"{view.status.cluster_id:x}"
+        for host, view in views.items()
+        if view.status
+    }
+    # Data that was set aside may be of another cluster, whose member the host was.
+    ids = {
+        *running.values(),
+        *(backup.cluster_id for backup in backups),
+        *(log.cluster_id for _, log in logs if not log.aside),
+    }
+    histories = [
+        History(
+            id_,
+            [backup for backup in backups if backup.cluster_id == id_],
+            [(host, log) for host, log in logs if log.cluster_id == id_],
+            {host: views[host] for host in running if running[host] == id_},
+        )
+        for id_ in sorted(ids)
+    ]
+    histories.sort(key=_by_recency, reverse=True)
+    for history in histories:
+        if loss and history.cluster_id == f"{loss.cluster_id:x}":
+            _leave_out_lost(history, loss)
+    return [one for one in histories if one.running or one.backups or one.logs]
+
+
+def _by_recency(history: History) -> tuple[datetime, int, int]:
+    """A host that has missed a restore still has the old history."""
+    members = len(history.running) or sum(not log.aside for _, log in history.logs)
+    return history.ended, history.revision if history.running else 0, members
+
+
+def _leave_out_lost(history: History, loss: Reached) -> None:
+    since = loss.behind_since or FOREVER
+    history.fell_behind = since
+    history.backups = [
+        backup
+        for backup in history.backups
+        if not loss.was_lost_with(backup.taken, backup.revision)
+    ]
+    serving = {host for host, view in history.running.items() if view.has_quorum}
+    history.logs = [
+        (host, log)
+        for host, log in history.logs
+        if log.written >= since or (host in serving and not log.aside)
+    ]
+
+
+def add_times(history: History, views: Mapping[str, View], now: datetime) -> None:
+    """Fill ``history.known``. The ``views`` have the answers to ``TIMES``."""
+    records = [
+        text
+        for view in views.values()
+        for id_, text in TIMES.of(view)
+        if id_ == history.cluster_id
+    ]
+    known = moment.recorded_by_members(records)
+    if history.running:
+        known = [record for record in known if record.revision <= history.revision]
+        known.append(Moment(now, history.revision))
+    elif history.backups:
+        newest = history.backups[-1]
+        if not known or newest.taken > known[-1].time:
+            known.append(Moment(newest.taken, newest.revision))
+    known = moment.filled_from(known, history.backups)
+    if known and history.logs and history.ended > known[-1].time:
+        # No later write has a time, so none is taken for an earlier one.
+        known.append(Moment(history.ended, known[-1].revision))
+    history.known = known
+
+
+def how_far_back(
+    views: Mapping[str, View], stored: Iterable[Manifest], loss: Reached | None
+) -> datetime | None:
+    """A restore can go back to any moment since then; None if that is not known.
+
+    ``stored`` are the backups of this cluster in the store. The ``views`` have the
+    answers to ``LOGS`` and ``SCHEDULE``.
+    """
+    schedules = filter(None, map(SCHEDULE.of, views.values()))
+    scheduled = [taken for schedule in schedules for taken in schedule.taken]
+    spans: list[Span] = []
+    for history in histories_of(views, stored, loss):
+        spans += history.spans()
+        usable = [t for t in scheduled if t >= (history.fell_behind or t)]
+        for _, log in history.logs:
+            spans += _spans_of(log, usable)
+    return _begin_of(spans)
+
+
+def _begin_of(spans: Sequence[Span]) -> datetime | None:
+    """Where the spans begin that lead to now without a gap. The first record of a
+    history comes up to a minute late."""
+    begin = FOREVER
+    for first, last in sorted(spans, key=lambda span: span[1], reverse=True):
+        if begin - last <= 2 * PERIOD:
+            begin = min(begin, first)
+    return None if begin == FOREVER else begin
+
+
+def describe_begin(begin: datetime | None) -> str:
+    """Such as 'restore --at goes back to 2026-12-20 14:31'."""
+    if begin is None:
+        return "it is not known how far back restore --at can go"
+    return f"restore --at goes back to {begin.astimezone():%Y-%m-%d %H:%M}"

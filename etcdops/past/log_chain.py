@@ -1,0 +1,153 @@
+"""Reads the entries of one history from the logs of several hosts.
+
+All members have the same committed entries. So where one log has a gap, is damaged or
+ends, another goes on. A host only sends its files, and this machine has one at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+from etcdops import programs
+from etcdops.backup.fetch_file import fetch_file, require_room
+from etcdops.errors import OpsError, raise_local
+from etcdops.etcd_files.log_entries import EntryReader, LogEntry
+from etcdops.past.histories import History
+from etcdops.past.member_logs import MemberLog
+from etcdops.runs.run import Run
+from etcdops.ssh import Host
+
+FILE_SIZE = 64_000_000  # bytes, after which etcd begins a new file
+
+
+@dataclass
+class _Source:
+    """A log that is not read to its end yet. It has nothing before ``next_entry``."""
+
+    host: str
+    log: MemberLog
+    next_entry: int
+
+    def __str__(self) -> str:
+        aside = f" in {self.log.aside}" if self.log.aside else ""
+        return f"{self.host}{aside}"
+
+
+@dataclass
+class LogChain:
+    """``next_entry`` is the index of the entry that is read next. ``errors``: of hosts
+    that have not sent their log."""
+
+    run: Run
+    history: History
+    work: Path
+    next_entry: int
+    errors: list[OpsError] = field(default_factory=list)
+    _sources: list[_Source] = field(default_factory=list)
+    _tails: list[Sequence[LogEntry]] = field(default_factory=list)
+
+    def entries(self) -> Iterator[LogEntry]:
+        """All entries from ``next_entry`` on, as far as any log has them.
+
+        The last ones are those that the furthest log has not seen committed. Clients
+        may have been told that they are stored.
+        """
+        self._sources = [
+            _Source(host, log, log.files[0].first_entry)
+            for host, log in sorted(self.history.logs, key=self._turn)
+        ]
+        term = 0
+        while source := self._next_source():
+            for entry in self._going_on(source):
+                term = entry.term
+                self.next_entry += 1
+                yield entry
+        newest = max(self._tails, key=_end_of, default=())
+        for entry in newest:
+            if entry.index == self.next_entry and entry.term >= term:
+                self.next_entry += 1
+                yield entry
+
+    @property
+    def trouble(self) -> str:
+        """After ``entries``: why later writes may be missing; '' if every log has
+        ended."""
+        gaps = [
+            f"{source}: its log has no entry {self.next_entry}, or a damaged one"
+            for source in self._sources
+        ]
+        return "; ".join([*gaps, *map(str, self.errors)])
+
+    def _turn(self, host_log: tuple[str, MemberLog]) -> tuple[bool, bool, float]:
+        """Members that serve come first, and of these the leader last: it has more to
+        do than the others."""
+        host, log = host_log
+        view = None if log.aside else self.history.running.get(host)
+        serves = view is not None and view.has_quorum
+        is_leader = view is not None and view.is_leader
+        return not serves, is_leader, -log.written.timestamp()
+
+    def _next_source(self) -> _Source | None:
+        usable = (one for one in self._sources if one.next_entry <= self.next_entry)
+        return next(usable, None)
+
+    def _going_on(self, source: _Source) -> Iterator[LogEntry]:
+        """The entries of a log from ``next_entry`` on, until it ends or has a gap."""
+        self.run.ui.line(f"read the log of {source}")
+        for entry in self._committed(source):
+            if entry.index > self.next_entry:
+                source.next_entry = entry.index
+                return
+            if entry.index == self.next_entry:
+                yield entry
+        self._sources.remove(source)
+
+    def _committed(self, source: _Source) -> Iterator[LogEntry]:
+        first = source.log.file_with(self.next_entry)
+        assert first  # ``_next_source`` has seen to that
+        number = first.number
+        reader = EntryReader()
+        path = self.work / "log.wal"
+        goes_on: bool | None = True
+        while goes_on:
+            goes_on = self._fetch(source, number, path)
+            if goes_on is None:
+                return
+            with path.open("rb") as stream:
+                path.unlink()
+                yield from reader.committed_in(stream)
+            number += 1
+        # A log says late what is committed. But its member has said what is applied.
+        view = None if source.log.aside else self.history.running.get(source.host)
+        applied = view.status.applied if view and view.status else 0
+        while reader.tail and reader.tail[0].index <= applied:
+            yield reader.tail.popleft()
+        if reader.tail:
+            self._tails.append(reader.tail)
+            # After a damaged record, the entries that are left may be too late.
+            if reader.tail[0].index > self.next_entry:
+                yield reader.tail[0]
+
+    def _fetch(self, source: _Source, number: int, path: Path) -> bool | None:
+        """Copy a file of the log to ``path``. Returns whether another one follows it;
+        None if the host has failed."""
+        require_room(self.work, FILE_SIZE)
+        path.unlink(missing_ok=True)
+
+        def fetch(host: Host) -> bool:
+            words = source.log.folder, f"{number:016x}", f"{number + 1:016x}"
+            script = partial(host.run, programs.SEND_LOG_FILE, *words)
+            return "goes_on" in fetch_file(host, script, path)
+
+        answers = self.run.fleet.try_all(fetch, [source.host])
+        raise_local(answers.errors.values())
+        self.errors += answers.errors.values()
+        return answers.get(source.host)
+
+
+def _end_of(tail: Sequence[LogEntry]) -> tuple[int, int]:
+    """As in raft, the log with the higher term at its end is the newer one."""
+    return tail[-1].term, tail[-1].index

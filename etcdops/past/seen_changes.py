@@ -1,0 +1,208 @@
+"""Collects what happened to the keys: from the history of a snapshot, and where that
+begins too late, from a log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cache
+from itertools import pairwise
+
+from etcdops.backup import moment
+from etcdops.backup.find import Backups, Snapshot
+from etcdops.backup.manifest import Manifest
+from etcdops.backup.moment import Moment
+from etcdops.backup.stored import Latest, Stored
+from etcdops.errors import Refused
+from etcdops.etcd.key_format import KeyValue
+from etcdops.etcd_files.change_groups import Groups, group
+from etcdops.etcd_files.log_entries import Request
+from etcdops.etcd_files.read_keys import read_changes
+from etcdops.past import kept_changes
+from etcdops.past.histories import History
+from etcdops.past.replay import END, replay_from
+from etcdops.past.sources import Sources
+from etcdops.past.wanted_moment import Wanted
+from etcdops.past.writers import (
+    UNKNOWN,
+    Writer,
+    find_writer,
+    find_writers,
+    member_names,
+)
+
+
+@dataclass(frozen=True)
+class Seen:
+    """The changes after the revision ``after``, up to ``revision``.
+
+    ``name``: of the snapshot or backup that they come from. ``stored``: that name, if
+    a command can take the keys from there. ``is_current``: no later change is missing.
+    """
+
+    name: str
+    stored: str
+    after: int
+    revision: int
+    groups: Groups
+    known: Sequence[Moment]
+    has_writers: bool
+    is_current: bool = False
+
+    def after_those_of(self, earlier: Seen) -> Seen:
+        groups = Groups(
+            [*earlier.groups.all, *self.groups.all],
+            earlier.groups.count + self.groups.count,
+            earlier.groups.joined or self.groups.joined,
+        )
+        return replace(
+            self,
+            stored="",
+            after=earlier.after,
+            groups=groups,
+            known=[*earlier.known, *self.known],
+            has_writers=earlier.has_writers or self.has_writers,
+        )
+
+
+def seen_in_backup(
+    backups: Backups, stored: Stored, since: Wanted | None, prefix: bytes
+) -> Seen:
+    """All that one backup has in its own history."""
+    snapshot = backups.find_for_restore(stored)
+    known = moment.recorded(snapshot.manifest, backups.manifests)
+    after = since.revision_before(known) if since else 0
+    return _in_snapshot(backups, snapshot, known, after, prefix)
+
+
+def seen_until_now(backups: Backups, since: Wanted | None, prefix: bytes) -> Seen:
+    """From ``since`` on, or as far back as backups and logs allow; also from before a
+    restore. Without ``since``, what etcd's own history has."""
+    sources = Sources.look(backups)
+    if not sources.histories:
+        return seen_in_backup(backups, Latest(), since, prefix)  # which says why not
+    seen = _in_history(sources, sources.histories[0], since, prefix)
+    for later, history in pairwise(sources.histories):
+        if not since or since.revision_before(seen.known) >= seen.after:
+            break
+        has_gap = seen.after > min((one.revision for one in later.known), default=0)
+        # Before 3.4.27 and 3.5.10, a restore makes etcd count the same revisions again.
+        if has_gap or history.revision > seen.after:
+            break
+        backups.run.ui.step(f"Look before the restore, in cluster {history.cluster_id}")
+        seen = seen.after_those_of(_in_history(sources, history, since, prefix))
+    return seen
+
+
+def _in_history(
+    sources: Sources, history: History, since: Wanted | None, prefix: bytes
+) -> Seen:
+    backups = sources.backups
+    last = sources.snapshot_after(history, history.revision)
+    begin = (last.info.compact_revision or 0) if last else history.revision
+    after = since.revision_before(history.known) if since else begin
+    if history.ends_in_log or not last:
+        begin = END
+    trouble = None
+    if after < begin:
+        for base in sources.bases(history, _bases_for(history, after, begin)):
+            try:
+                return _in_log(sources, history, base, last, after, prefix)
+            except Refused as error:
+                trouble = error
+    if not last:
+        raise trouble or Refused(
+            "no member gives a snapshot, and no log leads on from a backup",
+            hint="inv status",
+            kind="no-earlier-backup",
+        )
+    if trouble:
+        backups.run.ui.warn(f"{trouble}; this is all that {last.name} has")
+    seen = _in_snapshot(backups, last, history.known, after, prefix)
+    return replace(seen, is_current=bool(history.running))
+
+
+def _bases_for(history: History, after: int, before: int) -> list[Manifest | None]:
+    """From where a log may lead to the changes between two revisions, the best first.
+
+    That is the last backup before them. If the logs do not go back that far, each later
+    one shows fewer of them.
+    """
+    earlier = [backup for backup in history.bases if backup.revision <= after]
+    later = [
+        backup
+        for backup in history.bases
+        if after < backup.revision < before
+        and any(log.since <= backup.taken for _, log in history.logs)
+    ]
+    return [earlier[-1] if earlier else None, *later]
+
+
+def _in_snapshot(
+    backups: Backups,
+    snapshot: Snapshot,
+    known: Sequence[Moment],
+    after: int,
+    prefix: bytes,
+) -> Seen:
+    after = max(after, snapshot.info.compact_revision or 0)
+    writers = find_writers(backups.run, snapshot, after, backups.work)
+    groups = group(
+        read_changes(snapshot.path),
+        prefix,
+        after,
+        lambda revision: writers.get(revision, UNKNOWN),
+    )
+    stored = snapshot.name if snapshot.manifest in backups.manifests else ""
+    revision = snapshot.info.revision
+    return Seen(snapshot.name, stored, after, revision, groups, known, bool(writers))
+
+
+def _in_log(
+    sources: Sources,
+    history: History,
+    base: Snapshot | None,
+    last: Snapshot | None,
+    after: int,
+    prefix: bytes,
+) -> Seen:
+    """The changes in the history of ``base``, and those that the log has since then."""
+    backups = sources.backups
+    run = backups.run
+    members = member_names(history.running, history.backups)
+    end = last.info.revision if last and not history.ends_in_log else END
+    oldest = (base and base.info.compact_revision) or 0
+    after = max(after, oldest)
+    request: Request | None = None  # that has written the change which is read now
+
+    @cache
+    def writer(kind: str, client: str, member: int) -> Writer:
+        return find_writer([Request(kind, client, member, b"")], members, run.config)
+
+    def writer_of(revision: int) -> Writer:
+        return (
+            writer(request.kind, request.client, request.member) if request else UNKNOWN
+        )
+
+    with replay_from(base, history, backups) as replay:
+
+        def changes() -> Iterator[KeyValue]:
+            nonlocal request
+            if base:
+                yield from read_changes(base.path)
+            for request, written in replay.writes(end):  # noqa: B007
+                yield from written
+
+        groups = group(
+            kept_changes.noting(changes(), backups), prefix, after, writer_of
+        )
+        replay.require(end)
+        if replay.confirm(last) and not history.fell_behind:
+            kept_changes.keep(
+                backups, history.cluster_id, oldest, replay.state.revision
+            )
+        if trouble := end == END and replay.chain.trouble:
+            run.ui.warn(f"later changes may be missing: {trouble}")
+        name = last.name if last else replay.origin
+        revision = replay.state.revision
+    return Seen(name, "", after, revision, groups, history.known, True, is_current=True)

@@ -1,0 +1,90 @@
+"""Makes a cluster ready for the next disaster, right after a restore or a recovery.
+
+The new cluster has another id, and no log leads there from an older backup. So there is
+no way back to its moments until it has a backup of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from etcdops import paths
+from etcdops.backup import create, schedule
+from etcdops.backup.manifest import Manifest
+from etcdops.cluster.ask_members import ask_members
+from etcdops.errors import OpsError
+from etcdops.hosts.facts import Facts
+from etcdops.runs.run import Run
+from etcdops.runs.steps import Step
+from etcdops.runs.upkeep_record import LastRun
+
+
+def steps(run: Run, facts: Facts, backups: Sequence[Manifest]) -> list[Step]:
+    """Store a backup, schedule backups where the cluster had that, and list what is
+    left to the operator. None of it can fail the restore.
+
+    ``facts``: of the hosts before it. ``backups``: of this cluster, the newest first.
+    """
+    lacking = [name for name in facts if paths.BACKUP_TIMER not in facts[name].paths]
+    had_schedule = len(lacking) < len(facts)
+    if not any(fact.identity for fact in facts.values()):  # the hosts are new
+        had_schedule = had_schedule or was_scheduled(backups)
+    left = list(_left_to_do(run, had_schedule))
+
+    def back_up() -> None:
+        restored = run.without_password()
+        manifest = create.backup_without_pruning(restored, ask_members(restored))
+        run.ui.line(manifest.file)
+
+    def attempt(work: Callable[[], object], missing: str) -> None:
+        try:
+            work()
+        except OpsError as error:
+            run.ui.warn(str(error))
+            left.insert(0, missing)
+
+    def show_left() -> None:
+        if left:
+            run.ui.step("Left to do")
+        for line in left:
+            run.ui.line(line)
+
+    return [
+        Step(
+            ["here  store a backup of the new cluster"],
+            lambda: attempt(back_up, "the new cluster has no backup: inv backup"),
+        ),
+        Step.on(
+            lacking if had_schedule else [],
+            "schedule backups again",
+            lambda: attempt(
+                lambda: schedule.schedule(run.without_password(), {}),
+                "not all hosts make backups again: inv snapshot.schedule",
+            ),
+        ),
+        Step([], show_left),
+    ]
+
+
+def was_scheduled(backups: Sequence[Manifest]) -> bool:
+    """Whether the hosts made backups by themselves when the newest one was taken.
+
+    Before manifests said it, those that they made had neither digits nor a hash.
+    """
+    newest = next((backup for backup in backups if backup.purpose == "backup"), None)
+    if newest is None:
+        return False
+    return newest.scheduled or (not newest.digits and newest.hash is None)
+
+
+def _left_to_do(run: Run, had_schedule: bool) -> Iterator[str]:
+    if run.config.cluster.tls and not any(ca for _, ca in run.keystore.cas()):
+        yield (
+            "the CAs are new, so no client gets in with its old certificate: inv"
+            " client.add NAME for each application"
+        )
+    if not had_schedule:
+        yield "the hosts make no backups by themselves: inv snapshot.schedule"
+    upkeep = LastRun.read(run.config)
+    if not upkeep or not upkeep.next_by:
+        yield "upkeep has not run by itself on this machine: inv upkeep.schedule"

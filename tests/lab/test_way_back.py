@@ -1,0 +1,241 @@
+"""The way back on the worst day: after a recovery, with damaged databases, after a
+break-in, and after old data has come back."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+
+import pytest
+
+from tests.hosts import NAMES, Hosts, Project, members
+from tests.lab import alarms, kept
+from tests.lab.conftest import NewProject
+from tests.lab.moments import DAMAGE_DATABASE, record
+
+DATA = "/var/lib/etcd/default.etcd"
+LATE = f"{kept.PREFIX}late/"
+# What a host has beside etcd's own files
+WORK_FILES = "find /var/tmp /var/lib/etcd /dev/shm -name '.etcdops-*'"
+
+
+def compact(project: Project) -> None:
+    """Drop all history, as Kubernetes does every five minutes."""
+    project.etcdctl(NAMES[0], f"compact --physical {kept.revision(project)}")
+
+
+def delete_late_keys(project: Project) -> tuple[dict[str, str], int]:
+    """Write keys that no backup has, delete them, and compact. Returns all keys before
+    the deletion, and their revision."""
+    kept.fill(project, "late", 100)
+    before = kept.keys(project), kept.revision(project)
+    project.etcdctl(NAMES[0], f"del --prefix {LATE}")
+    project.etcdctl(NAMES[0], "put /after 1")
+    compact(project)
+    return before
+
+
+def printed(said: str, task: str) -> list[str]:
+    """The words of the last command for this task in an output."""
+    return shlex.split(re.findall(rf"inv ({task}(?: [^;\n]*)?)(?:;|$)", said, re.M)[-1])
+
+
+def back_to(project: Project) -> str:
+    return str(project.inv("status", "--json").json()["back_to"])
+
+
+def test_keys_that_were_deleted_before_a_recovery(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Only the log that `recover` has set aside has them."""
+    new = project(ssh={"connect_timeout": 1})
+    new.inv("deploy").ok()
+    new.inv("backup").ok()
+    keys, revision = delete_late_keys(new)
+    record(hosts)
+    promised = back_to(new)
+    for name in NAMES[1:]:
+        hosts.lab.off(name)
+    new.inv("recover", "--yes").ok()
+    new.config["members"] = members("etcd01")
+    new.write()
+    assert back_to(new) == promised
+    unaided = new.inv("snapshot.changes", "--json").ok().json()
+    assert unaided["changes"] == []
+    (further,) = re.findall("--since=\\w+", new.inv("snapshot.changes").stderr)
+    found = new.inv("snapshot.changes", further).ok().stdout
+    assert f"deleted 103 keys below {LATE}" in found
+    assert f"--revision={revision}" in found
+    new.inv(*printed(found, "restore-keys"), "--yes").ok()
+    assert kept.keys(new) == keys | {"/after": "1"}
+    new.inv(*printed(found, "restore"), "--yes").ok()
+    assert kept.keys(new) == keys
+    assert hosts.sh("etcd01", WORK_FILES) == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_backup", [True, False])
+def test_every_database_is_damaged(
+    project: NewProject, hosts: Hosts, has_backup: bool
+) -> None:
+    """The command that `status` names loses no write."""
+    new = project()
+    new.inv("deploy").ok()
+    kept.fill(new, "early")
+    if has_backup:
+        new.inv("backup").ok()
+    before, revision = delete_late_keys(new)
+    kept.fill(new, "last")
+    keys = kept.keys(new)
+    hosts.each("systemctl kill --signal=KILL etcd; systemctl stop etcd")
+    hosts.each(DAMAGE_DATABASE)
+    hosts.eventually(lambda: "inv recover" in new.inv("status").stderr)
+    advice = printed(new.inv("status").stderr, "recover")
+
+    found = new.inv("snapshot.changes", "--since=1h").ok().stdout
+    assert f"--revision={revision}" in found
+    plan = new.inv(*advice, "--dry-run").ok()
+    assert "unconfirmed" in plan.stderr
+    new.inv(*advice, "--yes").ok()
+    for name in NAMES:
+        assert kept.keys(new, name) == keys
+    new.inv("restore", f"--revision={revision}", "--yes").ok()
+    assert kept.keys(new) == before
+
+
+@pytest.mark.slow
+def test_only_damaged_members_have_the_last_writes(
+    project: NewProject, hosts: Hosts
+) -> None:
+    new = project().deployed()
+    new.inv("backup").ok()
+    kept.fill(new, "early")
+    hosts.sh("etcd03", "systemctl stop etcd")
+    hosts.eventually(lambda: new.etcdctl(NAMES[0], "put /a 1 || true") == "OK")
+    kept.fill(new, "last")
+    keys = kept.keys(new)
+    hosts.each("systemctl kill --signal=KILL etcd; systemctl stop etcd", NAMES[:2])
+    hosts.each(DAMAGE_DATABASE, NAMES[:2])
+    hosts.eventually(lambda: new.inv("status").stderr.count("etcd01, etcd02: its data"))
+    new.inv("recover", "--yes").ok()
+    assert kept.keys(new, "etcd03") == keys
+
+
+@pytest.mark.slow
+def test_back_to_before_a_break_in(project: NewProject, hosts: Hosts) -> None:
+    """Users, rights, passwords and leases are those of the moment, and the database is
+    as large as its data."""
+    new = project(cluster={"settings": {"quota-backend-bytes": alarms.QUOTA}})
+    new.inv("deploy").ok()
+    new.inv("auth-enable", "--yes").ok()
+    new.inv("backup").ok()
+
+    def etcdctl(words: str) -> str:
+        return new.etcdctl(NAMES[0], words)
+
+    def state() -> list[str]:
+        asked = ("user list", "user get anna", "role get anna", "lease list")
+        return [etcdctl(words) for words in asked]
+
+    for words in (
+        "user add anna:old",
+        "user add blog:old",
+        "role add anna",
+        "role grant-permission anna --prefix read /shop/",
+        "user grant-role anna anna",
+    ):
+        etcdctl(words)
+    lease = etcdctl("lease grant 86400").split()[1]
+    etcdctl(f"put --lease={lease} /shop/session 1")
+    revision = kept.revision(new)
+    then = state()
+
+    for words in (
+        "user add mallory --no-password",
+        "user grant-role mallory root",
+        "user delete blog",
+        "user passwd anna --interactive=false <<'END'\nnew\nEND",
+        "role grant-permission anna --prefix readwrite /shop/",
+        f"lease revoke {lease}",
+    ):
+        etcdctl(words)
+    hosts.sh(NAMES[0], "head -c 1000000 /dev/zero | tr '\\0' x >/run/big")
+    for _ in range(alarms.QUOTA // 1_000_000 + 4):  # more than the quota in all
+        etcdctl("put /big </run/big")
+        compact(new)
+
+    done = new.inv("restore", f"--revision={revision}", "--yes").ok()
+    assert "mallory" in done.stderr
+    assert state() == then
+    assert etcdctl("--user=anna:old get /shop/session") == "/shop/session\n1"
+    left = json.loads(etcdctl(f"lease timetolive {lease} --write-out=json"))
+    assert left["ttl"] > 86_000
+    assert kept.status(new)["dbSize"] < 1_000_000
+
+
+@pytest.mark.slow
+def test_without_a_log_the_plan_says_what_stays(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """On new hosts, where the schedule comes back, too."""
+    new = project().deployed()
+    new.inv("snapshot.schedule").ok()
+    lease = new.etcdctl(NAMES[0], "lease grant 86400").split()[1]
+    new.etcdctl(NAMES[0], f"put --lease={lease} /session 1")
+    revision = kept.revision(new)
+    new.etcdctl(NAMES[0], f"lease revoke {lease}")
+    new.inv("backup").ok()
+    hosts.bare()
+
+    words = "restore", f"--revision={revision}"
+    plan = new.inv(*words, "--dry-run").ok().stderr
+    assert "only the keys go back" in plan
+    assert "1 key with a lease that has ended" in plan
+    done = new.inv(*words, "--yes").ok()
+    assert "inv upkeep.schedule" in done.stderr
+    timers = hosts.each("systemctl is-active etcdops-backup.timer")
+    assert set(timers.values()) == {"active"}
+    newest = new.inv("snapshot.list", "--json").json()["backups"][0]
+    assert newest["purpose"] == "backup"
+    assert int(newest["cluster_id"], 16) == kept.cluster_id(new)
+    hosts.eventually(lambda: "/session" not in kept.keys(new), 90)
+
+
+@pytest.mark.slow
+def test_a_quiet_cluster_that_has_restarted(project: NewProject, hosts: Hosts) -> None:
+    """It is compacted to its newest revision. And more than there is can be asked
+    for."""
+    new = project().deployed()
+    new.inv("restore", new.inv("backup", "--json").json()["name"], "--yes").ok()
+    keys, revision = delete_late_keys(new)
+    new.inv("restart").ok()
+    found = new.inv("snapshot.changes", "--since=2d", "--json").ok().json()
+    assert found["revision_before"] == revision
+    (by,) = found["changes"][1]["by"]
+    assert (by["client"], by["member"]) == ("root", NAMES[0])
+    new.inv("restore-keys", LATE, f"--revision={revision}", "--yes").ok()
+    assert kept.keys(new) == keys | {"/after": "1"}
+
+
+@pytest.mark.slow
+def test_a_lost_history_is_used_only_by_name(project: NewProject, hosts: Hosts) -> None:
+    """Old data has come back, so the same revisions stand for other writes."""
+    new = project().deployed()
+    new.inv("stop", "--yes").ok()
+    hosts.each(f"rm -rf /var/tmp/old; cp -a {DATA} /var/tmp/old")
+    new.inv("start").ok()
+    for number in range(12):
+        new.etcdctl(NAMES[0], f"put /lost/{number} 1")
+    lost = new.inv("backup", "--json").ok().json()["name"]
+    new.inv("stop", "--yes").ok()
+    hosts.each(f"rm -r {DATA}; mv /var/tmp/old {DATA}")
+    new.inv("start").ok()
+    keys, revision = delete_late_keys(new)
+
+    found = new.inv("snapshot.changes", "--since=1", "--json").ok().json()
+    assert found["revision_before"] == revision
+    new.inv("restore", f"--revision={revision}", "--yes").ok()
+    assert kept.keys(new) == keys
+    new.inv("restore", lost, f"--revision={revision}", "--yes").ok()
+    assert list(kept.keys(new)) == [f"/lost/{n}" for n in range(revision - 1)]

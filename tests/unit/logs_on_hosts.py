@@ -1,0 +1,76 @@
+"""Write-ahead logs that are made up, on fake hosts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd_files import wal
+from etcdops.etcd_files.crc32c import crc32c
+from etcdops.etcd_files.protobuf import message
+from etcdops.hosts.probe import Probes
+from etcdops.past import sources
+from etcdops.runs.run import Run
+from tests.unit.build import NAMES
+from tests.unit.fake_host import FakeHost
+from tests.unit.probes import asked
+
+WAL = "/var/lib/etcd/default.etcd/member/wal"
+CLUSTER = 0xC1
+Record = tuple[int, bytes]
+
+
+def set_members(monkeypatch: pytest.MonkeyPatch, *members: View) -> None:
+    """What the members say to those who look at the past. They have no logs."""
+
+    def ask(run: Run, also: Probes) -> Answers[View]:
+        views = [asked(member, *also) for member in members]
+        return Answers(dict(zip(NAMES, views, strict=False)))
+
+    monkeypatch.setattr(sources, "ask_members", ask)
+    monkeypatch.setattr(sources.missing_writes, "find", lambda *_: None)
+
+
+def put(index: int, term: int = 1) -> Record:
+    request = message((4, message((1, b"/%d" % index), (2, b"term %d" % term))))
+    return wal.ENTRY, message((1, 0), (2, term), (3, index), (4, request))
+
+
+def new_member(index: int) -> Record:
+    return wal.ENTRY, message((1, 1), (2, 1), (3, index))
+
+
+def commit(index: int) -> Record:
+    return wal.STATE, message((1, 1), (3, index))
+
+
+def snapshot(index: int) -> Record:
+    return wal.SNAPSHOT, message((1, index), (2, 1))
+
+
+def committed(first: int, last: int) -> list[Record]:
+    return [*map(put, range(first, last + 1)), commit(last)]
+
+
+def write(
+    host: FakeHost,
+    records: Iterable[Record],
+    number: int = 0,
+    first: int = 0,
+    folder: str = WAL,
+    cluster: int = CLUSTER,
+) -> None:
+    """One file of a log. ``DAMAGED`` stands for an entry with a wrong checksum."""
+    data = b""
+    checksum = 0
+    head = [(wal.CHECKSUM, b""), (wal.METADATA, message((1, 5), (2, cluster)))]
+    for kind, content in (*head, *records):
+        checksum = crc32c(checksum, content) + (kind == wal.DAMAGED)
+        data += wal.encode_record(max(kind, wal.ENTRY * (kind < 0)), content, checksum)
+    path = host.path(f"{folder}/{number:016x}-{first:016x}.wal")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(data)
+    host.program("nice", 'shift 5; exec "$@"')  # and ionice
