@@ -135,6 +135,10 @@ class NoForwarding(HostError):
     HINT = "set AllowTcpForwarding local in its sshd_config"
 
 
+class CommandTimeout(HostError):
+    """The login has worked, but a command has not ended in time."""
+
+
 class ConnectionLost(HostError):
     """The connection broke while a command ran.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
+from etcdops.errors import CommandTimeout, OpsError, Reason, Unhealthy, join_reasons
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import (
     Views,
@@ -51,7 +51,9 @@ def unhealthy_members(views: Views) -> list[Reason]:
 def why_unhealthy(name: str, views: Views) -> Reason | None:
     """What is wrong with a member, and what helps; None if it is healthy."""
     if error := views.errors.get(name):
-        return Reason(error.message, host=name)
+        # without its hint, it reads like a host that is off
+        hint = error.hint if isinstance(error, CommandTimeout) else ""
+        return Reason(error.message, hint, name)
     view = views[name]
     if view.healthy and not view.error:
         if view.status and view.members:

@@ -60,12 +60,8 @@ def snapshot_at(backups: Backups, wanted: Wanted) -> Snapshot:
     if location.history and not source:
         source = _manifest_of(run, location.history)
     taken = chosen.time or moment.time_of(chosen.revision, known)
-    name = (
-        location.later.name
-        if location.later and wanted.backup
-        else run.config.cluster.name
-    )
-    name = f"{name} at revision {chosen.revision}"
+    origin = location.named.name if location.named else run.config.cluster.name
+    name = f"{origin} at revision {chosen.revision}"
     snapshot = _described(name, path, keys, source, taken)
     # It has a SHA-256 now, but damage in a database without one may have come along.
     return replace(snapshot, info=replace(snapshot.info, raw=raw))

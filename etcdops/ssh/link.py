@@ -23,7 +23,7 @@ from paramiko.common import (
 )
 from paramiko.message import Message
 
-from etcdops.errors import ConnectionLost, HostError, NoForwarding
+from etcdops.errors import CommandTimeout, ConnectionLost, HostError, NoForwarding
 from etcdops.ssh.background import in_background
 from etcdops.ssh.completed import Completed
 
@@ -251,11 +251,11 @@ def _lost() -> ConnectionLost:
 
 
 def _silent(limit: float) -> HostError:
-    return HostError(
+    return CommandTimeout(
         f"no answer within {limit:g} s",
         hint=(
-            "check whether the host hangs; ssh.command_timeout in config.yaml sets the"
-            " limit for a command"
+            "the login has worked, so the host hangs, or its processor or disk is too"
+            " busy; raise ssh.command_timeout, or see docs/hosts.md#slow-hosts"
         ),
     )
 

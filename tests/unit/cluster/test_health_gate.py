@@ -14,7 +14,14 @@ from etcdops.answers import Answers
 from etcdops.cluster import compare_data, health_gate
 from etcdops.cluster.ask_members import ask_member
 from etcdops.cluster.compare_data import MemberData
-from etcdops.errors import HostError, OpsError, Reason, Unhealthy, join_reasons
+from etcdops.errors import (
+    CommandTimeout,
+    HostError,
+    OpsError,
+    Reason,
+    Unhealthy,
+    join_reasons,
+)
 from etcdops.etcd import quorum_and_leader
 from etcdops.etcd.cluster_health import LAG_LIMIT, check_health
 from etcdops.etcd.credentials import Credentials
@@ -670,3 +677,9 @@ def test_collect_waits_for_a_compaction_but_not_for_a_missing_hash(
     answering(run, SAME, SAME, replace(SAME, compact_revision=9))
     with pytest.raises(Unhealthy, match="compacted to different revisions"):
         compare_data.collect(run)
+
+
+def test_a_host_that_is_too_busy_is_not_taken_for_one_that_is_off() -> None:
+    busy = CommandTimeout("no answer within 122 s", hint="too busy", host="etcd02")
+    reasons = check_health(NAMES, views(etcd02=busy, etcd03=UNREACHABLE)).reasons
+    assert [reason.hint for reason in reasons if reason.host] == ["too busy", ""]
