@@ -76,7 +76,7 @@ class Machines:
 
     def prepare_for_emulation(self) -> None:
         """Type the commands that the manual has for emulated machines."""
-        page = (ROOT / "docs/lab.md").read_text()
+        page = (ROOT / "docs/hosts.md").read_text()
         commands = re.findall(
             r"^    \./inv (config cluster\.settings\..*)$", page, re.M
         )
