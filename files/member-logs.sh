@@ -8,13 +8,15 @@ report_log() { # NAME WAL TIMES: the folders with its files and with its records
     for log_oldest in "$2"/../old-wal/*.wal "$2"/*.wal; do
         [ ! -e "$log_oldest" ] || break
     done
+    for log_newest in "$2"/*.wal; do :; done
     log_cluster='' log_history='' log_recorded=''
     read -r log_cluster <"$3/times.cluster"
     read -r log_history _ <"$3/times"
     read -r log_recorded _ <"$3/times.compacted"
-    printf 'log\t%s\t%s\t%s\t%s\t%s\n' "$1" "$2" "$4" \
+    printf 'log\t%s\t%s\t%s\t%s\t%s\t%s\n' "$1" "$2" "$4" \
         "$log_cluster,$log_history,$log_recorded" \
-        "$(head -c 4096 -- "$log_oldest" | base64 -w0)"
+        "$(head -c 4096 -- "$log_oldest" | base64 -w0)" \
+        "$(head -c 128 -- "$log_newest" | base64 -w0)"
 } 2>/dev/null
 
 find_member

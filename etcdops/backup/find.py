@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
 
 from etcdops.atomic_file import read_chunks
@@ -54,6 +55,11 @@ class Backups:
     def on_hosts(self) -> dict[str, list[Manifest]]:
         """The backups that the members have made by themselves, by host."""
         return backups_on_hosts.manifests_by_host(self.run)
+
+    @property
+    def everywhere(self) -> list[Manifest]:
+        """Those in the store and those on the hosts."""
+        return [*self.manifests, *chain(*self.on_hosts.values())]
 
     @property
     def own(self) -> list[Manifest]:

@@ -27,7 +27,7 @@ LONGEST_LEASE = 9_000_000_000  # seconds
 NOSPACE = 1
 CORRUPT = 2
 RAISE = 1
-END = 2
+DISARM = 2
 CHANGES_USERS = {
     kind
     for kind in KINDS.values()
@@ -193,7 +193,7 @@ class State:
         _, kind = alarm
         if action == RAISE and kind in (NOSPACE, CORRUPT):
             self.alarms.add(alarm)
-        elif action == END:
+        elif action == DISARM:
             self.alarms.discard(alarm)
 
 

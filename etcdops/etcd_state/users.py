@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -17,7 +18,6 @@ READ = 0
 WRITE = 1
 READ_WRITE = 2
 BEYOND_ALL = b"\xff" * 256  # sorts after every key that a role names
-BCRYPT_COST = 10  # etcd's default
 BCRYPT_BYTES = 72  # of a password count
 
 Bucket = Mapping[bytes, bytes]
@@ -145,7 +145,7 @@ class Users:
         if action == "add":
             require(name and name not in self.users)
             options, _ = read_fields(fields[3])
-            password = b"" if options[1] else _hashed(fields[2], fields[4])
+            password = b"" if options[1] else self._hashed(name, fields[2], fields[4])
             self.users[name] = StoredUser(password, bool(options[1]))
             return
         user = self._user(name)
@@ -156,7 +156,7 @@ class Users:
                 require(not is_needed)
                 del self.users[name]
             case "password" if not user.has_no_password:
-                user.password = _hashed(fields[2], fields[3])
+                user.password = self._hashed(name, fields[2], fields[3])
             case "grant role":
                 require(role not in user.roles and role in (ROOT, *self.roles))
                 user.roles.add(role)
@@ -187,6 +187,19 @@ class Users:
                 require(kept != rights)
                 self.roles[name] = kept
 
+    def _hashed(self, name: bytes, plain: bytes, encoded_hash: bytes) -> bytes:
+        """etcd 3.4 has the password itself in its log, and newer releases its hash.
+
+        The salt is not random: a restore that was cut short knows its snapshot by the
+        SHA-256.
+        """
+        if encoded_hash or not plain:
+            return base64.b64decode(encoded_hash)
+        import bcrypt
+
+        salt = hashlib.sha256(b"%d %b" % (self.revision, name)).hexdigest()[:21]
+        return bcrypt.hashpw(plain[:BCRYPT_BYTES], f"$2b$10${salt}.".encode())
+
     def _user(self, name: bytes) -> StoredUser:
         require(name in self.users)
         return self.users[name]
@@ -214,15 +227,6 @@ def _covers(rights: Iterable[StoredRight], key: bytes, end: bytes) -> bool:
 
 def _end_of(key: bytes, end: bytes) -> bytes:
     return BEYOND_ALL if end == ALL_THAT_FOLLOW else end or key + b"\0"
-
-
-def _hashed(plain: bytes, encoded_hash: bytes) -> bytes:
-    """etcd 3.4 has the password itself in its log, and newer releases its hash."""
-    if encoded_hash or not plain:
-        return base64.b64decode(encoded_hash)
-    import bcrypt
-
-    return bcrypt.hashpw(plain[:BCRYPT_BYTES], bcrypt.gensalt(BCRYPT_COST))
 
 
 def _repeated(data: bytes, number: int) -> list[bytes]:

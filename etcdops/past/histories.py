@@ -107,27 +107,40 @@ class History:
         first = min(filter(None, revisions), default=1) if is_restored else 1
         return max(first - revision, revision - max(revisions), 0)
 
-    def spans(self) -> Iterator[Span]:
+    def spans(self, scheduled: Iterable[datetime]) -> Iterator[Span]:
+        """``scheduled``: when the hosts have made backups, of whichever history."""
         for backup in self.backups:
             if backup.since:
                 yield backup.since, backup.taken
-        taken = [backup.taken for backup in self.bases]
+        bases = [backup.taken for backup in self.bases]
+        bases += [taken for taken in scheduled if taken >= (self.fell_behind or taken)]
         for host, log in self.logs:
-            if log.history_since and host in self.running and not log.aside:
-                yield log.history_since, FOREVER
-            if log.recorded_since and _is_complete(log):
-                yield log.recorded_since, log.until
-            yield from _spans_of(log, taken)
+            end = log.until
+            if self.running and not log.aside:
+                if host not in self.running:  # the others have gone on without it
+                    end = log.written
+                elif log.history_since:
+                    yield log.history_since, FOREVER
+            for begin in _begins_of(log, bases):
+                yield begin, end
 
 
 def _is_complete(log: MemberLog) -> bool:
     return log.beginning.is_empty and log.files[0].number == 0
 
 
-def _spans_of(log: MemberLog, backups: Iterable[datetime]) -> Iterator[Span]:
+def _begins_of(log: MemberLog, backups: Iterable[datetime]) -> Iterator[datetime]:
+    """From when on a log leads to moments whose times are known."""
+    recorded = log.recorded_since
+    if recorded and _is_complete(log):
+        yield recorded
     for taken in backups:
-        if log.since <= taken <= log.until:
-            yield taken, log.until
+        if not log.since <= taken <= log.until:
+            continue
+        if recorded:
+            yield max(taken, recorded)
+        elif log.written - taken <= 2 * PERIOD:  # the first record is still to come
+            yield taken
 
 
 def histories_of(
@@ -207,7 +220,8 @@ def add_times(history: History, views: Mapping[str, View], now: datetime) -> Non
         if not known or newest.taken > known[-1].time:
             known.append(Moment(newest.taken, newest.revision))
     known = moment.filled_from(known, history.backups)
-    if known and history.logs and history.ended > known[-1].time:
+    has_ended = history.logs and not history.running
+    if known and has_ended and history.ended > known[-1].time:
         # No later write has a time, so none is taken for an earlier one.
         known.append(Moment(history.ended, known[-1].revision))
     history.known = known
@@ -223,13 +237,8 @@ def how_far_back(
     """
     schedules = filter(None, map(SCHEDULE.of, views.values()))
     scheduled = [taken for schedule in schedules for taken in schedule.taken]
-    spans: list[Span] = []
-    for history in histories_of(views, stored, loss):
-        spans += history.spans()
-        usable = [t for t in scheduled if t >= (history.fell_behind or t)]
-        for _, log in history.logs:
-            spans += _spans_of(log, usable)
-    return _begin_of(spans)
+    histories = histories_of(views, stored, loss)
+    return _begin_of([span for one in histories for span in one.spans(scheduled)])
 
 
 def _begin_of(spans: Sequence[Span]) -> datetime | None:

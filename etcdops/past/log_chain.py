@@ -10,11 +10,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from typing import BinaryIO
 
 from etcdops import programs
 from etcdops.backup.fetch_file import fetch_file, require_room
 from etcdops.errors import OpsError, raise_local
 from etcdops.etcd_files.log_entries import EntryReader, LogEntry
+from etcdops.output import MIB
 from etcdops.past.histories import History
 from etcdops.past.member_logs import MemberLog
 from etcdops.runs.run import Run
@@ -47,6 +49,8 @@ class LogChain:
     next_entry: int
     errors: list[OpsError] = field(default_factory=list)
     _sources: list[_Source] = field(default_factory=list)
+    # logs that have more after a record that cannot be read, and the entry there
+    _ends_early: dict[str, int] = field(default_factory=dict)
     _tails: list[Sequence[LogEntry]] = field(default_factory=list)
 
     def entries(self) -> Iterator[LogEntry]:
@@ -75,9 +79,12 @@ class LogChain:
     def trouble(self) -> str:
         """After ``entries``: why later writes may be missing; '' if every log has
         ended."""
+        damaged = [
+            name for name, entry in self._ends_early.items() if entry >= self.next_entry
+        ]
         gaps = [
-            f"{source}: its log has no entry {self.next_entry}, or a damaged one"
-            for source in self._sources
+            f"{name}: its log has no entry {self.next_entry}, or a damaged one"
+            for name in dict.fromkeys([*map(str, self._sources), *damaged])
         ]
         return "; ".join([*gaps, *map(str, self.errors)])
 
@@ -119,6 +126,8 @@ class LogChain:
             with path.open("rb") as stream:
                 path.unlink()
                 yield from reader.committed_in(stream)
+                if _has_more(stream):
+                    self._ends_early[str(source)] = self.next_entry + len(reader.tail)
             number += 1
         # A log says late what is committed. But its member has said what is applied.
         view = None if source.log.aside else self.history.running.get(source.host)
@@ -146,6 +155,12 @@ class LogChain:
         raise_local(answers.errors.values())
         self.errors += answers.errors.values()
         return answers.get(source.host)
+
+
+def _has_more(stream: BinaryIO) -> bool:
+    """Whether the rest of a file has more than the zeros that follow a log."""
+    chunks = iter(partial(stream.read, MIB), b"")
+    return any(chunk != bytes(len(chunk)) for chunk in chunks)
 
 
 def _end_of(tail: Sequence[LogEntry]) -> tuple[int, int]:

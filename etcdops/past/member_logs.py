@@ -66,10 +66,11 @@ def _parse_logs(report: Report) -> list[MemberLog]:
 
 
 def _parse_log(
-    aside: str, folder: str, listing: str, records: str, head: str
+    aside: str, folder: str, listing: str, records: str, *heads: str
 ) -> MemberLog | None:
     """``listing`` is such as '1798259417 NAME,1798259420 NAME,'. ``records`` has the id
-    of a cluster, and the times of its first record with a history, and without."""
+    of a cluster, and the times of its first record with a history, and without.
+    ``heads``: how the oldest file begins, which may be damaged, and the newest."""
     times = {
         name: datetime.fromtimestamp(int(seconds), UTC)
         for seconds, name in re.findall(r"([0-9]+) ([^,]*),", listing)
@@ -81,7 +82,10 @@ def _parse_log(
             if (match := FILE_NAME.fullmatch(name))
         ]
     )
-    beginning = wal.read_beginning(io.BytesIO(base64.b64decode(head)))
+    oldest, newest = (
+        wal.read_beginning(io.BytesIO(base64.b64decode(head))) for head in heads
+    )
+    beginning = oldest if oldest.cluster_id else wal.Beginning(newest.cluster_id)
     if not files or not beginning.cluster_id:
         return None
     # A file was written last when the next one began.

@@ -27,8 +27,8 @@ from etcdops.past.wanted_moment import AtRevision, AtTime, Chosen, Wanted
 
 T = TypeVar("T")
 UNCONFIRMED = (
-    "the result is unconfirmed: no member runs to compare it with, and no later backup"
-    " can be reached by the log"
+    "the result is unconfirmed: the log leads to no later backup and to no running"
+    " member to compare it with"
 )
 
 
@@ -80,6 +80,11 @@ class Location:
                 with replay_from(base, history, backups) as replay:
                     replay.go_to(chosen.revision, chosen.entry)
                     result = read(replay.state)
+                    if base and _may_have_later_users(base, chosen):
+                        backups.run.ui.warn(
+                            f"users and roles are those of {base.name}: they change"
+                            " without a new revision; for an earlier moment, use --at"
+                        )
                     if not replay.confirm(later):
                         backups.run.ui.warn(UNCONFIRMED)
                 return result
@@ -89,6 +94,11 @@ class Location:
             hint=OTHERS,
             kind="no-earlier-backup",
         )
+
+
+def _may_have_later_users(base: Snapshot, chosen: Chosen) -> bool:
+    info = base.info
+    return info.auth_enabled and info.revision == chosen.revision and not chosen.time
 
 
 def find_moment(backups: Backups, wanted: Wanted) -> Location:

@@ -89,7 +89,10 @@ class Replay:
             raise Refused(
                 f"the log leads from {self.origin} to other keys than {later.name} has"
                 f" at revision {revision}",
-                hint=f"inv check-data compares the members; {OTHERS}",
+                hint=(
+                    "inv check-data compares the members; to trust a backup and not the"
+                    " log, name it: inv snapshot.list"
+                ),
                 kind="data-differs",
             )
         return True

@@ -18,6 +18,9 @@ from etcdops.runs.run import Run
 from etcdops.runs.steps import Step
 from etcdops.runs.upkeep_record import LastRun
 
+# for a run that only completes one which was cut short
+NOT_DONE = "left to do: inv backup; on new hosts also inv snapshot.schedule"
+
 
 def steps(run: Run, facts: Facts, backups: Sequence[Manifest]) -> list[Step]:
     """Store a backup, schedule backups where the cluster had that, and list what is

@@ -11,7 +11,7 @@ from etcdops import __version__
 from etcdops.backup import moment
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
-from etcdops.errors import Refused
+from etcdops.errors import OpsError, Refused
 from etcdops.etcd_files.verify import RecordedMember, verify_snapshot
 from etcdops.etcd_state import snapshots
 from etcdops.etcd_state.snapshots import LEASE_SECONDS
@@ -19,6 +19,7 @@ from etcdops.etcd_state.state import State
 from etcdops.etcd_state.users import Users
 from etcdops.output import count, printable
 from etcdops.past.histories import History
+from etcdops.past.member_logs import FOREVER
 from etcdops.past.reach_moment import UNCONFIRMED, Location, find_moment
 from etcdops.past.replay import END, Replay, replay_from
 from etcdops.past.sources import Sources
@@ -45,8 +46,10 @@ def snapshot_at(backups: Backups, wanted: Wanted) -> Snapshot:
 
     try:
         keys = location.replay(save)
-    except Refused as why:
-        if not location.with_keys:
+    except OpsError as why:
+        # One of the two is wrong. Only the user can say that it is the log.
+        differs = isinstance(why, Refused) and why.kind == "data-differs"
+        if not location.with_keys or (differs and not location.named):
             raise
         path.unlink(missing_ok=True)
         keys = _without_log(location, location.with_keys, path, why)
@@ -67,15 +70,21 @@ def snapshot_at(backups: Backups, wanted: Wanted) -> Snapshot:
     return replace(snapshot, info=replace(snapshot.info, raw=raw))
 
 
-def _without_log(location: Location, later: Snapshot, path: Path, why: Refused) -> int:
+def _without_log(location: Location, later: Snapshot, path: Path, why: OpsError) -> int:
     """Write the keys of the moment with the users and leases of ``later``. Returns how
     many keys."""
-    run = location.sources.backups.run
+    backups = location.sources.backups
+    run = backups.run
+    manifest = later.manifest
+    is_new = not location.named and manifest not in backups.everywhere
+    # the cluster may drop this history at any time
+    if manifest and is_new and not run.dry_run:
+        backups.add_rescue(later.path, manifest)
     with snapshots.empty_state(path.parent) as state:
         snapshots.load(state, later.path, location.chosen.revision)
         short_lived = snapshots.add_ended_leases(state)
         snapshots.save(state, path)
-        when = typed_times.show(later.manifest.taken) if later.manifest else later.name
+        when = typed_times.show(manifest.taken) if manifest else later.name
         run.ui.warn(
             f"only the keys go back; users, roles, passwords and leases are those of"
             f" {when}: {why.message}"
@@ -130,7 +139,7 @@ def snapshot_of_logs(backups: Backups) -> Snapshot | None:
         name = f"{replay.origin} with the log up to revision {revision}"
         written = max(log.written for _, log in history.logs)
         source = (base and base.manifest) or _manifest_of(run, history)
-        times = moment.as_lines(history.known[:-1])
+        times = moment.as_lines(one for one in history.known if one.time < FOREVER)
         source = source.model_copy(update={"times": times})
         return _described(name, path, keys, source, written)
     return None

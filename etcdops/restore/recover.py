@@ -40,6 +40,7 @@ from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.etcd.runtime import OWN, Runtime
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.etcd_state.snapshots import users_in
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import read_facts
 from etcdops.output import format_size
@@ -72,7 +73,7 @@ def recover(run: Run) -> None:
         return
     refusals.refuse(_reasons_against(run, part, hosts, not_lost))
     _show(run, hosts)
-    with open_backups(run, hosts.recorded_id) as backups:
+    with open_backups(part, hosts.recorded_id) as backups:
         recovery = Recovery(run, part, hosts, backups)
         if not hosts.survivors:
             recovery.read_logs()
@@ -209,12 +210,12 @@ class Recovery:
         why = "no backup is there from which it leads on"
         try:
             snapshot = snapshot_of_logs(self.backups)
-        except Refused as error:
+        except OpsError as error:
             snapshot = None
             why = error.message
         if not snapshot:
             self.run.ui.warn(f"the log of {names} may have later writes, but {why}")
-        elif snapshot.info.revision > saved.info.revision:
+        elif _progress(snapshot) > _progress(saved):
             self.run.ui.line(f"the log of {names} has later writes: {snapshot.name}")
             return snapshot
         return None
@@ -236,6 +237,11 @@ class Recovery:
             refusals.refuse(running_members_not_in_config(run, hosts.facts, "health"))
         swap.start_new_cluster()
         return swap
+
+
+def _progress(snapshot: Snapshot) -> tuple[int, int]:
+    """How often keys have changed, and how often users and roles."""
+    return snapshot.info.revision, users_in(snapshot.path).revision
 
 
 def _refuse_if_any_answers(run: Run, lost: Sequence[str]) -> None:
@@ -312,6 +318,7 @@ def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
         run.ui.result(
             f"recovery {id_} was cut short in its last step, and is complete now"
         )
+        run.ui.line(afterwards.NOT_DONE)
 
 
 def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:

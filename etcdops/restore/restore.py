@@ -80,6 +80,7 @@ def restore(
                 # Clients may have written to the restored cluster for hours: its data
                 # is not replaced before the user knows of it.
                 _check_is_restored(run, finished, snapshot)
+                run.ui.line(afterwards.NOT_DONE)
             else:
                 _replace_data(backups, old, snapshot, of_cluster)
 
@@ -475,7 +476,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         )
     if not old.statuses:
         run.ui.line("no member answers now")
-        if old.damaged:
+        if old.damaged and manifest and manifest.cluster_id == old.recorded_id:
             run.ui.warn(
                 f"the logs on {', '.join(old.damaged)} may have later writes than this"
                 " snapshot; inv recover brings them back"

@@ -14,7 +14,7 @@ from etcdops.etcd_files.read_keys import read_changes
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.etcd_state import snapshots as states
 from etcdops.etcd_state.keys import Stored
-from etcdops.etcd_state.state import CORRUPT, END, RAISE, Lease, State
+from etcdops.etcd_state.state import CORRUPT, DISARM, RAISE, Lease, State
 from tests.unit import snapshots
 from tests.unit.states import VERSIONS, content, put, repeated, state_in, whole
 
@@ -113,7 +113,7 @@ def test_nothing_changes_while_the_data_is_corrupt(state):
     send(state, "put", (1, b"a"))
     send(state, "alarm", (1, RAISE), (2, 5), (3, CORRUPT))
     assert send(state, "delete", (1, b"a")) == 0
-    send(state, "alarm", (1, END), (2, 5), (3, CORRUPT))
+    send(state, "alarm", (1, DISARM), (2, 5), (3, CORRUPT))
     assert send(state, "delete", (1, b"a")) == 1
 
 

@@ -11,6 +11,7 @@ import pytest
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import Reached
 from etcdops.backup.schedule_status import SCHEDULE
+from etcdops.errors import Refused
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd_files.wal import Beginning
 from etcdops.past.histories import History, add_times, histories_of, how_far_back
@@ -41,7 +42,7 @@ def log(since: int, history: int | None = None, until: int = 0, id_: int = 0xA):
         since=hour(since),
         until=hour(until) if until else FOREVER,
         history_since=history and hour(history),
-        recorded_since=None,
+        recorded_since=hour(1),
     )
 
 
@@ -87,7 +88,19 @@ CASES = {
     ),
     "whose old data was dropped": ([view(log(10, 10))], [backup(3, id_="b")], 10),
     "no host answers": ([], [backup(6, 2)], None),
-    "an adopted cluster": ([view(log(10))], [backup(6, 2)], None),
+    "nobody records times": (
+        [view(replace(log(2), recorded_since=None))],
+        [backup(6)],
+        None,
+    ),
+    "not across the time since a member went down": (
+        [
+            view(log(20, 21)),
+            view(replace(log(2), files=(LogFile(3, 70, hour(5)),)), runs=0),
+        ],
+        [backup(3)],
+        21,
+    ),
 }
 
 
@@ -143,6 +156,12 @@ def test_the_history_that_has_a_moment(wanted, id_, revision):
     history = history_with(wanted, after_a_restore())
     assert history.cluster_id == id_
     assert wanted.choose(history.known, 1, 2 * RAISED).revision == revision
+
+
+def test_a_revision_that_is_still_to_come():
+    history, _ = after_a_restore()
+    with pytest.raises(Refused, match=r"to 2026-12-2\d .*\)$"):
+        AtRevision(2 * RAISED).choose(history.known, 1, history.revision)
 
 
 def test_a_cluster_that_was_built_anew_has_its_own_low_revisions():

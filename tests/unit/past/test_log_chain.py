@@ -94,6 +94,24 @@ def test_entries(logs, terms, has_trouble, fake_hosts: FakeHosts, tmp_path: Path
     assert list(tmp_path.iterdir()) == []
 
 
+def test_zeros_in_the_middle_are_not_taken_for_the_end(fake_hosts, tmp_path):
+    host = fake_hosts["etcd01"]
+    write(host, [record for n in range(1, 100) for record in committed(n, n)])
+    (file,) = host.path(WAL).iterdir()
+    data = file.read_bytes()
+    file.write_bytes(data[:1024] + bytes(512) + data[1536:])
+    chain = LogChain(fake_hosts.run(), history(fake_hosts), tmp_path, 1)
+    assert 1 < len(list(chain.entries())) < 99
+    assert chain.trouble.startswith("etcd01: its log has no entry")
+
+
+def test_a_log_whose_oldest_file_is_damaged(fake_hosts):
+    host = fake_hosts["etcd01"]
+    host.put(f"{WAL}/{0:016x}-{0:016x}.wal", "damaged")
+    write(host, committed(5, 6), 1, 5)
+    assert history(fake_hosts).cluster_id == "c1"
+
+
 def test_files_that_only_links_have_and_one_that_is_new(fake_hosts, tmp_path):
     host = fake_hosts["etcd01"]
     write(host, committed(1, 2), 1, 1, OLD_WAL)  # the one after it is gone

@@ -136,7 +136,7 @@ def test_restore_that_had_succeeded_is_finished(
     restore_again: Callable[..., None], output: list[str], case: str
 ) -> None:
     restore_again(SUCCEEDED[case])
-    assert output == FINISHED
+    assert output == [*FINISHED, restore.afterwards.NOT_DONE]
 
 
 def test_latest_warns_of_a_newer_backup_on_a_host(run: Run, output: list[str]) -> None:
@@ -452,7 +452,9 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         set_members(monkeypatch, *[answer] * bool(present))
         run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
         run.config = config()
-        store: Any = SimpleNamespace(manifests=lambda: manifests)
+        store: Any = SimpleNamespace(
+            manifests=lambda: manifests, add=lambda _, added, __: added, where="store"
+        )
         (tmp_path / "work").mkdir()
         chosen = Backups(run, store, tmp_path / "work", "b")
         moment = AtRevision(wanted, Backup("source") if raw else None)
@@ -497,7 +499,9 @@ def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(
 
 def test_without_a_log_the_users_are_said_to_stay(chosen: Any, capsys: Any) -> None:
     chosen(5, 99)
-    assert "warning: only the keys go back; users, roles" in capsys.readouterr().err
+    said = capsys.readouterr().err
+    assert "warning: only the keys go back; users, roles" in said
+    assert "-rescue.db in store" in said  # before the cluster drops that history
 
 
 def test_plan_is_the_same_each_time(run: Run, tmp_path: Path) -> None:
