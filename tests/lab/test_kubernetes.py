@@ -134,7 +134,7 @@ def test_a_namespace_comes_back_and_etcd_leaves_the_pods(
     changes = ours.inv("snapshot.changes", prefix, f"--since={moment}").ok()
     assert re.search(r"by kube-apiserver-etcd-client .* deleted", changes.stdout)
     restored = ours.inv("restore", f"--at={moment}", "--yes").ok()
-    assert "in its log since" in restored.stderr
+    assert "Repeat the log since" in restored.stderr
     wait_until_ready(hosts)
     assert [shop(hosts, name) for name in NAMES] == [before] * len(NAMES)
 
