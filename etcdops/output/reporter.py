@@ -95,6 +95,17 @@ class Reporter:
         self.on_line(text)
         self._print(printable(text) if keep_line_breaks else one_line(text), sys.stdout)
 
+    def rows(self, rows: Sequence[Sequence[str]]) -> None:
+        """Print the user's own text in columns that have no names."""
+        for line in table.without_header(rows, Screen.of(sys.stdout)):
+            self.data(line)
+
+    def command(self, text: str) -> None:
+        """Print a command to type, which has the typed name of the program already."""
+        self.on_line(f"    {text}")
+        painted = Screen.of(sys.stdout).paint(one_line(text), Style.COMMAND)
+        self._print(f"    {painted}", sys.stdout)
+
     def json(self, value: Any) -> None:
         self._print(json.dumps(value, indent=2), sys.stdout)
 

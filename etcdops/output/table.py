@@ -81,6 +81,24 @@ def lay_out(columns: Row, rows: Sequence[Row], screen: Screen) -> list[str]:
     return [f"{line} " for line in lines]
 
 
+def without_header(rows: Sequence[Row], screen: Screen) -> list[str]:
+    """The lines of a table whose cells explain themselves.
+
+    If it is too wide, the last cell of each row stands below the others.
+    """
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    lines = [GAP.join(map(str.ljust, row, widths)).strip() for row in rows]
+    if not screen.width or all(width_of(line) <= screen.width for line in lines):
+        return lines
+    lines = []
+    for *beside, last in rows:
+        first, *more = filter(None, beside)
+        cells = [first, *(GAP + cell for cell in more)]
+        lines += message.fill(cells, screen.width, "", BELOW)
+        lines += message.fill(re.split("(?= )", last), screen.width, " " * BELOW, BELOW)
+    return lines
+
+
 def _cell(column: str, text: str, screen: Screen) -> Cell:
     if screen.width and column in COUNTS and text.isdecimal():
         text = f"{int(text):,}"

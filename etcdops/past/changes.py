@@ -87,8 +87,7 @@ def changes(
         if not largest:
             what = f"no key{that_begins_with(start, in_hex)}"
             run.ui.result(f"{what} was changed after revision {after}")
-        for line in _lines(largest, known, in_hex):
-            run.ui.data(line)
+        run.ui.rows(_rows(largest, known, in_hex))
         if left_out:
             run.ui.line(
                 f"{left_out:,} smaller changes are left out; --prefix and --since show"
@@ -104,7 +103,7 @@ def changes(
         if mistake:
             run.ui.result(f"to go back to before revision {mistake.first}:")
             for command in ways_back(mistake, which or seen.stored):
-                run.ui.data(f"    {command}")
+                run.ui.command(command)
         elif any(group.kind == "deleted" and not group.leased for group in largest):
             run.ui.line(
                 "as many keys were written there since, so nothing seems to be lost"
@@ -171,7 +170,9 @@ def older_backup(seen: Seen, backups: Sequence[Manifest]) -> str:
     return f"older changes: inv snapshot.changes {max(older, key=by_age).name}"
 
 
-def _lines(groups: Sequence[Group], known: Sequence[Moment], in_hex: bool) -> list[str]:
+def _rows(
+    groups: Sequence[Group], known: Sequence[Moment], in_hex: bool
+) -> list[tuple[str, ...]]:
     """Such as '2026-12-20 14:32  revision 81240  by shop through etcd02  deleted 10,412
     keys below /registry/', in columns; without 'by' if nothing is known of anybody."""
     columns = [
@@ -182,10 +183,7 @@ def _lines(groups: Sequence[Group], known: Sequence[Moment], in_hex: bool) -> li
     ]
     if all(group.writers == {UNKNOWN} for group in groups):
         del columns[2]
-    for column in columns:
-        width = max(map(len, column), default=0)
-        column[:] = [cell.ljust(width) for cell in column]
-    return ["  ".join(row).strip() for row in zip(*columns, strict=True)]
+    return list(zip(*columns, strict=True))
 
 
 def _by(group: Group) -> str:

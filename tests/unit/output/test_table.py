@@ -109,6 +109,24 @@ def test_a_cell_that_is_wider_than_the_terminal_stays_on_one_line() -> None:
     assert lines[3:6] == [f" {2 * NAME}", "   command:", 2 * COMMAND]
 
 
+@pytest.mark.parametrize("width", [60, 80, 120])
+def test_a_table_without_a_header_is_broken_between_its_cells(width: int) -> None:
+    revisions = "revision 1798261075501609 to 1798261075501700"
+    rows = [
+        ["2026-12-20 14:28 to 14:30", revisions, "by shop through m1", "changed /a"],
+        [
+            "",
+            "revision 7",
+            "by root through m2",
+            "deleted 10,412 keys below /registry/",
+        ],
+    ]
+    lines = table.without_header(rows, Screen(width))
+    assert max(map(width_of, lines)) <= width
+    for cell in (cell for row in rows for cell in row):
+        assert any(cell in line for line in lines)
+
+
 STATES = [["ok", "a"], ["note", "b"], ["error", "c"], ["warning", "d"], ["error", "e"]]
 
 

@@ -13,6 +13,7 @@ from etcdops.backup.moment import Moment
 from etcdops.errors import UsageError
 from etcdops.etcd.key_format import KeyValue, as_argument
 from etcdops.etcd_files.change_groups import group
+from etcdops.output.screen import Screen
 from etcdops.past.changes import changes, describe, describe_span, older_backup
 from etcdops.past.seen_changes import Seen
 from etcdops.past.wanted_moment import AtRevision
@@ -57,6 +58,20 @@ def test_ends_with_the_commands_that_go_back(tmp_path: Path, capsys: Any) -> Non
         ),
         "    inv restore a.db --revision=35",
     ]
+
+
+def test_a_narrow_terminal_gets_whole_cells_and_commands_in_colour(
+    tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Screen, "of", lambda stream: Screen(60, has_colours=True))
+    lines = show(tmp_path, capsys)
+    assert lines[:4] == [
+        "by 2026-11-22 14:40  revision 36",
+        "   deleted /registry/pods/default/pod-29",
+        "2026-11-22 14:32  revision 35",
+        "   changed /registry/pods/default/pod-30",
+    ]
+    assert lines[-1] == "    \x1b[36minv restore a.db --revision=35\x1b[0m"
 
 
 @pytest.mark.parametrize(
