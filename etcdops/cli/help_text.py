@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Mapping
 
 from invoke.parser import Argument
@@ -100,12 +101,37 @@ def value_of(context: TaskContext, argument: Argument) -> str:
 
 
 def grouped(
-    groups: Mapping[str, str], descriptions: Mapping[str, str], program: str
+    groups: Mapping[str, str], descriptions: Mapping[str, str], program: str, width: int
 ) -> str:
     """The tasks of each group, with one line for each."""
     lines = [f"Usage: {program} TASK [ARGUMENTS]"]
     for title, names in groups.items():
         lines += ["", title]
-        lines += [f"  {name:{WIDTH}}{descriptions[name]}" for name in names.split()]
-    lines += ["", COMMON_FLAGS, f"{program} TASK --help explains a task and its flags."]
+        for name in names.split():
+            line = f"  {name:{WIDTH}}{descriptions[name]}"
+            lines.append(_wrapped(line, width, indent=2 + WIDTH))
+    more = f"{program} TASK --help explains a task and its flags."
+    lines += ["", _wrapped(COMMON_FLAGS, width), _wrapped(more, width)]
     return "\n".join(lines)
+
+
+def of_task(call: str, description: str, width: int) -> str:
+    """How to call a task, and what it does. Examples are indented, and stay whole."""
+    paragraphs = [_wrapped(f"Usage: {call}", width, indent=len("Usage: "))]
+    for text in description.split("\n\n"):
+        has_example = text.startswith(" ") or "\n " in text
+        paragraphs.append(text if has_example else _wrapped(text, width))
+    return "\n\n".join(paragraphs)
+
+
+def _wrapped(text: str, width: int, indent: int = 0) -> str:
+    """``text`` for a terminal of that ``width``; as it is for 0, which is a pipe."""
+    if not width or all(len(line) <= width for line in text.split("\n")):
+        return text
+    return textwrap.fill(
+        text,
+        width,
+        subsequent_indent=" " * indent,
+        break_long_words=False,
+        break_on_hyphens=False,
+    )

@@ -30,6 +30,7 @@ from etcdops.cli.config_path import config_path
 from etcdops.cli.task import OpsTask, may_harm
 from etcdops.errors import UsageError
 from etcdops.output import Reporter, discard, printable
+from etcdops.output.screen import Screen
 
 # Invoke's messages, and what they become
 REWORDED: dict[str, str | Callable[[re.Match[str]], str]] = {
@@ -285,7 +286,8 @@ class Inv(Program):
             name: program_name.with_typed_name(helpline(ns[name]) or "")
             for name in ns.task_names
         }
-        print(help_text.grouped(GROUPS, descriptions, self.name))  # noqa: T201
+        width = Screen.of(sys.stdout).width
+        print(help_text.grouped(GROUPS, descriptions, self.name, width))  # noqa: T201
 
     def list_flat(self) -> None:
         """``--list``: the tasks of an operator in groups, or all of one collection."""
@@ -297,8 +299,10 @@ class Inv(Program):
     def print_task_help(self, name: str) -> None:
         """``--help`` of a task: how to call it, what it does, and its flags."""
         context = self.parser.contexts[name]
-        print(f"Usage: {self.name} {name} {help_text.usage(context)}\n")  # noqa: T201
-        print(f"{inspect.getdoc(self.collection[name])}\n")  # noqa: T201
+        call = f"{self.name} {name} {help_text.usage(context)}"
+        description = inspect.getdoc(self.collection[name]) or ""
+        width = Screen.of(sys.stdout).width
+        print(f"{help_text.of_task(call, description, width)}\n")  # noqa: T201
         flags = [
             (flag, program_name.with_typed_name(text))
             for flag, text in help_text.flags(context)

@@ -63,3 +63,16 @@ def test_colours_and_width(
     assert ("\x1b[1;31merror: " in terminal.received) is has_colours
     lines = visible_lines(terminal.received)
     assert [line for line in lines if len(line) > 60 and " " in line] == []
+
+
+@pytest.mark.parametrize(
+    ("words", "end"),
+    [("--help", "explains a task"), ("restore --help", "--break-lock")],
+)
+def test_help_fits_the_terminal(
+    start: Start, terminal: Terminal, words: str, end: str
+) -> None:
+    process = start(*words.split(), **streams(terminal))
+    terminal.wait_for(end)
+    assert process.wait(30) == 0
+    assert [line for line in visible_lines(terminal.received) if len(line) > 60] == []
