@@ -47,7 +47,7 @@ UNIX = re.compile(r"@?(1[4-9]\d{8}|2\d{9})(?:\.(\d+)|((?:\d{3}){0,3}))")
 AROUND = re.compile(r"""^(?:since |["'\[])|(?:["'\],]+|; [\w ]+ ago| m=\+[\d.]+)$""")
 
 WEEKDAY = r"(?:(?P<weekday>(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*),? )?"
-YEAR = r"(?P<year>\d{4})"
+YEAR = r"(?P<year>20\d\d)"  # in '26 Dec 1431', 1431 is rather a time
 MONTH = r"(?P<month>(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*)\.?"
 DAY = r"(?P<day>\d\d?)(?:st|nd|rd|th)?"
 # 2026-12-26, 20261226, 2026-W52-6

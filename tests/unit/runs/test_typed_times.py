@@ -164,6 +164,7 @@ def test_what_people_paste(text):
         "14:31 -10 min": "such as",
         "03/04/2026": "the year first",
         "20.12.2026 14:31": "the year first",
+        "20 Dec 1431": "is a time, not",
         "14:31 pm": "such as",
         "yesterday 2": "such as",
         "Dec 19 14": "such as",
