@@ -40,7 +40,7 @@ def list_(run: Run, set_aside: bool = False) -> None:
 @task(
     "json",
     help={
-        "snapshot": "A file, the name of a backup, or latest [latest]",
+        "snapshot": "A file, the name of a backup, or latest [the running cluster]",
         "prefix": "Only keys that begin with this text [all]",
         "since": (
             "Only what happened from then on: a time such as 14:00, 10m for ten minutes"
