@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 # Stands before a word that is no flag, whatever it looks like. Nobody can type it.
 AS_TEXT = "\0"
-TAKE_KEYS = {"keys", "get", "put", "del", "watch", "who", "restore-keys"}
+TAKE_KEYS = {"keys", "get", "put", "del", "watch", "who", "restore-keys", "config"}
 DASH_HINT = "a key or a value that begins with a dash stands after --, flags before it"
 # -5, -dash/a, -----BEGIN, '- item'; but -f/etc/a.yaml is a flag with its value
 NO_FLAG = re.compile(r"-[\d.\s]|---|-(?!f)[^=]*[/\s]")

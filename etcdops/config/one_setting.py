@@ -39,7 +39,9 @@ SECRET = ("notify.url", "notify.command")
 def read(config: Config, key: str) -> str:
     """The value of ``key``, or its default; '' if it has neither."""
     key = whole_key(key)
-    if not any(f"{known}.".startswith(f"{key}.") for known in all_keys(config)):
+    is_listed = any(f"{known}.".startswith(f"{key}.") for known in all_keys(config))
+    # the keys of the unit are those of systemd, and in no list of ours
+    if not is_listed and ("=" in key or not key.startswith("cluster.unit.")):
         name, equals, value = key.partition("=")
         with_space = shlex.join(["inv", "config", name, value])
         hint = with_space if equals else other_key(config, key)

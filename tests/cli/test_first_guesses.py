@@ -46,6 +46,13 @@ def test_a_guess_is_answered_before_any_host_is_asked(
     assert GUESSES[typed] in done.stderr
 
 
+@pytest.mark.parametrize("words", ["-900", "-- -900"])
+def test_a_setting_may_begin_with_a_dash(inv: Inv, config: Path, words: str) -> None:
+    key = "cluster.unit.Service.OOMScoreAdjust"
+    assert inv("config", key, *words.split(), config=config).returncode == 0
+    assert inv("config", key, config=config).stdout == "-900\n"
+
+
 @pytest.fixture
 def folder(config: Path) -> Path:
     """That of a cluster with a backup and an application."""
