@@ -13,7 +13,7 @@ from invoke.parser import Argument, ParserContext
 from invoke.parser.parser import ParseMachine
 from invoke.tasks import Task
 
-from etcdops.cli.task import OpsTask
+from etcdops.cli.task import NOT_GIVEN, OpsTask
 from etcdops.cli.typed_words import AS_TEXT, TAKE_KEYS
 
 # arguments that may be the name of a task
@@ -49,6 +49,8 @@ class TaskContext(ParserContext):
         super().__init__(name, args=task.get_arguments())
         ours = task if isinstance(task, OpsTask) else OpsTask
         self.optional = ours.optional_positional
+        if self.optional and self.args[self.optional].default is None:
+            self.args[self.optional].default = NOT_GIVEN
         self.takes_several = ours.takes_several
         for argument, flags in OTHER_FLAGS.items():
             # a prefix is a text for some tasks

@@ -71,6 +71,7 @@ class OpsTask(Task[Any]):
 def task(
     *flags: str,
     positional: str = "",
+    required_elsewhere: str = "",
     takes_several: bool = False,
     canary: bool | None = None,
     words: bool = False,
@@ -86,8 +87,9 @@ def task(
     this order. So can the first one with a default, if it is a text.
 
     ``flags``: keys of ``FLAGS``; their values reach the function through ``run``.
-    ``positional``: an argument that an earlier release required. In another project,
-        Invoke's own parser takes only this one and required ones without their flags.
+    ``positional``: an argument that an earlier release required.
+    ``required_elsewhere``: that argument, if it is still required in another project.
+        Invoke's own parser takes only required ones without their flags.
     ``takes_several``: the first argument with a default gets all further words, with
         commas between them.
     ``canary``: the task changes a cluster while clients write. It has the flags
@@ -159,7 +161,9 @@ def task(
         ]
         parameters = [
             # for Invoke, an argument whose default is None is required
-            item.replace(default=NOT_GIVEN) if item.default is None else item
+            item.replace(default=NOT_GIVEN)
+            if item.default is None and item.name != required_elsewhere
+            else item
             for item in (*signature.parameters.values(), *added)
         ]
         body.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]

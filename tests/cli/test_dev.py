@@ -245,6 +245,14 @@ ns.add_collection(etcd_tasks.ns, name=dev.NAME)
 """
 
 
+def test_another_project_changes_a_setting_without_flags(config: Path) -> None:
+    (config.parent / "dev.py").write_text('NAME = "etcd"\n')
+    (config.parent / "tasks.py").write_text(OF_ANOTHER_PROJECT)
+    argv = [sys.executable, "-m", "invoke", "etcd.config", "backup.dir", "/mnt/b"]
+    subprocess.run(argv, cwd=config.parent, check=True, timeout=60)
+    assert "/mnt/b" in config.read_text()
+
+
 def test_another_project_has_these_tasks_beside_a_module_dev_of_its_own(
     tmp_path: Path,
 ) -> None:

@@ -42,6 +42,7 @@ def init(run: Run, hosts: str = "", name: str = "", yes: bool = False) -> None:
 
 @task(
     positional="value",
+    required_elsewhere="value",
     help={
         "key": "Which setting, such as backup.dir or cluster.settings.snapshot-count",
         "value": "Its new value [show the present one]",
