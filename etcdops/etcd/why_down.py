@@ -138,7 +138,7 @@ def _causes(
         mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {folder})"
         yield f"etcd does not run, and {folder} is read-only", on_host(mount, START)
     if service.free_bytes < LOG_FILE:
-        left = f"only {service.free_bytes // 1_000_000} MB left"
+        left = f"only {service.free_bytes >> 20} MiB left"
         way = f"free some space, then {START}"
         if service.has_old_wal:
             way = f"{START} deletes old files of its log, which etcd does not need"

@@ -58,17 +58,17 @@ class Group:
         self.last = max(self.last, other.last)
         self.count += other.count
         self.prefix = _common_folder(self.prefix, other.prefix)
-        new = (
-            len(other.changed - self.changed) / len(other.changed)
-            if other.changed
-            else 1
-        )
+        new = 1.0
+        if other.changed:
+            new = len(other.changed - self.changed) / len(other.changed)
+            self.changed |= other.changed
         self.weight += other.weight * new
-        self.changed |= other.changed
         self.writers |= other.writers
 
 
 def _common_folder(prefix: bytes, other: bytes) -> bytes:
+    if prefix.endswith(b"/") and other.startswith(prefix):  # as it mostly is
+        return prefix
     if prefix != other:
         prefix = prefix[: prefix.rfind(b"/") + 1]
     while not other.startswith(prefix):
@@ -136,13 +136,13 @@ def _joined(groups: Sequence[Group], start: int, gap: int) -> list[Group]:
 
     The first ``start`` bytes of all keys are equal.
     """
-    depth = DEPTH
-    while len({_folder(group.prefix, start, depth) for group in groups}) > FOLDERS:
-        depth -= 1
+    for depth in range(DEPTH, -1, -1):
+        folders = [_folder(group.prefix, start, depth) for group in groups]
+        if len(set(folders)) <= FOLDERS:
+            break
     joined: list[Group] = []
     latest: dict[object, Group] = {}
-    for group in groups:
-        folder = _folder(group.prefix, start, depth)
+    for group, folder in zip(groups, folders, strict=True):
         which = (group.kind, group.leased, group.large, folder)
         before = latest.get(which)
         if before and group.first - before.last <= gap:
@@ -177,6 +177,7 @@ def group(
     leased: set[bytes] = set()
     for revision, transaction in groupby(changes, attrgetter("changed")):
         by_kind: dict[tuple[str, bool], Group] = {}
+        writer = writer_of(revision)
         for key, _, _, lease, version in transaction:
             if not key.startswith(prefix):
                 continue
@@ -188,24 +189,17 @@ def group(
             if revision <= after:
                 continue
             kind, weight = _kind_and_weight(version)
-            new = Group(
-                kind=kind,
-                leased=has_lease,
-                first=revision,
-                last=revision,
-                count=1,
-                prefix=key,
-                # the application of a key with a lease will set it again
-                weight=weight / 1000 if has_lease else weight,
-                changed={key} if version > 1 else set(),
-                writers={writer_of(revision)},
-            )
+            if has_lease:  # its application will set it again
+                weight /= 1000
+            changed = {key} if version > 1 else set()
+            new = Group(kind, has_lease, revision, revision, 1, key, weight, changed)
             if same := by_kind.get((kind, has_lease)):
                 same.add(new)
             else:
                 by_kind[kind, has_lease] = new
         for group in by_kind.values():
             group.large = group.count >= LARGE
+            group.writers.add(writer)
             count += group.count
             groups.append(group)
         while len(groups) > MANY:

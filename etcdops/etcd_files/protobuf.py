@@ -4,7 +4,6 @@ without a schema."""
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
 from functools import lru_cache
 
 LONGEST_VARINT = 10  # bytes
@@ -42,55 +41,47 @@ def message(*fields: tuple[int, int | bytes]) -> bytes:
     return encoded
 
 
-def all_fields(message: bytes) -> list[tuple[int, int | bytes]]:
-    """The number of each field of a message, and its value: an integer or bytes; in
-    order, and some may be repeated.
+def read_fields(
+    message: bytes, in_order: list[tuple[int, bytes]] | None = None
+) -> tuple[defaultdict[int, int], defaultdict[int, bytes]]:
+    """The integers and the byte strings of a message, by field number. As in protobuf,
+    a field that is not there is 0 or b''. ``in_order`` gets each byte string, too.
 
-    Stops at the first field that is neither an integer nor a byte string.
+    Stops at the first field that is neither an integer nor a byte string. Most of the
+    time of a replay is spent here, so it reads short numbers itself.
     """
-    fields: list[tuple[int, int | bytes]] = []
+    numbers: defaultdict[int, int] = defaultdict(int)
+    strings: defaultdict[int, bytes] = defaultdict(bytes)
     at = 0
     last = len(message) - 1
     while at < last:
         tag = message[at]
         value = message[at + 1]
-        if tag | value < 0x80:  # as most are; a log has millions
+        if tag | value < 0x80:
             at += 2
-        elif tag < 0x80:
-            value, at = read_varint(message, at + 1)
-        else:
+        elif tag >= 0x80:
             tag, at = read_varint(message, at)
             value, at = read_varint(message, at)
+        elif at + 1 < last and message[at + 2] < 0x80:
+            value = value & 0x7F | message[at + 2] << 7
+            at += 3
+        else:
+            value, at = read_varint(message, at + 1)
         if tag & 7 == 0:
-            fields.append((tag >> 3, value))
+            numbers[tag >> 3] = value
         elif tag & 7 == 2:
-            fields.append((tag >> 3, message[at : at + value]))
+            strings[tag >> 3] = string = message[at : at + value]
             at += value
+            if in_order is not None:
+                in_order.append((tag >> 3, string))
         else:
             break
-    return fields
-
-
-def all_strings(message: bytes) -> Iterator[tuple[int, bytes]]:
-    """``all_fields`` without the integers, which a damaged message may have in the
-    place of a byte string."""
-    for field, value in all_fields(message):
-        if isinstance(value, bytes):
-            yield field, value
-
-
-def read_fields(
-    message: bytes,
-) -> tuple[defaultdict[int, int], defaultdict[int, bytes]]:
-    """The integers and the byte strings of a message, by field number.
-
-    As in protobuf, a field that is not there is 0 or b''.
-    """
-    numbers: defaultdict[int, int] = defaultdict(int)
-    strings: defaultdict[int, bytes] = defaultdict(bytes)
-    for field, value in all_fields(message):
-        if isinstance(value, int):
-            numbers[field] = value
-        else:
-            strings[field] = value
     return numbers, strings
+
+
+def all_strings(message: bytes) -> list[tuple[int, bytes]]:
+    """The byte strings of a message with the numbers of their fields, in order; some
+    may be repeated."""
+    strings: list[tuple[int, bytes]] = []
+    read_fields(message, strings)
+    return strings

@@ -19,6 +19,7 @@ from etcdops.etcd_files.read_keys import parse
 SCHEMA = """
 PRAGMA journal_mode = OFF;
 PRAGMA synchronous = OFF;
+PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA cache_size = -16000; -- KiB
 CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, place BLOB, record BLOB);
 CREATE INDEX by_lease ON keys (lease, key) WHERE lease IS NOT NULL;
@@ -83,6 +84,7 @@ class Keys:
         self._path = path
         self._db = sqlite3.connect(path)
         self._db.executescript(SCHEMA)
+        self._one_key = self._db.cursor()  # a new one for each key takes longer
 
     def close(self) -> None:
         """Delete the file."""
@@ -110,7 +112,7 @@ class Keys:
 
     def get(self, key: bytes) -> Stored | None:
         query = "SELECT record FROM keys WHERE key = ?"
-        row = self._db.execute(query, (key,)).fetchone()
+        row = self._one_key.execute(query, (key,)).fetchone()
         return Stored.decode(row[0]) if row else None
 
     def in_range(self, key: bytes, end: bytes) -> Iterator[Stored]:
@@ -143,7 +145,7 @@ class Keys:
         """Write a key as the change ``number`` of its revision."""
         key, _, changed, version, value, lease = new
         place = place_of(changed, number)
-        self._db.execute(PUT, (key, _lease_column(lease), place, new.encode()))
+        self._one_key.execute(PUT, (key, _lease_column(lease), place, new.encode()))
         return KeyValue(key, value, changed, lease, version)
 
     def delete(self, key: bytes, revision: int) -> KeyValue:
