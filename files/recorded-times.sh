@@ -1,5 +1,6 @@
 # At which revision each cluster on this host was when: what record-times.sh has
 # written, and the copies beside data that was set aside.
+# shellcheck disable=SC2154 # common.sh sets $tab
 for times_folder in /var/lib/etcdops /var/lib/etcd/aside-*; do
     { read -r times_cluster <"$times_folder/times.cluster"; } 2>/dev/null || continue
     # Only the first has entries, but an older etcdops has not written it.

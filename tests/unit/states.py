@@ -58,7 +58,8 @@ def whole(state: State) -> dict[str, object]:
         "authentication": (users.is_enabled, users.revision),
         "roles": users.roles,
         "users": {
-            name: (user.roles, user.has_no_password, bool(user.password))
+            # etcd 3.4 stores one also for a user who may not log in with it
+            name: (user.roles, None if user.has_no_password else bool(user.password))
             for name, user in users.users.items()
         },
     }

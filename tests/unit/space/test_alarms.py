@@ -376,7 +376,7 @@ def test_with_corrupt_raised_a_backup_is_taken_from_the_majority(
             cluster_id="c1", model_copy=lambda update: name
         ),
     )
-    monkeypatch.setattr(create, "recorded_times", lambda *_: [])
+    monkeypatch.setattr(create, "_recorded_times", lambda *_: [])
     monkeypatch.setattr(create.moment, "completed", lambda *_: ())
     views = Answers({name: answer(name) for name in NAMES})
     run = run_of(views)
