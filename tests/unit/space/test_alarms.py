@@ -193,7 +193,7 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
         record_plan=lambda lines, document: None,
         confirm=lambda what, facts, answer: None,
         config=config(),
-        ui=SimpleNamespace(result=lambda text: None),
+        ui=SimpleNamespace(result=print, line=print),
     )
     monkeypatch.setattr(
         host_changes, "record_joined", lambda *known: done.append("recorded")
