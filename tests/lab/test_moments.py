@@ -125,7 +125,11 @@ def test_exactly_as_it_was(
         < time.mktime(time.strptime(moment, "%Y-%m-%dT%H:%M:%SZ")) - time.timezone
     )
     # or Patroni would never elect a new leader
-    hosts.eventually(lambda: LEADER not in kept.keys(new), 120)
+    assert "granted with TTL(600s)" in new.etcdctl(
+        NAMES[0], f"lease timetolive {lease}"
+    )
+    new.etcdctl(NAMES[0], f"lease revoke {lease}")
+    assert LEADER not in kept.keys(new)
 
     new.inv("restore", f"--revision={last}", "--yes").ok()
     for name in NAMES:

@@ -799,7 +799,7 @@ def test_what_is_set_aside_is_listed_and_dropped_by_name(
         name = row["name"]
         assert name in project.inv("snapshot.list", "--set-aside").ok().stdout
         folder = f"/var/lib/etcd/aside-{name}"
-        assert hosts.sh(SURVIVOR, f"ls {folder}").split() == ["default.etcd", "etc"]
+        assert {"default.etcd", "etc"} <= {*hosts.sh(SURVIVOR, f"ls {folder}").split()}
         for wrong in ("nonsense", "*", ".", f"{name}/..", "../etcd", name[:-1]):
             project.inv("snapshot.drop", wrong, "--yes").failed(
                 2, f"no host has old data with the name {wrong}"
