@@ -136,7 +136,7 @@ def test_restore_is_the_cluster_as_it_was(ours: Project, hosts: Hosts) -> None:
     rescue = next(
         row["name"]
         for row in ours.inv("snapshot.list", "--json").ok().json()["backups"]
-        if row["name"] != name
+        if row["purpose"] == "rescue"
     )
 
     def delete_backup() -> str:
