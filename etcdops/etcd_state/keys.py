@@ -23,7 +23,6 @@ PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA cache_size = -16000; -- KiB
 CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, place BLOB, record BLOB);
 CREATE INDEX by_lease ON keys (lease, key) WHERE lease IS NOT NULL;
-CREATE INDEX deleted ON keys (key) WHERE record IS NULL;
 """
 PUT = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?)"
 ALL_THAT_FOLLOW = b"\0"  # as the end of a range

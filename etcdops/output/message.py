@@ -55,7 +55,9 @@ CLAUSE_BEGINS = r"(?:^|[;:,?] |\b(?:and|example|first|or|run|such as|then|use|wi
 STATEMENT = rf" (?:{_one_of(STATEMENTS)}|does not )"
 AMOUNT = r"\d (?:[KMGT]iB|B|ms|s|min|h|d|%)(?!\w)"
 # A pipe gets it without commas, because scripts read it.
-LARGE_COUNT = r"(?<![\w,./-])(?<!revision )(?P<number>\d{4,}) (?=keys|writes|deleted)"
+LARGE_COUNT = (
+    r"(?<![\w,./-])(?<!revision )(?P<number>\d{4,}) (?=keys|writes|deleted|missing)"
+)
 
 
 class Piece(NamedTuple):

@@ -69,7 +69,7 @@ class Reporter:
         lines = group_by_line(by_host)
         if len(lines) > MANY_CHANGES and not self.details:
             numbers = {host: [count(len(by_host[host]), "change")] for host in hosts}
-            lines = [*group_by_line(numbers), "inv history latest lists them"]
+            lines = [*group_by_line(numbers), "to list them: inv history latest"]
         for line in lines:
             self.line(line)
 
