@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from etcdops import paths
-from etcdops.adopt.effective_settings import NOT_SETTINGS, as_flag
 from etcdops.adopt.kept_settings import (
     OWN_LIMITS,
     common_settings,
@@ -25,6 +24,7 @@ from etcdops.config.types import ANY, HostPort
 from etcdops.etcd import flag_values
 from etcdops.etcd.default_settings import default_settings
 from etcdops.etcd.known_bugs import data_loss_bug
+from etcdops.hosts.effective_settings import NOT_SETTINGS, as_flag
 
 # Settings of a unit that the unit of etcdops has, too, with its own value. What is in
 # Environment is compared by itself.

@@ -7,9 +7,9 @@ import re
 from collections.abc import Sequence
 
 from etcdops.adopt import deployed
-from etcdops.adopt.effective_settings import is_unknown
 from etcdops.adopt.running_etcd import RunningMember, most_common, unit_lines
 from etcdops.config.settings import MANAGED_SETTINGS
+from etcdops.hosts.effective_settings import is_unknown
 
 # log outputs that are no files
 STREAMS = {"default", "stderr", "stdout", "systemd/journal"}

@@ -15,10 +15,10 @@ from typing import Literal
 from urllib.parse import urlsplit
 
 from etcdops import paths
-from etcdops.adopt import effective_settings
-from etcdops.adopt.effective_settings import EffectiveSettings
 from etcdops.config.types import ANY, HostPort
 from etcdops.etcd.etcdctl_output import ClusterMember, View, parse_view
+from etcdops.hosts import effective_settings
+from etcdops.hosts.effective_settings import EffectiveSettings
 from etcdops.hosts.script_report import Report, decode
 from etcdops.pki.folder import CLIENT_CA, PEER_CA
 

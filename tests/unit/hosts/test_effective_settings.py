@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from etcdops.adopt.effective_settings import EffectiveSettings, read
+from etcdops.hosts.effective_settings import EffectiveSettings, read
 
 # argv, environ, text of the configuration file -> settings, names of ignored ones
 CASES: dict[
