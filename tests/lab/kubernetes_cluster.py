@@ -1,0 +1,235 @@
+"""Kubernetes as people run it: `kubeadm init` and `kubeadm join`, the kubelet,
+containerd and runc. Pods really run, but have no network beyond their host.
+
+The programs of Kubernetes are conda-forge's, the others Debian's. The images are made
+here, because the hosts reach no registry.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import shutil
+import subprocess
+import tarfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from etcdops.lab.machine import Machine
+from tests.hosts import NAMES, PLACE, VERSION, Hosts, Project, mirrors
+from tests.lab import guide
+from tests.lab.adoption import skeleton
+from tests.lab.guide import ADDRESS
+from tests.lab.prometheus import unpacked
+
+RELEASE = "1.34.3"
+PROGRAMS = Path(f"/var/cache/etcdops-lab/kubernetes-{RELEASE}")
+FILES = Path(__file__).with_name("kubernetes_files")  # that each host gets
+PACKAGES = (
+    "containerd",
+    "containernetworking-plugins",
+    "runc",
+    "jq",
+    "libjq1",
+    "libonig5",
+)
+# conda-forge's programs need these, although they use nothing of them
+LIBRARIES = ("ld-linux*", "libc.so.6", "libresolv.so.2", "libpthread.so.0")
+CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+BUSYBOX = "registry.k8s.io/pause:busybox"  # the image for all other pods; it sleeps
+ADMIN = "/etc/kubernetes/admin.conf"
+CONFIG = "/etc/kubernetes/kubeadm.yaml"
+# runc limits the devices of a container by BPF, and gives it a keyring
+NSPAWN = "[Exec]\nCapability=CAP_BPF\nSystemCallFilter=@keyring bpf\n"
+# The root of a host is an overlay, which cannot hold those of containers.
+START = """
+mkdir -p /var/lib/containerd
+mount -t tmpfs containerd /var/lib/containerd
+ldconfig
+systemctl daemon-reload
+systemctl start containerd
+for image in /root/images/*; do ctr --namespace=k8s.io images import "$image"; done
+rm -r /root/images
+"""
+SECONDS = 240  # for kubeadm, and for Kubernetes to be ready
+
+
+@dataclass(frozen=True)
+class Kubernetes:
+    """A cluster on the hosts ``names``, and the ``project`` that has adopted its
+    etcd."""
+
+    hosts: Hosts
+    names: Sequence[str]
+    project: Project
+
+    def kubectl(self, words: str, name: str = NAMES[0]) -> str:
+        return self.hosts.sh(name, f"kubectl --kubeconfig={ADMIN} {words}")
+
+    def get(self, words: str, name: str = NAMES[0]) -> Any:
+        """What `kubectl get` says."""
+        return json.loads(self.kubectl(f"get {words} --output=json", name))
+
+    def create(self, *objects: Mapping[str, Any]) -> None:
+        document = {"apiVersion": "v1", "kind": "List", "items": objects}
+        file = guide.root(self.hosts, NAMES[0]) / "root/objects.json"
+        file.write_text(json.dumps(document))
+        self.kubectl("create --validate=false --filename=/root/objects.json")
+
+    def is_ready(self) -> bool:
+        """Whether all API servers are."""
+        ask = f"kubectl --kubeconfig={ADMIN} get --raw=/readyz --request-timeout=5s"
+        return all(
+            self.hosts.sh(name, f"{ask} --server={_server(name)}", check=False) == "ok"
+            for name in self.names
+        )
+
+    def wait_until_ready(self) -> None:
+        self.hosts.eventually(self.is_ready, SECONDS)
+
+
+@contextmanager
+def adopted(project: Project, names: Sequence[str] = NAMES[:1]) -> Iterator[Kubernetes]:
+    """A new cluster with these control plane hosts, after `inv adopt`. In the end,
+    new hosts take their place."""
+    hosts = project.hosts
+    cluster = Kubernetes(hosts, names, project)
+    try:
+        images = _images(hosts)
+        for name in names:
+            _install(hosts, name, images)
+        hosts.each(f"set -e; {START}", names)
+        _kubeadm(hosts, names[0], "init --upload-certs", "init.yaml")
+        for name in names[1:]:
+            _kubeadm(hosts, name, "join", "join.yaml")
+        cluster.wait_until_ready()
+        skeleton(project)
+        project.inv("adopt", ADDRESS[names[0]]).ok()
+        yield cluster
+    finally:
+        for name in names:
+            Machine(NAMES.index(name) + 1, PLACE).remove()
+            _nspawn_settings(name).unlink(missing_ok=True)
+        hosts.lab.up(len(NAMES))
+
+
+def _server(name: str) -> str:
+    return f"https://{ADDRESS[name]}:6443"
+
+
+def _nspawn_settings(name: str) -> Path:
+    """Only the hosts of the tests see this folder."""
+    return Path(f"/run/systemd/nspawn/{name}.nspawn")
+
+
+def _download() -> Path:
+    """The folder with the programs of Kubernetes."""
+    if not (PROGRAMS / "bin/kubelet").exists():
+        assert shutil.which("micromamba"), "needs micromamba, to download Kubernetes"
+        parts = ("server", "node", "client")
+        packages = [f"kubernetes-{part}={RELEASE}" for part in parts]
+        create = ["micromamba", "create", "--yes", "--channel=conda-forge"]
+        with mirrors():
+            subprocess.run(
+                [*create, "-p", PROGRAMS, *packages], check=True, timeout=600
+            )
+    return PROGRAMS / "bin"
+
+
+def _install(hosts: Hosts, name: str, images: Sequence[bytes]) -> None:
+    _nspawn_settings(name).write_text(NSPAWN)
+    hosts.lab.off(name)
+    hosts.lab.on(name)
+    root = guide.root(hosts, name)
+    for folder in (*(unpacked(package) for package in PACKAGES), FILES):
+        for part in {"usr", "etc"} & {path.name for path in folder.iterdir()}:
+            subprocess.run(["cp", "-R", folder / part, root], check=True, timeout=60)
+    for program in ("kubeadm", "kubectl", "kubelet"):
+        shutil.copy(_download() / program, root / "usr/bin")
+    (root / "root/images").mkdir()
+    for number, image in enumerate(images):
+        (root / f"root/images/{number}.tar").write_bytes(image)
+
+
+def _kubeadm(hosts: Hosts, name: str, words: str, template: str) -> None:
+    """It may take longer than ``Hosts.sh`` waits."""
+    config = (FILES / template).read_text()
+    values = {
+        "ADDRESS": ADDRESS[name],
+        "FIRST": ADDRESS[NAMES[0]],
+        "RELEASE": RELEASE,
+        "ETCD": VERSION,
+    }
+    for word, value in values.items():
+        config = config.replace(f"${word}", value)
+    hosts.put(name, CONFIG, config, 0o600)
+    start = "systemd-run --unit=kubeadm --remain-after-exit"
+    hosts.sh(name, f"{start} kubeadm {words} --config={CONFIG}")
+    state = "systemctl show kubeadm --property=SubState --value"
+    hosts.eventually(lambda: hosts.sh(name, state) != "running", SECONDS)
+    log = "journalctl --unit=kubeadm --unit=kubelet --lines=60"
+    assert hosts.sh(name, state) == "exited", hosts.sh(name, log)
+
+
+def _images(hosts: Hosts) -> list[bytes]:
+    """All that the cluster needs. That of etcd has no shell, as the official one."""
+    with tarfile.open(hosts.archive(VERSION)) as archive:
+        etcd = {
+            f"usr/local/bin/{Path(entry.name).name}": file.read()
+            for entry in archive
+            if entry.mode & 0o100 and (file := archive.extractfile(entry))
+        }
+    kubernetes = {
+        f"usr/local/bin/{program}": (_download() / program).read_bytes()
+        for program in CONTROL_PLANE
+    }
+    for pattern in LIBRARIES:
+        for path in (*Path("/").glob(f"lib*/{pattern}"), *_multiarch(pattern)):
+            kubernetes[str(path).lstrip("/")] = path.read_bytes()
+    (busybox,) = unpacked("busybox-static").glob("**/bin/busybox")
+    tags = [f"registry.k8s.io/{program}:v{RELEASE}" for program in CONTROL_PLANE]
+    return [
+        _image([f"registry.k8s.io/etcd:{VERSION}-0"], etcd),
+        _image(tags, kubernetes),
+        _image([BUSYBOX], {"usr/local/bin/busybox": busybox.read_bytes()}),
+    ]
+
+
+def _multiarch(pattern: str) -> Iterator[Path]:
+    return Path("/lib").glob(f"*-linux-gnu/{pattern}")
+
+
+def _image(tags: Sequence[str], files: Mapping[str, bytes]) -> bytes:
+    """An image of one layer, as `docker save` writes it."""
+    layer = _tar(files)
+    digest = f"sha256:{hashlib.sha256(layer).hexdigest()}"
+    architecture = subprocess.check_output(["dpkg", "--print-architecture"], text=True)
+    config = {
+        "architecture": architecture.strip(),
+        "os": "linux",
+        "config": {"Env": ["PATH=/usr/local/bin"], "Cmd": ["busybox", "sleep", "1d"]},
+        "rootfs": {"type": "layers", "diff_ids": [digest]},
+    }
+    manifest = [{"Config": "config.json", "RepoTags": tags, "Layers": ["layer.tar"]}]
+    return _tar(
+        {
+            "layer.tar": layer,
+            "config.json": json.dumps(config).encode(),
+            "manifest.json": json.dumps(manifest).encode(),
+        }
+    )
+
+
+def _tar(files: Mapping[str, bytes]) -> bytes:
+    stream = io.BytesIO()
+    with tarfile.open(fileobj=stream, mode="w") as archive:
+        for name, content in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            entry.mode = 0o755
+            archive.addfile(entry, io.BytesIO(content))
+    return stream.getvalue()

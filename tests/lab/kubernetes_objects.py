@@ -1,0 +1,134 @@
+"""An application for a real Kubernetes, and what `kubectl get` says of it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.lab.kubernetes_cluster import BUSYBOX, Kubernetes
+
+Document = dict[str, Any]
+DEFINITION = "widgets.example.com"
+# all kinds in a shop that no controller replaces
+KINDS = (
+    "configmaps,deployments,persistentvolumeclaims,rolebindings,secrets,"
+    "serviceaccounts,services,statefulsets,widgets"
+)
+GROUPS = {
+    "CustomResourceDefinition": "apiextensions.k8s.io/",
+    "Deployment": "apps/",
+    "RoleBinding": "rbac.authorization.k8s.io/",
+    "StatefulSet": "apps/",
+    "Widget": "example.com/",
+}
+
+
+def document(
+    kind: str,
+    name: str,
+    namespace: str = "",
+    owner: Document | None = None,
+    **rest: Any,
+) -> Document:
+    metadata: Document = {"name": name, "namespace": namespace}
+    if owner:
+        reference = {field: owner[field] for field in ("apiVersion", "kind")}
+        reference |= {field: owner["metadata"][field] for field in ("name", "uid")}
+        metadata["ownerReferences"] = [reference]
+    version = f"{GROUPS.get(kind, '')}v1"
+    return {"apiVersion": version, "kind": kind, "metadata": metadata, **rest}
+
+
+def define_widgets(cluster: Kubernetes) -> None:
+    schema = {"openAPIV3Schema": {"type": "object"}}
+    spec = {
+        "group": "example.com",
+        "scope": "Namespaced",
+        "names": {"kind": "Widget", "plural": "widgets"},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+    }
+    cluster.create(document("CustomResourceDefinition", DEFINITION, spec=spec))
+    cluster.kubectl(f"wait --for=condition=Established crd/{DEFINITION}")
+
+
+def _pods(name: str, **container: Any) -> Document:
+    """What a Deployment and a StatefulSet have in common."""
+    spec = {
+        "terminationGracePeriodSeconds": 1,
+        "containers": [{"name": name, "image": BUSYBOX, **container}],
+    }
+    return {
+        "selector": {"matchLabels": {"app": name}},
+        "template": {"metadata": {"labels": {"app": name}}, "spec": spec},
+    }
+
+
+def open_shop(cluster: Kubernetes, namespace: str, settings: int = 1) -> None:
+    """A Deployment, and a StatefulSet that owns its claim. And what an operator makes:
+    a Widget that owns a Secret, and so many ConfigMaps with ``settings``."""
+    room = {"accessModes": ["ReadWriteOnce"], "storageClassName": namespace}
+    size = {"storage": "1Mi"}
+    claim = {
+        "metadata": {"name": "data"},
+        "spec": {**room, "resources": {"requests": size}},
+    }
+    volume = {**room, "capacity": size, "hostPath": {"path": f"/var/lib/{namespace}"}}
+    database = {
+        **_pods("db", volumeMounts=[{"name": "data", "mountPath": "/data"}]),
+        "volumeClaimTemplates": [claim],
+        "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete"},
+    }
+    service = {"selector": {"app": "web"}, "ports": [{"port": 80}], "type": "NodePort"}
+    role = {"kind": "ClusterRole", "name": "view"}
+    cluster.create(
+        document("Namespace", namespace),
+        document("PersistentVolume", namespace, spec=volume),
+        document("Deployment", "web", namespace, spec=_pods("web")),
+        document("StatefulSet", "db", namespace, spec=database),
+        document("Service", "web", namespace, spec=service),
+        document("RoleBinding", "readers", namespace, roleRef=role),
+        document("Widget", "till", namespace),
+    )
+    widget = cluster.get(f"widget till --namespace={namespace}")
+    cluster.create(
+        document("Secret", "till-key", namespace, widget, stringData={"pin": "4711"}),
+        *(
+            document(
+                "ConfigMap", f"setting-{number}", namespace, widget, data={"a": "1"}
+            )
+            for number in range(settings)
+        ),
+    )
+    cluster.hosts.eventually(lambda: serves(cluster, namespace), 180)
+
+
+def serves(cluster: Kubernetes, namespace: str) -> bool:
+    """Whether the claim is bound and both pods run: by what the kubelet does now, not
+    by the status that was restored."""
+    pods = cluster.get(f"pods --namespace={namespace}")["items"]
+    claims = cluster.get(f"persistentvolumeclaims --namespace={namespace}")["items"]
+    listed = cluster.hosts.each("ctr --namespace=k8s.io tasks list", cluster.names)
+    tasks = [line.split() for text in listed.values() for line in text.splitlines()]
+    running = {f"containerd://{task[0]}" for task in tasks if task[-1] == "RUNNING"}
+    containers = [
+        status.get("containerID")
+        for pod in pods
+        if "deletionTimestamp" not in pod["metadata"]
+        for status in pod["status"].get("containerStatuses", ())
+    ]
+    is_bound = [claim["status"]["phase"] for claim in claims] == ["Bound"]
+    return is_bound and len(running.intersection(containers)) == len(pods) == 2
+
+
+def contents(cluster: Kubernetes, namespace: str, name: str = "etcd01") -> Document:
+    """The UID, data and spec of the namespace and of each object in it, as the API
+    server on the host ``name`` has them."""
+    items = cluster.get(f"{KINDS} --namespace={namespace}", name)["items"]
+    return {
+        f"{item['kind']} {item['metadata']['name']}": (
+            item["metadata"]["uid"],
+            item["metadata"].get("deletionTimestamp"),
+            item.get("data"),
+            item.get("spec"),
+        )
+        for item in (*items, cluster.get(f"namespace {namespace}", name))
+    }
