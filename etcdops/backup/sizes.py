@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 
 from etcdops.backup import find
 from etcdops.backup.stored import parse_stored
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, UsageError
 from etcdops.etcd.key_format import (
     on_one_line,
     parse_key,
@@ -16,27 +17,35 @@ from etcdops.etcd.key_format import (
     to_text,
 )
 from etcdops.etcd_files.read_keys import sized_revisions
+from etcdops.kubernetes.keys import place_of
 from etcdops.output import format_size
 from etcdops.runs.run import Run
 
 ROWS = 20
+# by what Kubernetes' objects can be counted, and the field of a ``Place`` that has it
+COUNTED_BY = {"namespace": "namespace", "kind": "resource"}
 
 
 def sizes(
-    run: Run, which: str, prefix: str, *, in_hex: bool = False, raw: bool = False
+    run: Run,
+    which: str,
+    prefix: str,
+    *,
+    by: str | None = None,
+    in_hex: bool = False,
+    raw: bool = False,
 ) -> None:
     """Show what the keys that begin with ``prefix`` take, by the next part of their
-    names, the largest first."""
+    names or ``by`` one of ``COUNTED_BY``, the largest first."""
+    if by is not None and by not in COUNTED_BY:
+        raise UsageError(f"--by is namespace or kind, not {by!r}")
     start = parse_key(prefix, in_hex)
     with find.open_backups(run) as backups:
         snapshot = backups.find(parse_stored(which, raw=raw))
-        by_prefix = usage(snapshot.path, start)
-        while len(by_prefix) == 1:  # one row says nothing, so look into it
-            (only,) = by_prefix
-            if only == start or not only.endswith(b"/"):
-                break
-            start = only
-            by_prefix = usage(snapshot.path, start)
+        if by:
+            by_prefix = usage(snapshot.path, start, partial(_part_of_place, by))
+        else:
+            by_prefix = _by_folder(snapshot.path, start)
     if not by_prefix:
         what = f"{snapshot.name} has no key{that_begins_with(start, in_hex)}"
         raise OpsError(what, hint="inv keys lists the present ones")
@@ -44,18 +53,40 @@ def sizes(
     document = {
         "name": snapshot.name,
         "sizes": [
-            {"prefix": to_text(name, in_hex), **asdict(used)} for name, used in by_size
+            {by or "prefix": to_text(name, in_hex and not by), **asdict(used)}
+            for name, used in by_size
         ],
     }
     rows = []
     for name, used in by_size[:ROWS]:
-        title = on_one_line(name, in_hex)
+        title = on_one_line(name, in_hex and not by) or "(none)"
         rows.append(_row(title, [used]))
     rest = [used for _, used in by_size[ROWS:]]
     if rest:
         rows.append(_row(f"{len(rest)} others", rest))
-    columns = ("size", "keys", "revisions", "begins with")
+    columns = ("size", "keys", "revisions", by or "begins with")
     run.emit(document, lambda: run.ui.table(columns, rows))
+
+
+def _by_folder(path: Path, prefix: bytes) -> dict[bytes, Usage]:
+    by_prefix = usage(path, prefix)
+    while len(by_prefix) == 1:  # one row says nothing, so look into it
+        (only,) = by_prefix
+        if only == prefix or not only.endswith(b"/"):
+            break
+        prefix = only
+        by_prefix = usage(path, prefix)
+    return by_prefix
+
+
+def _part_of_place(by: str, key: bytes, start: int) -> bytes:
+    place = place_of(key)
+    return getattr(place, COUNTED_BY[by]).encode() if place else b""
+
+
+def _up_to_slash(key: bytes, start: int) -> bytes:
+    slash = key.find(b"/", start)
+    return key if slash < 0 else key[: slash + 1]
 
 
 def _row(title: str, parts: Sequence[Usage]) -> tuple[str, ...]:
@@ -75,16 +106,17 @@ class Usage:
     size: int = 0  # bytes
 
 
-def usage(path: Path, prefix: bytes) -> dict[bytes, Usage]:
+def usage(
+    path: Path, prefix: bytes, name_of: Callable[[bytes, int], bytes] = _up_to_slash
+) -> dict[bytes, Usage]:
     """What the keys that begin with ``prefix`` take, by the next part of their names,
-    which ends with a slash."""
+    which ends with a slash; or by what ``name_of`` makes of a key and the length of the
+    prefix."""
     by_prefix: dict[bytes, Usage] = {}
     for key, created, size in sized_revisions(path):
         if not key.startswith(prefix):
             continue
-        slash = key.find(b"/", len(prefix))
-        name = key if slash < 0 else key[: slash + 1]
-        used = by_prefix.setdefault(name, Usage())
+        used = by_prefix.setdefault(name_of(key, len(prefix)), Usage())
         used.keys += created
         used.size += size
         if size:

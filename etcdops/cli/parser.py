@@ -39,6 +39,8 @@ TEXT = ("prefix", str)
 # Tasks that do something else without a value: an empty one is typed by scripts whose
 # variable is not set.
 TAKE_NOTHING_EMPTY = {"upgrade"}
+# With these flags, restore-keys needs no prefix.
+INSTEAD_OF_PREFIX = {"--namespace", "--object"}
 _invoke_handle = ParseMachine.handle
 
 
@@ -107,6 +109,8 @@ def _handle(self: Any, word: str) -> None:
         if context.missing_positional_args and _is_flag(word):
             if word in {"-h", "--help"}:
                 # to show the help, no arguments are needed
+                context.positional_args.clear()
+            elif word in INSTEAD_OF_PREFIX and word in context.flags:
                 context.positional_args.clear()
             elif word in self.initial.flags:
                 self.switch_to_flag(word)

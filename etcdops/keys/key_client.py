@@ -25,6 +25,7 @@ from etcdops.runs.run import Run
 
 # seconds; without a quorum, `etcdctl txn` would try to write for ever
 WRITE_TIMEOUT = 30.0
+BATCH = 100  # requests in one transaction; etcd allows 128
 FIRST_PAGE = 100  # keys with their values in the first answer of etcd
 MAX_PAGE = 10_000  # and in a later one
 PAGE_SIZE = 8 << 20  # bytes that the values in one answer should have
@@ -131,6 +132,13 @@ class KeyClient:
             first = page[-1].key + b"\0"
             size = sum(len(entry.value) for entry in page) or 1
             limit = max(1, min(MAX_PAGE, limit * PAGE_SIZE // size))
+
+    def read_each(self, keys: Sequence[bytes]) -> Iterator[KeyValue]:
+        """Those of the ``keys`` that exist now."""
+        for start in range(0, len(keys), BATCH):
+            requests = [request("get", key) for key in keys[start : start + BATCH]]
+            for answer in self.send_all(requests):
+                yield from map(_key_value, answer.get("kvs", ()))
 
 
 def _key_value(entry: Mapping[str, Any]) -> KeyValue:

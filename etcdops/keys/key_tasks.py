@@ -34,7 +34,8 @@ from etcdops.etcd.key_format import (
 )
 from etcdops.keys.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
 from etcdops.keys.key_client import KeyClient
-from etcdops.output import count, sign_of_life
+from etcdops.kubernetes.objects import BINARY, describe, read_object
+from etcdops.output import count, format_size, sign_of_life
 from etcdops.runs.run import Run
 
 # Errors of etcdctl or of our own SSH connection after which a write may have happened
@@ -123,10 +124,19 @@ def get(run: Run, key: str, revision: int = 0, *, in_hex: bool = False) -> None:
 def show_value(
     run: Run, key: str, value: bytes, revisions: Mapping[str, int], *, in_hex: bool
 ) -> None:
-    """Print a value byte for byte, or its document with its ``revisions``."""
+    """Print a value byte for byte, or its document with its ``revisions``. Of an object
+    of Kubernetes, it also says what it is."""
     if run.json:
         run.ui.json({"key": key, "value": to_text(value, in_hex), **revisions})
-    elif sys.stdout.isatty():
+        return
+    one = read_object(parse_key(key, in_hex), value)
+    if one and value.startswith(BINARY) and sys.stdout.isatty():
+        run.ui.data(describe(one))
+        run.ui.line(f"its {format_size(len(value))} are no text; a pipe gets them")
+        return
+    if one:
+        run.ui.line(describe(one))
+    if sys.stdout.isatty():
         run.ui.data(os.fsdecode(value).removesuffix("\n"), keep_line_breaks=True)
     else:
         with sign_of_life.paused():
@@ -143,7 +153,10 @@ def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -
 
 def show_all(run: Run, entries: Iterable[KeyValue], *, in_hex: bool) -> None:
     """Print keys with their values."""
-    document = [_fields(entry, in_hex) for entry in entries]
+    as_object = sys.stdout.isatty() and not (run.json or in_hex)
+    document = [
+        _fields(_described(entry) if as_object else entry, in_hex) for entry in entries
+    ]
     if run.json and (unclear := sum(map(may_be_binary, document))):
         run.ui.warn(
             f"{count(unclear, 'key')} with bytes that are no text: restore-keys cannot"
@@ -155,6 +168,12 @@ def show_all(run: Run, entries: Iterable[KeyValue], *, in_hex: bool) -> None:
             run.ui.data(f"{pair['key']} = {pair['value']}", keep_line_breaks=True)
 
     run.emit(document, show)
+
+
+def _described(entry: KeyValue) -> KeyValue:
+    """With what it is in the place of a binary object of Kubernetes."""
+    one = entry.value.startswith(BINARY) and read_object(entry.key, entry.value)
+    return entry._replace(value=describe(one).encode()) if one else entry
 
 
 def _fields(entry: KeyValue, in_hex: bool) -> dict[str, Any]:

@@ -4,8 +4,9 @@ back to before it."""
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
+from operator import attrgetter
 from typing import Any
 
 from etcdops.backup import find, moment
@@ -20,8 +21,9 @@ from etcdops.etcd.key_format import (
     that_begins_with,
     to_text,
 )
-from etcdops.etcd_files.change_groups import Group, worst
-from etcdops.past.seen_changes import Seen, seen_in_backup, seen_until_now
+from etcdops.etcd_files.change_groups import Group, Groups, worst
+from etcdops.kubernetes.deletions import Deletion, in_series, worst_deletion
+from etcdops.past.seen_changes import KeyFilter, Seen, seen_in_backup, seen_until_now
 from etcdops.past.wanted_moment import AtRevision, AtTime, Wanted
 from etcdops.past.writers import UNKNOWN, one_for_each_client
 from etcdops.program_name import with_typed_name
@@ -29,7 +31,11 @@ from etcdops.runs import typed_times
 from etcdops.runs.run import Run
 
 ROWS = 20
+LATE_RECORD = timedelta(seconds=15)
 MOST_WRITERS = 2  # of a change that are shown by name
+OF_KUBERNETES = (
+    "etcd sees only the API server; who has asked that is in Kubernetes' audit log"
+)
 
 
 def changes(
@@ -40,28 +46,33 @@ def changes(
     *,
     in_hex: bool = False,
     raw: bool = False,
+    with_noise: bool = False,
 ) -> None:
     """Show the largest changes of the keys that begin with ``prefix``, the newest
     first.
 
     ``since`` is a time or a revision; '' means all that the backup has.
+    ``with_noise``: also what Kubernetes writes all the time.
     """
     named = None if which is None else parse_stored(which, raw=raw)
     start = parse_key(prefix, in_hex)
     wanted = _parse_since(run, since)
+    keys = KeyFilter(start, with_noise)
     with find.open_backups(run) as backups:
         if named:
-            seen = seen_in_backup(backups, named, wanted, start)
+            seen = seen_in_backup(backups, named, wanted, keys)
         else:
-            seen = seen_until_now(backups, wanted, start)
+            seen = seen_until_now(backups, wanted, keys)
         manifests = backups.manifests
     _refuse_unreached(wanted, seen)
     groups = seen.groups
     known = seen.known
     after = seen.after
-    largest = groups.largest(ROWS)
-    mistake = worst(largest)
-    left_out = groups.count - sum(group.count for group in largest)
+    largest = largest_changes(groups, seen.deletions, start, after)
+    mistake = find_mistake(largest)
+    deletions = _of_keys(seen.deletions, start, after)
+    total = groups.count + sum(deletion.count for deletion in deletions)
+    left_out = total - sum(group.count for group in largest)
     document = {
         "name": seen.name,
         "after_revision": after,
@@ -76,12 +87,12 @@ def changes(
             for group in largest
         ],
         "left_out": left_out,
-        "revision_before": mistake.first - 1 if mistake else None,
+        "revision_before": mistake and _revision_before(mistake),
     }
 
     def show() -> None:
         further = older_backup(seen, manifests)
-        if not wanted and not named:
+        if not wanted and not named and seen.after:
             further = _hour_further(seen, run.now())
         run.ui.line(describe_span(seen, wanted, further))
         if not largest:
@@ -93,6 +104,8 @@ def changes(
                 f"{left_out:,} smaller changes are left out; --prefix and --since show"
                 " more"
             )
+        if deletions:
+            run.ui.line(OF_KUBERNETES)
         if named:
             run.ui.line(f"this backup ends with revision {seen.revision}")
         if mistake and mistake.is_single and mistake.kind == "changed":
@@ -101,7 +114,8 @@ def changes(
                 f"its value before: inv get {key} --revision={mistake.first - 1}"
             )
         if mistake:
-            run.ui.result(f"to go back to before revision {mistake.first}:")
+            begin = f"revision {mistake.first}" if _revision_before(mistake) else "that"
+            run.ui.result(f"to go back to before {begin}:")
             for command in ways_back(mistake, which or seen.stored):
                 run.ui.command(command)
         elif any(group.kind == "deleted" and not group.leased for group in largest):
@@ -110,6 +124,44 @@ def changes(
             )
 
     run.emit(document, show)
+
+
+def largest_changes(
+    groups: Groups, deletions: Iterable[Deletion], prefix: bytes, after: int
+) -> list[Group]:
+    """The rows to show, the newest first."""
+    series = in_series(_of_keys(deletions, prefix, after))
+    shown = sorted(series, key=attrgetter("count", "first"))[-ROWS * 3 // 4 :]
+    rows = [*shown, *groups.largest(ROWS - len(shown))]
+    return sorted(rows, key=attrgetter("last"), reverse=True)
+
+
+def _of_keys(
+    deletions: Iterable[Deletion], prefix: bytes, after: int
+) -> list[Deletion]:
+    return [
+        deletion
+        for deletion in deletions
+        if deletion.last > after
+        and any(one.key.startswith(prefix) for one in deletion.objects)
+    ]
+
+
+def find_mistake(rows: Sequence[Group]) -> Group | None:
+    """Controllers change objects all the time, so a deletion of Kubernetes comes before
+    all but a larger deletion of keys."""
+    deletions = [row for row in rows if isinstance(row, Deletion)]
+    if not deletions:
+        return worst(rows)
+    deletion = worst_deletion(deletions)
+    size = deletion.count if deletion else 0
+    others = (row for row in rows if row not in deletions and row.kind == "deleted")
+    return worst(row for row in others if row.weight > size) or deletion
+
+
+def _revision_before(mistake: Group) -> int | None:
+    is_unknown = isinstance(mistake, Deletion) and not mistake.has_begin
+    return None if is_unknown else mistake.first - 1
 
 
 def _parse_since(run: Run, since: str) -> Wanted | None:
@@ -159,7 +211,7 @@ def _hour_further(seen: Seen, now: datetime) -> str:
 
 
 def older_backup(seen: Seen, backups: Sequence[Manifest]) -> str:
-    begin = moment.time_of(seen.after, seen.known)
+    begin = seen.after and moment.time_of(seen.after, seen.known)
     older = [
         backup
         for backup in backups
@@ -176,7 +228,7 @@ def _rows(
     """Such as '2026-12-20 14:32  revision 81240  by shop through etcd02  deleted 10,412
     keys below /registry/', in columns; without 'by' if nothing is known of anybody."""
     columns = [
-        [_when(group, known) for group in groups],
+        [time_of_change(group, known) for group in groups],
         [_revisions(group) for group in groups],
         [_by(group) for group in groups],
         [describe(group, in_hex) for group in groups],
@@ -196,6 +248,8 @@ def _by(group: Group) -> str:
 
 def describe(group: Group, in_hex: bool) -> str:
     """Such as 'deleted 10,412 keys below /registry/'."""
+    if isinstance(group, Deletion):
+        return str(group)
     name = on_one_line(group.prefix, in_hex)
     if group.is_single:
         what = f"{name}{', which had a lease' if group.leased else ''}"
@@ -213,13 +267,18 @@ def ways_back(mistake: Group, backup: str) -> Iterator[str]:
     revision = f"--revision={mistake.first - 1}"
     name = f"{shlex.quote(backup)} " if backup else ""
     snapshot = f"--snapshot={name}" if backup else ""
+    keys = as_argument(mistake.prefix)
     flags = " --exact" if mistake.is_single else ""
     if mistake.kind == "changed":
         flags += " --overwrite"
-    yield (
-        f"{with_typed_name('inv restore-keys ')}{as_argument(mistake.prefix)}"
-        f" {snapshot}{revision}{flags}"
-    )
+    if isinstance(mistake, Deletion) and (target := mistake.target):
+        keys = target.flags
+        flags = ""
+    restore_keys = f"{with_typed_name('inv restore-keys ')}{keys}"
+    if _revision_before(mistake) is None:  # it looks further back by itself
+        yield restore_keys
+        return
+    yield f"{restore_keys} {snapshot}{revision}{flags}"
     yield f"{with_typed_name('inv restore ')}{name}{revision}"
 
 
@@ -228,7 +287,7 @@ def _revisions(group: Group) -> str:
     return f"revision {group.first}{until}"
 
 
-def _when(group: Group, known: Sequence[Moment]) -> str:
+def time_of_change(group: Group, known: Sequence[Moment]) -> str:
     """Such as '2026-12-20 14:30 to 14:32'; 'by' that time, if nobody knows the
     minute."""
     first = moment.time_of(group.first, known)
@@ -236,12 +295,13 @@ def _when(group: Group, known: Sequence[Moment]) -> str:
     if not first or not last:
         return ""
     earlier = [record.time for record in known if record.revision < group.first]
-    is_known = any(first - time <= MAX_GAP for time in earlier)
-    by = "" if is_known else "by "
-    # a host records the revision at the end of each minute, or right after it
-    shift = timedelta(seconds=1) if is_known else timedelta()
-    begin = f"{(first - shift).astimezone():%Y-%m-%d %H:%M}"
-    end = f"{(last - shift).astimezone():%Y-%m-%d %H:%M}"
+    since = max((time for time in earlier if first - time <= MAX_GAP), default=None)
+    by = "" if since else "by "
+    if since:
+        # a host records the revision at the end of each minute; a busy one a bit later
+        first, last = (max(time - LATE_RECORD, since) for time in (first, last))
+    begin = f"{first.astimezone():%Y-%m-%d %H:%M}"
+    end = f"{last.astimezone():%Y-%m-%d %H:%M}"
     if end <= begin:
         return f"{by}{begin}"
     same_day = end[:10] == begin[:10]
@@ -251,12 +311,14 @@ def _when(group: Group, known: Sequence[Moment]) -> str:
 def _fields(group: Group, known: Sequence[Moment], in_hex: bool) -> dict[str, Any]:
     first = moment.time_of(group.first, known)
     last = moment.time_of(group.last, known)
+    objects = group.objects if isinstance(group, Deletion) else []
     return {
         "change": group.kind,
         "lease": group.leased,
         "prefix": to_text(group.prefix, in_hex),
         "keys": group.keys,
         "count": group.count,
+        **({"objects": list(map(str, objects))} if objects else {}),
         "first_revision": group.first,
         "last_revision": group.last,
         "first_time": first and f"{first:%Y-%m-%dT%H:%M:%SZ}",

@@ -4,7 +4,7 @@ from a file that `inv get PREFIX --prefix --json` has written."""
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import takewhile
 from pathlib import Path
 
@@ -21,14 +21,14 @@ from etcdops.etcd.key_format import (
     parse_key,
     range_end,
 )
-from etcdops.etcd_files.change_groups import group, worst
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.keys.key_client import KeyClient
 from etcdops.keys.key_tasks import may_be_binary, show_all, show_value
 from etcdops.output import MIB
 from etcdops.past import kept_changes
-from etcdops.past.changes import ROWS, ways_back
+from etcdops.past.changes import find_mistake, largest_changes, ways_back
 from etcdops.past.reach_moment import find_moment
+from etcdops.past.seen_changes import KeyFilter, sort_out
 from etcdops.past.wanted_moment import Wanted, parse_wanted
 from etcdops.runs.run import Run
 
@@ -111,17 +111,27 @@ def read_history(
 
 
 def read_backup(
-    run: Run, id_: str, source: Stored | Wanted | None, prefix: bytes
+    run: Run,
+    id_: str,
+    source: Stored | Wanted | None,
+    prefix: bytes,
+    is_needed: Callable[[bytes], bool] = lambda key: True,
 ) -> tuple[str, dict[bytes, KeyValue], str]:
     """The keys in a backup or at a moment; for None, in the latest backup.
 
     Returns the name of the backup, its keys, and how to take them from elsewhere.
 
-    ``id_`` is the id of this cluster, if known.
+    ``id_`` is the id of this cluster, if known. ``is_needed`` chooses among the keys
+    that begin with ``prefix``.
     """
+
+    def collect(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
+        below = (change for change in changes if change.key.startswith(prefix))
+        return newest(change for change in below if is_needed(change.key))
+
     with find.open_backups(run, id_) as backups:
         if isinstance(source, Wanted):
-            return *_keys_at(backups, source, prefix), ELSEWHERE
+            return *_keys_at(backups, source, prefix, collect), ELSEWHERE
         if not source and not backups.manifests:
             raise OpsError(
                 f"{backups.store.where}: there is no backup",
@@ -131,42 +141,42 @@ def read_backup(
                 ),
             )
         snapshot = backups.find_for_restore(source or Latest())
-        keys = _keys_after(read_changes(snapshot.path), snapshot.info.revision, prefix)
+        keys = collect(read_changes(snapshot.path))
         word = source.word if source else snapshot.name
         return snapshot.name, keys, _before_backup(snapshot, word, prefix)
 
 
 def _keys_at(
-    backups: find.Backups, wanted: Wanted, prefix: bytes
+    backups: find.Backups,
+    wanted: Wanted,
+    prefix: bytes,
+    collect: Callable[[Iterable[KeyValue]], dict[bytes, KeyValue]],
 ) -> tuple[str, dict[bytes, KeyValue]]:
     """The keys at a moment, and in words where they are from."""
     location = find_moment(backups, wanted)
     chosen = location.chosen
     origin = "the log"
     if kept := location.kept_changes:
-        keys = _keys_after(kept_changes.read(kept), chosen.revision, prefix)
+        keys = collect(_up_to(kept_changes.read(kept), chosen.revision))
     elif snapshot := location.with_keys:
         is_stored = wanted.backup or snapshot.manifest in backups.manifests
         origin = snapshot.name if is_stored else "the running cluster"
-        keys = _keys_after(read_changes(snapshot.path), chosen.revision, prefix)
+        keys = collect(_up_to(read_changes(snapshot.path), chosen.revision))
     else:
-        keys = location.replay(lambda state: newest(state.keys.with_prefix(prefix)))
+        keys = location.replay(lambda state: collect(state.keys.with_prefix(prefix)))
     return f"{origin} at {chosen.words}", keys
 
 
-def _keys_after(
-    changes: Iterable[KeyValue], revision: int, prefix: bytes
-) -> dict[bytes, KeyValue]:
-    earlier = takewhile(lambda change: change.changed <= revision, changes)
-    return newest(change for change in earlier if change.key.startswith(prefix))
+def _up_to(changes: Iterable[KeyValue], revision: int) -> Iterable[KeyValue]:
+    return takewhile(lambda change: change.changed <= revision, changes)
 
 
 def _before_backup(snapshot: Snapshot, name: str, prefix: bytes) -> str:
     """How to bring back the keys whose deletion is in the history of the backup
     ``name``; if nothing seems to be lost, how to take them from elsewhere."""
     after = snapshot.info.compact_revision or 0
-    groups = group(read_changes(snapshot.path), prefix, after)
-    mistake = worst(groups.largest(ROWS))
+    groups, deletions = sort_out(read_changes(snapshot.path), KeyFilter(prefix), after)
+    mistake = find_mistake(largest_changes(groups, deletions, prefix, after))
     if not mistake or mistake.kind != "deleted":
         return ELSEWHERE
     command = next(ways_back(mistake, name))

@@ -3,10 +3,12 @@ begins too late, from a log."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 from itertools import pairwise
+from typing import NamedTuple
 
 from etcdops.backup import moment
 from etcdops.backup.find import Backups, Snapshot
@@ -18,6 +20,8 @@ from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.change_groups import Groups, group
 from etcdops.etcd_files.log_entries import Request
 from etcdops.etcd_files.read_keys import read_changes
+from etcdops.kubernetes.deletions import Deletion, Deletions
+from etcdops.kubernetes.objects import names_routine
 from etcdops.past import kept_changes
 from etcdops.past.histories import History
 from etcdops.past.replay import END, replay_from
@@ -38,6 +42,8 @@ class Seen:
 
     ``name``: of the snapshot or backup that they come from. ``stored``: that name, if
     a command can take the keys from there. ``is_current``: no later change is missing.
+    ``deletions``: those of Kubernetes, which are not in the ``groups``; also earlier
+    ones, and those of other keys.
     """
 
     name: str
@@ -48,6 +54,7 @@ class Seen:
     known: Sequence[Moment]
     has_writers: bool
     is_current: bool = False
+    deletions: Sequence[Deletion] = ()
 
     def after_those_of(self, earlier: Seen) -> Seen:
         groups = Groups(
@@ -62,26 +69,47 @@ class Seen:
             groups=groups,
             known=[*earlier.known, *self.known],
             has_writers=earlier.has_writers or self.has_writers,
+            deletions=[*earlier.deletions, *self.deletions],
         )
 
 
+class KeyFilter(NamedTuple):
+    """The keys that begin with ``prefix``; of Kubernetes' own routine, such as leases
+    and events, only ``with_noise`` or if the prefix names them."""
+
+    prefix: bytes
+    with_noise: bool = False
+
+
+def sort_out(
+    changes: Iterable[KeyValue],
+    keys: KeyFilter,
+    after: int,
+    writer_of: Callable[[int], Writer] = lambda revision: UNKNOWN,
+) -> tuple[Groups, list[Deletion]]:
+    """The deletions of Kubernetes, and the groups of all other changes."""
+    deletions = Deletions(with_noise=keys.with_noise or names_routine(keys.prefix))
+    others = deletions.sift(changes, writer_of)
+    return group(others, keys.prefix, after, writer_of), deletions.all
+
+
 def seen_in_backup(
-    backups: Backups, stored: Stored, since: Wanted | None, prefix: bytes
+    backups: Backups, stored: Stored, since: Wanted | None, keys: KeyFilter
 ) -> Seen:
     """All that one backup has in its own history."""
     snapshot = backups.find_for_restore(stored)
     known = moment.recorded(snapshot.manifest, backups.manifests)
     after = since.revision_before(known) if since else 0
-    return _in_snapshot(backups, snapshot, known, after, prefix)
+    return _in_snapshot(backups, snapshot, known, after, keys)
 
 
-def seen_until_now(backups: Backups, since: Wanted | None, prefix: bytes) -> Seen:
+def seen_until_now(backups: Backups, since: Wanted | None, keys: KeyFilter) -> Seen:
     """From ``since`` on, or as far back as backups and logs allow; also from before a
     restore. Without ``since``, what etcd's own history has."""
     sources = Sources.look(backups)
     if not sources.histories:
-        return seen_in_backup(backups, Latest(), since, prefix)  # which says why not
-    seen = _in_history(sources, sources.histories[0], since, prefix)
+        return seen_in_backup(backups, Latest(), since, keys)  # which says why not
+    seen = _in_history(sources, sources.histories[0], since, keys)
     for later, history in pairwise(sources.histories):
         if not since or since.revision_before(seen.known) >= seen.after:
             break
@@ -90,12 +118,12 @@ def seen_until_now(backups: Backups, since: Wanted | None, prefix: bytes) -> See
         if has_gap or history.revision > seen.after:
             break
         backups.run.ui.step(f"Look before the restore, in cluster {history.cluster_id}")
-        seen = seen.after_those_of(_in_history(sources, history, since, prefix))
+        seen = seen.after_those_of(_in_history(sources, history, since, keys))
     return seen
 
 
 def _in_history(
-    sources: Sources, history: History, since: Wanted | None, prefix: bytes
+    sources: Sources, history: History, since: Wanted | None, keys: KeyFilter
 ) -> Seen:
     backups = sources.backups
     last = sources.snapshot_after(history, history.revision)
@@ -107,7 +135,7 @@ def _in_history(
     if after < begin:
         for base in sources.bases(history, _bases_for(history, after, begin)):
             try:
-                return _in_log(sources, history, base, last, after, prefix)
+                return _in_log(sources, history, base, last, after, keys)
             except Refused as error:
                 trouble = error
     if not last:
@@ -118,7 +146,7 @@ def _in_history(
         )
     if trouble:
         backups.run.ui.warn(f"{trouble}; this is all that {last.name} has")
-    seen = _in_snapshot(backups, last, history.known, after, prefix)
+    seen = _in_snapshot(backups, last, history.known, after, keys)
     return replace(seen, is_current=bool(history.running))
 
 
@@ -143,19 +171,20 @@ def _in_snapshot(
     snapshot: Snapshot,
     known: Sequence[Moment],
     after: int,
-    prefix: bytes,
+    keys: KeyFilter,
 ) -> Seen:
     after = max(after, snapshot.info.compact_revision or 0)
     writers = find_writers(backups.run, snapshot, after, backups.work)
-    groups = group(
+    groups, deletions = sort_out(
         read_changes(snapshot.path),
-        prefix,
+        keys,
         after,
         lambda revision: writers.get(revision, UNKNOWN),
     )
     stored = snapshot.name if snapshot.manifest in backups.manifests else ""
     revision = snapshot.info.revision
-    return Seen(snapshot.name, stored, after, revision, groups, known, bool(writers))
+    seen = Seen(snapshot.name, stored, after, revision, groups, known, bool(writers))
+    return replace(seen, deletions=deletions)
 
 
 def _in_log(
@@ -164,7 +193,7 @@ def _in_log(
     base: Snapshot | None,
     last: Snapshot | None,
     after: int,
-    prefix: bytes,
+    keys: KeyFilter,
 ) -> Seen:
     """The changes in the history of ``base``, and those that the log has since then."""
     backups = sources.backups
@@ -173,29 +202,30 @@ def _in_log(
     end = last.info.revision if last and not history.ends_in_log else END
     oldest = (base and base.info.compact_revision) or 0
     after = max(after, oldest)
-    request: Request | None = None  # that has written the change which is read now
+    # by revision: that of the change which is looked at now, and the next one
+    requests: deque[tuple[int, Request]] = deque(maxlen=2)
 
     @cache
     def writer(kind: str, client: str, member: int) -> Writer:
         return find_writer([Request(kind, client, member, b"")], members, run.config)
 
     def writer_of(revision: int) -> Writer:
-        return (
-            writer(request.kind, request.client, request.member) if request else UNKNOWN
-        )
+        for written, request in requests:
+            if written == revision:
+                return writer(request.kind, request.client, request.member)
+        return UNKNOWN
 
     with replay_from(base, history, backups) as replay:
 
         def changes() -> Iterator[KeyValue]:
-            nonlocal request
             if base:
                 yield from read_changes(base.path)
-            for request, written in replay.writes(end):  # noqa: B007
+            for request, written in replay.writes(end):
+                requests.append((written[0].changed, request))
                 yield from written
 
-        groups = group(
-            kept_changes.noting(changes(), backups), prefix, after, writer_of
-        )
+        noted = kept_changes.noting(changes(), backups)
+        groups, deletions = sort_out(noted, keys, after, writer_of)
         replay.require(end)
         if replay.confirm(last) and not history.fell_behind:
             kept_changes.keep(
@@ -205,4 +235,4 @@ def _in_log(
             run.ui.warn(f"later changes may be missing: {trouble}")
         name = last.name if last else replay.origin
         revision = replay.state.revision
-    return Seen(name, "", after, revision, groups, history.known, True, is_current=True)
+    return Seen(name, "", after, revision, groups, history.known, True, True, deletions)

@@ -3,22 +3,22 @@ serves."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.backup.stored import parse_stored
-from etcdops.errors import HostsFailed, OpsError, UsageError, extended
+from etcdops.errors import OpsError, UsageError
 from etcdops.etcd.key_format import (
     KeyValue,
     on_one_line,
     parse_key,
     range_end,
-    request,
     that_begins_with,
-    unchanged_since,
 )
 from etcdops.keys.key_client import KeyClient
+from etcdops.kubernetes.objects import read_objects
+from etcdops.kubernetes.way_back import Relations
 from etcdops.output import count
 from etcdops.past.before_deletion import last_revision_with
 from etcdops.past.past_keys import (
@@ -28,10 +28,10 @@ from etcdops.past.past_keys import (
     read_history,
 )
 from etcdops.past.wanted_moment import AtRevision, parse_wanted
+from etcdops.restore import write_objects
+from etcdops.restore.write_keys import KeyDifferences, compare, confirm_and_write
 from etcdops.runs.run import Run
 
-BATCH = 100  # keys in one transaction; etcd allows 128
-BATCH_SIZE = 512 << 10  # their bytes; etcd allows 1.5 MiB
 SHOWN = 100  # keys in the plan
 
 
@@ -50,22 +50,6 @@ class Selection:
         if self.exact:
             return f" {on_one_line(self.start, self.in_hex)}"
         return that_begins_with(self.start, self.in_hex)
-
-
-@dataclass(frozen=True)
-class KeyDifferences:
-    """How old keys differ from the present ones.
-
-    Keys that exist only now are not in it. ``missing`` and ``changed`` have the old
-    values, each with the revision that the key has now; 0 for none. ``leased``: how
-    many had a lease, or have another value and a lease now, which would be lost with
-    the old value.
-    """
-
-    missing: Sequence[KeyValue]
-    changed: Sequence[KeyValue]
-    same: int
-    leased: int = 0
 
 
 def restore_keys(
@@ -124,7 +108,8 @@ def restore_keys(
         last, newer = _before_deletion(client, start, differences.missing)
         if newer:
             source = f"revision {last} (right before they were deleted)"
-            differences = _look(run, client, selection, source, newer, elsewhere)
+            old = newer
+            differences = _look(run, client, selection, source, old, elsewhere)
         else:
             run.ui.warn(
                 f"{source} has nothing that was written later, and the cluster no"
@@ -133,7 +118,16 @@ def restore_keys(
             )
     if not differences.missing and not differences.changed:
         run.ui.line(f"if keys are missing, they were deleted before that; {elsewhere}")
-    _restore(run, client, differences, source, overwrite=overwrite, in_hex=in_hex)
+    if differences.changed and not overwrite:
+        run.ui.warn(
+            f"{count(len(differences.changed), 'key')} with another value: kept;"
+            f" --overwrite writes that of {source}; inv snapshot.changes KEY names"
+            " later ones"
+        )
+    # under other names, the objects are none that Kubernetes knows
+    relations = Relations({} if to else read_objects(old.values()))
+    wanted_keys = differences.wanted(overwrite=overwrite)
+    _restore(run, client, relations, wanted_keys, source, in_hex)
 
 
 def _look(
@@ -156,7 +150,7 @@ def _look(
         for key, entry in old.items()
     ]
     differences = compare(renamed, client.read(target or b"\0", range_end(target)))
-    run.ui.line(f"{source} has {count(len(old), 'key')}: {_describe(differences)}")
+    run.ui.line(f"{source} has {count(len(old), 'key')}: {differences}")
     return differences
 
 
@@ -173,116 +167,32 @@ def _before_deletion(
     return revision, keys if keys and keys.keys() >= {*names} else None
 
 
-def compare(old: Collection[KeyValue], present: Iterable[KeyValue]) -> KeyDifferences:
-    """What has happened to the ``old`` keys."""
-    missing = {entry.key: entry for entry in old if not entry.lease}
-    leased = len(old) - len(missing)
-    changed = []
-    same = 0
-    for now in present:
-        before = missing.pop(now.key, None)
-        if before is None:
-            continue
-        if before.value == now.value:
-            same += 1
-        elif now.lease:
-            leased += 1
-        else:
-            changed.append(before._replace(changed=now.changed))
-    return KeyDifferences(
-        [missing[key]._replace(changed=0) for key in sorted(missing)],
-        changed,
-        same,
-        leased,
-    )
-
-
-def _describe(differences: KeyDifferences) -> str:
-    parts = {
-        "missing now": len(differences.missing),
-        "with another value now": len(differences.changed),
-        "the same": differences.same,
-        "with a lease: ignored, because only its application can renew it": (
-            differences.leased
-        ),
-    }
-    return ", ".join(f"{number} {what}" for what, number in parts.items() if number)
-
-
 def _restore(
     run: Run,
     client: KeyClient,
-    differences: KeyDifferences,
+    old: Relations,
+    wanted: Sequence[KeyValue],
     source: str,
-    *,
-    overwrite: bool,
     in_hex: bool,
 ) -> None:
-    wanted = [*differences.missing, *(differences.changed if overwrite else ())]
-    if differences.changed and not overwrite:
-        run.ui.warn(
-            f"{count(len(differences.changed), 'key')} with another value: kept;"
-            f" --overwrite writes that of {source}; inv snapshot.changes KEY names"
-            " later ones"
-        )
-    if not wanted:
-        run.ui.result("nothing to do")
-        return
+    """``old``: the objects of Kubernetes among the keys."""
+    stages, left_out = write_objects.plan_stages(run, client, old, wanted)
+    coming = [entry for stage in stages for entry in stage]
     plan = [
         f"{on_one_line(key.key, in_hex)} "
         f" {'another value' if key.changed else 'missing'}"
-        for key in wanted[:SHOWN]
+        for key in coming[:SHOWN]
     ]
-    if len(wanted) > SHOWN:
-        plan.append(f"... and {len(wanted) - SHOWN} more")
-    if run.dry_run:
-        for line in plan:
-            run.ui.data(line)
-        return
-    replaced = len(wanted) - len(differences.missing)
-    also = f", and replaces the value of {replaced} of them" if replaced else ""
-    run.confirm(f"This writes {count(len(wanted), 'key')} of {source}{also}")
-    run.record_plan(plan)
-    restored = 0
-    for batch in batches(wanted):
-        run.interrupts.progress = f"{restored} of {count(len(wanted), 'key')} restored"
-        try:
-            restored += _write(client, batch)
-        except OpsError as error:
-            way = "" if isinstance(error, HostsFailed) else error.hint
-            hint = f"{way or 'inv status'}; then run the same command again"
-            raise extended(error, run.interrupts.progress, hint=hint) from None
-    run.ui.result(f"{count(restored, 'key')} restored")
-    if kept := len(wanted) - restored:
-        run.ui.warn(
-            f"{count(kept, 'key')} changed in the meantime: kept; run the same command"
-            " again to see them"
-        )
-
-
-def batches(keys: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
-    """``keys`` in groups that fit into one transaction of etcd."""
-    batch: list[KeyValue] = []
-    size = 0
-    for key in keys:
-        if batch and (len(batch) == BATCH or size + key.size > BATCH_SIZE):
-            yield batch
-            batch = []
-            size = 0
-        batch.append(key)
-        size += key.size
-    if batch:
-        yield batch
-
-
-def _write(client: KeyClient, batch: Sequence[KeyValue]) -> int:
-    """Write the keys that nobody has changed in the meantime; returns how many."""
-    requests = [request("put", key.key, key.value) for key in batch]
-    if client.send_all(
-        requests, [unchanged_since(key.changed, key.key) for key in batch]
-    ):
-        return len(batch)
-    if len(batch) == 1:
-        return 0
-    middle = len(batch) // 2
-    return _write(client, batch[:middle]) + _write(client, batch[middle:])
+    if len(coming) > SHOWN:
+        plan.append(f"... and {len(coming) - SHOWN} more")
+    objects = (old.objects[key.key] for key in coming if key.key in old.objects)
+    for line in write_objects.by_kind(objects):
+        run.ui.line(line)
+    if coming:
+        written = confirm_and_write(run, client, stages, plan, source)
+        write_objects.require_they_stay(run, client, old, written)
+        if not run.dry_run:
+            run.ui.result(f"{count(len(written), 'key')} restored")
+    write_objects.require_none_was_dying(left_out, source)
+    if not coming:
+        run.ui.result("nothing to do")

@@ -76,6 +76,11 @@ def restore(
             "Write them beside the present ones, with this instead of the prefix, such"
             " as /old/"
         ),
+        "namespace": "Instead of a prefix: a deleted namespace of Kubernetes",
+        "object": (
+            "Instead of a prefix: a deleted object of Kubernetes with what it owned,"
+            " such as deployment/web with --namespace, or crd/widgets.example.com"
+        ),
         "exact": "Only the key with this name, and none that begins so",
         "overwrite": "Also restore keys that exist, but have another value now.",
         "hex": "Read and print keys in hexadecimal.",
@@ -93,16 +98,40 @@ def restore_keys(
     overwrite: bool = False,
     hex: bool = False,
     raw: bool = False,
+    namespace: str | None = None,
+    object: str | None = None,
 ) -> None:
     """Bring back deleted keys, while the cluster serves.
 
         inv restore-keys /school/
         inv restore-keys /school/ --at=14:31 --to=/old/
+        inv restore-keys --namespace=shop
 
     Takes the keys with this prefix from the newest backup, and writes those that
     are missing now. All other keys stay as they are. Shows how many there are, and
-    asks you first.
+    asks you first. For --namespace and --object, it finds the moment before the
+    deletion by itself.
     """
+    if {namespace, object} != {None}:
+        if prefix or to is not None or exact or hex:
+            raise UsageError(
+                "--namespace and --object go without a prefix, --to, --exact and --hex",
+                hint="inv restore-keys --help",
+            )
+        from etcdops.kubernetes.target import parse_target
+        from etcdops.restore.restore_objects import restore_objects
+
+        target = parse_target(namespace, object)
+        restore_objects(
+            run,
+            target,
+            snapshot,
+            at=at,
+            revision=revision,
+            overwrite=overwrite,
+            raw=raw,
+        )
+        return
     from etcdops.restore.restore_keys import restore_keys
 
     restore_keys(

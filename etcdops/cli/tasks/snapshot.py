@@ -46,6 +46,7 @@ def list_(run: Run, set_aside: bool = False) -> None:
             "Only what happened from then on: a time such as 14:00, 10m for ten minutes"
             " ago, or a revision"
         ),
+        "noise": "Also show Kubernetes' routine: leases, events, replaced pods.",
         "hex": "Read and print keys in hexadecimal.",
         "raw": RAW,
     },
@@ -57,6 +58,7 @@ def changes(
     since: str = "",
     hex: bool = False,
     raw: bool = False,
+    noise: bool = False,
 ) -> None:
     """Show what happened to the keys, and how to go back to before it.
 
@@ -72,7 +74,7 @@ def changes(
         snapshot = None
     from etcdops.past.changes import changes
 
-    changes(run, snapshot, prefix, since, in_hex=hex, raw=raw)
+    changes(run, snapshot, prefix, since, in_hex=hex, raw=raw, with_noise=noise)
 
 
 @task(
@@ -104,6 +106,7 @@ def verify(
     help={
         "snapshot": "A file, the name of a backup, or latest [latest]",
         "prefix": "Only keys that begin with this text [all]",
+        "by": "Count Kubernetes' objects by namespace or by kind",
         "hex": "Read and print keys in hexadecimal.",
         "raw": RAW,
     },
@@ -114,6 +117,7 @@ def sizes(
     prefix: str = "",
     hex: bool = False,
     raw: bool = False,
+    by: str | None = None,
 ) -> None:
     """Show which keys take the space in a backup.
 
@@ -124,7 +128,7 @@ def sizes(
     """
     from etcdops.backup.sizes import sizes
 
-    sizes(run, snapshot, prefix, in_hex=hex, raw=raw)
+    sizes(run, snapshot, prefix, by=by, in_hex=hex, raw=raw)
 
 
 @task("dry_run", help={"keep": "Keep so many of the newest [as backup.keep says]"})

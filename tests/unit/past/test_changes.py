@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -110,6 +111,7 @@ def test_a_backup_from_before_a_restore_has_what_is_older() -> None:
     seen = Seen("", "", 50, 60, group([]), [Moment(begin, 50)], has_writers=False)
     assert older_backup(seen, backups).endswith(f" snapshot.changes {backups[1].name}")
     assert older_backup(seen, backups[2:]) == ""
+    assert older_backup(replace(seen, after=0), backups) == ""
     looked = "looked at all changes after revision 50"
     assert describe_span(seen, AtRevision(51), "more") == looked
     said = describe_span(seen, AtRevision(40), "more")

@@ -15,16 +15,12 @@ from etcdops.backup.manifest import Manifest
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd.key_format import KeyValue, unchanged_since
 from etcdops.etcd_files.read_keys import count_keys, read_changes
+from etcdops.keys.key_client import BATCH
 from etcdops.past import past_keys, sources
 from etcdops.past.member_logs import TIMES
 from etcdops.past.past_keys import newest, read_document
 from etcdops.restore import restore_keys
-from etcdops.restore.restore_keys import (
-    BATCH,
-    BATCH_SIZE,
-    batches,
-    compare,
-)
+from etcdops.restore.write_keys import BATCH_SIZE, batches, compare
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.build import status, view
@@ -128,6 +124,9 @@ class Cluster:
         if revision and self._before:
             return [*self._before]
         return [pair for key, pair in sorted(self.keys.items()) if first <= key < end]
+
+    def read_each(self, keys: Sequence[bytes]) -> list[KeyValue]:
+        return [self.keys[key] for key in keys if key in self.keys]
 
     def send_all(
         self, requests: Sequence[str], conditions: Sequence[str]

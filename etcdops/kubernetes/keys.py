@@ -1,0 +1,60 @@
+"""What the name of a key tells about the object of Kubernetes in it."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+REGISTRY = b"/registry/"
+# Here the API servers agree on the revision up to which they drop etcd's history.
+COMPACTION_KEY = b"compact_rev_key"
+NAMESPACES = "namespaces"
+DEFINITIONS = "customresourcedefinitions.apiextensions.k8s.io"
+API_SERVICES = "apiservices.apiregistration.k8s.io"
+CLAIMS = "persistentvolumeclaims"
+VOLUMES = "persistentvolumes"
+# folders that have another name than their resource
+RENAMED = {
+    "minions": "nodes",
+    "controllers": "replicationcontrollers",
+    "ingress": "ingresses",
+    "services/specs": "services",
+    "services/endpoints": "endpoints",
+}
+
+
+class Place(NamedTuple):
+    """``resource`` is as kubectl names it, such as 'deployments' or
+    'widgets.example.com'. ``namespace`` is '' for an object of the whole cluster."""
+
+    resource: str
+    namespace: str
+    name: str
+
+
+def place_of(key: bytes) -> Place | None:
+    """The parts of a key such as /registry/pods/shop/web-0; None for other keys."""
+    if not key.startswith(REGISTRY):
+        return None
+    folder, *rest = key.removeprefix(REGISTRY).decode(errors="replace").split("/")
+    if rest and folder == "services":
+        folder = f"services/{rest.pop(0)}"
+    elif rest and "." in folder:  # a group, as in example.com/widgets
+        folder = f"{rest.pop(0)}.{folder}"
+    resource = RENAMED.get(folder, folder)
+    match rest:
+        case [name]:
+            return Place(resource, "", name)
+        case [namespace, name]:
+            return Place(resource, namespace, name)
+    return None
+
+
+def container_keys(place: Place) -> list[bytes]:
+    """The keys of its namespace and of its CustomResourceDefinition, as far as it may
+    have them. It is deleted with each of them."""
+    keys = []
+    if place.namespace:
+        keys.append(f"namespaces/{place.namespace}")
+    if "." in place.resource:
+        keys.append(f"apiextensions.k8s.io/customresourcedefinitions/{place.resource}")
+    return [REGISTRY + key.encode() for key in keys]

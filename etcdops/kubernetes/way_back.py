@@ -1,0 +1,164 @@
+"""Which objects of an earlier moment can come back into a cluster that runs, and in
+which order. Its controllers see each write at once, and act on it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from etcdops.kubernetes.keys import CLAIMS, DEFINITIONS, NAMESPACES, container_keys
+from etcdops.kubernetes.objects import Object
+
+Objects = Mapping[bytes, Object]  # by key
+
+
+class Relations:
+    """The objects of one moment, and how they depend on each other."""
+
+    def __init__(self, objects: Objects) -> None:
+        self.objects = objects
+        self._by_uid = {one.uid: one for one in objects.values() if one.uid}
+        self._dependents: dict[bytes, list[Object]] = defaultdict(list)
+        for one in objects.values():
+            for parent in self.parents(one):
+                self._dependents[parent.key].append(one)
+
+    def owners(self, one: Object) -> list[Object]:
+        known = (self._by_uid.get(owner.uid) for owner in one.owners)
+        return [owner for owner in known if owner]
+
+    def containers(self, one: Object) -> list[Object]:
+        """Its namespace and its CustomResourceDefinition."""
+        keys = container_keys(one.place)
+        return [self.objects[key] for key in keys if key in self.objects]
+
+    def parents(self, one: Object) -> list[Object]:
+        return [*self.containers(one), *self.owners(one)]
+
+    def has_dependents(self, one: Object) -> bool:
+        return one.key in self._dependents
+
+    def family(self, root: Object) -> list[Object]:
+        """``root``, and all that Kubernetes deletes with it."""
+        members = [root]
+        keys = {root.key}
+        for member in members:
+            for dependent in self._dependents.get(member.key, ()):
+                if dependent.key not in keys:
+                    keys.add(dependent.key)
+                    members.append(dependent)
+        return members
+
+    def encrypted_beside(self, family: Collection[Object]) -> list[Object]:
+        """The encrypted objects in the namespaces of a family. It may own some."""
+        namespaces = {one.place.namespace for one in family} - {""}
+        keys = {one.key for one in family}
+        return [
+            one
+            for one in self.objects.values()
+            if one.is_encrypted
+            and one.place.namespace in namespaces
+            and one.key not in keys
+        ]
+
+    def volumes(self, objects: Iterable[Object]) -> list[tuple[Object, Object]]:
+        """Each claim among the ``objects`` with its volume."""
+        claims = {one.uid: one for one in objects if one.place.resource == CLAIMS}
+        return [
+            (claims[uid], volume)
+            for volume in self.objects.values()
+            for uid in claims.keys() & volume.claims
+        ]
+
+
+def is_there(one: Object, present: Objects) -> bool:
+    """Whether this very object exists, and is not being deleted."""
+    now = present.get(one.key)
+    return now is not None and now.uid == one.uid and not now.deletion
+
+
+def left_out(
+    old: Relations, wanted: Iterable[Object], present: Objects, asked_for: bytes = b""
+) -> dict[Object, str]:
+    """Those of the ``wanted`` objects that Kubernetes would delete again, and why.
+
+    ``asked_for``: the key of one that is wanted although its owner has replaced it.
+    """
+    writing = {one.key: one for one in wanted}
+
+    def why_not(one: Object) -> str:
+        if one.deletion:
+            return "it was being deleted at that moment"
+        for container in old.containers(one):
+            now = present.get(container.key)
+            if container.key not in writing and (not now or now.deletion):
+                return f"{container} is deleted"
+        owners = old.owners(one)
+        if not owners or any(owner.key in writing for owner in owners):
+            return ""
+        if not any(is_there(owner, present) for owner in owners):
+            return f"its owner, {owners[0]}, is deleted or was made anew"
+        is_replaced = one.is_routine and one.key != asked_for
+        return f"{owners[0]} makes its own" if is_replaced else ""
+
+    reasons: dict[Object, str] = {}
+    while more := {one: why for one in writing.values() if (why := why_not(one))}:
+        reasons |= more
+        for one in more:
+            del writing[one.key]
+    return reasons
+
+
+def stages(
+    old: Relations, wanted: Iterable[Object], present: Objects
+) -> Iterator[list[Object]]:
+    """The objects in the order to write them, with a pause after each stage.
+
+    The garbage collector deletes an object whose owner is not there, so owners come
+    first. If it sees an object before it has seen its owner, it checks the owner of
+    that one, and remembers that as deleted. So each further generation needs a stage.
+    """
+    waiting = {one.key: one for one in wanted}
+
+    def awaited(one: Object) -> set[bytes]:
+        return {owner.key for owner in old.owners(one) if owner.key in waiting}
+
+    while waiting:
+        # objects may own each other
+        ready = [one for one in waiting.values() if not awaited(one)]
+        turns = {one: _turn(one, present) for one in ready or waiting.values()}
+        first_turn = min(turns.values())
+        stage = [one for one, turn in turns.items() if turn == first_turn]
+        # An owner comes last, so that a transaction has it with its dependents: else
+        # its controller is faster, and makes a new, empty claim.
+        stage.sort(key=lambda one: (old.has_dependents(one), one.key))
+        tops = {one.key for one in stage if not one.owners}
+        below = [one for one in waiting.values() if set() < awaited(one) <= tops]
+        stage += sorted(below, key=lambda one: (one.is_routine, one.key))
+        for one in stage:
+            del waiting[one.key]
+        yield stage
+
+
+def _turn(one: Object, present: Objects) -> int:
+    """Which objects go first, of those whose owners are there."""
+    if one.place.resource == DEFINITIONS or (one.is_container and one.key in present):
+        return 0
+    if one.place.resource == NAMESPACES:
+        # Until it exists, the API server lets no controller make anything in it.
+        return 3
+    # Their owners cannot be read, or they are deleted without their Service.
+    return 2 if one.is_encrypted or one.is_noise else 1
+
+
+def why_gone(one: Object, old: Relations, present: Objects) -> str:
+    """Why an object that was just written is not there any more."""
+    for container in map(present.get, container_keys(one.place)):
+        if container and container.deletion:
+            return f"{container} is being deleted"
+    if one.owners and not any(is_there(owner, present) for owner in old.owners(one)):
+        kind, name, _ = one.owners[0]
+        return f"its owner, {kind} {name}, was not restored with it"
+    if one.is_encrypted:
+        return "it is encrypted, and may have had an owner or a time of deletion"
+    return "a controller or a person has deleted it; Kubernetes' audit log says who"

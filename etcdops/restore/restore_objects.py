@@ -1,0 +1,168 @@
+"""restore-keys with --namespace or --object: takes back a `kubectl delete`, while the
+cluster serves."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from datetime import timedelta
+
+from etcdops.backup import find
+from etcdops.backup.stored import parse_stored
+from etcdops.errors import OpsError, Refused
+from etcdops.keys.key_client import KeyClient
+from etcdops.kubernetes.keys import REGISTRY
+from etcdops.kubernetes.objects import Object, read_objects, summary
+from etcdops.kubernetes.target import Target
+from etcdops.kubernetes.way_back import Relations
+from etcdops.output import count
+from etcdops.past.changes import time_of_change
+from etcdops.past.past_keys import read_backup
+from etcdops.past.seen_changes import KeyFilter, seen_until_now
+from etcdops.past.wanted_moment import AtRevision, AtTime, parse_wanted
+from etcdops.restore import write_objects
+from etcdops.restore.write_keys import compare, confirm_and_write
+from etcdops.runs.run import Run
+
+# After etcd's own history: the nearer the search begins, the less log it repeats.
+LOOK_BACK = (timedelta(hours=1), timedelta(days=1), timedelta(days=30))
+END_SECONDS = 120  # for a deletion that is under way; pods usually get 30
+POLL_SECONDS = 2
+NAME_THE_MOMENT = (
+    "inv snapshot.changes shows what was deleted, and in which namespace; or name a"
+    " moment at which it was there: --at=14:31, or --snapshot=NAME"
+)
+ONLY_OBJECTS = (
+    "etcd has only the objects: pods start anew, and what was deleted elsewhere stays"
+    " so, such as the data of a volume or a load balancer's address"
+)
+
+
+def restore_objects(
+    run: Run,
+    target: Target,
+    which: str | None,
+    *,
+    at: str | None,
+    revision: str | None,
+    overwrite: bool,
+    raw: bool = False,
+) -> None:
+    """Write the ``target`` and all that belongs to it, as far as that is missing now.
+
+    They are as in the backup ``which``, or ``at`` a time or a ``revision``; without
+    these, as right before the target was deleted.
+    """
+    stored = None if which is None else parse_stored(which, raw=raw)
+    moment = parse_wanted(run, stored, at, revision) or stored
+    client = KeyClient(run)
+    cluster_id = client.cluster_id()
+    moment = moment or _before_deletion(run, cluster_id, target)
+    source, keys, _ = read_backup(run, cluster_id, moment, REGISTRY, target.may_concern)
+    old = Relations(read_objects(keys.values()))
+    root = target.choose(old.objects.values())
+    if not root:
+        raise OpsError(f"{source} has no {target}", hint=NAME_THE_MOMENT)
+    write_objects.require_none_was_dying([root], source)
+    family = _family(run, client, old, root)
+    run.ui.step("Compare them with the cluster")
+    ending = [] if overwrite else _wait_for_deletion(run, client, family)
+    present = client.read_each([one.key for one in family if one not in ending])
+    differences = compare([keys[one.key] for one in family], present)
+    run.ui.line(f"{source} has {count(len(family), 'object')}: {differences}")
+    if differences.changed and not overwrite:
+        kept = [old.objects[entry.key] for entry in differences.changed]
+        run.ui.warn(f"kept as they are now: {summary(kept)}; --overwrite replaces them")
+    wanted = differences.wanted(overwrite=overwrite)
+    stages, left_out = write_objects.plan_stages(run, client, old, wanted, root.key)
+    if root in left_out:
+        raise Refused(
+            f"Kubernetes would delete {root} again, because {left_out[root]}",
+            hint="restore that instead; inv snapshot.changes names the command",
+            kind="owner-is-deleted",
+        )
+    if not stages:
+        run.ui.result("nothing to do")
+        return
+    coming = [old.objects[entry.key] for stage in stages for entry in stage]
+    plan = write_objects.by_kind(coming)
+    for line in () if run.dry_run else plan:
+        run.ui.line(line)
+    run.ui.line(ONLY_OBJECTS)
+    written = confirm_and_write(run, client, stages, plan, source, "object")
+    if not run.dry_run:
+        write_objects.require_they_stay(run, client, old, written)
+        run.ui.result(f"{root} is back: {count(len(written), 'object')} restored")
+
+
+def _before_deletion(run: Run, cluster_id: str, target: Target) -> AtRevision:
+    """The revision before the request that has deleted the ``target`` last."""
+    run.ui.step(f"Find the deletion of {target}")
+    seen = None
+    is_found = False
+    with find.open_backups(run, cluster_id) as backups:
+        for since in (None, *(AtTime(run.now() - span) for span in LOOK_BACK)):
+            if seen and since and since.revision_before(seen.known) >= seen.after:
+                continue
+            seen = seen_until_now(backups, since, KeyFilter(REGISTRY))
+            for deletion in reversed(seen.deletions):
+                if not any(map(target.matches, deletion.objects)):
+                    continue
+                is_found = True
+                if not deletion.has_begin:
+                    break
+                when = time_of_change(deletion, seen.known)
+                run.ui.line(f"{when}  revision {deletion.first}  {deletion}".lstrip())
+                return AtRevision(deletion.first - 1)
+            if since and since.revision_before(seen.known) < seen.after:
+                break  # nothing older is known
+    assert seen
+    if is_found:
+        why = "that is older than the logs, or encrypted"
+        message = f"it is unknown when the deletion of {target} began: {why}"
+    else:
+        message = f"no deletion of {target} is known after revision {seen.after}"
+    raise OpsError(message, hint=NAME_THE_MOMENT)
+
+
+def _family(run: Run, client: KeyClient, old: Relations, root: Object) -> list[Object]:
+    """``root`` and what belongs to it. Of encrypted objects, only the name can tell."""
+    family = old.family(root)
+    encrypted = old.encrypted_beside(family)
+    present = {entry.key for entry in client.read_each([one.key for one in encrypted])}
+    missing = [one for one in encrypted if one.key not in present]
+    owned = [one for one in missing if any(by.seems_to_own(one) for by in family)]
+    if others := [one for one in missing if one not in owned]:
+        run.ui.warn(
+            "also deleted, and encrypted, so their owners are unknown:"
+            f" {write_objects.names(others)}; --object restores each of them"
+        )
+    return family + owned
+
+
+def _wait_for_deletion(
+    run: Run, client: KeyClient, family: Sequence[Object]
+) -> list[Object]:
+    """Wait while Kubernetes still deletes some of these objects: it would take along
+    what is written now. A dry run does not wait, and returns them."""
+    ending = [one for one in family if not one.deletion]
+    for turn in range(END_SECONDS // POLL_SECONDS):
+        present = read_objects(client.read_each([one.key for one in ending]))
+        ending = [one for one in ending if one.key in present]
+        ending = [one for one in ending if present[one.key].deletion]
+        if ending and not turn:
+            run.ui.line(
+                f"Kubernetes is still deleting {summary(ending)}; the restore waits up"
+                f" to {END_SECONDS} s for that"
+            )
+        if not ending or run.dry_run:
+            return ending
+        time.sleep(POLL_SECONDS)
+    raise Refused(
+        f"Kubernetes is still deleting {ending[0]}",
+        hint=(
+            "kubectl describe shows the finalizers that it waits for; --overwrite takes"
+            " the deletion back where it stands"
+        ),
+        kind="deletion-under-way",
+    )

@@ -1,0 +1,212 @@
+"""restore-keys with objects of Kubernetes: which it writes, in which order, and when it
+fails."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops.backup.manifest import Manifest
+from etcdops.errors import OpsError, Refused
+from etcdops.etcd.key_format import KeyValue
+from etcdops.kubernetes import way_back
+from etcdops.kubernetes.target import parse_target
+from etcdops.past import seen_changes, sources
+from etcdops.past.member_logs import TIMES
+from etcdops.restore import restore_keys, restore_objects, write_objects
+from etcdops.runs.run import Run
+from tests.unit import registry, snapshots
+from tests.unit.build import status, view
+from tests.unit.fleet import Answering, run_of
+from tests.unit.logs_on_hosts import set_members
+from tests.unit.registry import made_up
+
+
+class Cluster:
+    """Has the keys of the real cluster at a revision. ``meanwhile`` is what Kubernetes
+    does whenever the task waits."""
+
+    def __init__(self, run: Run) -> None:
+        self.run = run
+        self.keys = registry.keys_at(registry.AFTER_THREE_DELETIONS)
+        self.transactions: list[list[bytes]] = []
+        self.meanwhile: Callable[[float], object] = lambda seconds: None
+
+    @property
+    def written(self) -> list[bytes]:
+        return [key for keys in self.transactions for key in keys]
+
+    def cluster_id(self) -> str:
+        return ""
+
+    def read(self, first: bytes, end: bytes, revision: int = 0) -> list[KeyValue]:
+        keys = registry.keys_at(revision) if revision else self.keys
+        return [entry for key, entry in sorted(keys.items()) if first <= key < end]
+
+    def read_each(self, keys: Sequence[bytes]) -> list[KeyValue]:
+        return [self.keys[key] for key in keys if key in self.keys]
+
+    def send_all(self, requests: Sequence[str], conditions: Sequence[str]) -> bool:
+        words = [request.split('"')[1::2] for request in requests]
+        pairs = [[codecs.escape_decode(word)[0] for word in pair] for pair in words]
+        self.transactions.append([key for key, _ in pairs])
+        self.keys |= {key: KeyValue(key, value, 900) for key, value in pairs}
+        return True
+
+    def restore(
+        self, namespace: str | None, object_: str | None = None, **given: Any
+    ) -> None:
+        flags = {"at": None, "revision": None, "overwrite": False} | given
+        target = parse_target(namespace, object_)
+        restore_objects.restore_objects(self.run, target, None, **flags)
+
+
+@pytest.fixture
+def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
+    run = run_of(Answering({}))
+    run.config, run.yes = snapshots.config(tmp_path, dir=str(tmp_path)), True
+    cluster = Cluster(run)
+
+    def take(run: object, views: object, target: Path) -> Manifest:
+        data = snapshots.put(target, registry.content()).read_bytes()
+        return snapshots.manifest(data, revision=875)
+
+    monkeypatch.setattr(sources.create, "snapshot_as_it_is", take)
+    monkeypatch.setattr(seen_changes, "find_writers", lambda *words: {})
+    member = view(status=status(cluster_id=0xB, revision=875), probed={TIMES: []})
+    set_members(monkeypatch, member)
+    for module in (restore_objects, restore_keys):
+        monkeypatch.setattr(module, "KeyClient", lambda run: cluster)
+    monkeypatch.setattr("time.sleep", lambda seconds: cluster.meanwhile(seconds))
+    return cluster
+
+
+def test_a_namespace_comes_back_and_nothing_else(cluster: Cluster, capsys: Any) -> None:
+    cluster.restore("shop")
+    before = registry.keys_at(522)
+    of_shop = [key for key in before if b"/shop/" in key and b"/events/" not in key]
+    assert sorted(cluster.written[:-1]) == sorted(of_shop)
+    assert cluster.transactions[-1] == [b"/registry/namespaces/shop"]
+    assert all(cluster.keys[key].value == before[key].value for key in cluster.written)
+    said = capsys.readouterr()
+    assert "    1 Secret: shop/till-key\n" in said.err
+    assert said.out == "Namespace shop is back: 19 objects restored\n"
+    cluster.restore("shop")
+    assert capsys.readouterr().out == "nothing to do\n"
+
+
+def test_each_generation_after_the_second_has_a_transaction(cluster: Cluster) -> None:
+    cluster.restore("blog", "deployment/web")
+    folders = [[key.split(b"/")[2] for key in keys] for keys in cluster.transactions]
+    assert folders == [[b"deployments", b"replicasets"], [b"pods"]]
+
+
+def test_an_encrypted_object_comes_with_the_owner_of_its_name(cluster: Cluster) -> None:
+    cluster.restore("blog", "widget/till")
+    assert cluster.transactions[-1] == [b"/registry/secrets/blog/till-key"]
+
+
+def test_a_definition_comes_before_its_objects(cluster: Cluster) -> None:
+    cluster.keys = registry.keys_at(842)
+    cluster.restore(None, "crd/widgets.example.com")
+    assert [len(keys) for keys in cluster.transactions] == [1, 7, 2]
+    assert cluster.written[0].endswith(b"definitions/widgets.example.com")
+
+
+def test_a_dry_run_names_the_objects(cluster: Cluster, capsys: Any) -> None:
+    cluster.run.dry_run = True
+    cluster.restore("blog", "widget/till")
+    assert capsys.readouterr().out.splitlines() == [
+        "2 ConfigMaps: blog/setting-0, blog/setting-1",
+        "1 Secret: blog/till-key",
+        "1 Widget: blog/till",
+    ]
+    assert not cluster.written
+
+
+def test_a_moment_within_the_deletion_is_an_error(cluster: Cluster) -> None:
+    with pytest.raises(OpsError, match="being deleted already"):
+        cluster.restore("shop", revision="530")
+    assert not cluster.written
+
+
+def test_a_prefix_writes_nothing_of_a_dying_namespace(cluster: Cluster) -> None:
+    flags = {
+        "at": None,
+        "to": None,
+        "exact": False,
+        "overwrite": False,
+        "in_hex": False,
+    }
+    with pytest.raises(OpsError, match="Namespace shop is not restored") as raised:
+        restore_keys.restore_keys(
+            cluster.run, "/registry/", None, revision="530", **flags
+        )
+    assert "restore-keys --namespace=shop" in raised.value.hint
+    assert cluster.written
+    assert not [key for key in cluster.written if b"shop" in key]
+
+
+def test_an_object_of_a_deleted_namespace_is_refused(cluster: Cluster) -> None:
+    with pytest.raises(Refused, match="because Namespace shop is deleted"):
+        cluster.restore("shop", "deployment/web")
+
+
+def test_what_nobody_has_deleted(cluster: Cluster) -> None:
+    with pytest.raises(OpsError, match="no deletion of namespace shp is known"):
+        cluster.restore("shp")
+
+
+def test_it_waits_for_a_deletion_that_is_under_way(cluster: Cluster) -> None:
+    ended = cluster.keys
+    cluster.keys = registry.keys_at(530)
+    with pytest.raises(Refused, match="still deleting Namespace shop"):
+        cluster.restore("shop")
+    assert not cluster.written
+    cluster.meanwhile = lambda seconds: setattr(cluster, "keys", ended)
+    cluster.restore("shop")
+    assert len(cluster.written) == 19
+
+
+def test_it_fails_if_the_objects_do_not_stay(cluster: Cluster) -> None:
+    def collect_garbage(seconds: float) -> None:
+        if seconds == write_objects.STAY_SECONDS:
+            del cluster.keys[b"/registry/configmaps/blog/setting-0"]
+            del cluster.keys[b"/registry/example.com/widgets/blog/till"]
+
+    cluster.meanwhile = collect_garbage
+    with pytest.raises(OpsError, match="again; the first, Widget blog/till, because"):
+        cluster.restore("blog", "widget/till")
+
+
+def test_a_volume_that_is_gone_is_named(cluster: Cluster, capsys: Any) -> None:
+    del cluster.keys[b"/registry/persistentvolumes/shop"]
+    cluster.restore("shop")
+    said = capsys.readouterr().err
+    assert "warning: PersistentVolume shop of PersistentVolumeClaim shop/data" in said
+
+
+def test_what_kubernetes_would_delete_again_is_left_out() -> None:
+    owners = [made_up("deployments/a/anew"), made_up("deployments/a/stayed")]
+    missing = [
+        made_up("configmaps/a/orphan", "anew"),
+        made_up("secrets/a/of-orphan", "orphan"),
+        made_up("pods/a/replaced", "stayed"),
+        made_up("pods/a/ending", dying=True),
+        made_up("configmaps/a/fine", "stayed"),
+    ]
+    old = registry.relations([*owners, *missing])
+    present = registry.relations([made_up("deployments/a/anew", uid="2"), owners[1]])
+    wanted = [old.objects[entry.key] for entry in missing]
+    assert {*way_back.left_out(old, wanted, present.objects)} == {*wanted[:-1]}
+
+
+def test_objects_that_own_each_other_are_written() -> None:
+    old = registry.relations([made_up("as/x/a", "b"), made_up("bs/x/b", "a")])
+    assert [len(stage) for stage in way_back.stages(old, old.objects.values(), {})] == [
+        2
+    ]

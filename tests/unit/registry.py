@@ -1,0 +1,66 @@
+"""Objects of Kubernetes: those that a real one has written, and made-up ones.
+
+The real cluster had the namespaces shop and blog of tests/lab/kubernetes_objects.py.
+Somebody deleted shop (from revision 523 on), and in blog the Deployment (592) and the
+Widget (599). Each was restored. Then the same happened to the StatefulSet in blog (780,
+in the foreground), and to the definition of widgets (829).
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+from collections.abc import Iterable
+from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from etcdops.etcd.key_format import KeyValue
+from etcdops.etcd_files.read_keys import read_changes
+from etcdops.kubernetes.objects import read_objects
+from etcdops.kubernetes.way_back import Relations
+from etcdops.past.past_keys import newest
+from tests.unit import snapshots
+
+AFTER_THREE_DELETIONS = 609
+
+
+@cache
+def content() -> bytes:
+    return gzip.decompress((snapshots.GOLDEN.parent / "kubernetes.db.gz").read_bytes())
+
+
+@cache
+def changes() -> list[KeyValue]:
+    with TemporaryDirectory() as folder:
+        return list(read_changes(snapshots.put(Path(folder, "a.db"), content())))
+
+
+def keys_at(revision: int) -> dict[bytes, KeyValue]:
+    return newest(change for change in changes() if change.changed <= revision)
+
+
+def relations(entries: Iterable[KeyValue]) -> Relations:
+    return Relations(read_objects(entries))
+
+
+def made_up(path: str, *owners: str, uid: str = "", dying: bool = False) -> KeyValue:
+    """The object in /registry/``path``. Its UID is its name, as are those of the
+    ``owners``."""
+    resource, *_, name = path.split("/")
+    metadata = {
+        "uid": uid or name,
+        "ownerReferences": [{"kind": "Any", "name": one, "uid": one} for one in owners],
+        "deletionTimestamp": "2026-12-20T14:31:02Z" if dying else None,
+    }
+    document = {"kind": resource.removesuffix("s").title(), "metadata": metadata}
+    return KeyValue(f"/registry/{path}".encode(), json.dumps(document).encode(), 0)
+
+
+def gone(path: str) -> KeyValue:
+    return KeyValue(f"/registry/{path}".encode(), b"", 0, version=0)
+
+
+def one_by_one(*entries: KeyValue) -> list[KeyValue]:
+    """With the revisions 1, 2 and so on."""
+    return [entry._replace(changed=number) for number, entry in enumerate(entries, 1)]
