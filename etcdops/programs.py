@@ -18,6 +18,7 @@ HELPERS = {
     "data-folder",
     "leave-kubeadm",
     "member",
+    "next-start",
     "old-wal",
     "report-member",
     "static-pods",
@@ -95,7 +96,7 @@ CHECK_LOCK = _program("check-lock")
 
 # Questions to a host
 FACTS = _for_member(
-    "data-folder", "host-facts", "wants-reboot", "client", "etcd-status"
+    "data-folder", "host-facts", "wants-reboot", "next-start", "client", "etcd-status"
 )
 CHECKUP = FACTS.including("checkup")
 METRICS_STATE = FACTS.including("metrics-state")
@@ -112,6 +113,7 @@ WHO_WRITES = _for_member("wal-files", "who-writes")
 SCHEDULE_STATUS = _program("schedule-status")
 HIGHEST_REVISION = _program("highest-revision")
 MEMBER_LOGS = _for_member("member-logs")
+NEXT_START = _for_member("next-start")  # FACTS has it anyway
 RECORDED_TIMES = _program("recorded-times")
 SLOW_REQUESTS = _for_member("slow-requests")
 DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS

@@ -23,29 +23,57 @@ report_service() {
     esac
     if [ -e "/proc/${pid:-0}/fd" ]; then # and does not answer
         fact runs yes
+        if waits_for_disk "$pid"; then # and so would all that follows
+            fact waits_for_disk yes
+            return
+        fi
         set -- "/proc/$pid/fd"/*
         most=$(sed -n 's/^Max open files *\([0-9]*\).*/\1/p' "/proc/$pid/limits") # '' if there is no limit
         # etcd keeps 150 for itself, and takes no more connections when only they are left
         [ $(($# + 150)) -le "${most:-$(($# + 150))}" ] || fact files "$# of $most"
     fi
+    case $(ls -- "$member_data/" "$member_wal/" 2>&1) in
+    *'/output error'* | *'I/O error'* | *'needs cleaning'*) fact disk_error yes ;;
+    esac
     existing /var/lib/etcd
     fact room "$(stat -f -c '%a %S' "$dir" 2>/dev/null || echo 1 0)" # free blocks, and their size
     [ -w "$dir" ] || fact read_only yes
     [ -z "$(find "$member_data/member/old-wal" -name '*.wal' -links 1 2>/dev/null)" ] || fact old_wal yes
     is_adopted || report_files_of_service # an adopted etcd has its own paths, and needs its drop-ins
 }
+waits_for_disk() { # PID: whether one of its threads does in five looks within a second
+    threads=$(grep -ls '^State:.D' "/proc/$1/task"/*/status)
+    for _ in 1 2 3 4; do
+        [ -n "$threads" ] || return 1
+        sleep 0.25
+        # shellcheck disable=SC2086 # several paths
+        threads=$(grep -ls '^State:.D' $threads)
+    done
+    [ -n "$threads" ]
+}
+report_lost_data() { # of a member that has joined
+    set -- "$member_wal"/*.wal
+    if [ -e "$1" ]; then
+        return
+    elif [ -d "$member_wal" ] || { [ -f "$member_data/member/snap/db" ] && [ ! -L "$member_wal" ]; }; then
+        fact lost_log yes
+    else
+        fact lost_data yes
+    fi
+}
 report_files_of_service() {
     if [ ! -e /etc/systemd/system/etcd.service ] && [ ! -d "$member_wal" ]; then
         fact new yes
         return
     fi
-    [ ! -e /etc/etcd/identity.json ] || [ -d "$member_wal" ] || fact lost_data yes
+    [ ! -e /etc/etcd/identity.json ] || report_lost_data
     for path in /etc/systemd/system/etcd.service /usr/local/bin/etcd /usr/local/bin/etcdctl /etc/etcd/etcd.conf \
         $(sed -n 's/^ETCD_[A-Z_]*_FILE="\{0,1\}\([^"]*\).*/\1/p' /etc/etcd/etcd.conf 2>/dev/null); do
         [ -e "$path" ] || fact missing "$path"
     done
     for path in "/etc/systemd/system/$member_unit.d"/*.conf; do [ ! -e "$path" ] || fact drop_in "$path"; done
     release=$(readlink -f /opt/etcd/current)
+    [ -x "$release/etcd" ] || [ -z "$(find "$release/etcd" -perm -100 2>/dev/null)" ] || fact noexec yes
     [ ! -d "$release" ] || ! is_overwritten "$release" || fact missing "the program of etcd ${release##*/}"
     id -u etcd >/dev/null 2>&1 || fact missing 'the account etcd'
     path=$(find "$member_data/" "$member_wal/" ! -user etcd -print -quit 2>/dev/null)

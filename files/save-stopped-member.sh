@@ -13,20 +13,23 @@ done
 mkdir -- "$home/.etcdops-salvage.$$" && work=$home/.etcdops-salvage.$$ || exit 1
 
 ! member_runs || give_up 'etcd runs'
-[ -d "$member_wal" ] || give_up "there is no data in $data"
-size=$(($(du -c -s -k "$data/member/snap" "$member_wal/." | tail -n 1 | cut -f1) << 10)) # the log may be on another disk
+[ -d "$member_wal" ] || [ -f "$data/member/snap/db" ] || give_up "there is no data in $data"
+size=$(($(du -c -s -k "$data/member/snap" "$member_wal/." 2>/dev/null | tail -n 1 | cut -f1) << 10)) # the log may be on another disk
 free=$(($(stat -f -c '%a * %S' -- "$home")))
 [ "$free" -gt $((size * 2)) ] || give_up "$((free >> 20)) MiB free for $home, $((size * 2 >> 20)) MiB needed for a copy and a snapshot"
-mkdir -p -- "$work/data/member/wal" &&
-    cp -a --reflink=auto -- "$data/member/snap" "$work/data/member" &&
-    cp -a --reflink=auto -- "$member_wal/." "$work/data/member/wal" || give_up 'the data cannot be copied'
-for log in "$work"/data/member/wal/*.wal; do :; done # the last
-length=$(stat -c %s -- "$log")
-# shellcheck disable=SC2059,SC2015 # the escapes are the format
-truncate -s "$2" -- "$log" && printf "$3" >>"$log" || give_up 'the copy cannot be written'
-[ "$(stat -c %s -- "$log")" -ge "$length" ] || truncate -s "$length" -- "$log" || exit 1
+start_copy() { # LENGTH RECORD
+    mkdir -p -- "$work/data/member/wal" &&
+        cp -a --reflink=auto -- "$data/member/snap" "$work/data/member" &&
+        cp -a --reflink=auto -- "$member_wal/." "$work/data/member/wal" || give_up 'the data cannot be copied'
+    for log in "$work"/data/member/wal/*.wal; do :; done # the last
+    length=$(stat -c %s -- "$log")
+    # shellcheck disable=SC2059,SC2015 # the escapes are the format
+    truncate -s "$1" -- "$log" && printf "$2" >>"$log" || give_up 'the copy cannot be written'
+    [ "$(stat -c %s -- "$log")" -ge "$length" ] || truncate -s "$length" -- "$log" || exit 1
+    start_temporary_etcd --name salvage --force-new-cluster
+}
 ahead=
-if ! start_temporary_etcd --name salvage --force-new-cluster; then
+if [ "$2" = 0 ] || ! start_copy "$2" "$3"; then # 0: the files of its log are gone or empty
     # etcd writes its log and its database side by side, and a power cut may cost the log more. Whatever is in the database
     # is committed, so it has everything.
     ahead=yes
@@ -48,6 +51,7 @@ cat -- "$work/db" || exit 1
     report version "$(sed -n 's/.*"version":"\([^"]*\)".*/\1/p' "$work/status")"
     report times "$(base64 -w0 /var/lib/etcdops/times 2>/dev/null)"
     report members ''
+    report identity "$(base64 -w0 /etc/etcd/identity.json 2>/dev/null)"
     report ahead "$ahead"
     report keys "$(ask get '' --prefix --count-only --rev="$revision" --write-out=fields | sed -n 's/^"Count" : //p')"
     report hash "$(ask endpoint hashkv --rev="$revision" --write-out=json | base64 -w0)"

@@ -17,7 +17,7 @@ from etcdops.backup.manifest import Manifest
 from etcdops.cluster import compare_data
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, HostError, OpsError
-from etcdops.etcd.etcdctl_output import parse_view
+from etcdops.etcd.etcdctl_output import parse_object, parse_view
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.verify import (
     RecordedMember,
@@ -98,7 +98,10 @@ def save_stopped_member(
         if report["revision"] == str(info.revision)
         else MemberData()
     )
-    report |= {"cluster_id": str(log.cluster_id), "member_id": str(log.member_id)}
+    # a log that is gone tells no ids
+    identity = parse_object(decode(report.get("identity", "")))
+    for name, id_ in (("cluster_id", log.cluster_id), ("member_id", log.member_id)):
+        report[name] = str(id_ or int(identity.get(name, "0"), 16))
     return manifest_of(host, cluster, report, info, data), bool(report["ahead"])
 
 

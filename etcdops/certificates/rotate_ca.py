@@ -123,6 +123,7 @@ class Rotation:
         refusals.refuse_hosts(
             facts, lambda fact: refusals.host.read_only_folders(fact, written)
         )
+        refusals.refuse(refusals.next_start.unsafe_restart(facts, run.names))
         self.expired = self._is_expired(facts)
         if self.expired:
             return

@@ -40,6 +40,7 @@ def revoke(run: Run, name: str) -> None:
         without_list = _without_list(plan, for_members=for_members)
         restarts |= dict.fromkeys(without_list, "revocation list")
     refusals.refuse(tls_checks.hosts_without_forwarding(run))
+    refusals.refuse(refusals.next_start.unsafe_restart(plan.facts, restarts, restarts))
     require_third_member(run, views_of(plan.facts), [*restarts])
     member, known_access = users_and_roles.read(run, [name])
     commands: list[users_and_roles.Command] = []

@@ -187,6 +187,9 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Plan:
     }
     start = members_to_start(facts, reasons) if starts else {}
     restart = members_to_restart(facts, reasons) if restarts else {}
+    deployed = facts if restarts else ()
+    refusals.refuse(refusals.next_start.data_in_danger(facts, start, deployed))
+    refusals.refuse(refusals.next_start.unsafe_restart(facts, restart, deployed))
     return Plan(facts, token, missing, changes, reasons, start, restart)
 
 

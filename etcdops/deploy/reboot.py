@@ -74,6 +74,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
             "nothing to do: no host asks for a reboot",
         )
         return
+    refusals.refuse(refusals.next_start.unsafe_restart(facts, names))
     views = views_of(facts)
     health = check_health(run.names, views)
     if run.dry_run and not health:
@@ -137,9 +138,14 @@ class Reboots:
 
     def _reboot(self, name: str) -> None:
         run = self.run
-        if self.if_needed and not run.fleet.on(name, read_facts).wants_reboot:
+        fact = run.fleet.on(name, read_facts)
+        if self.if_needed and not fact.wants_reboot:
             run.ui.line(f"{name} needs no reboot")
             return
+        # the operator's command may have deleted or changed files of etcd
+        now = {**self.facts, name: fact}
+        if reasons := [*refusals.next_start.unsafe_restart(now, [name])]:
+            raise HostsFailed(reasons, hint=f"once that is fixed: {run.command}")
         wait_until_safe(run, name)  # the operator's command may have taken hours
         _reboot_host(run, name)
         self.rebooted.append(name)

@@ -67,9 +67,11 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     refusals.refuse_hosts(
         facts, lambda fact: refusals.host.nothing_to_start(run.config, fact)
     )
-    if not plan.start and any(fact.view.hangs for fact in facts.values()):
-        # without a quorum none is restarted, so it would be of no use to wait
-        raise Unhealthy(str(check_health(run.config.names, views_of(facts))))
+    views = views_of(facts)
+    is_stuck = any(view.hangs or view.waits_for_disk for view in views.values())
+    if is_stuck and not plan.start:
+        # no restart helps, or there is no quorum for one: it is of no use to wait
+        raise Unhealthy(str(check_health(run.config.names, views)))
     record_plan(run, plan)
     if run.dry_run:
         return
@@ -109,6 +111,7 @@ def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) 
     wanted = [name for name in members if name in (chosen or members)]
     stopped = [name for name in wanted if not facts[name].is_running]
     hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
+    refusals.refuse(refusals.next_start.data_in_danger(facts, [*stopped, *hanging]))
     has_quorum = len(members) >= quorum(len(run.names))
     start = partial(_start_stopped, run, stopped, has_quorum=has_quorum)
     steps = [
@@ -146,6 +149,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     names = members or [
         name for name, fact in facts.items() if fact.unit.fragment or fact.is_running
     ]
+    refusals.refuse(refusals.next_start.data_in_danger(facts, names))
     step = Step.on(names, "systemctl stop etcd", lambda: _stop(run, names, facts))
     if carry_out(run, [step]) is None:
         return
@@ -206,6 +210,7 @@ def restart(run: Run, members: str = "") -> None:
     hanging = [name for name in hanging_members(views) if name in names]
     # a member that hangs is restarted first
     _require_healthy(run, views.without(hanging), "restarted")
+    refusals.refuse(refusals.next_start.unsafe_restart(facts, names))
     serving = [name for name in names if name in views and name not in hanging]
     others = leader_last(serving, views)
     require_third_member(run, views, others)

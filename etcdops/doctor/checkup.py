@@ -30,7 +30,7 @@ from etcdops.cluster import certificates, host_changes
 from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.doctor.etcd_metrics import Metrics, parse_metrics
-from etcdops.errors import HostError, OpsError
+from etcdops.errors import HostError, OpsError, Reason
 from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.etcd.quorum_and_leader import statuses_of
@@ -42,6 +42,7 @@ from etcdops.hosts.probe import Probe, Probes
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.hosts.script_report import Report
 from etcdops.hosts.tls_stage import HTTPS
+from etcdops.past import unique_writes
 from etcdops.pki import ca_rollover, revocation
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.handshake import (
@@ -257,6 +258,7 @@ class Checkup:
     store_error: OpsError | None = None
     why_gone: str = ""  # the last backup that this machine has made
     missing_writes: MissingWrites | None = None
+    unique_writes: Sequence[Reason] = ()  # of members that were thrown out
     release_errors: Sequence[OpsError] = ()
 
     @property
@@ -385,6 +387,7 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
             run.config, state.store, [f"{name}.json" for name in state.stored]
         ),
         missing_writes=missing_writes.find(run, state.answers, stored),
+        unique_writes=[*unique_writes.of_former_members(run, state.answers)],
     )
 
 

@@ -21,6 +21,7 @@ from etcdops.doctor.rules import (
     members,
     releases,
 )
+from etcdops.past.member_logs import LOGS
 from etcdops.pki.handshake import Served
 from etcdops.runs.run import Run
 from etcdops.space.defrag import databases
@@ -28,6 +29,7 @@ from etcdops.status.slow_requests import SLOW_REQUESTS
 
 DOCTOR = HOSTS | named(
     members.service,
+    members.restart,
     members.boot,
     members.membership,
     members.transport,
@@ -56,7 +58,7 @@ OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 
 def doctor(run: Run) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
-    cluster = checkup.collect(run, *missing_writes.PROBES, SLOW_REQUESTS)
+    cluster = checkup.collect(run, *missing_writes.PROBES, LOGS, SLOW_REQUESTS)
     cluster = checkup.with_newest_backup(run, cluster)
     skipped = OF_DEPLOY if cluster.is_managed else set()
     rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}

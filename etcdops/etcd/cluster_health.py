@@ -78,9 +78,23 @@ def different_clusters(views: Mapping[str, View]) -> str:
     return ", ".join(f"{name}: {id_}" for name, id_ in ids.items())
 
 
+def has_missed_election(name: str, views: Mapping[str, View]) -> bool:
+    """Whether the others serve in a later term. A leader whose disk hangs still says
+    that it leads then."""
+    own = views[name]
+    return not own.has_quorum and any(
+        view.has_quorum and view.status.term > own.status.term
+        for view in views.values()
+        if view.status and own.status
+    )
+
+
 def without_one_leader(views: Mapping[str, View]) -> Iterator[Reason]:
-    statuses = statuses_of(views).values()
-    leaders = {status.leader for status in statuses}
+    leaders = {
+        status.leader
+        for name, status in statuses_of(views).items()
+        if not has_missed_election(name, views)
+    }
     if different_clusters(views):
         yield Reason("the members are in different clusters")
     if leaders == {0}:

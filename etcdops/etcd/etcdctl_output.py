@@ -182,10 +182,21 @@ class View:
         return self.service is not None and self.service.is_new
 
     @property
+    def has_lost_log(self) -> bool:
+        """Whether it has been a member, and the files of its log are gone."""
+        return self.service is not None and self.service.lost_log
+
+    @property
+    def waits_for_disk(self) -> bool:
+        """Whether its disk does not answer. No restart helps then."""
+        return self.service is not None and self.service.waits_for_disk
+
+    @property
     def lacks_data(self) -> bool:
         """Whether its data is damaged, or is not there although it has been a
         member."""
-        return self.is_damaged or (self.service is not None and self.service.lost_data)
+        is_lost = self.service is not None and self.service.lost_data
+        return is_lost or self.has_lost_log or self.is_damaged
 
     @property
     def hangs(self) -> bool:
@@ -194,6 +205,7 @@ class View:
             self.service is not None
             and self.service.runs
             and self.service.active == "active"
+            and not self.waits_for_disk
             and self.status is None
             and messages.TIMED_OUT in self.error
         )

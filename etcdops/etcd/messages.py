@@ -46,6 +46,9 @@ HAS_OTHER_DATA = "data inconsistency with peers"
 MEMBER_LOST_ITS_DATA = "has already been bootstrapped"
 HAS_DATA_OF_API_V2 = "disallowed v2 WAL|disallowed custom content in v2"
 DISK_IS_FULL = "no space left on device"
+# The kernel says these, and etcd or systemd repeats them.
+DISK_ERROR = "input/output error|structure needs cleaning"
+MAY_NOT_RUN = "Failed at step EXEC .*: (Operation not permitted|Permission denied)"
 WRONG_SETTING = (
     "failed to verify flags|error verifying flags|is shadowed by corresponding"
 )
@@ -73,8 +76,21 @@ IN_SCRIPTS = {
     ),
 }
 
+OTHER_HOST = "use another host: inv replace-member {name} ADDRESS"
+REPAIR_DISK = (
+    "on the host, journalctl -k shows the errors of the disk; repair or change it, then"
+    f" inv start; or {OTHER_HOST}"
+)
+
 # Errors with which etcd ends, and what to do about each.
 HINTS = {
+    DISK_ERROR: REPAIR_DISK,
+    MAY_NOT_RUN: (
+        "security software on the host forbids it; for fapolicyd, after each upgrade:"
+        " fapolicyd-cli --file add /opt/etcd/ && fapolicyd-cli --update; for SELinux:"
+        " restorecon -R /opt/etcd; for AppArmor, journalctl -k names the profile; then"
+        " inv start"
+    ),
     DAMAGE: "its data is damaged: inv replace-member {name}",
     LOG_LACKS_ITS_END: (
         "inv replace-member {name}, because this member has lost a part of its log"
@@ -100,9 +116,14 @@ HINTS = {
     ),
     WRONG_SETTING: (
         "correct it under cluster.settings in config.yaml, unless somebody has changed"
-        " it on the host; inv deploy"
+        " it on the host; then inv deploy"
     ),
     FILE_IS_MISSING: "inv deploy puts it back",
+    "permission denied|operation not permitted": (
+        "if the file is etcd's own, security software on the host or chattr +i forbids"
+        " it; for SELinux: restorecon -R /var/lib/etcd /etc/etcd; journalctl -k names"
+        " other rules; then inv start"
+    ),
     "^panic: ": (
         "on the host: journalctl -u etcd -e; if its data is damaged: inv replace-member"
         " {name}"

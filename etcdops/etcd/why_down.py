@@ -20,6 +20,7 @@ DEPLOY = "inv deploy"
 # With fewer free bytes, etcd cannot begin a new file of its write-ahead log.
 LOG_FILE = 64_000_000
 CANNOT_OPEN = "permission denied"  # what etcd says of files that are not its own
+LOST_LOG = "the files of its write-ahead log are gone, so etcd must not start"
 KILLED = "9"  # the signal that a process cannot catch
 # what shows the container of etcd, by the tool that runs it
 CONTAINERS = {
@@ -40,6 +41,10 @@ class ServiceFacts:
     failure: str = ""  # the last error that etcd has logged in its last start
     is_new: bool = False  # nothing was ever deployed
     lost_data: bool = False  # it has been a member, and its data is not there
+    lost_log: bool = False  # only its write-ahead log is not there
+    waits_for_disk: bool = False  # a thread of etcd does, for a second or more
+    disk_error: bool = False  # the kernel cannot read its data
+    cannot_execute: bool = False  # the program is on a file system with noexec
     missing: tuple[str, ...] = ()  # paths that etcd needs
     drop_ins: tuple[str, ...] = ()  # files that change the unit
     foreign_file: str = ""  # one in its data that belongs to another account
@@ -70,6 +75,10 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         failure=messages.explain_journal(journal),
         is_new="new" in known,
         lost_data="lost_data" in known,
+        lost_log="lost_log" in known,
+        waits_for_disk="waits_for_disk" in known,
+        disk_error="disk_error" in known,
+        cannot_execute="noexec" in known,
         missing=tuple(value for name, value in facts if name == "missing"),
         drop_ins=tuple(value for name, value in facts if name == "drop_in"),
         foreign_file=known.get("foreign", ""),
@@ -121,12 +130,22 @@ def _causes(
             f"its etcd, which {service.manager} runs, does not answer",
             f"on the host: {way}",
         )
+    if trouble := disk_trouble(service, name):
+        yield trouble
     if service.is_new:
         yield "nothing is deployed here", DEPLOY
     if service.lost_data:
         yield (
             "its data directory is empty or not mounted, so etcd does not start",
             f"mount its disk, then {START}",
+        )
+    if service.lost_log:
+        yield LOST_LOG, f"inv replace-member {name}"
+    if service.cannot_execute:
+        mount = f"mount -o remount,exec $(findmnt -n -o TARGET -T {paths.RELEASES})"
+        yield (
+            f"etcd cannot start, because {paths.RELEASES} is mounted with noexec",
+            f"take that out of /etc/fstab; {on_host(mount, START)}",
         )
     if service.missing:
         state = "etcd runs, but" if service.runs else "etcd does not run, and"
@@ -136,7 +155,8 @@ def _causes(
     folder = paths.STATE_DIR
     if service.read_only:
         mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {folder})"
-        yield f"etcd does not run, and {folder} is read-only", on_host(mount, START)
+        way = f"{on_host(mount, START)}; if its disk has failed, {other_host(name)}"
+        yield f"etcd does not run, and {folder} is read-only", way
     if service.free_bytes < LOG_FILE:
         left = f"only {service.free_bytes >> 20} MiB left"
         way = f"free some space, then {START}"
@@ -164,6 +184,22 @@ def _causes(
             f"etcd was ended by signal {service.exit_status}",
             on_host("journalctl -u etcd -e", START),
         )
+
+
+def disk_trouble(service: ServiceFacts, name: str) -> tuple[str, str] | None:
+    """What is wrong with the disk itself, and the way around it."""
+    if service.waits_for_disk:
+        return (
+            "etcd waits for its disk, which hangs, is frozen or is far too slow",
+            f"a restart does not help: repair the disk, or {other_host(name)}",
+        )
+    if service.disk_error:
+        return "its disk has failed", messages.REPAIR_DISK.format(name=name)
+    return None
+
+
+def other_host(name: str) -> str:
+    return messages.OTHER_HOST.format(name=name)
 
 
 def on_host(command: str, then: str) -> str:
@@ -206,7 +242,8 @@ def _failed(service: ServiceFacts, name: str) -> tuple[str, str]:
     what = service.failure
     hint = messages.find_hint(service.failure, name)
     is_setting = re.search(messages.WRONG_SETTING, service.failure)
-    if service.drop_ins and (is_setting or not hint):
+    is_forbidden = re.search(messages.MAY_NOT_RUN, service.failure)
+    if service.drop_ins and (is_setting or is_forbidden or not hint):
         path = service.drop_ins[-1]
         way = on_host(_remove_drop_in(path), START)
         return f"{what}; {path} changes its unit", way

@@ -17,7 +17,14 @@ from etcdops.etcd.quorum_and_leader import (
     member_list,
     quorum,
 )
-from etcdops.etcd.why_down import DEPLOY, START, ServiceFacts, find_cause, on_host
+from etcdops.etcd.why_down import (
+    DEPLOY,
+    START,
+    ServiceFacts,
+    disk_trouble,
+    find_cause,
+    on_host,
+)
 
 OLDER = (
     "is still in the cluster from before a restore or recovery, and clients may write"
@@ -70,7 +77,8 @@ def why_unhealthy(name: str, views: Views) -> Reason | None:
         )
     service = view.service
     # what a running etcd says itself is more exact, unless it is only a timeout
-    if not service or (service.runs and view.error and not view.hangs):
+    is_silent = view.hangs or view.waits_for_disk
+    if not service or (service.runs and view.error and not is_silent):
         return Reason(view.error or "etcd does not answer", host=name)
     return _why_service_is_down(name, service, views)
 
@@ -81,8 +89,12 @@ def _why_service_is_down(name: str, service: ServiceFacts, views: Views) -> Reas
     reason = find_cause(service, name, view.restore)
     hint = reason.hint
     members = member_list(views)
+    if disk_trouble(service, name):
+        return reason
     if service.lost_data:
         hint = f"mount its disk; if the data is lost: {_way_to_new_data(name, views)}"
+    elif service.lost_log:
+        hint = _way_to_new_data(name, views)
     elif service.is_new and (way := way_without_majority(views)):
         hint = way
     elif view.hangs and not has_quorum(views):
@@ -130,8 +142,9 @@ def way_without_majority(views: Views) -> str:
     others = len(views.names) - len(lost)
     if has_quorum(views) or not lacking or others >= quorum(len(views.names)):
         return ""
-    # a member with a damaged database still has its log
-    has_data = len(lost) < len(views) or any(view.is_damaged for view in views.values())
+    # one with a damaged database still has its log, and the other way round
+    has_half = any(view.is_damaged or view.has_lost_log for view in views.values())
+    has_data = len(lost) < len(views) or has_half
     return "inv recover" if has_data else "inv restore latest"
 
 

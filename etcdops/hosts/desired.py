@@ -26,7 +26,6 @@ from etcdops.hosts.facts import (
     HostFacts,
     different_names,
     fingerprints,
-    parse_conf,
 )
 from etcdops.hosts.render import render
 from etcdops.hosts.resources import (
@@ -43,6 +42,7 @@ from etcdops.hosts.resources import (
     TakenOver,
     User,
 )
+from etcdops.hosts.script_report import parse_conf
 from etcdops.hosts.tls_stage import TlsStage
 from etcdops.pki import revocation
 from etcdops.pki.ca import Pair
@@ -311,7 +311,7 @@ def etcd_conf(want: DesiredHost) -> bytes:
         is_unsupported=(
             cluster.minor == "3.4" and architecture(want.facts.machine) == "arm64"
         ),
-        fingerprint=hashlib.sha256(_unit(want)).hexdigest()[:16],
+        fingerprint=_fingerprint(_unit(want)),
     )
 
 
@@ -351,6 +351,17 @@ def _unit(want: DesiredHost) -> bytes:
         log_folder=log_folder(want.member, want.facts),
         extra=partial(_unit_lines, cluster.unit),
     )
+
+
+def _fingerprint(unit: bytes) -> str:
+    """What tells whether a member runs with this unit.
+
+    The guard counts as earlier releases wrote it. systemd only asks it before a start,
+    so a stricter one needs no restart.
+    """
+    guard = f"AssertPathExistsGlob=|{paths.WAL_DIR}/*.wal".encode()
+    earlier = f"AssertPathExists=|{paths.WAL_DIR}".encode()
+    return hashlib.sha256(unit.replace(guard, earlier)).hexdigest()[:16]
 
 
 def _trust_env(pki: MemberPki) -> bytes | None:

@@ -24,9 +24,10 @@ from etcdops.errors import Refused
 from etcdops.etcd import restore_state, runtime, why_down
 from etcdops.etcd.etcdctl_output import View, parse_object, parse_view
 from etcdops.etcd.runtime import Runtime
-from etcdops.hosts import task_table
+from etcdops.hosts import next_start, task_table
+from etcdops.hosts.next_start import NextStart
 from etcdops.hosts.probe import Probes
-from etcdops.hosts.script_report import Report
+from etcdops.hosts.script_report import Report, parse_conf
 from etcdops.paths import METRICS_PORT, STATE_DIR
 from etcdops.programs import ShellProgram
 from etcdops.ssh import Host, retry_if_lost
@@ -153,6 +154,7 @@ class HostFacts:
     resolved: Mapping[str, frozenset[str]]
     listeners: tuple[Listener, ...]
     view: View  # what the member answers
+    next_start: NextStart
 
     @property
     def running_version(self) -> str:
@@ -244,6 +246,7 @@ class HostFacts:
         It leaves out what changes all the time, such as free space.
         """
         moving = {"resolved", "clock", "free_space", "view", "listeners", "addresses"}
+        moving.add("next_start")
         still = [value for name, value in vars(self).items() if name not in moving]
         still += [sorted(self.addresses), self.view.members]
         return hashlib.sha256(repr(still).encode()).hexdigest()[:16]
@@ -267,26 +270,13 @@ class HostFacts:
         return (
             bool(self.identity)
             and self.has_data
+            and not self.view.has_lost_log
             and (self.is_running or self.unit.enabled != "disabled")
         )
 
 
 # by the name of the member; perhaps only of the hosts that answered
 Facts = Mapping[str, HostFacts]
-
-
-def parse_conf(text: str) -> dict[str, str]:
-    """The variables in a systemd EnvironmentFile."""
-    settings = {}
-    # splitlines() splits at more characters than systemd does
-    for line in text.split("\n"):
-        name, equals, value = line.strip().partition("=")
-        if not equals or name.startswith(("#", ";")):
-            continue
-        if len(value) >= 2 and value[0] == value[-1] == '"':
-            value = re.sub(r'\\([\\"$`])', r"\1", value[1:-1])
-        settings[name] = value
-    return settings
 
 
 def different_names(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
@@ -487,6 +477,7 @@ def parse(
             for socket, pid, *program in report.of_kind("listen")
         ),
         view=parse_answers(report, also),
+        next_start=next_start.parse(report),
     )
 
 

@@ -14,7 +14,8 @@ from dataclasses import dataclass, replace
 
 from etcdops import paths
 from etcdops.etcd.flags import flag_of
-from etcdops.hosts.facts import HostFacts, PathFact, different_names, parse_conf
+from etcdops.hosts.facts import HostFacts, PathFact, different_names
+from etcdops.hosts.script_report import parse_conf
 
 ROOT_OWNER = "root:root"
 ETCD_OWNER = f"{paths.USER}:{paths.USER}"

@@ -8,6 +8,7 @@ file cannot be mistaken for another fact.
 from __future__ import annotations
 
 import base64
+import re
 from contextlib import suppress
 from datetime import datetime
 
@@ -35,6 +36,20 @@ class Report(dict[str, str]):
             if of_file == kind:
                 contents[name] = contents.get(name, "") + "\t".join(fields) + "\n"
         return contents
+
+
+def parse_conf(text: str) -> dict[str, str]:
+    """The variables in a systemd EnvironmentFile."""
+    settings = {}
+    # splitlines() splits at more characters than systemd does
+    for line in text.split("\n"):
+        name, equals, value = line.strip().partition("=")
+        if not equals or name.startswith(("#", ";")):
+            continue
+        if len(value) >= 2 and value[0] == value[-1] == '"':
+            value = re.sub(r'\\([\\"$`])', r"\1", value[1:-1])
+        settings[name] = value
+    return settings
 
 
 def decode(encoded: str) -> str:

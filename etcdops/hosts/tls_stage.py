@@ -14,9 +14,9 @@ from enum import IntEnum
 from urllib.parse import urlsplit
 
 from etcdops.errors import Reason
-from etcdops.hosts.facts import HostFacts, parse_conf
+from etcdops.hosts.facts import HostFacts
 from etcdops.hosts.probe import Probe
-from etcdops.hosts.script_report import Report
+from etcdops.hosts.script_report import Report, parse_conf
 
 HTTP = "http"
 HTTPS = "https"

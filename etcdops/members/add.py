@@ -93,7 +93,8 @@ def _add(join: Join) -> None:
             "an even number of members survives no more failures than one member less:"
             " an odd number is better"
         )
-    if carry_out(run, _steps(join), lambda: _ask(join)) is not None:
+    loss = join.look_at_old_data()
+    if carry_out(run, _steps(join), lambda: _ask(join, loss)) is not None:
         run.ui.result(
             f"{name} is a voter: {voters} members are healthy, and"
             f" {run.config.path.name} has it"
@@ -113,9 +114,9 @@ def _steps(join: Join) -> list[Step]:
     ]
 
 
-def _ask(join: Join) -> None:
+def _ask(join: Join, loss: str) -> None:
     """Ask before something is lost that a person has made, and say what an earlier run
-    has left."""
+    has left. ``loss``: what only the data on its host has."""
     name = join.name
     entry = join.entry
     what = ""
@@ -129,6 +130,8 @@ def _ask(join: Join) -> None:
             f"{name} serves in the cluster from before a restore or recovery: stop it,"
             " and set its data aside, with all that clients have written there since"
         )
+    elif loss:
+        what = f"{loss}: set that data aside"
     elif entry.listed or entry.remove_first:
         join.run.ui.line(
             f"an earlier run has begun to add {name}; this run finishes it"

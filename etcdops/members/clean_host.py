@@ -38,6 +38,8 @@ BY_HAND = f"systemctl disable --now etcd etcdops-backup.timer; rm -r {paths.CONF
 
 def why_not(config: Config, fact: HostFacts) -> str:
     """Why the host must not be cleaned, or ''."""
+    if fact.view.waits_for_disk:
+        return "waits for its disk"
     if fact.is_running and not fact.is_ours:
         return f"runs an etcd that etcdops did not set up ({fact.executable})"
     return next(

@@ -31,6 +31,7 @@ from etcdops.hosts.resources import Change, Enabled, diff
 from etcdops.members import clean_host, member_list
 from etcdops.members.join_state import Entry, find_entry, runs_as
 from etcdops.members.member_list import TEMPORARY, Members, Survey
+from etcdops.past import unique_writes
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, do_all, lines_of
 from etcdops.ssh import Host
@@ -121,6 +122,11 @@ class Join:
             and revoke_member.has_keys(self.run, self.name)
             and revoke_member.can_issue(self.run)
         )
+
+    def look_at_old_data(self) -> str:
+        """``unique_writes.look``, if its host has data that will be set aside."""
+        is_set_aside = self.entry.clean_first and self.survey.facts[self.name].has_data
+        return unique_writes.look(self.run, self.name) if is_set_aside else ""
 
     def changes(self) -> Sequence[Change]:
         """What its host needs before etcd starts.

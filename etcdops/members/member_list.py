@@ -28,16 +28,10 @@ from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import ClusterMember, View
 from etcdops.etcd.quorum_and_leader import Views, quorum
 from etcdops.hosts import desired, refusals
-from etcdops.hosts.facts import (
-    Facts,
-    HostFacts,
-    different_names,
-    parse_conf,
-    read_facts,
-    views_of,
-)
+from etcdops.hosts.facts import Facts, HostFacts, different_names, read_facts, views_of
 from etcdops.hosts.resources import Change, File, diff
 from etcdops.hosts.run_etcdctl import EtcdctlFailed, etcdctl
+from etcdops.hosts.script_report import parse_conf
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, host_lines
 

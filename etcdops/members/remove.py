@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from etcdops.backup import missing_writes
 from etcdops.cluster import host_changes, revoke_member
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config import edit_config
@@ -21,6 +20,7 @@ from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.members import clean_host, member_list
 from etcdops.output import count
+from etcdops.past import unique_writes
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 
@@ -121,10 +121,12 @@ def remove_member(run: Run, name: str) -> None:
     if unknown and unknown.name in run.names:
         name = unknown.name
     if name in run.names:
-        missing_writes.refuse_to_set_aside(run, name)
+        unique_writes.look(run, name)
         removal = _plan(run, name)
     elif unknown:
         removal = _plan_unknown(run, unknown)
+        if not removal.why_not_clean:
+            unique_writes.look(removal.run, removal.name)
     elif nameless := _nameless(run.config, members):
         place = f"{nameless.id:x} at {', '.join(nameless.peer_urls)}"
         raise Refused(

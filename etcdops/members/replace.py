@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from etcdops.backup import missing_writes
 from etcdops.cluster import revoke_member
 from etcdops.config import edit_config
 from etcdops.config.edit_config import Edit
@@ -28,6 +27,7 @@ from etcdops.members import add, clean_host, member_list
 from etcdops.members.join import Join
 from etcdops.members.join_state import runs_with_quorum
 from etcdops.members.remove import leaving, require_removable
+from etcdops.past import unique_writes
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 
@@ -176,7 +176,7 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
             hint="inv restore latest",
             kind="only-member",
         )
-    missing_writes.refuse_to_set_aside(run, old)
+    unique_writes.look(run, old)
     new_run = run.with_config(edit.config) if edit else run
     _replace(_plan(new_run, run, known, member, edit))
 
@@ -198,6 +198,7 @@ def _plan(
             *refusals.host.data_in_other_folder(run.config, fact),
             # it serves only until it stops
             *refusals.data.data_is_gone(fact, survey.facts),
+            *fact.next_start.lost,
         ]
     )
     listed = find_replaced(survey.members, was, will_be, fact, to_other_folder=moves)
@@ -207,6 +208,8 @@ def _plan(
             _warn_if_needless(run, old, own, listed)
     members = tuple(other for other in survey.members if other != listed)
     join = Join.plan(run, member, survey, members, edit)
+    if member.address != old.address:
+        join.look_at_old_data()
     if not join.entry.listed:
         staying = [other for other in members if other != join.entry.remove_first]
         _refuse_if_others_are_down(join, staying)
@@ -218,14 +221,14 @@ def _warn_if_needless(
 ) -> None:
     """Say what may be better than to replace ``old``. ``fact``: of its host."""
     view = fact.view
+    if fact.next_start.lost or view.lacks_data:
+        return
     if runs_with_quorum(fact, listed):
         run.ui.warn(
             f"{old.name} is healthy: it is safer to run inv add-member first, and inv"
             " remove-member afterwards"
         )
-    elif fact.has_data and not (
-        fact.is_running or view.is_damaged or view.needs_new_data
-    ):
+    elif fact.has_data and not (fact.is_running or view.needs_new_data):
         run.ui.warn(
             f"{old.name} still has its data, and only its etcd does not run: inv start"
             " may be enough"

@@ -387,6 +387,8 @@ def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
 # and reports the size of the last one
 READ_WAL = r"""
 find_member
+set -- "$member_wal"/*.wal
+[ -e "$1" ] || { report last 0 >&2 && exit; } # only its database is left
 cd -- "$member_wal" && cat -- *.wal || exit 1
 for file in *.wal; do last=$file; done
 report last "$(stat -c %s -- "$last")" >&2
@@ -407,15 +409,17 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
         return
     total = refusals.member_list.members_at_start(run.config, hosts.facts)
     have_moved = refusals.member_list.too_many_have_moved(run.config, hosts.facts)
-    if len(hosts.survivors) < quorum(total) or have_moved:
-        return
-    names = ", ".join(hosts.survivors)
-    failures = [
-        f"{name} ({why})"
-        for name in hosts.survivors
-        if (why := hosts.facts[name].view.failure)
+    # one without its log cannot start, but its database can be saved
+    whole = [
+        name for name in hosts.survivors if not hosts.facts[name].view.has_lost_log
     ]
-    if len(hosts.survivors) - len(failures) < quorum(total):
+    if len(whole) < quorum(total) or have_moved:
+        return
+    names = ", ".join(whole)
+    failures = [
+        f"{name} ({why})" for name in whole if (why := hosts.facts[name].view.failure)
+    ]
+    if len(whole) - len(failures) < quorum(total):
         yield Refused(
             f"etcd does not start on {', '.join(failures)}, and the data there may be"
             " good",

@@ -25,6 +25,7 @@ from etcdops.etcd_state.snapshots import users_in
 from etcdops.hosts import connected_clients, desired, refusals
 from etcdops.hosts.facts import read_facts, views_of
 from etcdops.output import count, format_size
+from etcdops.past import unique_writes
 from etcdops.past.wanted_moment import AtRevision, AtTime
 from etcdops.restore import (
     afterwards,
@@ -69,6 +70,8 @@ def restore(
     ``revision`` name."""
     source = parse_source(run, which, at, revision, raw)
     old = hosts_with_old_data.read(run)
+    if old.with_quorum and not isinstance(source, OfMember):
+        unique_writes.warn(run, old.stopped)
     _refuse_other_time(old, source)
     finished = _finish_interrupted(run, old)
     if finished and run.dry_run:

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from etcdops import paths
@@ -22,11 +23,12 @@ from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.schedule_status import ScheduleStatus
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Member
-from etcdops.errors import OpsError, Reason, UsageError
+from etcdops.errors import OpsError, Reason, UsageError, reason_lines
 from etcdops.etcd import quota_and_defrag, restore_state
 from etcdops.etcd.cluster_health import (
     check_health,
     different_clusters,
+    has_missed_election,
     unfinished_downgrade,
 )
 from etcdops.etcd.etcdctl_output import NOSPACE, View
@@ -40,15 +42,18 @@ from etcdops.etcd.quorum_and_leader import (
 from etcdops.etcd.why_unhealthy import OLDER, is_no_member, why_unhealthy
 from etcdops.hosts import refusals, tls_stage
 from etcdops.hosts.facts import read_facts
+from etcdops.hosts.next_start import NEXT_START
 from etcdops.hosts.probe import Probe
 from etcdops.hosts.script_report import Report
 from etcdops.hosts.tls_stage import STAGE
 from etcdops.output import Style, format_duration, format_size
+from etcdops.past import unique_writes
 from etcdops.past.histories import describe_begin, how_far_back
 from etcdops.past.member_logs import LOGS
 from etcdops.pki import ca_rollover, read_certificate
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
+from etcdops.status import quota
 from etcdops.status.health import YES_NO, raise_errors
 
 if TYPE_CHECKING:
@@ -74,7 +79,7 @@ def _parse_certificate(report: Report) -> bytes:
 
 
 CERTIFICATE = Probe(_parse_certificate, query="certificate")
-PROBES = (*missing_writes.PROBES, LOGS, STAGE, CERTIFICATE)
+PROBES = (*missing_writes.PROBES, LOGS, STAGE, CERTIFICATE, NEXT_START)
 
 
 def status(run: Run) -> None:
@@ -89,15 +94,13 @@ def status(run: Run) -> None:
     )
     now = run.now()
     rows = [_status_row(member, views, newest_index, now) for member in config.members]
-    reasons: list[Reason] = []
-    if missing := missing_writes.find(run, views):
-        reasons.append(missing.reason)
-    reasons += _expired_certificates(run, rows)
-    reasons += check_health(config.names, views).reasons
-    reasons += _unfinished_restores(views)
+    reasons = [*_reasons(run, views, rows)]
     backup = schedule_status.summarize(views)
     own = LastBackup.read(config)
-    known = _backups_before_restore(run, views) + ([own.manifest] if own else [])
+    stored = cache(lambda: _stored_backups(run, views))
+    known = [own.manifest] if own else []
+    if _needs_stored_backups(run, views):
+        known += stored()
     back_to = how_far_back(views, known, known_loss(config))
     upkeep = LastRun.read(config)
     upkeep_reasons = [*upkeep.reasons(datetime.now(UTC))] if upkeep else []
@@ -123,14 +126,15 @@ def status(run: Run) -> None:
     }
 
     def show() -> None:
-        quota = quota_and_defrag.quota_in_config(config.cluster.all_settings)
+        limit = quota_and_defrag.quota_in_config(config.cluster.all_settings)
         ages = [now - own.manifest.taken] if own else []
         if backup and backup.newest:
             ages.append(backup.age)
-        ages = ages or _ages_in_store(run)
+        if not ages:  # a new folder on this machine has no record of the last backup
+            ages = [now - one.taken for one in stored() if one.purpose != "rescue"]
         answer = headline(document, views, min(ages, default=None))
         run.ui.result(answer, Style.BAD if reasons else Style.GOOD)
-        run.ui.table(COLUMNS, [_status_cells(row, quota) for row in rows])
+        run.ui.table(COLUMNS, [_status_cells(row, limit) for row in rows])
         for note in (
             backup and backup_line(backup),
             back_to and describe_begin(back_to),
@@ -143,6 +147,8 @@ def status(run: Run) -> None:
                 run.ui.result(str(note))
 
     run.emit(document, show)
+    for line in reason_lines(quota.nearly_full(views)):
+        run.ui.warn(line)
     if is_without_quorum(views):
         run.ui.warn(
             "there is no quorum, so nobody can write; docs/night.md says what to do"
@@ -152,31 +158,43 @@ def status(run: Run) -> None:
     raise_errors(views, [*reasons, *upkeep_reasons])
 
 
-def _backups_before_restore(run: Run, views: Views) -> list[Manifest]:
-    """Those that lead into the log of data that was set aside. A store elsewhere is not
-    asked: it would take longer than all the rest."""
+def _reasons(
+    run: Run, views: Views, rows: Sequence[dict[str, Any]]
+) -> Iterator[Reason]:
+    """Why the cluster is not healthy, or would not stay so. What endangers data comes
+    first: it says what not to do."""
+    names = run.config.names
+    risks = [*refusals.next_start.risks(views.map(NEXT_START.of), len(names))]
+    yield from (risk.reason for risk in risks if risk.endangers_data)
+    if missing := missing_writes.find(run, views):
+        yield missing.reason
+    else:
+        yield from unique_writes.of_former_members(run, views)
+    yield from _expired_certificates(run, rows)
+    yield from check_health(names, views).reasons
+    yield from _unfinished_restores(views)
+    yield from (risk.reason for risk in risks if not risk.endangers_data)
+    yield from quota.too_full(views)
+
+
+def _needs_stored_backups(run: Run, views: Views) -> bool:
+    """Whether backups may lead into the log of data that was set aside. A store
+    elsewhere is not asked for that: it would take longer than all the rest."""
     backup = run.config.backup
-    logs = [log for view in views.values() for log in LOGS.of(view)]
-    if backup.s3 or backup.sftp or not any(log.aside for log in logs):
-        return []
-    from etcdops.backup.stores.choose import open_store
-
-    with suppress(OpsError), open_store(run.config) as store:
-        return own_backups(run, store.manifests(), cluster_id_of(views), rescues=True)
-    return []
+    is_aside = any(log.aside for view in views.values() for log in LOGS.of(view))
+    return is_aside and not (backup.s3 or backup.sftp)
 
 
-def _ages_in_store(run: Run) -> list[timedelta]:
-    """For a new folder on this machine, which has no record of the last backup."""
+def _stored_backups(run: Run, views: Views) -> list[Manifest]:
     from etcdops.backup.stores.choose import open_store  # `inv status` is faster so
 
     try:
         with open_store(run.config) as store:
-            backups = own_backups(run, store.manifests())
+            manifests = store.manifests()
+        return own_backups(run, manifests, cluster_id_of(views), rescues=True)
     except OpsError as error:
         run.ui.warn(f"there may be backups in a store that cannot be read: {error}")
         return []
-    return [run.now() - backup.taken for backup in backups]
 
 
 def _mark_given_up(views: Views) -> None:
@@ -310,8 +328,9 @@ def _status_row(
     }
     if status := view.status:
         errors += [error for error in status.errors if error not in errors]
+        is_former = status.is_leader and has_missed_election(member.name, views)
         row |= {
-            "role": status.role,
+            "role": "no leader" if is_former else status.role,
             "version": status.version,
             "member_id": f"{status.member_id:x}",
             "cluster_id": f"{status.cluster_id:x}",
@@ -331,14 +350,14 @@ def _status_row(
     return row
 
 
-def _status_cells(row: dict[str, Any], quota: int) -> tuple[str, ...]:
+def _status_cells(row: dict[str, Any], limit: int) -> tuple[str, ...]:
     """A cell is empty if nothing is known.
 
-    ``quota`` is the limit of a database in bytes; 0: none.
+    ``limit`` is the quota of a database in bytes; 0: none.
     """
     size = days = ""
     if "db_size" in row:
-        share = f" ({100 * row['db_size'] / quota:.0f} %)" if quota else ""
+        share = f" ({100 * row['db_size'] / limit:.0f} %)" if limit else ""
         size = f"{format_size(row['db_size'])}{share}"
     if "certificate_days_left" in row:
         days = f"{row['certificate_days_left']} d"

@@ -21,8 +21,10 @@ from etcdops.errors import (
     Refused,
     Unhealthy,
     exit_code,
+    join_reasons,
 )
 from etcdops.etcd.cluster_health import check_health
+from etcdops.hosts import refusals
 from etcdops.output import error_lines
 from etcdops.past.histories import describe_begin, how_far_back
 from etcdops.runs.run import Run
@@ -243,6 +245,8 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
         raise Unhealthy(f"the cluster is not healthy: {health}", hint="inv status")
     if missing := missing_writes.find(run, views, stored):
         raise Unhealthy(missing.reason.message, hint=missing.reason.hint)
+    if risks := refusals.next_start.of_hosts(state.hosts):
+        raise Unhealthy(join_reasons(risk.reason for risk in risks))
     if left := [result for result in results if result.exit_code]:
         error = OpsError(
             f"left to you: {', '.join(result.job for result in left)}",

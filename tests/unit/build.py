@@ -20,6 +20,7 @@ from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.runtime import OWN
 from etcdops.etcd.why_down import ServiceFacts
 from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
+from etcdops.hosts.next_start import NextStart
 from etcdops.past.member_logs import LOGS
 from etcdops.status.slow_requests import SLOW_REQUESTS, SlowRequests
 from tests.unit.probes import asked
@@ -100,6 +101,7 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
         resolved={},
         listeners=(),
         view=View(),
+        next_start=NextStart(),
     )
     return replace(facts, **known)
 
@@ -167,6 +169,7 @@ def serving(name: str = "etcd01", **known: Any) -> HostFacts:
                 Listener(port, ACTIVE.pid, "etcd") for port in (2379, 2380, 2381)
             ),
             "view": view(name),
+            "next_start": NextStart(has_seen_files=True),
             **known,
         },
     )

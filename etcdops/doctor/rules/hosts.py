@@ -110,6 +110,8 @@ def data(cluster: Checkup) -> FindingsAndSummary:
     facts = cluster.hosts
     if cluster.missing_writes:
         yield from findings([cluster.missing_writes.reason])
+    else:
+        yield from findings(cluster.unique_writes)
     for name, fact in facts.items():
         if fact.has_kubeadm and not fact.runtime.in_container:
             yield Finding(

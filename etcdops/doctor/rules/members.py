@@ -45,6 +45,15 @@ def service(cluster: Checkup) -> FindingsAndSummary:
         yield f"{count(len(cluster.running), 'member')} healthy"
 
 
+def restart(cluster: Checkup) -> FindingsAndSummary:
+    """Members that would not come back from a restart, as the same member with the same
+    data."""
+    risks = refusals.next_start.of_hosts(cluster.hosts, len(cluster.config.names))
+    yield from findings(risk.refusal for risk in risks)
+    if seen := sum(host.next_start.has_seen_files for host in cluster.hosts.values()):
+        yield f"{count(seen, 'member')} would come back with the same data"
+
+
 def boot(cluster: Checkup) -> FindingsAndSummary:
     """Units that systemd does not start when the host does."""
     for name, fact in cluster.hosts.items():
@@ -93,10 +102,10 @@ def transport(cluster: Checkup) -> FindingsAndSummary:
 
 def leader(cluster: Checkup) -> FindingsAndSummary:
     """No leader, several leaders, or too many elections."""
-    yield from findings(
-        cluster_health.without_one_leader(cluster.views),
-        "inv status; if most members are lost for good: inv recover",
-    )
+    way = "inv status"
+    if not quorum_and_leader.has_quorum(cluster.views):
+        way += "; if most members are lost for good: inv recover"
+    yield from findings(cluster_health.without_one_leader(cluster.views), way)
     for name, metrics in cluster.metrics.items():
         leaders = metrics.leader_changes
         periods = max(1.0, metrics.uptime / PERIOD)
@@ -110,7 +119,8 @@ def leader(cluster: Checkup) -> FindingsAndSummary:
                 " election-timeout in config.yaml",
             )
     for name, status in cluster.statuses.items():
-        if status.is_leader:
+        is_former = cluster_health.has_missed_election(name, cluster.views)
+        if status.is_leader and not is_former:
             yield f"{name}, in term {status.term}"
 
 

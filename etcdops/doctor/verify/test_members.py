@@ -13,7 +13,8 @@ from etcdops.config.settings import Config, Member
 from etcdops.config.types import HostPort
 from etcdops.doctor.checkup import get_by_http
 from etcdops.etcd.releases import programs
-from etcdops.hosts.facts import different_names, parse_conf
+from etcdops.hosts.facts import different_names
+from etcdops.hosts.script_report import parse_conf
 
 # the mode and the owner of each, as `stat` shows them
 FILES = {
@@ -194,7 +195,7 @@ def test_member_whose_data_is_gone_does_not_start(host: Host) -> None:
     write-ahead log, and not during an unfinished restore."""
     unit = host.check_output("systemctl cat etcd.service").splitlines()
     assert [line for line in unit if line.startswith("Assert")] == [
-        "AssertPathExists=|/var/lib/etcd/default.etcd/member/wal",
+        "AssertPathExistsGlob=|/var/lib/etcd/default.etcd/member/wal/*.wal",
         "AssertPathExists=|!/etc/etcd/identity.json",
         "AssertPathExists=!/var/lib/etcd/restoring",
     ]

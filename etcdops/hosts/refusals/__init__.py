@@ -18,6 +18,7 @@ from etcdops.hosts.refusals import (  # noqa: F401
     data,
     host,
     member_list,
+    next_start,
     release,
     tls,
     trusted_cas,
@@ -60,6 +61,7 @@ def for_upgrade(config: Config, facts: Facts) -> Iterator[Refused]:
         yield from host.interrupted_restore(fact)
         yield from tls.runs_other_tls_mode(config, fact)
     yield from _of_cluster(config, facts)
+    yield from next_start.unsafe_restart(facts, facts)
 
 
 def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
@@ -83,6 +85,7 @@ def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
                 kind="identity-missing",
             )
     yield from _of_cluster(config, facts)
+    yield from next_start.unsafe_restart(facts, facts)
 
 
 def _of_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
@@ -104,6 +107,7 @@ def for_restore(config: Config, facts: Facts) -> Iterator[Refused]:
         yield from host.is_other_member(config, fact)
     yield from between_hosts.hosts_do_not_fit_together(config, facts)
     yield from release.known_bad_release(config, facts)
+    yield from next_start.dangerous_settings(facts, deployed=facts)
 
 
 def for_new_member(
@@ -127,6 +131,8 @@ def for_new_member(
     if between_hosts.is_copy(own, facts):  # it is set aside, too
         ids = {*ids} - {int(own.identity["member_id"], 16)}
     yield from host.cannot_join(config, own, ids, tokens)
+    yield from data.disk_does_not_work(own)
+    yield from next_start.dangerous_settings(facts, deployed=[name])
     others = [fact for fact in facts.values() if fact is not own]
     upgraded = [fact for fact in others if host.runs_next_minor(config, fact)]
     for fact in others:
@@ -147,6 +153,7 @@ def for_moved_member(
     own = facts[member.name]
     yield from host.unsuitable_host(config, own)
     yield from host.has_not_moved(config, old, member, own)
+    yield from next_start.unsafe_restart(facts, [member.name], deployed=[member.name])
     for fact in facts.values():
         yield from host.differs_from_config(config, fact)
         yield from host.is_other_member(config, fact)

@@ -9,6 +9,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.etcd.cluster_health import different_clusters
 from etcdops.etcd.quorum_and_leader import has_quorum, quorum
+from etcdops.etcd.why_down import LOST_LOG, disk_trouble
 from etcdops.etcd.why_unhealthy import (
     OLDER,
     too_many_lack_data,
@@ -30,6 +31,7 @@ from etcdops.hosts.refusals.member_list import (
     too_many_have_moved,
     way_to_new_addresses,
 )
+from etcdops.hosts.refusals.next_start import way_to_other_folder
 
 
 def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
@@ -85,15 +87,25 @@ def data_is_gone(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
             f"mount the disk; if the log is lost: {way}",
             kind="wal-missing",
         )
+    elif fact.view.has_lost_log:
+        yield fact.refused(LOST_LOG, way, kind="wal-missing")
     elif fact.view.needs_new_data:
         what = "a part of its data is lost, and it must not start with the rest"
         yield fact.refused(what, f"inv replace-member {fact.name}", kind="data-gone")
     elif fact.identity and fact.data in {"", "unfinished"}:
+        is_moved = fact.conf.get("ETCD_DATA_DIR", paths.DATA_DIR) != paths.DATA_DIR
+        first = way_to_other_folder("data-dir") if is_moved else "mount the disk"
         yield fact.refused(
             f"has been a member, but {paths.DATA_DIR} is empty or not mounted",
-            f"mount the disk; if the data is lost: {way}",
+            f"{first}; if the data is lost: {way}",
             kind="data-gone",
         )
+
+
+def disk_does_not_work(fact: HostFacts) -> Iterator[Refused]:
+    """A new member on this host would get the disk that has stopped the old one."""
+    if fact.view.service and (trouble := disk_trouble(fact.view.service, fact.name)):
+        yield fact.refused(*trouble, kind="disk-failed")
 
 
 def still_in_older_cluster(facts: Facts) -> Iterator[Refused]:

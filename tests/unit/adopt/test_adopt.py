@@ -53,8 +53,8 @@ from etcdops.errors import Refused, UsageError
 from etcdops.etcd.credentials import Credentials
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import desired
-from etcdops.hosts.facts import parse_conf
 from etcdops.hosts.render import render
+from etcdops.hosts.script_report import parse_conf
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.programs import ShellProgram

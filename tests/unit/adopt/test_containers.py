@@ -12,7 +12,7 @@ from etcdops.adopt.adopt import adopted_conf
 from etcdops.adopt.running_etcd import EtcdHost, parse_host
 from etcdops.config.load import parse_config
 from etcdops.etcd.why_down import ServiceFacts, find_cause
-from etcdops.hosts.facts import parse_conf
+from etcdops.hosts.script_report import parse_conf
 from tests.unit.adopt.found_etcd import FILE, NEW, guide, running
 
 MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"

@@ -19,7 +19,8 @@ from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.desired import DesiredHost
-from etcdops.hosts.facts import HostFacts, parse_conf
+from etcdops.hosts.facts import HostFacts
+from etcdops.hosts.script_report import parse_conf
 from etcdops.hosts.tls_stage import TlsStage
 from etcdops.members.join import Join
 from etcdops.members.join_state import Entry

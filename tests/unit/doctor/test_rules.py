@@ -30,6 +30,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import backup_units
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import HostFacts, UnitFact
+from etcdops.hosts.next_start import NextStart
 from etcdops.hosts.tls_stage import TlsStage
 from etcdops.pki.ca import CA
 from etcdops.pki.handshake import Served
@@ -694,6 +695,25 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ],
     ),
     "crashed once": ("service", cluster(host(healthy("etcd02"), restarts=1)), []),
+    "a log is deleted under its member": (
+        "restart",
+        cluster(healthy("etcd02", next_start=NextStart(data_dir=DATA, lost=("log",)))),
+        [
+            "error etcd02: do not stop or restart it, or reboot its host: a start would"
+            f" not find its write-ahead log in {DATA}, and only the running etcd has all"
+            " its data; inv replace-member etcd02"
+        ],
+    ),
+    "a leader that has missed the election": (
+        "leader",
+        cluster(
+            healthy(
+                "etcd02",
+                view=View(False, status=status("etcd02", leader="etcd02", term=1)),
+            )
+        ),
+        [],
+    ),
     "unit disabled": (
         "boot",
         cluster(healthy("etcd02", unit=replace(ACTIVE, enabled="disabled"))),
@@ -773,7 +793,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         cluster(
             *on_all(
                 lambda name: healthy(
-                    name, view=view(name, status=status(name, leader=""))
+                    name, view=view(name, healthy=False, status=status(name, leader=""))
                 )
             )
         ),

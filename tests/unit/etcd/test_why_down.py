@@ -21,6 +21,7 @@ from etcdops.hosts.script_report import Report
 pytestmark = pytest.mark.linux
 
 DROP_IN = "/etc/systemd/system/etcd.service.d/override.conf"
+FORBIDDEN = "Failed at step EXEC spawning /usr/local/bin/etcd: Operation not permitted"
 SHADOWED = "environment variable is shadowed by corresponding command-line flag"
 
 CAUSES: dict[str, tuple[dict[str, Any], str]] = {
@@ -67,7 +68,38 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     "read-only disk": (
         {"read_only": True},
         "etcd does not run, and /var/lib/etcd is read-only; on the host: mount -o"
-        " remount,rw $(findmnt -n -o TARGET -T /var/lib/etcd); then inv start",
+        " remount,rw $(findmnt -n -o TARGET -T /var/lib/etcd); then inv start; if its"
+        " disk has failed, use another host: inv replace-member etcd02 ADDRESS",
+    ),
+    "disk hangs": (
+        {"runs": True, "active": "active", "waits_for_disk": True},
+        "etcd waits for its disk, which hangs, is frozen or is far too slow; a restart"
+        " does not help: repair the disk, or use another host: inv replace-member"
+        " etcd02 ADDRESS",
+    ),
+    "disk has failed, so that the data seems to be gone": (
+        {"disk_error": True, "lost_data": True},
+        "its disk has failed; on the host, journalctl -k shows the errors of the disk;"
+        " repair or change it, then inv start; or use another host: inv replace-member"
+        " etcd02 ADDRESS",
+    ),
+    "log is gone": (
+        {"lost_log": True},
+        "the files of its write-ahead log are gone, so etcd must not start; inv"
+        " replace-member etcd02",
+    ),
+    "noexec": (
+        {"cannot_execute": True, "missing": ("the program of etcd 3.6.16",)},
+        "etcd cannot start, because /opt/etcd is mounted with noexec; take that out of"
+        " /etc/fstab; on the host: mount -o remount,exec $(findmnt -n -o TARGET -T"
+        " /opt/etcd); then inv start",
+    ),
+    "security software": (
+        {"failure": FORBIDDEN},
+        f"etcd does not start: {FORBIDDEN}; security software on the host forbids it;"
+        " for fapolicyd, after each upgrade: fapolicyd-cli --file add /opt/etcd/ &&"
+        " fapolicyd-cli --update; for SELinux: restorecon -R /opt/etcd; for AppArmor,"
+        " journalctl -k names the profile; then inv start",
     ),
     "files of root": (
         {"foreign_file": "/var/lib/etcd/default.etcd/member/snap/db"},

@@ -19,7 +19,7 @@ from etcdops import paths as layout
 from etcdops.config.settings import Config
 from etcdops.hosts import desired, revision_times, tls_stage
 from etcdops.hosts.desired import DesiredHost
-from etcdops.hosts.facts import HostFacts, UnitFact, parse_conf
+from etcdops.hosts.facts import HostFacts, UnitFact
 from etcdops.hosts.render import quoted
 from etcdops.hosts.resources import (
     ETCD_OWNER,
@@ -36,6 +36,7 @@ from etcdops.hosts.resources import (
     User,
     diff,
 )
+from etcdops.hosts.script_report import parse_conf
 from etcdops.hosts.tls_stage import TlsStage
 from etcdops.pki import revocation
 from etcdops.pki.ca import Pair
@@ -370,8 +371,8 @@ def test_identity_is_written_after_joining(
 def test_unit_requires_data_after_joining() -> None:
     unit = files(want(config()))[layout.UNIT].decode()
     assert (
-        f"AssertPathExists=|{layout.WAL_DIR}\nAssertPathExists=|!{layout.IDENTITY}\n"
-        in unit
+        f"AssertPathExistsGlob=|{layout.WAL_DIR}/*.wal\n"
+        f"AssertPathExists=|!{layout.IDENTITY}\n" in unit
     )
 
 

@@ -20,9 +20,8 @@ from etcdops.hosts.facts import (
     UnitFact,
     parse,
     parse_answers,
-    parse_conf,
 )
-from etcdops.hosts.script_report import Report
+from etcdops.hosts.script_report import Report, parse_conf
 from tests.unit.build import ACTIVE, TOKEN, fresh
 from tests.unit.golden import GOLDEN
 from tests.unit.shell import functions_of

@@ -13,7 +13,7 @@ from etcdops.cli.tasks import ns
 from etcdops.doctor import dev_packages
 from etcdops.etcd import runtime
 from etcdops.hosts import task_table
-from etcdops.hosts.facts import parse_conf
+from etcdops.hosts.script_report import parse_conf
 from tests.unit.build import NAMES, VERSION, address
 from tests.unit.fake_host import FakeHosts
 
@@ -94,7 +94,8 @@ def test_a_task_is_refused_as_its_row_says(
     assert code == (4 if task == "logs" else 3)
     assert {name: fake_hosts[name].files() for name in NAMES} == before
     calls = {call for name in NAMES for call in fake_hosts[name].systemctl_calls()}
-    assert {call.split()[0] for call in calls} <= {"show", "--version", "is-active"}
+    looks = {"show", "show-environment", "--version", "is-active"}
+    assert {call.split()[0] for call in calls} <= looks
 
 
 @pytest.mark.linux

@@ -17,8 +17,9 @@ from etcdops.cluster import health_gate, host_changes
 from etcdops.errors import HostError
 from etcdops.etcd.quorum_and_leader import Views
 from etcdops.hosts import desired
-from etcdops.hosts.facts import HostFacts, parse_conf
+from etcdops.hosts.facts import HostFacts
 from etcdops.hosts.resources import File
+from etcdops.hosts.script_report import parse_conf
 from etcdops.members import member_list
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
