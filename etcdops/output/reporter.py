@@ -12,6 +12,7 @@ from typing import Any, TextIO
 
 from etcdops.errors import OpsError
 from etcdops.output import message, table
+from etcdops.output.own_advice import WAY_OUT, without_own_advice
 from etcdops.output.screen import Screen, Style
 from etcdops.output.sign_of_life import sign_of_life
 from etcdops.output.text import (
@@ -80,7 +81,7 @@ class Reporter:
         """Print an error, one line for each thing that went wrong, with what to do
         next."""
         for line in error_lines(error):
-            self._say(line)
+            self._say(without_own_advice(line, WAY_OUT))
 
     def result(self, text: str, style: Style = Style.PLAIN) -> None:
         """Print a line of the result.
@@ -171,6 +172,7 @@ class Reporter:
             timer.cancel()
 
     def _say(self, text: str) -> None:
+        text = without_own_advice(text)
         self.on_line(with_typed_name(text))
         self._print(_laid_out(text, Screen.of(sys.stderr)), sys.stderr)
 

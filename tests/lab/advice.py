@@ -4,6 +4,7 @@ message names, and so on."""
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Sequence
 
 import tasks
 from tests.hosts import Project
@@ -11,19 +12,21 @@ from tests.process import Done
 
 MOST = 4  # commands until the cluster is healthy
 # what to type on a host before the task
-ON_HOST = re.compile(r"(?m)^error: (\w+): .*?; on the host: (.+?); then inv ")
+ON_HOST = re.compile(
+    r"(?m)^(?:error|refused): (\w+): .*?; on the host: (.+?); then inv (\w+)"
+)
 LOOK = "status"  # shows what to do; it may be typed again after each of the others
 
 
-def advice(text: str) -> list[str]:
+def advice(text: str, done: Collection[str] = ()) -> list[str]:
     """The first command that ``text`` names, other than to look: `inv restore latest
-    puts ...` is restore latest.
+    puts ...` is restore latest. ``done``: tasks that were only a first step.
 
     A task's own signature says how many words belong to it.
     """
     for match in re.finditer(r"\binv ([a-z][a-z.-]*[a-z])((?: [\w.=-]+)*)", text):
         name, words = match[1], match[2].split()
-        if name == LOOK or name not in tasks.ns.task_names:
+        if name in {LOOK, *done} or name not in tasks.ns.task_names:
             continue
         count = len(tasks.ns[name].positional)
         return [
@@ -39,24 +42,35 @@ def follow(project: Project, *first: str) -> list[str]:
     healthy: the commands typed, those on a host with its name."""
     typed: list[str] = []
     said = project.inv(*(first or (LOOK,)))
+    require_no_own_advice(said, first or (LOOK,))
     while first or said.code != 0:
         first = ()
-        command = advice(said.stderr)
+        on_hosts = ON_HOST.findall(said.stderr)
+        only_there = bool(on_hosts) and on_hosts[0][2] == LOOK
+        command = [] if only_there else advice(said.stderr, {"backup"} & {*typed})
         line = " ".join(command)
-        assert command, ("no command is named", typed, said)
+        assert command or only_there, ("no command is named", typed, said)
         assert line not in typed, ("it goes in a circle", typed, line, said)
-        for name, on_host in ON_HOST.findall(said.stderr):
+        for name, on_host, _ in on_hosts:
             only_shows = on_host.startswith("journalctl")
             project.hosts.sh(name, on_host, check=not only_shows)
             typed.append(f"{name}: {on_host}")
-        typed.append(line)
+        if command:
+            typed.append(line)
+            said = answered(project, command)
+            print(line, said.code, said.stderr, sep="\n")
+            assert said.code != 3, ("the advice is refused", typed, said)
+            require_no_own_advice(said, command)
         assert len(typed) <= MOST, ("too many commands", typed, said)
-        said = answered(project, command)
-        print(line, said.code, said.stderr, sep="\n")
-        assert said.code != 3, ("the advice is refused", typed, said)
-        if said.code == 0 or not advice(said.stderr):
+        if not command or said.code == 0 or not advice(said.stderr):
             said = project.inv(LOOK)
     return typed
+
+
+def require_no_own_advice(said: Done, command: Sequence[str]) -> None:
+    own = re.escape(" ".join(command))
+    circle = re.search(rf"(?m); inv {own}(;|,|$| (restarts|puts) )", said.stderr)
+    assert not circle, ("it advises itself", said)
 
 
 def answered(project: Project, command: list[str]) -> Done:
