@@ -20,6 +20,7 @@ HELPERS = {
     "member",
     "next-start",
     "old-wal",
+    "pod-log",
     "report-member",
     "static-pods",
     "takeover",
@@ -87,7 +88,7 @@ COMMON = _program()
 MEMBER = _for_member()
 CLIENT = _for_member("client")
 ETCDCTL = _for_member("client", "while-connected")
-JOURNAL = _program("while-connected")
+JOURNAL = _program("pod-log", "while-connected")
 LEAVE_KUBEADM = _for_member("leave-kubeadm").after("set -eu")
 
 # The lock
@@ -96,16 +97,22 @@ CHECK_LOCK = _program("check-lock")
 
 # Questions to a host
 FACTS = _for_member(
-    "data-folder", "host-facts", "wants-reboot", "next-start", "client", "etcd-status"
+    "data-folder",
+    "host-facts",
+    "wants-reboot",
+    "next-start",
+    "pod-log",
+    "client",
+    "etcd-status",
 )
 CHECKUP = FACTS.including("checkup")
 METRICS_STATE = FACTS.including("metrics-state")
-STATUS = _for_member("client", "etcd-status")
-SERVICE_STATUS = _for_member("etcd-status")
+STATUS = _for_member("pod-log", "client", "etcd-status")
+SERVICE_STATUS = _for_member("pod-log", "etcd-status")
 DATA_REVISION = _for_member("client", "data-revision")
 FIND_ETCD = _program("find-etcd")
 # without client.sh, which only knows an etcd that is deployed or adopted
-INSPECT_ETCD = _for_member("inspect-etcd", "etcd-status")
+INSPECT_ETCD = _for_member("pod-log", "inspect-etcd", "etcd-status")
 TEST_CONFIG = _program("test-config")
 WHO_WRITES = _for_member("wal-files", "who-writes")
 
@@ -115,7 +122,7 @@ HIGHEST_REVISION = _program("highest-revision")
 MEMBER_LOGS = _for_member("member-logs")
 NEXT_START = _for_member("next-start")  # FACTS has it anyway
 RECORDED_TIMES = _program("recorded-times")
-SLOW_REQUESTS = _for_member("slow-requests")
+SLOW_REQUESTS = _for_member("pod-log", "slow-requests")
 DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS
 
 # Copies of the data
@@ -129,6 +136,7 @@ WAL_SINCE = _for_member("wal-files", "wal-since")
 APPLY = _for_member("leave-kubeadm", "takeover", "data-folder", "wal-folder", "apply")
 SERVICE = _for_member("old-wal", "service")
 RESTORE = _for_member("wal-folder", "restore")
+KEEP_PROGRAMS = _for_member("keep-programs")
 CANARY = _for_member("client", "canary")
 RAFT_LOG = _for_member("client", "raft-snapshot")  # for the steps that ask etcd
 RAFT_SNAPSHOT = _program("raft-snapshot")  # for the others

@@ -10,6 +10,8 @@ report_service() {
     if [ -z "$member_unit" ]; then
         fact manager "$member_manager"
         ! pods_are_stopped || fact pods_stopped yes
+        [ -z "$member_pid" ] || fact runs yes
+        [ "$member_kind" != kubeadm ] || report_pod_log
         return
     fi
     state=$(systemctl show "$member_unit" --property=ActiveState,Result,ExecMainStatus,MainPID 2>/dev/null)
@@ -82,7 +84,18 @@ report_files_of_service() {
 # What was logged since the last starts, without what is no error. Each start begins with a line of systemd.
 report_last_start() {
     timeout 5 journalctl --sync 2>/dev/null # on a busy host the journal is written late
-    journal=$(journalctl --unit="$member_unit" --boot --lines=300 --output=cat --no-pager 2>/dev/null |
+    report_errors "$(journalctl --unit="$member_unit" --boot --lines=300 --output=cat --no-pager 2>/dev/null)"
+}
+report_pod_log() { # the same of the last two starts of its container
+    report_errors "$(for file in $(pod_log_files .log | tail -n 2); do
+        # what it has said before its manifest was changed or moved may be corrected
+        [ "$(stat -c %Y -- "$file")" -ge "$(stat -c %Z -- "$manifests/etcd.yaml" || echo 0)" ] || continue
+        echo 'Starting its container'
+        tail -n 300 -- "$file" | without_pod_prefix
+    done 2>/dev/null)"
+}
+report_errors() { # LINES
+    journal=$(printf '%s\n' "$1" |
         sed -e '/^{"level":"\(info\|debug\)"/d' -e "/^$tab/d" -e '/^goroutine /d' -e '/^[^ {]*(.*)$/d' \
             -e '/^created by /d' -e '/^[a-z0-9]* *0x[0-9a-f]*$/d' | tail -n 60)
     fact journal "$(printf %s "$journal" | base64 -w0)"
@@ -160,6 +173,7 @@ CLIENT=${CLIENT:-etcdctl}
 [ -x "$(command -v "${CLIENT%% *}")" ] || QUERIES=
 [ "${pid:-0}" != 0 ] || QUERIES=
 report_restores
+[ -z "${member_manager:-}" ] || report manager "$member_manager"
 [ ! -e /usr/local/lib/etcdops/metrics ] || report metrics exported
 if [ -n "$QUERIES" ]; then
     umask 077

@@ -26,6 +26,10 @@ shrink_old_wal() {
         room=$((room + size))
     done
     share=$((room * $2 / 100))
+    if [ "${member_kind:-}" = kubeadm ]; then # its upgrade copies them to /etc
+        for_copy=$(($(stat -f -c '%a * %S' /etc/kubernetes || echo "$room") * $2 / 100))
+        share=$((share < for_copy ? share : for_copy))
+    fi
     spare=$((room - room_for_member))
     left=$((share < spare ? share : spare))
     printf '%s\n' "$old_files" | while read -r size old_file; do # the newest first

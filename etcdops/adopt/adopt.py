@@ -21,6 +21,7 @@ from etcdops.adopt import certificates, config_yaml, deployed, differences, refu
 from etcdops.adopt.certificates import FoundCertificates
 from etcdops.adopt.config_yaml import OldConfig
 from etcdops.adopt.differences import Difference
+from etcdops.adopt.keep_programs import keep_programs
 from etcdops.adopt.running_etcd import (
     RunningMember,
     host_of,
@@ -62,6 +63,8 @@ def adopt(run: Run, hosts: str, name: str) -> None:
     if plan.written and not run.dry_run:
         run.record_plan(plan.lines())
         _write(run, old, plan)
+    if plan.manager == "kubeadm":
+        keep_programs(run, plan.config.cluster.version)
     changes, trouble = _preview_deploy(run, plan)
     run.emit(
         plan.document(changes, dry_run=run.dry_run), lambda: _show(run, plan, changes)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from etcdops import paths, programs
 from etcdops.answers import Answers
@@ -21,6 +21,7 @@ from etcdops.config.settings import LOOPBACK
 from etcdops.config.types import HostPort
 from etcdops.deploy.deploy import deploy
 from etcdops.errors import Reason, Refused, Unhealthy
+from etcdops.etcd.runtime import Runtime
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.hosts.script_report import Report
@@ -30,6 +31,7 @@ from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
 
 STEP_SECONDS = 240  # systemd may take 90 s to stop etcd
+USUAL_PKI = "/etc/kubernetes/pki"
 IS_READY = b"GET /readyz HTTP/1.0\r\n\r\n"
 # With 401, an API server tells nobody without a login whether it is ready.
 GOOD = {"200", "401"}
@@ -72,7 +74,7 @@ def leave_kubeadm(run: Run) -> None:
         return
     run.fleet.all(lambda host: _step(host, "stay_outside"))
     if api_ports:
-        _tell_kubeadm(run)
+        _tell_kubeadm(run, pki_folder(fact.runtime for fact in facts.values()))
 
 
 def _rollback(run: Run, name: str, api_ports: Mapping[str, int]) -> Rollback:
@@ -85,13 +87,20 @@ def _rollback(run: Run, name: str, api_ports: Mapping[str, int]) -> Rollback:
     )
 
 
-def _tell_kubeadm(run: Run) -> None:
+def pki_folder(runtimes: Iterable[Runtime]) -> str:
+    """kubeadm's certificatesDir, which has the certificates of a pod in etcd/."""
+    files = [runtime.certificate for runtime in runtimes if runtime.in_container]
+    folders = (file.rpartition("/etcd/")[0] for file in files)
+    return next(filter(None, folders), USUAL_PKI)
+
+
+def _tell_kubeadm(run: Run, pki: str) -> None:
     """Say what the operator has to change in kubeadm, which this run cannot do."""
     run.ui.warn(
         "kubeadm still takes etcd for its own, so its next upgrade would fail; with the"
         " kubectl of an administrator, type:"
     )
-    run.ui.line(command_for_kubeadm(run.config.client_urls))
+    run.ui.line(command_for_kubeadm(run.config.client_urls, pki))
     run.ui.warn(
         "kubeadm certs renew leaves out apiserver-etcd-client from then on: before it"
         " expires, inv client.add kubernetes makes a new one, and says where to copy it"
@@ -102,10 +111,9 @@ def _tell_kubeadm(run: Run) -> None:
     )
 
 
-def command_for_kubeadm(urls: Sequence[str]) -> str:
+def command_for_kubeadm(urls: Sequence[str], pki: str = USUAL_PKI) -> str:
     """What replaces the section etcd in the configuration that kubeadm keeps in the
     cluster, by one line."""
-    pki = "/etc/kubernetes/pki"
     external = {
         "endpoints": urls,
         "caFile": f"{pki}/etcd/ca.crt",

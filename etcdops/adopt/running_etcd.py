@@ -15,7 +15,7 @@ from typing import Literal
 from urllib.parse import urlsplit
 
 from etcdops import paths
-from etcdops.config.types import ANY, HostPort
+from etcdops.config.types import ANY, LOOPBACK6, SHARED, HostPort
 from etcdops.etcd.etcdctl_output import ClusterMember, View, parse_view
 from etcdops.hosts import effective_settings
 from etcdops.hosts.effective_settings import EffectiveSettings
@@ -233,14 +233,15 @@ class RunningMember(EtcdProcess):
         return [
             host
             for host in hosts
-            if is_address_of_one_host(host) and host not in unused
+            if (is_address_of_one_host(host) or host == LOOPBACK6)
+            and host not in unused
         ]
 
     @property
     def own_addresses(self) -> tuple[str, ...]:
         """The addresses that deploy wants in both of its certificates."""
         addresses = dict.fromkeys((self.client_address, self.address, *self.listens_on))
-        return tuple(address for address in addresses if address != ANY)
+        return tuple(address for address in addresses if address not in SHARED)
 
     @property
     def for_peers(self) -> HostPort:

@@ -126,7 +126,7 @@ class Member(Section):
         """The addresses that its host must have."""
         addresses = (self.address, self.for_peers.host, *self.own_or_default("listen"))
         different = dict.fromkeys(addresses)
-        return tuple(address for address in different if address != types.ANY)
+        return tuple(address for address in different if address not in types.SHARED)
 
     def client_listeners(self, schemes: Iterable[str]) -> list[str]:
         hosts = [self.address, *self.own_or_default("listen"), LOOPBACK]

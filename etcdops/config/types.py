@@ -16,6 +16,8 @@ from etcdops import paths
 from etcdops.etcd.releases import NEWEST, SUPPORTED_MINORS
 
 ANY = "0.0.0.0"  # noqa: S104 - all addresses of a host, IPv6 too
+LOOPBACK6 = "::1"  # where the API servers of kubeadm with IPv6 look for etcd
+SHARED = (ANY, LOOPBACK6)  # places to listen at that are no address of one host
 UNIT_SECTIONS = ("Unit", "Service", "Install")
 # as scripts and units on the hosts use it
 UNQUOTED_PATH = re.compile(r"(/[A-Za-z0-9_][A-Za-z0-9._-]*)+")
@@ -115,7 +117,9 @@ def _ip_address(value: str) -> str:
 
 
 def _listen_address(value: str) -> str:
-    return ANY if value in {ANY, "::"} else _ip_address(value)
+    if value == "::":
+        return ANY
+    return value if value in SHARED else _ip_address(value)
 
 
 def certificate_name(value: str) -> str:

@@ -35,6 +35,7 @@ from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.etcd.quorum_and_leader import statuses_of
 from etcdops.etcd.releases import architecture
+from etcdops.etcd.runtime import OWN, Runtime
 from etcdops.hosts import refusals, tls_stage
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import HostFacts, read_output_and_facts
@@ -303,9 +304,15 @@ class Checkup:
         }
 
     @property
+    def runtime(self) -> Runtime:
+        """Who runs the members; a container, as long as one of them is in it."""
+        runtimes = [fact.runtime for fact in self.hosts.values()]
+        return max(runtimes, key=attrgetter("in_container"), default=OWN)
+
+    @property
     def is_managed(self) -> bool:
         """Whether another tool, such as kubeadm, runs the members."""
-        return any(fact.runtime.in_container for fact in self.hosts.values())
+        return self.runtime.in_container
 
     @property
     def is_new(self) -> bool:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
 from etcdops.errors import NeedsCare, Unhealthy, reason_lines
+from etcdops.hosts import task_table
 from etcdops.output import count
 from etcdops.runs.run import Run
 
@@ -112,7 +113,8 @@ def apply(rules: Mapping[str, Rule], cluster: Checkup) -> list[RuleResult]:
                 summary = summary or answer
             elif answer not in seen:
                 seen.add(answer)
-                findings.append(answer)
+                hint = task_table.fitting_advice(answer.hint, cluster.runtime)
+                findings.append(replace(answer, hint=hint))
         results.append(RuleResult(name, tuple(findings), "" if findings else summary))
     return results
 

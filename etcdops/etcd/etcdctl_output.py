@@ -133,6 +133,7 @@ class View:
     error: str = ""
     restore: RestoreState = NO_RESTORE  # what restores have left on its host
     exports_metrics: bool = False  # its host writes files for node-exporter
+    manager: str = ""  # the tool that runs its container
     service: ServiceFacts | None = None  # if the member does not serve
     # what else its host was asked, parsed; read it with ``Probe.of``
     probed: Mapping[object, Any] = field(default_factory=dict)

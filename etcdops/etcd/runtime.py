@@ -38,6 +38,11 @@ class Runtime:
     start = "systemctl start etcd"
     way_to_change = ""  # what to do where a task is refused
 
+    @property
+    def advice(self) -> str:
+        """A short ``way_to_change``, for a line among others."""
+        return f"{self.manager} runs this etcd, so change it there: docs/kubeadm.md"
+
     def programs(self, version: str) -> str:
         """The folder with the programs that work on its data while it is stopped.
 

@@ -124,6 +124,9 @@ def _causes(
     # the kubelet starts a pod whose manifest is back, however far the restore is
     if service.pods_stopped or (restore.unfinished and not service.manager):
         yield "a restore was cut short, so etcd does not start", WAY_TO_END
+    if service.manager and service.failure and not service.runs:
+        what = f"its etcd, which {service.manager} runs, does not start"
+        yield f"{what}: {service.failure}", f"inv logs {name} --errors"
     if service.manager:
         way = CONTAINERS.get(service.manager, "look at its container")
         yield (

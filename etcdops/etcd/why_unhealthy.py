@@ -126,6 +126,8 @@ def hanging_members(views: Mapping[str, View]) -> list[str]:
 
 def _way_to_new_data(name: str, views: Views) -> str:
     """What gives data to a member that has none, or none that etcd can read."""
+    if views[name].manager == "kubeadm":
+        return "docs/kubernetes.md#a-member-is-down says what to do"
     if has_quorum(views):
         return f"inv replace-member {name}"
     return way_without_majority(views) or f"{START}, for the other members"

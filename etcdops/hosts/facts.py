@@ -492,6 +492,7 @@ def parse_answers(report: Report, also: Probes = ()) -> View:
         view,
         restore=restore_state.parse(report.rows),
         exports_metrics="metrics" in report,
+        manager=report.get("manager") or "",
         probed={probe: probe.parse(report) for probe in also},
     )
 

@@ -6,6 +6,8 @@ hosts/facts.py asks this table, and no task has to.
 
 from __future__ import annotations
 
+import re
+
 from etcdops.errors import WrongRuntime
 from etcdops.etcd.runtime import AdoptedUnit, Container, KubeadmPods, OwnUnit, Runtime
 
@@ -22,12 +24,12 @@ TABLE = {
     ),
     # They install timers, which would not fit after the first deploy.
     (OwnUnit, KubeadmPods, Container): "export-metrics, snapshot.schedule",
-    # They stop and start etcd, to replace its data or its pod.
-    (OwnUnit, AdoptedUnit, KubeadmPods): "deploy --from-kubeadm, restore-undo",
+    # They stop and start etcd, to replace its data or its pod; or they read its log.
+    (OwnUnit, AdoptedUnit, KubeadmPods): "deploy --from-kubeadm, logs, restore-undo",
     (OwnUnit, KubeadmPods): "restore",
     # They need a unit of systemd, or a cluster that no other tool manages.
     (OwnUnit, AdoptedUnit): (
-        "auth-disable, auth-enable, deploy, logs, reboot, restart, start, stop, verify"
+        "auth-disable, auth-enable, deploy, reboot, restart, start, stop, verify"
     ),
     # They change the files, members or release that `inv deploy` has set up.
     (OwnUnit,): (
@@ -42,6 +44,21 @@ ROWS = {task: kinds for kinds, tasks in TABLE.items() for task in tasks.split(",
 def works(task: str, runtime: Runtime) -> bool:
     """A task without a row works only with our own unit."""
     return isinstance(runtime, ROWS.get(task, OwnUnit))
+
+
+def fitting_advice(hint: str, runtime: Runtime) -> str:
+    """Hints are written for members that etcdops runs. For one in a container, the way
+    of its own tool takes the place of the parts that name a refused task."""
+    if not runtime.in_container:
+        return hint
+
+    def is_refused(part: str) -> bool:
+        tasks = re.findall(r"\binv ([a-z][\w.-]*\w(?: --from-kubeadm)?)", part)
+        return any(task in ROWS and not works(task, runtime) for task in tasks)
+
+    parts = hint.split("; ")
+    left = [part for part in parts if not is_refused(part)]
+    return hint if left == parts else "; ".join([*left, runtime.advice])
 
 
 def require(task: str, runtime: Runtime, member: str) -> None:

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from etcdops.backup.latest import describe_age
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import known_loss
-from etcdops.backup.of_this_cluster import own_backups
+from etcdops.backup.of_this_cluster import has_our_address, own_backups
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.backup.stores.choose import open_store
 from etcdops.cluster.ask_members import ask_members
@@ -84,7 +84,10 @@ def _show(
         member = manifest.member
         is_own = manifest.name in own_names
         if manifest.cluster == run.config.cluster.name and not is_own:
-            member += f" of another cluster, {manifest.cluster_id}"
+            # such as that of a restore which was undone, or whose data was lost
+            is_here = has_our_address(run, manifest)
+            other = "with another history" if is_here else "of another cluster"
+            member += f" {other}, {manifest.cluster_id}"
         age = describe_age(now - manifest.taken).removesuffix(" old")
         history = manifest.since and format_duration(manifest.taken - manifest.since)
         rows.append(

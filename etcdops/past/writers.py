@@ -39,10 +39,10 @@ class Writer(NamedTuple):
     """Who has written something.
 
     ``client`` is the name in its certificate, or the user that it has logged in as; ''
-    if it has none. ``kind``: ``application``, ``operator``, ``gateway`` (a client of
-    etcd's JSON gateway, whose name is unknown), ``lease`` (etcd has deleted the keys,
-    because their lease has ended), or ``unknown``. ``member`` took the request; '' if
-    that is unknown.
+    if it has none. ``kind``: ``application``, ``operator``, ``gateway`` (it has the
+    certificate of a member: a client of etcd's JSON gateway, or etcdctl on an adopted
+    host), ``lease`` (etcd has deleted the keys, because their lease has ended), or
+    ``unknown``. ``member`` took the request; '' if that is unknown.
     """
 
     kind: str
@@ -53,7 +53,7 @@ class Writer(NamedTuple):
         if self.kind == "lease":
             return "the end of a lease"
         names = {
-            "gateway": "a client of the JSON gateway",
+            "gateway": f"somebody with the certificate of {self.client}",
             "unknown": "an unknown client",
         }
         who = names.get(self.kind, self.client)

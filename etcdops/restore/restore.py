@@ -480,9 +480,10 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
     if not old.statuses:
         run.ui.line("no member answers now")
         if old.damaged and manifest and manifest.cluster_id == old.recorded_id:
+            way = "inv restore --at=TIME" if old.is_kubeadm else "inv recover"
             run.ui.warn(
                 f"the logs on {', '.join(old.damaged)} may have later writes than this"
-                " snapshot; inv recover brings them back"
+                f" snapshot; {way} brings them back"
             )
         return
     members = {

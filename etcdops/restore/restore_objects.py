@@ -4,7 +4,7 @@ cluster serves."""
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import timedelta
 
 from etcdops.backup import find
@@ -18,7 +18,7 @@ from etcdops.kubernetes.way_back import Relations
 from etcdops.output import count
 from etcdops.past.changes import time_of_change
 from etcdops.past.past_keys import read_backup
-from etcdops.past.seen_changes import KeyFilter, seen_until_now
+from etcdops.past.seen_changes import KeyFilter, Seen, seen_until_now
 from etcdops.past.wanted_moment import AtRevision, AtTime, parse_wanted
 from etcdops.restore import write_objects
 from etcdops.restore.write_keys import compare, confirm_and_write
@@ -98,31 +98,36 @@ def restore_objects(
 def _before_deletion(run: Run, cluster_id: str, target: Target) -> AtRevision:
     """The revision before the request that has deleted the ``target`` last."""
     run.ui.step(f"Find the deletion of {target}")
-    seen = None
-    is_found = False
-    with find.open_backups(run, cluster_id) as backups:
-        for since in (None, *(AtTime(run.now() - span) for span in LOOK_BACK)):
-            if seen and since and since.revision_before(seen.known) >= seen.after:
-                continue
-            seen = seen_until_now(backups, since, KeyFilter(REGISTRY))
-            for deletion in reversed(seen.deletions):
-                if not any(map(target.matches, deletion.objects)):
-                    continue
-                is_found = True
-                if not deletion.has_begin:
-                    break
-                when = time_of_change(deletion, seen.known)
-                run.ui.line(f"{when}  revision {deletion.first}  {deletion}".lstrip())
-                return AtRevision(deletion.first - 1)
-            if since and since.revision_before(seen.known) < seen.after:
-                break  # nothing older is known
-    assert seen
-    if is_found:
+    for seen in _ever_further_back(run, cluster_id):
+        matching = [
+            one for one in seen.deletions if any(map(target.matches, one.objects))
+        ]
+        if matching and (deletion := matching[-1]).has_begin:
+            when = time_of_change(deletion, seen.known)
+            run.ui.line(f"{when}  revision {deletion.first}  {deletion}".lstrip())
+            return AtRevision(deletion.first - 1)
+    if matching:
         why = "that is older than the logs, or encrypted"
         message = f"it is unknown when the deletion of {target} began: {why}"
     else:
         message = f"no deletion of {target} is known after revision {seen.after}"
     raise OpsError(message, hint=NAME_THE_MOMENT)
+
+
+def _ever_further_back(run: Run, cluster_id: str) -> Iterator[Seen]:
+    """The changes in etcd's own history, then those of each span of ``LOOK_BACK``."""
+
+    def look(since: AtTime | None) -> Seen:
+        with find.open_backups(run, cluster_id) as backups:
+            return seen_until_now(backups, since, KeyFilter(REGISTRY))
+
+    yield (seen := look(None))
+    for span in LOOK_BACK:
+        since = AtTime(run.now() - span)
+        if since.revision_before(seen.known) < seen.after:
+            yield (seen := look(since))
+        if since.revision_before(seen.known) < seen.after:
+            return  # nothing older is known
 
 
 def _family(run: Run, client: KeyClient, old: Relations, root: Object) -> list[Object]:

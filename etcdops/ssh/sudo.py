@@ -202,6 +202,7 @@ def _refuse_sudo(user: str, said: str, *, asked: bool) -> None:
             f"sudo does not accept the password of {user}{saying(said, lines=1)}",
             hint=(
                 "run the same command again with the right one; if"
-                " ETCDOPS_SUDO_PASSWORD is set, correct it"
+                " ETCDOPS_SUDO_PASSWORD is set, correct it; with targetpw in its"
+                " sudoers, sudo wants the password of root"
             ),
         )

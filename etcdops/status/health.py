@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from etcdops.cluster import health_gate
 from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import Reason, Unhealthy, join_reasons
+from etcdops.etcd import runtime
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views
 from etcdops.etcd.why_unhealthy import why_unhealthy
+from etcdops.hosts import task_table
 from etcdops.runs.run import Run
 
 YES_NO = {True: "yes", False: "no"}
@@ -25,6 +28,7 @@ def health(run: Run) -> None:
         view = views.get(member.name, View())
         error = view.error
         if not view.healthy and (reason := why_unhealthy(member.name, views)):
+            reason = with_fitting_advice(reason, views)
             reasons.append(reason)
             error = reason.text
         healthy = bool(view.healthy)
@@ -42,6 +46,13 @@ def health(run: Run) -> None:
     columns = ("member", "endpoint", "healthy", "took", "why not")
     run.emit(rows, lambda: run.ui.table(columns, cells))
     raise_errors(views, reasons)
+
+
+def with_fitting_advice(reason: Reason, views: Views) -> Reason:
+    """Without the tasks that are refused where another tool runs the members."""
+    manager = max((view.manager for view in views.values()), default="")
+    kind = runtime.parse({"MANAGER": manager})
+    return replace(reason, hint=task_table.fitting_advice(reason.hint, kind))
 
 
 def raise_errors(views: Views, reasons: Sequence[Reason]) -> None:

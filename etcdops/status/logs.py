@@ -1,4 +1,5 @@
-"""logs: what etcd has written to the journals of its hosts, in the order of time."""
+"""logs: what etcd has written to the journals of its hosts or to the log of its pod,
+in the order of time."""
 
 from __future__ import annotations
 
@@ -6,6 +7,7 @@ import json
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from functools import partial
 from operator import itemgetter
 
@@ -31,6 +33,19 @@ journal() {
 # The newest come first, so that it need not read more than it prints.
 NEWEST = JOURNAL.then('journal --reverse "--since=$1" | grep -v -e "$2" | head -n "$3"')
 FOLLOW = JOURNAL.then('while_connected journal --follow "$@"')
+POD = programs.JOURNAL.then(
+    "has_pod_log || give_up 'the kubelet has no log of etcd in /var/log/pods'"
+)
+NEWEST_OF_POD = POD.then(
+    'pod_log | pod_lines_since "$2" | grep -av -e "$3" | tail -n "$4" | tac'
+)
+FOLLOW_POD = POD.then("""
+case $2 in
+--since=*) pod_log | pod_lines_since "${2#*=}" && lines=0 ;;
+*) lines=${2#*=} ;;
+esac
+while_connected follow_pod_log "$lines"
+""")
 USUAL = '"level":"[id]'  # info and debug
 NOTHING = "^$"
 ALL = 1_000_000  # lines
@@ -66,13 +81,17 @@ def logs(
         return
     left_out = USUAL if errors else NOTHING
     most = ALL if since else lines
-    answers = run.fleet.try_all(
-        lambda host: host.run(NEWEST, _unit(host), begin, left_out, str(most)), names
-    )
+
+    def newest(host: Host) -> str:
+        unit = _unit(host)
+        program = NEWEST if unit else NEWEST_OF_POD
+        return host.run(program, unit, begin, left_out, str(most)).stdout
+
+    answers = run.fleet.try_all(newest, names)
     entries = []
-    for name, done in answers.items():
+    for name, text in answers.items():
         # not splitlines: it also splits at characters that a field may have
-        for line in reversed(re.findall(".+", done.stdout)):
+        for line in map(as_in_journal, reversed(re.findall(".+", text))):
             entries.append((line[:SECONDS], readable(line, name)))
     for _, text in sorted(entries, key=itemgetter(0)):
         run.ui.data(text)
@@ -80,7 +99,8 @@ def logs(
 
 
 def _unit(host: Host) -> str:
-    """The unit whose journal has the log. Without one, only this host fails."""
+    """The unit whose journal has the log; '' for a pod. If there is no way to the log,
+    only this host fails."""
     runtime = read_runtime(host)
     if not task_table.works("logs", runtime):
         raise HostError(f"etcd runs in a container, and {runtime.manager} has its log")
@@ -90,12 +110,21 @@ def _unit(host: Host) -> str:
 def _follow(run: Run, which: str, errors: bool, host: Host) -> None:
     def show(line: str) -> None:
         if not (errors and re.search(USUAL, line)):
-            run.ui.data(readable(line, host.name))
+            run.ui.data(readable(as_in_journal(line), host.name))
 
     relay = by_line(show), None  # for standard output, and for standard error
-    host.run(
-        FOLLOW, _unit(host), which, stdin=endless_input(), relay=relay, timeout=DAY
-    )
+    unit = _unit(host)
+    program = FOLLOW if unit else FOLLOW_POD
+    host.run(program, unit, which, stdin=endless_input(), relay=relay, timeout=DAY)
+
+
+def as_in_journal(line: str) -> str:
+    """A line of a pod's log as the journal would have it: in UTC. Others stay."""
+    if parts := re.fullmatch(r"(\S+) std(?:out|err) [FP] (.*)", line):
+        with suppress(ValueError):
+            time = datetime.fromisoformat(parts[1]).astimezone(UTC)
+            return f"{time.isoformat()} etcd: {parts[2]}"
+    return line
 
 
 def readable(line: str, name: str) -> str:

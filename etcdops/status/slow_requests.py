@@ -1,5 +1,5 @@
 """The requests that took etcd more than 300 ms, as files/slow-requests.sh reports them
-from its journal."""
+from its log."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from etcdops.hosts.script_report import Report
 SlowRequests = Counter[tuple[str, str]]  # how many, by the client's address and folder
 
 
-def parse(report: Report) -> SlowRequests:
+def parse(report: Report) -> SlowRequests | str:
+    """The requests, or why the log does not tell them."""
     requests: SlowRequests = Counter()
     for address, number, folder in report.of_kind("slow"):
         requests[address, folder] += int(number)
-    return requests
+    return report.get("slow_unseen") or requests
 
 
 SLOW_REQUESTS = Probe(parse, programs.SLOW_REQUESTS)

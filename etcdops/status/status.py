@@ -54,7 +54,7 @@ from etcdops.pki import ca_rollover, read_certificate
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status import quota
-from etcdops.status.health import YES_NO, raise_errors
+from etcdops.status.health import YES_NO, raise_errors, with_fitting_advice
 
 if TYPE_CHECKING:
     from etcdops.certificates.rotate_ca import CaRotation
@@ -94,7 +94,7 @@ def status(run: Run) -> None:
     )
     now = run.now()
     rows = [_status_row(member, views, newest_index, now) for member in config.members]
-    reasons = [*_reasons(run, views, rows)]
+    reasons = [with_fitting_advice(one, views) for one in _reasons(run, views, rows)]
     backup = schedule_status.summarize(views)
     own = LastBackup.read(config)
     stored = cache(lambda: _stored_backups(run, views))
@@ -318,7 +318,7 @@ def _status_row(
 ) -> dict[str, Any]:
     view = views.get(member.name, View())
     reason = why_unhealthy(member.name, views)
-    errors = [reason.text] if reason else []
+    errors = [with_fitting_advice(reason, views).text] if reason else []
     row: dict[str, Any] = {
         "member": member.name,
         "address": member.address,

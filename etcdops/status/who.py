@@ -135,9 +135,14 @@ def _slow_requests(
         SLOW_SINCE=f"@{since.timestamp():.0f}", SLOW_PREFIX=text
     )
     answers = run.fleet.try_all(lambda host: host.run(script, timeout=TIMEOUT))
-    return {
-        name: slow_requests.parse(Report(done.stdout)) for name, done in answers.items()
-    }
+    known = {}
+    for name, done in answers.items():
+        requests = slow_requests.parse(Report(done.stdout))
+        if isinstance(requests, str):
+            run.ui.line(f"the slow requests of {name} are not known: {requests}")
+        else:
+            known[name] = requests
+    return known
 
 
 def writing(

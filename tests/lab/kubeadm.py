@@ -78,7 +78,7 @@ CLEAN = f"""
 rm -f /etc/kubernetes/manifests/*
 systemctl stop kubelet 'cri-containerd-*' 'docker*' 2>/dev/null
 rm -rf /etc/kubernetes /usr/bin/kubelet /usr/bin/container {IMAGE} /run/pods
-rm -rf /etc/systemd/system/kubelet.service /var/lib/etcd /var/lib/docker
+rm -rf /etc/systemd/system/kubelet.service /var/lib/etcd /var/lib/docker /opt/etcd
 systemctl daemon-reload
 """
 

@@ -68,7 +68,8 @@ class Kubernetes:
     project: Project
 
     def kubectl(self, words: str, name: str = NAMES[0]) -> str:
-        return self.hosts.sh(name, f"kubectl --kubeconfig={ADMIN} {words}")
+        """Through the API server of the host ``name``."""
+        return self.hosts.sh(name, f"{_kubectl(name)} {words}")
 
     def get(self, words: str, name: str = NAMES[0]) -> Any:
         """What `kubectl get` says."""
@@ -82,9 +83,9 @@ class Kubernetes:
 
     def is_ready(self) -> bool:
         """Whether all API servers are."""
-        ask = f"kubectl --kubeconfig={ADMIN} get --raw=/readyz --request-timeout=5s"
+        ask = "get --raw=/readyz --request-timeout=5s"
         return all(
-            self.hosts.sh(name, f"{ask} --server={_server(name)}", check=False) == "ok"
+            self.hosts.sh(name, f"{_kubectl(name)} {ask}", check=False) == "ok"
             for name in self.names
         )
 
@@ -117,8 +118,8 @@ def adopted(project: Project, names: Sequence[str] = NAMES[:1]) -> Iterator[Kube
         hosts.lab.up(len(NAMES))
 
 
-def _server(name: str) -> str:
-    return f"https://{ADDRESS[name]}:6443"
+def _kubectl(name: str) -> str:
+    return f"kubectl --kubeconfig={ADMIN} --server=https://{ADDRESS[name]}:6443"
 
 
 def _nspawn_settings(name: str) -> Path:

@@ -50,6 +50,12 @@ def define_widgets(cluster: Kubernetes) -> None:
     cluster.kubectl(f"wait --for=condition=Established crd/{DEFINITION}")
 
 
+def wait_for_garbage_collector(cluster: Kubernetes) -> None:
+    """Until it knows widgets: it looks for new kinds every 30 s."""
+    cluster.create(document("Widget", "probe", "default"))
+    cluster.kubectl("delete widget probe --cascade=foreground")
+
+
 def _pods(name: str, **container: Any) -> Document:
     """What a Deployment and a StatefulSet have in common."""
     spec = {

@@ -40,7 +40,7 @@ from tests.unit import build
 REAL = """
     awk base64 basename cat chmod cp cut date dd dirname du env find flock grep gzip
     head id install ln ls mkdir mkfifo mktemp mv od readlink rm rmdir sed sh sha256sum
-    sleep sort stat tail tar timeout touch tr truncate uname wc
+    sleep sort stat tac tail tar timeout touch tr truncate uname wc
 """
 DO_NOTHING = ("chown", "getent", "journalctl", "logger", "sync", "useradd")
 PROGRAMS = Path(__file__).parent / "fake_programs"

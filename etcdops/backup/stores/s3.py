@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import io
 import re
@@ -244,7 +245,6 @@ def _client(section: S3Section) -> Any:
         from boto3.session import Session
         from botocore.config import Config
         from botocore.exceptions import BotoCoreError
-        from botocore.utils import conditionally_calculate_md5
     except ImportError:
         raise extra_missing(
             "s3", "backup.s3 needs the Python package boto3, which is not installed"
@@ -280,10 +280,19 @@ def _client(section: S3Section) -> Any:
     # A bucket with Object Lock wants a checksum, and MD5 is the one that all servers
     # know. Only Amazon's directory buckets do not, and get none.
     for request in ("PutObject", "UploadPart"):
-        client.meta.events.register(
-            f"before-call.s3.{request}", conditionally_calculate_md5
-        )
+        client.meta.events.register(f"before-call.s3.{request}", _add_md5)
     return client
+
+
+def _add_md5(params: dict[str, Any], context: dict[str, Any], **_: object) -> None:
+    """Give a request the header Content-MD5."""
+    if context.get("endpoint_properties", {}).get("backend") == "S3Express":
+        return
+    body = params["body"]
+    start = body.tell()
+    digest = hashlib.md5(body.read(), usedforsecurity=False).digest()
+    body.seek(start)
+    params["headers"]["Content-MD5"] = base64.b64encode(digest).decode()
 
 
 def _one_line(text: object) -> str:

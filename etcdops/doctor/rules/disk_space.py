@@ -50,7 +50,9 @@ def room(cluster: Checkup) -> FindingsAndSummary:
         if folder in space:
             rooms.append(space[folder])
     if rooms:
-        yield f"{format_size(min(rooms))} or more free for {paths.DATA_DIR}"
+        is_above = cluster.runtime.data_dir == paths.STATE_DIR  # as with kubeadm
+        named = paths.STATE_DIR if is_above else paths.DATA_DIR
+        yield f"{format_size(min(rooms))} or more free for {named}"
 
 
 def database(cluster: Checkup) -> FindingsAndSummary:

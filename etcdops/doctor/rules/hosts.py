@@ -101,6 +101,8 @@ def clock(cluster: Checkup) -> FindingsAndSummary:
         )
     if len(offsets) > 1:
         yield f"about {1000 * (max(offsets) - min(offsets)):.0f} ms apart"
+    elif offsets and len(cluster.config.members) == 1:
+        yield "there is no other host to compare it with"
 
 
 def data(cluster: Checkup) -> FindingsAndSummary:

@@ -130,8 +130,12 @@ def _slowest(cluster: Checkup, *kinds: str) -> str:
 def requests(cluster: Checkup) -> FindingsAndSummary:
     """A client that sends most of the slow requests."""
     by_address = Counter[str]()
-    for host in cluster.hosts.values():
-        for (address, _), number in SLOW_REQUESTS.of(host.view).items():
+    for name, host in cluster.hosts.items():
+        of_member = SLOW_REQUESTS.of(host.view)
+        if isinstance(of_member, str):
+            yield NotKnownYet(f"not known of {name}: {of_member}")
+            continue
+        for (address, _), number in of_member.items():
             by_address[address] += number
     total = by_address.total()
     slow = f"{total:,} requests took more than 300 ms in the last hour"

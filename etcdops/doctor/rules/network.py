@@ -120,6 +120,8 @@ def reach(cluster: Checkup) -> FindingsAndSummary:
     yield from lost_packets(cluster)
     if len(cluster.hosts) > 1:
         yield f"all hosts reach each other on ports {ports}"
+    elif cluster.hosts and len(cluster.config.members) == 1:
+        yield "there is no other host to reach"
 
 
 def _unnamed_sources(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:

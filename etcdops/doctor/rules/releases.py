@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from etcdops import paths
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.etcd import cluster_health
 from etcdops.etcd.known_bugs import ENDED, data_loss_bug, known_bugs
-from etcdops.etcd.releases import minor, parse_version
+from etcdops.etcd.releases import architecture, minor, parse_version
+from etcdops.etcd.runtime import KubeadmPods
 from etcdops.hosts import refusals
+from etcdops.hosts.resources import Release
 
 
 def version(cluster: Checkup) -> FindingsAndSummary:
@@ -65,6 +69,8 @@ def release(cluster: Checkup) -> FindingsAndSummary:
                     hint=f"inv upgrade --to=RELEASE, {way}",
                 )
         way = "inv upgrade" if running else "inv config cluster.version"
+        if manager := cluster.runtime.manager:
+            way = f"let {manager} run"
         # one release that has none of them
         fixed_in = max((bug.fixed_in for bug in bugs), key=parse_version, default="")
         for bug in bugs:
@@ -80,4 +86,22 @@ def release(cluster: Checkup) -> FindingsAndSummary:
                 hint="inv upgrade --to=RELEASE --plan shows the way to a newer one",
             )
     yield from findings(cluster.release_errors)
+    yield from _download_before_restore(cluster)
     yield "no known problem"
+
+
+def _download_before_restore(cluster: Checkup) -> Iterator[Finding]:
+    """Hosts of kubeadm that have etcd's programs only in its container."""
+    release = cluster.config.release
+    number = cluster.config.cluster.version
+    for name, fact in cluster.hosts.items():
+        wanted = Release(number, release.sha256_for(architecture(fact.machine)))
+        is_pod = isinstance(fact.runtime, KubeadmPods)
+        if is_pod and wanted.why(fact) and not release.archive:
+            yield Finding(
+                "note",
+                f"a restore would first download etcd {number}",
+                name,
+                "inv adopt copies it out of the container; if that has no etcdutl, save"
+                " the archive here, and name it in release.archive",
+            )

@@ -14,7 +14,11 @@ apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: v$RELEASE
 controlPlaneEndpoint: $FIRST:6443
-etcd: {local: {imageTag: $ETCD-0}}
+etcd:
+  local:
+    imageTag: $ETCD-0
+    # so that there are some slow requests
+    extraArgs: [{name: warning-unary-request-duration, value: 1ms}]
 apiServer:
   extraArgs:
     - {name: encryption-provider-config, value: /etc/kubernetes/encryption/config.yaml}

@@ -789,6 +789,14 @@ def test_the_disk_that_has_the_log_keeps_it(folder: FolderOnDisk, kept: str) -> 
     )
 
 
+def test_the_loopback_of_ipv6_stays_for_the_api_server() -> None:
+    old = running(listen_client_urls="https://[::1]:2379,https://127.0.0.1:2379")
+    assert old.listens_on == ["::1"]
+    new = Member(name="etcd01", address="2001:db8::1", listen=old.listens_on)
+    assert "https://[::1]:2379" in new.client_listeners(["https"])
+    assert "::1" not in {*old.own_addresses, *new.own_addresses}
+
+
 def test_a_member_that_listens_at_all_addresses_goes_on_with_it() -> None:
     open_, *others = members()
     configured = [open_.model_copy(update={"listen": ["0.0.0.0"]}), *others]

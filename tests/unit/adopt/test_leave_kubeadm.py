@@ -15,9 +15,11 @@ from etcdops.adopt import leave_kubeadm
 from etcdops.adopt.leave_kubeadm import (
     cannot_move,
     command_for_kubeadm,
+    pki_folder,
     why_not_ready,
 )
 from etcdops.errors import Unhealthy
+from etcdops.etcd import runtime
 from etcdops.etcd.runtime import KubeadmPods
 from etcdops.hosts.facts import PathFact
 from etcdops.runs.run import Run
@@ -121,3 +123,9 @@ def test_kubeadm_s_configuration_gets_the_new_etcd(tmp_path: Path) -> None:
         assert configuration["etcd"].keys() == {"external"}
         assert configuration["etcd"]["external"]["endpoints"] == urls
         assert configuration["imageRepository"] == "registry.k8s.io"
+
+
+def test_the_command_names_kubeadm_s_own_folder_of_certificates() -> None:
+    pod = runtime.parse({"MANAGER": "kubeadm", "CERTIFICATE": "/pki/etcd/server.crt"})
+    folder = pki_folder([runtime.OWN, pod])
+    assert '"caFile": "/pki/etcd/ca.crt"' in command_for_kubeadm([], folder)

@@ -211,6 +211,21 @@ def test_the_oldest_log_files_go_if_they_take_too_much(
     assert kept(log) == names[len(names) - staying :]
 
 
+def test_with_kubeadm_the_files_must_also_fit_into_etc(
+    log: Path, tmp_path: Path
+) -> None:
+    """`kubeadm upgrade` copies them there."""
+    names = only_kept(log, free=4000)
+    stat = tmp_path / "stat"
+    small = '[ "$4" != /etc/kubernetes ] || exec echo "500 * 1048576"'
+    stat.write_text(stat.read_text().replace("\n", f"\n{small}\n", 1))
+    script = (paths.FILES / "old-wal.sh").read_text()
+    script += f"member_kind=kubeadm; shrink_old_wal {log} 25"
+    path = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
+    subprocess.run(["sh", "-c", script], env=path, check=True, timeout=60)
+    assert kept(log) == names[-1:]
+
+
 def test_no_log_file_is_kept_with_a_share_of_0(log: Path, tmp_path: Path) -> None:
     only_kept(log, free=4000)
     (log / "3-c.wal").touch()

@@ -61,7 +61,10 @@ def test_one_client_through_one_of_several_members() -> None:
 
 def test_what_a_change_says() -> None:
     assert str(Writer("application", "shop", "etcd02")) == "shop through etcd02"
-    assert str(Writer("gateway", "etcd01", "")) == "a client of the JSON gateway"
+    assert (
+        str(Writer("gateway", "etcd01", ""))
+        == "somebody with the certificate of etcd01"
+    )
     assert str(Writer("lease", "", "etcd02")) == "the end of a lease"
     assert str(UNKNOWN) == "an unknown client"
 
