@@ -31,6 +31,7 @@ CONF = f"{CONF_DIR}/etcd.conf"
 # not on the data disk, with which it would be lost
 IDENTITY = f"{CONF_DIR}/identity.json"
 ADOPTED = f"{CONF_DIR}/adopted.conf"  # written by `inv adopt`, removed by `inv deploy`
+TAKEN_OVER = f"{CONF_DIR}/adopted/adopted.conf"  # where `inv deploy` has put that
 SSL_DIR = f"{CONF_DIR}/ssl"
 CLIENT_CA = f"{SSL_DIR}/ca.pem"
 PEER_CA = f"{SSL_DIR}/peer-ca.pem"
@@ -50,6 +51,9 @@ UNITS = "/etc/systemd/system"
 ENABLED_TIMERS = f"{UNITS}/timers.target.wants"
 SERVICE = "etcd.service"
 UNIT = f"{UNITS}/{SERVICE}"
+DROP_INS = f"{UNIT}.d"
+# only for a member that was adopted; systemd reads it after the others
+GUARD = f"{DROP_INS}/zz-etcdops.conf"
 # only with `data_dir` in config.yaml; see files/data-folder.sh
 MOUNT = f"{UNITS}/var-lib-etcd.mount"
 

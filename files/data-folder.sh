@@ -24,6 +24,7 @@ look_at_data_folder() {
     [ "$folder" != /var/lib/etcd ] || ! grep -q ' /var/lib/etcd ' /proc/self/mountinfo || report in_the_way /var/lib/etcd
     # An adopted etcd may have its data there already.
     other=$(find -H "$FOLDER" -mindepth 1 -maxdepth 1 ! -name lost+found ! -name 'aside-*' ! -name $also \
+        ! \( -name member -type f \) \
         ! -path "$member_data_dir/member" ! -path "$member_wal_dir" -print -quit 2>/dev/null)
     [ -z "$other" ] || report in_the_way "$other"
 }

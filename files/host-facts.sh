@@ -59,7 +59,8 @@ if is_adopted; then
 fi
 # Configuration files, and the kernel's lists of local addresses: a host may have no `ip`.
 set --
-for path in /proc/net/fib_trie /proc/net/if_inet6 /etc/etcd/etcd.conf /etc/etcd/identity.json "$member_record"; do
+for path in /proc/net/fib_trie /proc/net/if_inet6 /etc/etcd/etcd.conf /etc/etcd/identity.json "$member_record" \
+    /etc/systemd/system/etcd.service; do
     [ ! -f "$path" ] || set -- "$@" "key=text$tab$path" "$path"
 done
 [ ! -f "$ca" ] || set -- "$@" "key=text$tab/etc/etcd/ssl/ca.pem" "$ca"
@@ -120,6 +121,10 @@ elif [ -n "$(ls -A -- "$data" 2>/dev/null)" ]; then
     foreign=$(find "$data" -mindepth 1 ! -path "$data/member" ! -path "$data/member/snap" ! -name .touch \
         ! \( -path "$data/member/snap/db" -size -513 \) ! -path "$data/member/wal.tmp*" ! -type l -print -quit)
     report data "$([ -n "$foreign" ] && echo files || echo unfinished)"
+fi
+# etcd makes this file up to 16 MiB longer than its database, and only a running one can tell how large that is.
+if [ -z "$main_pid" ] && size=$(stat -c %s -- "$data/member/snap/db" 2>/dev/null) && [ "$size" -gt 16777216 ]; then
+    report database_size $((size - 16777216))
 fi
 if [ -L "$data/member/wal" ]; then
     log=$(readlink "$data/member/log") && report log_folder "${log%/*}"

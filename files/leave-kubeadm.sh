@@ -2,7 +2,8 @@
 # its data to our unit. static-pods.sh comes before this. While $moved exists, all that is needed to go back is in it:
 #   etcd.yaml  the manifest     host.tar  the files of this host that a deploy replaces     owner  that of the data, and its mode
 moved=/etc/kubernetes/moved-by-etcdops # on the disk of the manifests
-replaced='/etc/etcd /etc/systemd/system/etcd.service /etc/systemd/system/etcdops-* /usr/local/lib/etcdops
+replaced='/etc/etcd /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d
+    /etc/systemd/system/etcdops-* /usr/local/lib/etcdops
     /etc/systemd/system/timers.target.wants/etcdops-* /usr/local/bin/etcd /usr/local/bin/etcdctl /usr/local/bin/etcdutl'
 
 look_at_control_plane() { # reports where the API server of this host listens, and whether a move was cut short here
@@ -40,6 +41,7 @@ back_to_container() { # from wherever the move has come to
     systemctl disable --quiet --now etcd.service etcdops-times.timer 2>/dev/null || :
     read -r owner mode <"$moved/owner"
     data=/var/lib/etcd
+    [ -d $data/member ] || rm -f -- $data/member # see takeover.sh
     [ ! -d $data/default.etcd/member ] || mv -T -- $data/default.etcd/member $data/member
     rmdir -- $data/default.etcd 2>/dev/null || :
     chown -R "$owner" -- $data/member

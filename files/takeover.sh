@@ -43,7 +43,8 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     unit=${member_unit:-etcd.service} # a container has none
     data=$member_data_dir new=$1/default.etcd
     fragment=$(systemctl show "$unit" --property=FragmentPath --value)
-    drop_ins=$(systemctl show "$unit" --property=DropInPaths --value | tr ' ' '\n' | grep "^/\(etc\|run\)/systemd/system/$unit\.d/" || :)
+    drop_ins=$(systemctl show "$unit" --property=DropInPaths --value | tr ' ' '\n' | grep "^/\(etc\|run\)/systemd/system/$unit\.d/" |
+        grep -vF /zz-etcdops.conf || :) # ours, from a run that was interrupted
     make_folder /var/lib/etcd
     reachable
     [ "$member_kind" != kubeadm ] || stop_container # see leave-kubeadm.sh
@@ -63,6 +64,8 @@ take_over() { # FOLDER, which is /var/lib/etcd or will be mounted there
     *) systemctl mask --quiet "$unit" ;;
     esac
     [ ! -d "$data/member" ] || same "$data" "$new" || mv -T -- "$data/member" "$new/member"
+    # etcd needs a folder of this name. So a unit or a pod that names the old place cannot start an empty member there.
+    [ ! -d "$data" ] || [ -e "$data/member" ] || echo "etcdops has moved this folder to $new" >"$data/member"
     [ -z "$member_wal_dir" ] || take_over_log "$member_wal_dir" "$new"
     chown -R etcd:etcd -- "$new"
     chmod 700 -- "$new"

@@ -17,7 +17,14 @@ from textwrap import indent
 from typing import Any
 
 from etcdops import atomic_file, file_encoding, output, paths, programs
-from etcdops.adopt import certificates, config_yaml, deployed, differences, refusals
+from etcdops.adopt import (
+    certificates,
+    config_yaml,
+    deployed,
+    differences,
+    former_owner,
+    refusals,
+)
 from etcdops.adopt.certificates import FoundCertificates
 from etcdops.adopt.config_yaml import OldConfig
 from etcdops.adopt.differences import Difference
@@ -85,6 +92,7 @@ class Adoption:
     records: Mapping[str, bytes]  # by the name of the member
     differences: Mapping[str, Sequence[Difference]]  # by the name of the member
     script: Sequence[NewFile] = ()  # ./inv, unless the folder has one
+    outdated: Sequence[str] = ()  # in the old cluster.settings, for this release
 
     @property
     def manager(self) -> str:
@@ -103,6 +111,18 @@ class Adoption:
     def lines(self) -> list[str]:
         return [f"{place}  write {path}" for place, path in self.written]
 
+    def notes(self) -> Iterator[str]:
+        """What the operator should know or do, beside the differences."""
+        if self.outdated:
+            yield (
+                f"cluster.settings loses {', '.join(self.outdated)}: etcd"
+                f" {self.config.cluster.version} has them under other names, or not at"
+                " all"
+            )
+        yield from self.ca_key_lines()
+        if not self.manager:
+            yield former_owner.advice(self.members)
+
     def ca_key_lines(self) -> Iterator[str]:
         """Where the key of each CA was found, and what to do about it."""
         if self.manager:  # it renews the certificates, and needs the key where it is
@@ -120,9 +140,9 @@ class Adoption:
                 )
             elif place != "pki.dir":
                 yield (
-                    f"the key of the CA for {purpose} is in {key} now; delete the copy"
-                    f" on {place}, unless somebody signs with it, as Kubespray does for"
-                    f" new nodes: shred -u {path}"
+                    f"the key of the CA for {purpose} is in {key} now; {place} still"
+                    f" has it in {path}: leave it there if another program uses it, as"
+                    " Kubernetes and Kubespray may; otherwise keep no copy on a host"
                 )
 
     def document(
@@ -146,6 +166,7 @@ class Adoption:
                 {"what": what, "why": why, "members": names}
                 for (what, why), names in left.items()
             ],
+            "former_owner": None if self.manager else former_owner.advice(self.members),
             "ca_keys": {ca.stem: ca.key_at for ca in self.certificates.cas},
             "certificates_end": f"{min(kept):%Y-%m-%dT%H:%M:%SZ}" if kept else None,
             "deploy": deploy,
@@ -373,6 +394,7 @@ def _decide(
             kind="config-of-other-cluster",
         )
     text = old.text
+    old_settings = config.cluster.settings
     # A deploy that was interrupted has written the files already.
     is_deployed = any(member.is_ours for member in running)
     if not is_deployed:
@@ -395,6 +417,7 @@ def _decide(
         files={path: data for path, data in collected.files.items() if path not in pki},
         records=records,
         script=missing_script(old.path) if records else (),
+        outdated=[key for key in old_settings if key not in config.cluster.settings],
         # of the first deploy, which is for members that systemd runs
         differences=(
             {}
@@ -524,7 +547,7 @@ def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> Non
         run.ui.result("left behind, or other after the first deploy:")
         for line in left:
             run.ui.result(f"    {line}")
-    for line in plan.ca_key_lines():
+    for line in plan.notes():
         run.ui.result(line)
     if changes:
         run.ui.result("inv deploy will change:")

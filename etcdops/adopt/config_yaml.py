@@ -14,7 +14,7 @@ from typing import Any
 from ruamel.yaml.error import YAMLError
 
 from etcdops.adopt import deployed
-from etcdops.adopt.kept_settings import common_limits, common_settings
+from etcdops.adopt.kept_settings import common_limits, common_settings, for_release
 from etcdops.adopt.running_etcd import RunningMember
 from etcdops.config import yaml_edit
 from etcdops.config.load import ConfigError, parse_config
@@ -124,10 +124,11 @@ def describe(
     unit = {**cluster.unit, "Service": service} if service else cluster.unit
     if running[0].is_ours:
         unit = {**deployed.unit(running[0]), **cluster.unit}
+    settings = {**common_settings(running), **cluster.settings}
     wanted = {
         "version": version,
         "tls": running[0].uses_tls,
-        "settings": {**common_settings(running), **cluster.settings},
+        "settings": for_release(settings, version),
         "unit": unit,
         **common,
     }

@@ -8,8 +8,9 @@ from contextlib import suppress
 from pathlib import PurePosixPath
 
 from etcdops import paths
-from etcdops.adopt.running_etcd import RunningMember, unit_lines
+from etcdops.adopt.running_etcd import RunningMember
 from etcdops.etcd.default_settings import default_settings
+from etcdops.hosts.unit_file import unit_lines
 
 FILES = (paths.IDENTITY, paths.MOUNT)  # that must be read on the host
 # In etcd.service, the lines of cluster.unit end each section.

@@ -11,20 +11,28 @@ from etcdops import paths
 from etcdops.adopt.kept_settings import (
     OWN_LIMITS,
     common_settings,
+    for_release,
+    most_common,
     why_dropped,
 )
 from etcdops.adopt.running_etcd import (
     DEFAULT_TOKEN,
     RunningMember,
-    most_common,
-    unit_lines,
+    host_of,
 )
-from etcdops.config.settings import MANAGED_SETTINGS, Config, Member
+from etcdops.config.settings import (
+    LISTEN_SETTINGS,
+    LOOPBACK,
+    MANAGED_SETTINGS,
+    Config,
+    Member,
+)
 from etcdops.config.types import ANY, HostPort
-from etcdops.etcd import flag_values
+from etcdops.etcd import api_v2, flag_values
 from etcdops.etcd.default_settings import default_settings
 from etcdops.etcd.known_bugs import data_loss_bug
 from etcdops.hosts.effective_settings import NOT_SETTINGS, as_flag
+from etcdops.hosts.unit_file import unit_lines
 
 # Settings of a unit that the unit of etcdops has, too, with its own value. What is in
 # Environment is compared by itself.
@@ -48,6 +56,9 @@ SET_BY_SYSTEMD = {
     "SYSTEMD_EXEC_PID",
     "STATE_DIRECTORY",
     "PWD",
+    "OLDPWD",  # these three come from a shell that starts etcd
+    "SHLVL",
+    "_",
     "MEMORY_PRESSURE_WATCH",
     "MEMORY_PRESSURE_WRITE",
     "CREDENTIALS_DIRECTORY",
@@ -105,27 +116,40 @@ def _settings(
     config: Config, member: RunningMember, members: Sequence[RunningMember]
 ) -> Iterator[Pair]:
     yield from member.settings.ignored.items()
+    fill_in = config.member(member.name).fill_in
     for name, value in member.settings.values.items():
         common = most_common(members, name)
         configured = config.cluster.settings.get(name, common)
-        wanted = as_flag(flag_values.with_unit(name, configured))
+        wanted = fill_in(as_flag(flag_values.with_unit(name, configured)))
         why = why_dropped(name, value, member.version)
-        if not why and value != wanted and not MANAGED_SETTINGS.fullmatch(name):
+        is_ours = MANAGED_SETTINGS.fullmatch(name)
+        if not (why or is_ours) and value != wanted:
             why = f"config.yaml has {wanted}"
-            if wanted == common:
-                why = (
-                    f"most members have {common or 'none'}, and config.yaml has one for"
-                    " all"
-                )
+            if configured == common:
+                why = _not_for_all(name, wanted)
+        elif not (why or is_ours):
+            successors = for_release({name: value}, member.version)
+            if successors and name not in successors:
+                why = f"becomes {', '.join(successors)}"
         if not why and name.endswith("-crl-file"):
             why = f"stays; user {paths.USER} must be able to read the file"
-        if why:
+        if why and value:
             yield f"{name} {value}", why
     for name, value in common_settings(members).items():
         wanted = as_flag(config.cluster.settings.get(name, value))
         if name not in member.settings.values:
             source = "most members have" if wanted == value else "config.yaml has"
             yield f"{name} {wanted}", f"will be added, because {source} it"
+
+
+def _not_for_all(name: str, wanted: str) -> str:
+    """Why a member cannot keep a value of its own."""
+    if name in LISTEN_SETTINGS:
+        return (
+            f"will be {wanted or 'left out'}, because config.yaml has one value for all"
+            f" members; to listen on every address, write {ANY} in cluster.settings"
+        )
+    return f"most members have {wanted or 'none'}, and config.yaml has one for all"
 
 
 def _urls(member: RunningMember, wanted: Member) -> Iterator[Pair]:
@@ -135,6 +159,12 @@ def _urls(member: RunningMember, wanted: Member) -> Iterator[Pair]:
         "listen-client-urls": wanted.client_listeners([scheme]),
         "listen-peer-urls": [wanted.peer_listener(scheme)],
     }
+    old_urls = member.settings.urls("listen-client-urls")
+    if old_urls and set(map(host_of, old_urls)) <= {LOOPBACK, "localhost", "::1"}:
+        yield (
+            f"listen-client-urls {','.join(old_urls)}",
+            f"other hosts will reach it, too, at {wanted.for_clients.url(scheme)}",
+        )
     for setting, new in new_urls.items():
         for url in member.settings.urls(setting):
             at_all_addresses = (
@@ -184,6 +214,8 @@ def _warnings(
             f"{bug}: set cluster.version to a newer {cluster.minor} release, also"
             " before the first deploy",
         )
+    if v2 := api_v2.not_in_backups(cluster.settings):
+        yield v2.message, v2.hint
     if len(members) == 1:
         yield (
             "one member",

@@ -157,13 +157,7 @@ def cannot_move(facts: HostFacts, members: int) -> Iterator[Refused]:
             " /etc/fstab; start the pod with that folder",
             kind="data-in-other-folder",
         )
-    version = facts.view.status.version if facts.view.status else ""
-    if version and version != facts.running_version:
-        yield facts.refused(
-            f"kubeadm has changed its release to {version} since inv adopt",
-            "inv adopt, then the same command again",
-            kind="release-changed",
-        )
+    yield from refusals.release.changed_since_adopt(facts)
 
 
 def _serves(run: Run, name: str, api_ports: Mapping[str, int]) -> bool:

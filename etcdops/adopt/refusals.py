@@ -12,7 +12,9 @@ from etcdops.adopt.running_etcd import (
     CERTIFICATE_SETTINGS,
     EtcdHost,
     RunningMember,
+    is_address_of_one_host,
 )
+from etcdops.config.settings import LOOPBACK
 from etcdops.config.types import HostPort
 from etcdops.errors import Refused
 from etcdops.etcd.cluster_health import different_clusters, member_list_differences
@@ -171,6 +173,7 @@ def _member(member: RunningMember) -> Iterator[Refused]:
             hint=f"only {', '.join(SUPPORTED_MINORS)} are supported",
             kind="unsupported-release",
         )
+    yield from _defaults_of_one_host(member)
     if member.manager:  # deploy will not touch it
         return
     if member.settings.is_true("force-new-cluster"):
@@ -200,6 +203,32 @@ def _member(member: RunningMember) -> Iterator[Refused]:
     if not member.is_ours:  # the links to a log in wal_dir are ours, too
         yield from _data(member)
     yield from _drop_ins(member)
+
+
+def _defaults_of_one_host(member: RunningMember) -> Iterator[Refused]:
+    """A single member may run with a name and a peer URL that no cluster can use."""
+    assert member.listed is not None
+    if member.name == "default":
+        folder = "" if member.settings.get("data-dir") else member.data_dir
+        also = folder and f", and data-dir to {folder}"
+        yield Refused(
+            "has the name 'default', which etcd gives to every member without a name",
+            hint=f"where it is configured, set name (ETCD_NAME) to etcd01{also};"
+            " restart it, which keeps its data; then run inv adopt again",
+            kind="default-name",
+        )
+    if member.address in {LOOPBACK, "localhost", "::1"}:
+        known = filter(is_address_of_one_host, (member.client_address, member.host))
+        at = member.for_peers._replace(host=next(known, "ADDRESS"))
+        url = at.url(urlsplit(member.listed.peer_urls[0]).scheme)
+        etcdctl = f"etcdctl --endpoints={member.client_url} {member.tls_flags}".strip()
+        yield Refused(
+            f"its peer URL is {member.listed.peer_urls[0]}, and a member needs an"
+            " address that other hosts can reach",
+            hint=f"on the host: {etcdctl} member update {member.listed.id:x}"
+            f" --peer-urls={url}; then run inv adopt again",
+            kind="loopback-peer-url",
+        )
 
 
 def _urls(member: RunningMember) -> Iterator[Refused]:
@@ -248,9 +277,8 @@ def _certificates(member: RunningMember) -> Iterator[Refused]:
         return
     settings = member.settings
     for prefix, who in (("", "clients"), ("peer-", "peers")):
-        if settings.is_true(f"{prefix}auto-tls") or (
-            prefix and not settings.get("peer-cert-file")
-        ):
+        # etcd ignores auto-tls where it has a certificate
+        if not settings.get(f"{prefix}cert-file"):
             yield Refused(
                 f"{prefix}auto-tls: no CA has signed its certificates",
                 hint=(

@@ -6,9 +6,7 @@ from __future__ import annotations
 import base64
 import ipaddress
 import posixpath
-import re
-import statistics
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Literal
@@ -370,20 +368,3 @@ def parse_member(host: EtcdHost, process: EtcdProcess, text: str) -> RunningMemb
 
 def _contents(report: Report, kind: str) -> dict[str, bytes]:
     return {path: base64.b64decode(content) for path, content in report.of_kind(kind)}
-
-
-def unit_lines(text: str) -> Iterator[tuple[str, str, str]]:
-    """Section, key and value of each setting in the output of ``systemctl cat``."""
-    section = ""
-    for line in re.sub(r"\\\n\s*", " ", text).split("\n"):
-        line = line.strip()
-        if re.fullmatch(r"\[\w+\]", line):
-            section = line[1:-1]
-        elif line and line[0] not in "#;" and "=" in line:
-            key, _, value = line.partition("=")
-            yield section, key.strip(), value.strip()
-
-
-def most_common(members: Sequence[RunningMember], setting: str) -> str:
-    """The value that most members have; of two such values the first."""
-    return statistics.mode(member.settings.get(setting) for member in members)

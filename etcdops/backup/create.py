@@ -26,7 +26,7 @@ from etcdops.errors import (
     UsageError,
     raise_local,
 )
-from etcdops.etcd import cluster_health, quorum_and_leader
+from etcdops.etcd import api_v2, cluster_health, quorum_and_leader
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views, quorum
 from etcdops.output import format_size
@@ -130,9 +130,15 @@ def _copy(content: Iterable[bytes], target: Path) -> None:
             part.unlink(missing_ok=True)
 
 
+def warn_of_v2_keys(run: Run) -> None:
+    if v2 := api_v2.not_in_backups(run.config.cluster.settings):
+        run.ui.warn(v2.text)
+
+
 def _store_snapshot(
     run: Run, views: Views, store: Store, copy: Path | None = None
 ) -> Manifest:
+    warn_of_v2_keys(run)
     with workspace.workspace_for(run.config) as work:
         run.ui.step(f"Back up {run.config.cluster.name} to {store.where}")
         path = work / "snapshot.db"

@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from etcdops import paths, programs
+from etcdops.backup.create import warn_of_v2_keys
 from etcdops.backup.first_backup import first_backup
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.cluster import host_timers
@@ -51,6 +52,7 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     facts = _read_hosts(run)
     refusals.refuse_hosts(facts, lambda fact: _not_ready(run.config, fact))
     refusals.refuse(_folders_of_others(run, facts))
+    warn_of_v2_keys(run)
     unwanted = [] if run.config.notify else backup_units.NOTICES
     timers = {}
     for name, fact in facts.items():

@@ -87,6 +87,7 @@ def plan(run: Run, goal: TlsStage) -> TlsChange:
     refusals.refuse(refusals.for_tls_change(run.config, facts))
     change = TlsChange(run, goal, facts, _find_failed(run, facts))
     refusals.refuse(_reasons_against(change))
+    host_changes.warn_of_hand_edits(run, facts)
     if run.config.cluster.tls != change.tls:
         # not written yet: it raises now if it cannot be written later
         edit_config.change_settings(run.config, {"cluster.tls": change.tls})

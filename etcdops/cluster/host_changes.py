@@ -10,13 +10,14 @@ from datetime import UTC, datetime, timedelta
 
 from etcdops import paths, programs
 from etcdops.config.settings import Config
-from etcdops.errors import Refused
+from etcdops.errors import Refused, reason_lines
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.messages import explain_failure
 from etcdops.etcd.releases import Archive, architecture
-from etcdops.hosts import apply, desired, tls_stage
+from etcdops.hosts import apply, desired, hand_edits, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.hosts.refusals.member_list import token_time
+from etcdops.hosts.refusals.settings import files_to_read
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.hosts.resources import Change, File, Release, diff
 from etcdops.runs.run import Run
@@ -173,9 +174,12 @@ def on_hosts(
     return Step(host_lines(lines), do)
 
 
-def test_config(run: Run, changes: Changes) -> None:
+def test_config(run: Run, changes: Changes, etcd: Mapping[str, str] = {}) -> None:
     """Have the new release test the new etcd.conf on each host; ``Refused`` with what
-    it does not accept."""
+    it does not accept.
+
+    ``etcd``: its program, on the hosts where that is not in /opt/etcd.
+    """
     confs = {
         name: change.resource.content or b""
         for name, of_host in changes.items()
@@ -184,12 +188,14 @@ def test_config(run: Run, changes: Changes) -> None:
     }
     version = run.config.cluster.version
     program = f"{paths.RELEASES}/{version}/etcd"
-    errors = run.fleet.all(
-        lambda host: host.run(
-            programs.TEST_CONFIG, program, stdin=confs[host.name]
-        ).stdout.strip(),
-        confs,
-    )
+    files = files_to_read(run.config.cluster)
+
+    def test(host: Host) -> str:
+        words = [etcd.get(host.name, program), *map(host.member.fill_in, files)]
+        done = host.run(programs.TEST_CONFIG, *words, stdin=confs[host.name])
+        return done.stdout.strip()
+
+    errors = run.fleet.all(test, confs)
     reasons = [
         Refused(
             f"etcd {version} does not accept the configuration:"
@@ -203,6 +209,15 @@ def test_config(run: Run, changes: Changes) -> None:
     ]
     if reasons:
         raise Refused("no member was changed", reasons=reasons, kind="summary")
+
+
+def warn_of_hand_edits(run: Run, facts: Facts) -> None:
+    """Show what only the hosts have, before a run writes their configuration."""
+    edits = [
+        edit for fact in facts.values() for edit in hand_edits.find(run.config, fact)
+    ]
+    for line in reason_lines(edits):
+        run.ui.warn(line)
 
 
 def record_joined(

@@ -15,6 +15,7 @@ from etcdops.config import types
 from etcdops.errors import UsageError
 from etcdops.etcd.default_settings import default_settings
 from etcdops.etcd.flag_values import with_unit
+from etcdops.etcd.flags import shown
 from etcdops.etcd.releases import minor
 
 LOOPBACK = "127.0.0.1"
@@ -25,6 +26,14 @@ MANAGED_SETTINGS = re.compile(
     r"|(peer-)?(cert-file|key-file|trusted-ca-file|client-cert-auth|auto-tls)"
     r"|(peer-)?client-(cert|key)-file|discovery.*|unsafe-no-fsync|proxy.*"
 )
+# The settings with further URLs on which etcd listens
+LISTEN_SETTINGS = ("listen-metrics-urls", "listen-client-http-urls")
+
+
+def listeners(urls: str) -> list[types.HostPort]:
+    """The TCP ports in the value of a setting such as listen-metrics-urls."""
+    places = re.findall(r"https?://\[?([\w.:-]+?)\]?:(\d+)(?:,|$)", urls)
+    return [types.HostPort(host, int(port)) for host, port in places]
 
 
 class Section(BaseModel):
@@ -48,6 +57,11 @@ class MemberDefaults(Section):
     data_dir: types.DataDir = paths.STATE_DIR
     wal_dir: types.WalDir = ""
 
+    @property
+    def further_urls(self) -> str:
+        """Where the members listen, beside their ports for clients and peers."""
+        return f"http://{LOOPBACK}:{paths.METRICS_PORT}"
+
 
 class Member(Section):
     """An etcd member. ``ssh`` and ``port`` are for SSH if ``address`` and ssh.port do
@@ -69,6 +83,7 @@ class Member(Section):
     data_dir: types.DataDir | None = None
     wal_dir: types.WalDir | None = None
     _defaults: MemberDefaults = PrivateAttr(default_factory=MemberDefaults)
+    _further_urls: str = PrivateAttr(default=MemberDefaults().further_urls)
 
     def with_defaults(self, cluster: MemberDefaults) -> Member:
         """The member itself, which takes from ``cluster`` every value that it does not
@@ -76,7 +91,30 @@ class Member(Section):
         # only these, so that members stay equal when another key of the cluster changes
         values = {key: getattr(cluster, key) for key in MemberDefaults.model_fields}
         self._defaults = MemberDefaults(**values)
+        self._further_urls = cluster.further_urls
         return self
+
+    @property
+    def placeholders(self) -> dict[str, str]:
+        """What a value of cluster.settings may have in place of this member's own."""
+        addresses = {"{address}": self.address, "{peer_address}": self.for_peers.host}
+        in_urls = {
+            word: f"[{address}]" if ":" in address else address
+            for word, address in addresses.items()
+        }
+        return {**in_urls, "{name}": self.name}
+
+    def fill_in(self, value: str) -> str:
+        """A value of cluster.settings, such as http://{address}:2381, for this
+        member."""
+        for word, own in self.placeholders.items():
+            value = value.replace(word, own)
+        return value
+
+    @property
+    def further_listeners(self) -> list[types.HostPort]:
+        """Where it listens because of ``LISTEN_SETTINGS``."""
+        return listeners(self.fill_in(self._further_urls))
 
     def own_or_default(self, key: str) -> Any:
         """Its value for a key of ``MemberDefaults``: its own, or else that of the
@@ -172,6 +210,19 @@ class ClusterSection(MemberDefaults):
         """The flags for etcd: our defaults, and what the file says instead."""
         own = {name: with_unit(name, value) for name, value in self.settings.items()}
         return {**default_settings(self.version), **own}
+
+    @property
+    def further_urls(self) -> str:
+        settings = self.all_settings
+        names = filter(settings.get, LISTEN_SETTINGS)
+        return ",".join(str(settings[name]) for name in names)
+
+    def settings_of(self, member: Member) -> dict[str, str]:
+        """``all_settings`` as they stand in the etcd.conf of a member."""
+        return {
+            name: member.fill_in(shown(value))
+            for name, value in self.all_settings.items()
+        }
 
 
 class SshSection(Section):
@@ -438,7 +489,7 @@ class Config(Section):
             return self.client_urls
         url = setting.partition(",")[0]
         scheme = url.partition("://")[0]
-        port = types.HostPort.of(url).port
+        port = types.HostPort.of(self.members[0].fill_in(url)).port
         return [
             member.for_clients._replace(port=port).url(scheme)
             for member in self.members

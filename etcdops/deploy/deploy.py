@@ -34,7 +34,7 @@ from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.etcd.why_down import changed_unit
 from etcdops.etcd.why_unhealthy import hanging_members
 from etcdops.hosts import desired, refusals, tls_stage
-from etcdops.hosts.facts import Facts, read_facts, views_of
+from etcdops.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.hosts.resources import (
     Change,
     Directory,
@@ -94,6 +94,15 @@ class Plan:
     @property
     def joining(self) -> list[str]:
         return [name for name in self.start if not self.facts[name].identity]
+
+    @property
+    def reconfigured(self) -> Facts:
+        """The hosts whose etcd.conf or unit is written."""
+        return {
+            name: self.facts[name]
+            for name, changes in self.changes.items()
+            if {paths.CONF, paths.UNIT} & set(written_paths(changes))
+        }
 
     @property
     def late(self) -> dict[str, list[Change]]:
@@ -167,6 +176,8 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Plan:
     is_sent = desired.distribute in groups
     starts = desired.start in groups
     restarts = groups == desired.GROUPS
+    if desired.configure in groups:
+        refusals.refuse(refusals.settings.would_not_work(run.config, facts))
     missing = []
     if is_sent and _has_certificates(run, facts):
         missing = certificates.plan(run, is_new=_is_new(facts))
@@ -286,11 +297,12 @@ def record_plan(run: Run, plan: Plan) -> None:
             f"port {', '.join(closed)} closes when its members restart: that shuts out"
             " every client that does not know the new client_port yet"
         )
+    host_changes.warn_of_hand_edits(run, plan.reconfigured)
     run.record_plan(plan.lines())
     if run.dry_run:
         if plan.restart:
             run.announce_restarts()
-        host_changes.test_config(run, _testable_changes(run, plan))
+        _test_config(run, plan)
         host_changes.fetch_archives(run, plan.facts, plan.changes)
 
 
@@ -304,15 +316,31 @@ def closed_client_ports(config: Config, facts: Facts) -> list[str]:
     return sorted(closed)
 
 
-def _testable_changes(run: Run, plan: Plan) -> Changes:
-    """Those of the running members whose hosts have the release already, which can test
-    its new configuration."""
-    return {
-        name: changes
-        for name, changes in plan.changes.items()
-        if plan.facts[name].is_running
-        and run.config.cluster.version in plan.facts[name].releases
+def _test_config(run: Run, plan: Plan) -> Changes:
+    """Test the new configuration of the running members whose hosts have the release
+    already, and return their changes."""
+    etcd = {
+        name: program
+        for name, fact in plan.facts.items()
+        if (program := program_of_release(fact, run.config.cluster.version))
     }
+    tested = {name: plan.changes[name] for name in etcd}
+    host_changes.test_config(run, tested, etcd)
+    return tested
+
+
+def program_of_release(facts: HostFacts, version: str) -> str:
+    """Where the host of a running member has the etcd of this release, or ''."""
+    if not facts.is_running:
+        return ""
+    if version in facts.releases:
+        return f"{paths.RELEASES}/{version}/etcd"
+    if not facts.runtime.is_adopted or facts.running_version != version:
+        return ""
+    if facts.runtime.in_container:
+        return f"/proc/{facts.unit.pid}/exe"
+    # not if a package has replaced it since: "/usr/bin/etcd (deleted)"
+    return facts.executable if facts.executable.endswith("/etcd") else ""
 
 
 def change_hosts(run: Run, plan: Plan) -> None:
@@ -321,8 +349,7 @@ def change_hosts(run: Run, plan: Plan) -> None:
     etcd tests its new configuration before any host is changed. Where the release is
     not installed yet, that is possible only after the first changes.
     """
-    tested = _testable_changes(run, plan)
-    host_changes.test_config(run, tested)
+    tested = _test_config(run, plan)
     run.ui.changes("Change", plan.host_lines())
     late = plan.late
     early = {

@@ -12,6 +12,9 @@ from functools import cache
 
 from etcdops.etcd.releases import NEWEST, minor, parse_version
 
+# the values of log-outputs that are no files
+LOG_STREAMS = {"default", "stderr", "stdout", "systemd/journal"}
+
 _KNOWN_TO = {
     "3.4 3.5 3.6 3.7": """
         auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention
@@ -78,6 +81,12 @@ def known(version: str) -> frozenset[str]:
     return of_minor(line)
 
 
+def was_removed(name: str, version: str) -> bool:
+    """Whether only older minor releases have this flag. No patch brings it back."""
+    having = [line for line in NEWEST if name in of_minor(line)]
+    return bool(having) and parse_version(having[-1]) < parse_version(version)[:2]
+
+
 def is_setting(name: str) -> bool:
     """Whether any release of etcd has a flag of this name."""
     return any(name in of_minor(line) for line in NEWEST)
@@ -101,6 +110,16 @@ def shown(value: FlagValue) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
+def is_true(value: FlagValue) -> bool:
+    """Whether a value is true, in one of Go's spellings."""
+    return shown(value).lower() in {"true", "1", "t"}
+
+
 def flag_of(variable: str) -> str:
     """The name of the flag for an environment variable such as ETCD_LOG_LEVEL."""
     return variable.removeprefix("ETCD_").lower().replace("_", "-")
+
+
+def variable_of(flag: str) -> str:
+    """The name of the environment variable for a flag such as log-level."""
+    return f"ETCD_{flag.upper().replace('-', '_')}"

@@ -55,7 +55,7 @@ WRONG_SETTING = (
 # or etcd may not read it
 FILE_IS_MISSING = (
     r"open /etc/etcd/\S+: (no such file|permission denied)|Failed at step"
-    r" (EXEC|USER)|Failed to load environment files"
+    r" (EXEC|USER)|Failed to load environment files|another tool has replaced"
 )
 DATA_IS_NEWER = "server version is lower than determined"
 OTHER_MEMBERS = "member count is unequal|no match found for existing member"

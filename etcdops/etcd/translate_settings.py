@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from etcdops.etcd.default_settings import default_settings
-from etcdops.etcd.flags import FlagValue, known, of_minor, shown
+from etcdops.etcd.flags import FlagValue, is_true, known, of_minor, shown, was_removed
 from etcdops.etcd.releases import minor
 
 Pairs = tuple[tuple[str, FlagValue], ...]
@@ -69,7 +69,8 @@ def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translat
     reasons = []
     for name, value in settings.items():
         new = () if name in switches else _successors(name, value, names)
-        if new is None and known(version):  # a newer release may have it
+        # a patch release that is newer than our list may have a new flag
+        if new is None and (known(version) or was_removed(name, version)):
             reasons.append(
                 f"etcd {version} has no setting that replaces cluster.settings.{name}:"
                 f" {shown(value)}"
@@ -81,7 +82,7 @@ def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translat
             settings.get("feature-gates") or default_settings(version)["feature-gates"]
         )
         gates = _parse_gates(before)
-        gates |= {GATES[name]: shown(settings[name]) for name in switches}
+        gates |= {GATES[name]: shown(is_true(settings[name])) for name in switches}
         merged = ",".join(f"{gate}={state}" for gate, state in sorted(gates.items()))
         place = "feature-gates" if "feature-gates" in settings else switches[0]
         replaced[place] = (("feature-gates", merged),)
@@ -98,7 +99,7 @@ def _successors(name: str, value: FlagValue, names: frozenset[str]) -> Pairs | N
 
     None if it has none that does.
     """
-    if (name, shown(value)) in HARMLESS:
+    if (name, shown(value).lower()) in HARMLESS:
         return ()
     if name == "debug":
         return (("log-level", "debug"),)
@@ -107,7 +108,7 @@ def _successors(name: str, value: FlagValue, names: frozenset[str]) -> Pairs | N
         gates = _parse_gates(value)
         if not gates.keys() <= flags.keys():
             return None
-        return tuple((flags[gate], state == "true") for gate, state in gates.items())
+        return tuple((flags[gate], is_true(state)) for gate, state in gates.items())
     stem = name.removeprefix(PREFIX)
     present = [new for new in (stem, PREFIX + stem) if new in names]
     return ((present[0], value),) if present else None

@@ -80,7 +80,9 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         disk_error="disk_error" in known,
         cannot_execute="noexec" in known,
         missing=tuple(value for name, value in facts if name == "missing"),
-        drop_ins=tuple(value for name, value in facts if name == "drop_in"),
+        drop_ins=tuple(
+            path for name, path in facts if name == "drop_in" and path != paths.GUARD
+        ),
         foreign_file=known.get("foreign", ""),
         read_only="read_only" in known,
         free_bytes=free * size if size else LOG_FILE,

@@ -16,7 +16,7 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.config.settings import Config, Member
-from etcdops.etcd.flags import flag_of, shown
+from etcdops.etcd.flags import flag_of
 from etcdops.etcd.releases import architecture, programs
 from etcdops.etcd.runtime import OWN
 from etcdops.hosts import backup_units, revision_times, tls_stage
@@ -55,6 +55,7 @@ REVOCATION_SETTINGS = {
     "ETCD_PEER_CRL_FILE": "peer-crl-file",
 }
 CLIENTS_LIST, MEMBERS_LIST = REVOCATION_SETTINGS
+GUARDED_KEYS = {"Type", "User", "Group", "Environment", "EnvironmentFile", "ExecStart"}
 
 
 @dataclass(frozen=True)
@@ -163,9 +164,12 @@ def _members_have_list(want: DesiredHost) -> bool:
 def _is_new(facts: HostFacts) -> bool:
     """Whether no member of etcdops has ever run there.
 
-    An adopted one is restarted anyway.
+    An adopted one is restarted anyway. So is one with the etcd.conf of its former
+    owner.
     """
-    return facts.runtime.is_adopted or not (facts.identity or facts.has_data)
+    if facts.runtime.is_adopted or paths.CONF in facts.replaced_by_former_owner:
+        return True
+    return not (facts.identity or facts.has_data)
 
 
 def configure(want: DesiredHost) -> list[Resource]:
@@ -184,10 +188,20 @@ def configure(want: DesiredHost) -> list[Resource]:
         *(_scheduled_backups(want) if paths.BACKUP in want.facts.paths else []),
         File(paths.CONF, etcd_conf(want)),
         File(paths.UNIT, _unit(want)),
+        *(_guard(want.config) if want.facts.was_adopted else []),
         *revision_times.resources(want.config),
         *identity_file(want),
         Reloaded(),
     ]
+
+
+def _guard(config: Config) -> list[Resource]:
+    """A drop-in that keeps the member on its data if its former owner writes a unit
+    again. It overrides our own unit, too, so it repeats those keys of cluster.unit."""
+    service = config.cluster.unit.get("Service", {})
+    own = {key: value for key, value in service.items() if key in GUARDED_KEYS}
+    content = render("etcd-guard.conf.j2", own_lines=_key_lines(own))
+    return [Directory(paths.DROP_INS, 0o755), File(paths.GUARD, content)]
 
 
 def _scheduled_backups(want: DesiredHost) -> list[Resource]:
@@ -307,7 +321,7 @@ def etcd_conf(want: DesiredHost) -> bytes:
         members_have_list=_members_have_list(want),
         token=want.token,
         state="existing" if want.joining or identity(want) else "new",
-        settings={name: shown(value) for name, value in cluster.all_settings.items()},
+        settings=cluster.settings_of(member),
         is_unsupported=(
             cluster.minor == "3.4" and architecture(want.facts.machine) == "arm64"
         ),
@@ -322,6 +336,8 @@ def restart_reason(want: DesiredHost) -> str:
     version = want.config.cluster.version
     if facts.runtime.is_adopted:
         return "adopted"
+    if paths.UNIT in facts.replaced_by_former_owner:
+        return "another tool has replaced its unit"
     if facts.executable.endswith("(deleted)") or REPLACED in facts.executable:
         return "its program was replaced"
     if facts.running_version != version:
@@ -344,11 +360,15 @@ def restart_reason(want: DesiredHost) -> str:
 
 
 def _unit(want: DesiredHost) -> bytes:
-    cluster = want.config.cluster
+    return unit(want.config, want.facts)
+
+
+def unit(config: Config, facts: HostFacts) -> bytes:
+    cluster = config.cluster
     return render(
         "etcd.service.j2",
         cluster=cluster,
-        log_folder=log_folder(want.member, want.facts),
+        log_folder=log_folder(config.member(facts.name), facts),
         extra=partial(_unit_lines, cluster.unit),
     )
 
@@ -377,9 +397,14 @@ def _trust_env(pki: MemberPki) -> bytes | None:
 
 
 def _unit_lines(sections: Mapping[str, Mapping[str, Any]], section: str) -> str:
+    lines = _key_lines(sections.get(section, {}))
+    return lines and f"# From config.yaml\n{lines}"
+
+
+def _key_lines(keys: Mapping[str, Any]) -> str:
     lines = ""
-    for key, value in sections.get(section, {}).items():
+    for key, value in keys.items():
         for item in value if isinstance(value, list) else [value]:
             word = ("yes" if item else "no") if isinstance(item, bool) else item
             lines += f"{key}={word}\n"
-    return lines and f"# From config.yaml\n{lines}"
+    return lines

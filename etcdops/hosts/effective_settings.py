@@ -56,7 +56,7 @@ class EffectiveSettings:
 
     def is_true(self, name: str) -> bool:
         """Whether a flag is set to true, in one of Go's spellings."""
-        return self.get(name).lower() in {"true", "1", "t"}
+        return flags.is_true(self.get(name))
 
 
 def read(
@@ -114,7 +114,9 @@ def read(
 def is_unknown(name: str, version: str) -> bool:
     """Whether it is certain that this release has no such setting."""
     known = flags.known(version)
-    return bool(known) and name not in known and not MANAGED_SETTINGS.fullmatch(name)
+    if not known:
+        return bool(version) and flags.was_removed(name, version)
+    return name not in known and not MANAGED_SETTINGS.fullmatch(name)
 
 
 def _parse_flags(argv: Sequence[str]) -> dict[str, str]:

@@ -28,7 +28,7 @@ from etcdops.hosts import next_start, task_table
 from etcdops.hosts.next_start import NextStart
 from etcdops.hosts.probe import Probes
 from etcdops.hosts.script_report import Report, parse_conf
-from etcdops.paths import METRICS_PORT, STATE_DIR
+from etcdops.paths import STATE_DIR
 from etcdops.programs import ShellProgram
 from etcdops.ssh import Host, retry_if_lost
 
@@ -40,6 +40,7 @@ CA_VARIABLES = {paths.CLIENT_CA: "ETCDOPS_CLIENT_CA", paths.PEER_CA: "ETCDOPS_PE
 
 QUERIES = "health status members"  # of files/etcd-status.sh
 ANSWER_SECONDS = 4  # a member without quorum does not answer at all
+ASK_FOR_UPDATES = {"reboot", "doctor"}  # the tasks that use ``wants_reboot``
 
 MANAGED_PATHS = (
     paths.CONF_DIR,
@@ -56,6 +57,9 @@ MANAGED_PATHS = (
     paths.PEER,
     paths.PEER_KEY,
     paths.UNIT,
+    paths.DROP_INS,
+    paths.GUARD,
+    paths.TAKEN_OVER,
     paths.REVOKED,
     paths.STATE_DIR,
     paths.RELEASES,
@@ -123,6 +127,7 @@ class HostFacts:
     ca_files: Mapping[str, str]  # their content, by path
     releases: Mapping[str, str]  # the SHA-256 of the archive of each installed version
     unit: UnitFact
+    unit_text: str  # of the file that etcdops writes
     # of the member, without the keys, by path
     certificates: Mapping[str, str]
     runtime: Runtime  # who runs the member
@@ -134,6 +139,7 @@ class HostFacts:
     # in the data directory: 'wal' (a member's), 'unfinished' (a first start), 'files'
     # (others), or ''
     data: str
+    database_size: int  # bytes, at least; 0 unless the member is stopped
     # the data directory is a mount point, so it cannot be renamed
     mounted: bool
     # the folder that /var/lib/etcd is; another one if that is mounted there
@@ -208,6 +214,23 @@ class HostFacts:
     def is_ours(self) -> bool:
         """Whether etcdops has set up the etcd that runs."""
         return "ETCDOPS_STARTED_WITH" in self.running
+
+    @property
+    def was_adopted(self) -> bool:
+        """Whether somebody else has set up this member, at whatever time."""
+        return self.runtime.is_adopted or paths.TAKEN_OVER in self.paths
+
+    @property
+    def replaced_by_former_owner(self) -> list[str]:
+        """Our unit and our etcd.conf, if the tool that has set up the member has
+        written its own again since the takeover."""
+        if self.runtime.is_adopted or not self.was_adopted:
+            return []
+        is_ours = {
+            paths.UNIT: self.unit_text.startswith("# Written by etcdops"),
+            paths.CONF: "ETCDOPS_STARTED_WITH" in self.conf,
+        }
+        return [path for path in is_ours if path in self.paths and not is_ours[path]]
 
     @property
     def runs_foreign_etcd(self) -> bool:
@@ -355,13 +378,14 @@ def read_output_and_facts(
     listeners = (
         *member.client_listeners(["http"]),
         member.peer_listener("http"),
-        f"http://127.0.0.1:{METRICS_PORT}",
+        *map(str, member.further_listeners),
     )
     program = program.given(
         LISTEN=" ".join(listeners).replace("http://", ""),
         NAMES=" ".join(host.dns_names),
         FOLDER=member.data_folder,
         LOG=member.log_folder,
+        ASK_PACKAGES="yes" if host.task in ASK_FOR_UPDATES else "",
     )
     script = partial(
         host.run_with_credentials,
@@ -433,7 +457,9 @@ def parse(
             fragment=unit.get("FragmentPath", ""),
             needs_reload=unit.get("NeedDaemonReload") == "yes",
             pid=int(unit.get("MainPID") or 0),
-            drop_ins=tuple(path for (path,) in report.of_kind("drop_in")),
+            drop_ins=tuple(
+                path for (path,) in report.of_kind("drop_in") if path != paths.GUARD
+            ),
         ),
         runtime=runtime.parse(adopted),
         # In the environment of a process, quotes are part of a value. So parse_conf
@@ -446,6 +472,8 @@ def parse(
         executable=report.get("exe", ""),
         overwritten=dict(report.of_kind("overwritten")),
         data=report.get("data", ""),
+        database_size=int(report.get("database_size") or 0),
+        unit_text=texts.get(paths.UNIT, ""),
         mounted="mounted" in report,
         data_folder=report.get("data_folder", STATE_DIR),
         log_folder=report.get("log_folder", ""),

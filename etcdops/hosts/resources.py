@@ -318,7 +318,7 @@ def _metadata_difference(fact: PathFact, kind: str, wanted: Directory | File) ->
 def _setting_difference(name: str, old: str | None, new: str | None) -> str:
     flag = flag_of(name)
     if new is None:
-        return f"{flag} removed"
+        return f"removes {flag} {old}"
     if old is None:
         return f"{flag} {new}"
     return f"{flag} {old} -> {new}"

@@ -40,7 +40,7 @@ class Report(dict[str, str]):
 
 def parse_conf(text: str) -> dict[str, str]:
     """The variables in a systemd EnvironmentFile."""
-    settings = {}
+    settings: dict[str, str] = {}
     # splitlines() splits at more characters than systemd does
     for line in text.split("\n"):
         name, equals, value = line.strip().partition("=")
@@ -48,6 +48,7 @@ def parse_conf(text: str) -> dict[str, str]:
             continue
         if len(value) >= 2 and value[0] == value[-1] == '"':
             value = re.sub(r'\\([\\"$`])', r"\1", value[1:-1])
+        settings.pop(name, None)  # the order is that of the lines that count
         settings[name] = value
     return settings
 

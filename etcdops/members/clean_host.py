@@ -33,7 +33,11 @@ MEMBER_FILES = (
     *paths.TIMES_FILES,
     paths.IDENTITY,
 )
-BY_HAND = f"systemctl disable --now etcd etcdops-backup.timer; rm -r {paths.CONF_DIR}"
+# Not all of /etc/etcd: on a host that was adopted, other programs may have keys there.
+BY_HAND = (
+    "systemctl disable --now etcd etcdops-backup.timer; rm -f"
+    f" {paths.CONF} {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT}"
+)
 
 
 def why_not(config: Config, fact: HostFacts) -> str:

@@ -130,10 +130,10 @@ def needs_certificate(config: Config) -> bool:
 
 
 def _metrics_port(config: Config) -> int:
-    """The port of a URL with plain http that every host listens on at all of its
-    addresses; 0 if there is none."""
+    """The port of a URL with plain http that every host listens on at its
+    address; 0 if there is none."""
     urls = str(config.cluster.settings.get("listen-metrics-urls", ""))
-    match = re.search(r"http://(0\.0\.0\.0|\[::\]):(\d+)", urls)
+    match = re.search(r"http://(0\.0\.0\.0|\[::\]|\{address\}):(\d+)", urls)
     return int(match[2]) if match else 0
 
 

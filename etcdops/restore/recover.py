@@ -22,6 +22,7 @@ from functools import partial
 from pathlib import Path
 
 from etcdops import paths, programs
+from etcdops.backup.create import warn_of_v2_keys
 from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Backups, Snapshot, open_backups
 from etcdops.backup.manifest import Manifest
@@ -43,13 +44,13 @@ from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.etcd_state.snapshots import users_in
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import read_facts
+from etcdops.hosts.refusals.settings import exceeds_quota
 from etcdops.output import format_size
 from etcdops.restore import afterwards, hosts_with_old_data, on_host, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.past_snapshot import snapshot_of_logs
 from etcdops.restore.restore_refusals import (
     data_cannot_be_replaced,
-    exceeds_quota,
     running_members_not_in_config,
 )
 from etcdops.restore.swap_data import DataSwap
@@ -147,6 +148,7 @@ class Recovery:
         lost = [*hosts.given_up(run.config), *damaged]
         make = f"Give up {', '.join(lost)} and make" if lost else "Make"
         source = f"the data of {', '.join(hosts.survivors)}"
+        warn_of_v2_keys(run)
         run.confirm(
             f"{make} a new cluster {run.config.cluster.name} from"
             f" {self.from_logs.name if self.from_logs else source}",

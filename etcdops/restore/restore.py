@@ -466,6 +466,8 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
     if info.raw:
         head += "; a raw database without a SHA-256, so some damage cannot be found"
     run.ui.line(head)
+    create.warn_of_v2_keys(run)
+    host_changes.warn_of_hand_edits(run, old.facts)
     if info.auth_enabled:
         users = b", ".join(users_in(snapshot.path).users).decode(errors="replace")
         run.ui.line(

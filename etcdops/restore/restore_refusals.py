@@ -10,17 +10,14 @@ from etcdops.backup.manifest import Manifest
 from etcdops.cluster import host_changes
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
-from etcdops.etcd import quota_and_defrag
 from etcdops.etcd.releases import parse_version
 from etcdops.etcd_files.verify import SnapshotInfo
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts
-from etcdops.output import format_size
+from etcdops.hosts.refusals.settings import exceeds_quota
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
-
-GIB = 1 << 30
 
 
 def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> None:
@@ -83,26 +80,6 @@ def snapshot_does_not_fit(
                 " there"
             ),
             kind="snapshot-too-old",
-        )
-
-
-def exceeds_quota(config: Config, size: int) -> Iterator[Refused]:
-    """A database of ``size`` bytes exceeds etcd's quota: the members would start, and
-    refuse every write."""
-    limit = quota_and_defrag.quota_in_config(config.cluster.all_settings)
-    if limit and size >= limit:
-        # a quarter more, in GiB
-        enough = max(
-            quota_and_defrag.DEFAULT_QUOTA, -(-(size + size // 4) // GIB) * GIB
-        )
-        yield Refused(
-            f"the data has {format_size(size)}, and with a quota of"
-            f" {format_size(limit)} etcd would refuse every write",
-            hint=(
-                "set quota-backend-bytes under cluster.settings in config.yaml, for"
-                f" example to {enough}"
-            ),
-            kind="exceeds-quota",
         )
 
 

@@ -11,7 +11,7 @@ from itertools import accumulate
 from pydantic import TypeAdapter, ValidationError
 
 from etcdops import paths
-from etcdops.cluster import compare_data, health_gate, without_hosts
+from etcdops.cluster import compare_data, health_gate, host_changes, without_hosts
 from etcdops.cluster.canary import running_canary
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
@@ -161,6 +161,7 @@ def _look(run: Run) -> Facts:
             hint="inv deploy creates one",
             kind="no-cluster",
         )
+    host_changes.warn_of_hand_edits(run, facts)
     return facts
 
 

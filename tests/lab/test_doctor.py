@@ -310,8 +310,8 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "warning",
         "etcd02",
         (
-            "differs from config.yaml: /etc/etcd/etcd.conf  (max-txn-ops removed); inv"
-            " deploy; inv deploy --dry-run shows all changes"
+            "differs from config.yaml: /etc/etcd/etcd.conf  (removes max-txn-ops 99);"
+            " inv deploy; inv deploy --dry-run shows all changes"
         ),
     ),
     "another release installed": (

@@ -132,7 +132,10 @@ def test_stops_where_live_data_alone_fills_the_quota(
     assert fill(hosts, "/live/$n", count=20, size=1_000_000) == 20
     new.config["cluster"]["settings"] = {"quota-backend-bytes": QUOTA}
     new.write()
-    new.inv("deploy").ok()
+    new.refuses(3, kind="exceeds-quota")
+    by_hand = f"echo ETCD_QUOTA_BACKEND_BYTES={QUOTA} >>/etc/etcd/etcd.conf"
+    for name in NAMES:
+        hosts.sh(name, f"{by_hand}; systemctl restart etcd")
     assert fill(hosts, "/more", count=1) == 0
     words = "there is still not enough space, so the alarm NOSPACE stays: "
     new.inv("space").failed(5, words, "MiB of its quota of 16.0 MiB", "delete some")

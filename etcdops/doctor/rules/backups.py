@@ -8,6 +8,7 @@ from etcdops import paths
 from etcdops.backup import last_backup, schedule_status
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
+from etcdops.etcd import api_v2
 from etcdops.hosts import backup_units
 from etcdops.output import format_duration
 from etcdops.status.status import backup_line
@@ -20,6 +21,8 @@ MAKE_ONE = "inv backup makes one now; inv snapshot.schedule makes them regularly
 def backup(cluster: Checkup) -> FindingsAndSummary:
     if cluster.is_new:
         return
+    if v2 := api_v2.not_in_backups(cluster.config.cluster.settings):
+        yield from findings([v2], level="warning")
     summary = []
     schedule = schedule_status.summarize(cluster.answers)
     if schedule:

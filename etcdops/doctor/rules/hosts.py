@@ -28,6 +28,8 @@ def machine(cluster: Checkup) -> FindingsAndSummary:
     facts = cluster.hosts
     for name, fact in facts.items():
         yield from findings(refusals.host.unsuitable_host(cluster.config, fact))
+        if not fact.runtime.in_container:
+            yield from findings(refusals.settings.cannot_listen(cluster.config, fact))
         if 0 < fact.systemd < FULL_SANDBOX:
             yield Finding(
                 "note",

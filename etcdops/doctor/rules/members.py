@@ -14,7 +14,7 @@ from etcdops.doctor.rules.rule import (
 )
 from etcdops.etcd import cluster_health, quorum_and_leader, why_unhealthy
 from etcdops.etcd.why_down import changed_unit
-from etcdops.hosts import desired, refusals, tls_stage
+from etcdops.hosts import desired, hand_edits, refusals, tls_stage
 from etcdops.hosts.resources import Enabled, diff
 from etcdops.output import count
 
@@ -174,5 +174,6 @@ def config(cluster: Checkup) -> FindingsAndSummary:
                 name,
                 "inv restart",
             )
+        yield from findings(hand_edits.find(cluster.config, want.facts), level="note")
     if cluster.desired:
         yield f"{count(len(cluster.desired), 'host')} as in config.yaml"

@@ -124,8 +124,8 @@ def test_sandbox(host: Host) -> None:
     assert float(match[1]) <= 2.5
 
 
-def metrics_urls(config: Config) -> list[str]:
-    return str(config.cluster.all_settings["listen-metrics-urls"]).split(",")
+def metrics_urls(config: Config, member: Member) -> list[str]:
+    return config.cluster.settings_of(member)["listen-metrics-urls"].split(",")
 
 
 def test_ports(host: Host, config: Config, member: Member) -> None:
@@ -134,7 +134,7 @@ def test_ports(host: Host, config: Config, member: Member) -> None:
     urls = [
         *member.client_listeners(["http"]),
         member.peer_listener("http"),
-        *metrics_urls(config),
+        *metrics_urls(config, member),
     ]
     # the kernel's word for all addresses
     wanted = {
@@ -149,7 +149,7 @@ def test_ports(host: Host, config: Config, member: Member) -> None:
 
 
 def test_figures_are_served_on_the_host(shell: ssh.Host, config: Config) -> None:
-    answer = get_by_http(shell, metrics_urls(config)[0], "/metrics")
+    answer = get_by_http(shell, metrics_urls(config, shell.member)[0], "/metrics")
     assert "etcd_server_has_leader 1" in answer
 
 

@@ -20,6 +20,7 @@ from etcdops.hosts.refusals import (  # noqa: F401
     member_list,
     next_start,
     release,
+    settings,
     tls,
     trusted_cas,
 )
@@ -51,6 +52,7 @@ def for_deploy(config: Config, facts: Facts) -> Iterator[Refused]:
         yield from host.differs_from_config(config, fact)
         # Not for a new member: the others may have to follow it.
         yield from host.data_in_other_folder(config, fact)
+        yield from release.changed_since_adopt(fact)
     yield from release.would_never_compact(config, facts)
     yield from _of_cluster(config, facts)
 
@@ -60,6 +62,7 @@ def for_upgrade(config: Config, facts: Facts) -> Iterator[Refused]:
         yield from host.unsuitable_host(config, fact, host.REWRITTEN)
         yield from host.interrupted_restore(fact)
         yield from tls.runs_other_tls_mode(config, fact)
+    yield from settings.would_not_work(config, facts)
     yield from _of_cluster(config, facts)
     yield from next_start.unsafe_restart(facts, facts)
 
@@ -84,6 +87,7 @@ def for_tls_change(config: Config, facts: Facts) -> Iterator[Refused]:
                 "inv deploy writes it",
                 kind="identity-missing",
             )
+    yield from settings.would_not_work(config, facts)
     yield from _of_cluster(config, facts)
     yield from next_start.unsafe_restart(facts, facts)
 
@@ -105,6 +109,8 @@ def for_restore(config: Config, facts: Facts) -> Iterator[Refused]:
     for fact in facts.values():
         yield from host.unsuitable_host(config, fact, host.REWRITTEN)
         yield from host.is_other_member(config, fact)
+        if not fact.runtime.in_container:  # which keeps its own settings
+            yield from settings.cannot_listen(config, fact)
     yield from between_hosts.hosts_do_not_fit_together(config, facts)
     yield from release.known_bad_release(config, facts)
     yield from next_start.dangerous_settings(facts, deployed=facts)
@@ -134,6 +140,8 @@ def for_new_member(
     yield from data.disk_does_not_work(own)
     yield from next_start.dangerous_settings(facts, deployed=[name])
     others = [fact for fact in facts.values() if fact is not own]
+    yield from settings.cannot_listen(config, own)
+    yield from settings.new_quota_too_small(config, facts)
     upgraded = [fact for fact in others if host.runs_next_minor(config, fact)]
     for fact in others:
         if fact in upgraded and len(upgraded) < len(others):

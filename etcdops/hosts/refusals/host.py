@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Iterator
 from itertools import pairwise
 
@@ -80,7 +79,7 @@ def unsuitable_host(
     yield from not_enough_space(config, facts)
     yield from read_only_folders(facts, [*_new_files(facts), *written])
     yield from _foreign_programs(facts)
-    yield from _ports_taken(config, member, facts)
+    yield from _ports_taken(member, facts)
     if facts.runs_foreign_etcd:
         yield facts.refused(
             f"an etcd that etcdops did not set up runs here ({facts.executable},"
@@ -95,7 +94,7 @@ def _foreign_programs(facts: HostFacts) -> Iterator[Refused]:
     for program in paths.PROGRAMS:
         path = f"{paths.BIN_DIR}/{program}"
         fact = facts.paths.get(path)
-        if fact and fact.kind != "link" and not facts.runtime.is_adopted:
+        if fact and fact.kind != "link" and not facts.was_adopted:
             yield facts.refused(
                 f"{path} was not put there by etcdops",
                 f"move it away: mv {path} {path}.old",
@@ -103,17 +102,22 @@ def _foreign_programs(facts: HostFacts) -> Iterator[Refused]:
             )
 
 
-def _ports_taken(config: Config, member: Member, facts: HostFacts) -> Iterator[Refused]:
+def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
+    own = {member.for_clients.port, member.for_peers.port}
+    needed = own | {at.port for at in member.further_listeners}
+    usual = own | {paths.METRICS_PORT}
     # one program may listen on IPv4 and IPv6
     for listener in dict.fromkeys(facts.listeners):
         is_own = listener.pid == facts.unit.pid and facts.is_running
-        if is_own or not _needs_port(config, member, listener.port):
+        if is_own or listener.port not in needed:
             continue
         if listener.pid:
             yield facts.refused(
                 f"port {listener.port} is taken by {listener.program}"
                 f" (pid {listener.pid})",
-                "stop it; etcd needs this port",
+                "stop it; etcd needs this port"
+                if listener.port in usual
+                else "name another port under cluster.settings in config.yaml",
                 kind="port-taken",
             )
         else:
@@ -123,16 +127,6 @@ def _ports_taken(config: Config, member: Member, facts: HostFacts) -> Iterator[R
                 " CAP_SYS_PTRACE to see it",
                 kind="port-taken",
             )
-
-
-def _needs_port(config: Config, member: Member, port: int) -> bool:
-    """Whether etcd will listen there.
-
-    cluster.settings may give the metrics another port.
-    """
-    metrics = str(config.cluster.all_settings.get("listen-metrics-urls", ""))
-    ours = {member.for_clients.port, member.for_peers.port}
-    return port in ours or str(port) in re.findall(r":(\d+)", metrics)
 
 
 def missing_programs(facts: HostFacts) -> Iterator[Refused]:

@@ -12,6 +12,7 @@ from posixpath import normpath
 from etcdops import paths
 from etcdops.errors import Reason, Refused
 from etcdops.etcd import flag_values
+from etcdops.etcd.flags import variable_of
 from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.etcd.why_down import DEPLOY, LOG_FILE, on_host
 from etcdops.hosts import next_start
@@ -115,7 +116,7 @@ def _dangerous_settings(name: str, start: NextStart) -> Iterator[Risk]:
 
 
 def _way_to_remove(setting: DangerousSetting) -> str:
-    variable = f"ETCD_{setting.name.upper().replace('-', '_')}"
+    variable = variable_of(setting.name)
     reload = "systemctl daemon-reload"
     if setting.source == next_start.CONTAINER or setting.source.startswith("/proc/"):
         return "take it out of the manifest or the command that starts the container"

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.etcd.known_bugs import data_loss_bug
-from etcdops.hosts.facts import Facts
+from etcdops.hosts.facts import Facts, HostFacts
 
 
 def known_bad_release(config: Config, facts: Facts) -> Iterator[Refused]:
@@ -28,6 +28,19 @@ def known_bad_release(config: Config, facts: Facts) -> Iterator[Refused]:
     for fact in settled:
         if not fact.runs_foreign_etcd and fact.installed_version != version:
             yield fact.refused(message, hint, kind="bad-release")
+
+
+def changed_since_adopt(facts: HostFacts) -> Iterator[Refused]:
+    """The tool that still runs an adopted member has upgraded it. A deploy would start
+    the older release on the newer data."""
+    version = facts.view.status.version if facts.view.status else ""
+    if facts.runtime.is_adopted and version not in {"", facts.running_version}:
+        who = facts.runtime.manager or "somebody"
+        yield facts.refused(
+            f"{who} has changed its release to {version} since inv adopt",
+            "inv adopt, then the same command again",
+            kind="release-changed",
+        )
 
 
 def would_never_compact(config: Config, facts: Facts) -> Iterator[Refused]:

@@ -37,15 +37,14 @@ from etcdops.adopt import (
 )
 from etcdops.adopt.adopt import adopted_conf
 from etcdops.adopt.config_yaml import OldConfig
+from etcdops.adopt.kept_settings import most_common
 from etcdops.adopt.running_etcd import (
     EtcdHost,
     EtcdProcess,
     FolderOnDisk,
     RunningMember,
-    most_common,
     parse_host,
     parse_member,
-    unit_lines,
 )
 from etcdops.config.load import parse_config
 from etcdops.config.settings import ClusterSection, Config, Member
@@ -55,6 +54,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import desired
 from etcdops.hosts.render import render
 from etcdops.hosts.script_report import parse_conf
+from etcdops.hosts.unit_file import unit_lines
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.programs import ShellProgram
@@ -220,11 +220,11 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
         "accepts peers without a certificate",
     ),
     "auto-tls": (
-        running(auto_tls="true"),
+        running(auto_tls="true", cert_file=None),
         "auto-tls: no CA has signed its certificates",
     ),
     "peer-auto-tls": (
-        running(peer_auto_tls="true"),
+        running(peer_auto_tls="true", peer_cert_file=None),
         "peer-auto-tls: no CA has signed its certificates",
     ),
     "a lost key": (

@@ -28,7 +28,17 @@ from etcdops.hosts.resources import (
     diff,
 )
 from etcdops.hosts.script_report import Report
-from tests.unit.build import TOKEN, config, fresh, number, path, serving, three, view
+from tests.unit.build import (
+    TOKEN,
+    config,
+    fresh,
+    number,
+    path,
+    serving,
+    status,
+    three,
+    view,
+)
 
 RUNS = UnitFact("active", "", "/usr/lib/systemd/system/etcd.service", pid=700)
 RECORD = """\
@@ -170,7 +180,11 @@ def test_another_tls_mode_or_minor_is_refused() -> None:
 
 def test_an_old_patch_release_may_stay_or_be_replaced_by_the_first_deploy() -> None:
     old = {
-        name: replace(fact, runtime=replace(fact.runtime, version="3.5.1"))
+        name: replace(
+            fact,
+            runtime=replace(fact.runtime, version="3.5.1"),
+            view=view(name, status=status(name, version="3.5.1")),
+        )
         for name, fact in three(adopted).items()
     }
     assert [*refusals.for_deploy(config("3.5.1"), old)] == []
@@ -253,3 +267,37 @@ def test_programs_of_the_old_etcd_are_replaced_by_links() -> None:
     assert [*refusals.for_deploy(config(), facts)] == []
     link = Symlink(f"{paths.BIN_DIR}/etcd", f"{paths.CURRENT}/etcd")
     assert link.why(adopted(paths=own)) == "was a file"
+
+
+def test_a_release_that_has_changed_since_adopt_is_refused() -> None:
+    newer = view("etcd02", status=status("etcd02", version="3.7.3"))
+    facts = three(adopted, adopted("etcd02", view=newer))
+    (reason,) = refusals.for_deploy(config(), facts)
+    assert (reason.kind, reason.host) == ("release-changed", "etcd02")
+
+
+def test_the_old_program_tests_the_configuration_of_its_own_release() -> None:
+    assert deploy.program_of_release(adopted(), "3.6.16") == "/usr/bin/etcd"
+    assert deploy.program_of_release(adopted(), "3.6.17") == ""
+    replaced = adopted(executable="/usr/bin/etcd (deleted)")
+    assert deploy.program_of_release(replaced, "3.6.16") == ""
+
+
+def guard(facts: HostFacts, **cluster: Any) -> str:
+    ours = config(tls=False, **cluster)
+    wanted = desired.configure(DesiredHost(ours, ours.member("etcd01"), facts, TOKEN))
+    files = {file.path: file.content for file in wanted if isinstance(file, File)}
+    return (files.get(paths.GUARD) or b"").decode()
+
+
+def test_only_a_member_that_was_adopted_gets_the_guard() -> None:
+    assert guard(serving()) == ""
+    assert f"ExecStart=\nExecStart={paths.CURRENT}/etcd\n" in guard(adopted())
+    assert guard(serving(paths={paths.TAKEN_OVER: path()})) == guard(adopted())
+
+
+def test_the_guard_repeats_the_keys_of_config_yaml_that_it_overrides() -> None:
+    service = {"Environment": "GOGC=50", "ExecStartPre": "/bin/true"}
+    text = guard(adopted(), unit={"Service": service})
+    assert text.index("Environment=\n") < text.index("Environment=GOGC=50\n")
+    assert "/bin/true" not in text

@@ -92,7 +92,7 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
     monkeypatch.setattr(
         host_changes,
         "test_config",
-        lambda run, changes: done.append(("test", [*changes])),
+        lambda run, changes, etcd={}: done.append(("test", [*changes])),
     )
     monkeypatch.setattr(
         deploy,

@@ -172,7 +172,7 @@ CONF = {
     "a setting less": (
         {"ETCD_NAME": "a", "ETCD_LOG_LEVEL": "info"},
         'ETCD_NAME="a"',
-        "log-level removed",
+        "removes log-level info",
     ),
     "several": (
         {"ETCD_PRE_VOTE": "true", "ETCD_NAME": "a"},

@@ -98,7 +98,17 @@ def messages() -> Iterator[str]:
 
 
 # The plain words that our commands have after their task.
-ARGUMENTS = {"all", "debug", "df", "exit", "grep", "kubernetes", "latest", "ls"}
+ARGUMENTS = {
+    "all",
+    "debug",
+    "df",
+    "exit",
+    "false",
+    "grep",
+    "kubernetes",
+    "latest",
+    "ls",
+}
 
 
 def plain_words(command: str) -> set[str]:

@@ -1,0 +1,147 @@
+"""adopt and deploy for the installations that people have, and what happens when the
+tool that made one runs again."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import pytest
+
+from tests.hosts import NAMES, Hosts, Project
+from tests.lab import guide, installations
+from tests.lab.adoption import reread, skeleton, taken_over
+from tests.lab.conftest import NewProject
+from tests.lab.findings import findings
+from tests.lab.installations import (
+    DEBIAN,
+    INSTALLATIONS,
+    KUBESPRAY,
+    RPM,
+    Installation,
+)
+from tests.lab.releases import archives
+
+pytestmark = pytest.mark.slow
+FIRST = NAMES[0]
+DATABASES = "find /var/lib/etcd /data -path '*/member/snap/db' 2>/dev/null; true"
+OUR_DATABASE = "/var/lib/etcd/default.etcd/member/snap/db"
+PID = "systemctl show -P MainPID etcd"
+
+
+@pytest.fixture
+def bare(hosts: Hosts) -> Iterator[Hosts]:
+    yield hosts
+    hosts.each(installations.CLEAN + guide.CLEAN)
+    hosts.bare()
+
+
+def built(
+    project: NewProject, hosts: Hosts, kind: Installation, names: Sequence[str]
+) -> Project:
+    """A project without a cluster, for an installation that has the key /before."""
+    ours = project(version=kind.version, release=archives(hosts, kind.version))
+    skeleton(ours)
+    kind.build(hosts, names)
+    hosts.sh(FIRST, f"{kind.etcdctl(FIRST)} put /before 1")
+    return ours
+
+
+def old_client_reads(hosts: Hosts, kind: Installation) -> bool:
+    command = f"{kind.etcdctl(FIRST)} get /before --print-value-only"
+    return hosts.sh(FIRST, command, check=False) == "1"
+
+
+@pytest.mark.parametrize("name", INSTALLATIONS)
+def test_it_is_taken_over_and_its_tool_starts_no_empty_member(
+    project: NewProject, bare: Hosts, name: str
+) -> None:
+    kind = INSTALLATIONS[name]
+    ours = built(project, bare, kind, [FIRST])
+    said = ours.inv("adopt", guide.ALL[0]).ok()
+    print(said.stdout)
+    assert "would refuse" not in said.stderr
+    assert "shred" not in said.stdout
+    ours.inv("deploy").ok()
+    assert old_client_reads(bare, kind)
+
+    kind.write(bare, FIRST, [FIRST])
+    bare.sh(FIRST, f"systemctl restart {kind.unit_name}", check=False)
+    if kind.unit_name != "etcd.service":
+        state = f"systemctl is-failed {kind.unit_name}; true"
+        bare.eventually(lambda: bare.sh(FIRST, state) == "failed")
+    elif "/etc/etcd/etcd.conf" in {kind.variables, kind.yaml}:
+        assert bare.sh(FIRST, PID) == "0"
+        assert "inv deploy" in ours.inv("status").failed(5).stdout
+    else:
+        assert old_client_reads(bare, kind)
+    assert bare.sh(FIRST, DATABASES) == OUR_DATABASE
+
+    print(ours.inv("deploy").ok().stderr)
+    assert old_client_reads(bare, kind)
+    assert ours.inv("deploy").ok().stdout.startswith("nothing to do")
+
+
+def test_kubespray_upgrades_before_the_deploy_and_runs_again_after_it(
+    project: NewProject, bare: Hosts
+) -> None:
+    ours = built(project, bare, KUBESPRAY, NAMES)
+    assert "--skip-tags=etcd" in ours.inv("adopt", guide.ALL[0]).ok().stdout
+    ours.inv("deploy", "--dry-run").ok()
+
+    def run_kubespray(kind: Installation) -> None:
+        for name in NAMES:
+            kind.write(bare, name, NAMES)
+            bare.sh(name, "systemctl restart etcd")
+        bare.eventually(lambda: ours.inv("health").code == 0)
+
+    newer = replace(KUBESPRAY, version="3.6.14")
+    guide.programs(bare, newer.version, installations.RELEASE.lstrip("/"))
+    run_kubespray(newer)
+    ours.refuses(3, kind="release-changed")
+    print(ours.inv("adopt").ok().stdout)
+    settings = reread(ours)["cluster"]["settings"]
+    assert not [key for key in settings if key.startswith(("experimental", "enable"))]
+    ours.inv("deploy").ok()
+    taken_over(ours, bare, newer.version)
+    for name, address in guide.ADDRESS.items():
+        assert f"{address}:2381 " in bare.sh(name, "ss -Hltn")
+
+    run_kubespray(newer)
+    assert old_client_reads(bare, newer)
+    assert bare.each(DATABASES) == dict.fromkeys(NAMES, OUR_DATABASE)
+    doctor = ours.inv("doctor", "--json").failed(5)
+    assert any("another tool" in text for _, text in findings(doctor, "config"))
+    ours.inv("deploy").ok()
+    taken_over(ours, bare, newer.version)
+
+
+def test_keys_of_the_api_v2_are_named_wherever_they_could_be_lost(
+    project: NewProject, bare: Hosts
+) -> None:
+    ours = built(project, bare, DEBIAN, [FIRST])
+    v2 = f"ETCDCTL_API=2 {installations.RELEASE}/etcdctl"
+    bare.sh(FIRST, f"{v2} set /service/pg 1")
+    assert "API v2" in ours.inv("adopt", guide.ALL[0]).ok().stdout
+    ours.inv("deploy").ok()
+    assert bare.sh(FIRST, f"{v2} get /service/pg") == "1"
+    assert "API v2" in ours.inv("backup").ok().stderr
+    assert "API v2" in ours.inv("restore", "latest", "--dry-run").ok().stderr
+    doctor = ours.inv("doctor", "--json").failed(5)
+    assert any("API v2" in text for _, text in findings(doctor, "backup", "warning"))
+    ours.inv("config", "cluster.settings.enable-v2", "false").ok()
+    assert "API v2" not in ours.inv("backup").ok().stderr
+
+
+def test_a_single_member_with_the_defaults_gets_steps_that_work(
+    project: NewProject, bare: Hosts
+) -> None:
+    ours = built(project, bare, RPM, [FIRST])
+    said = ours.refuses(3, task=("adopt", guide.ALL[0]), kind="default-name").stderr
+    (update,) = re.findall(r"on the host: (etcdctl [^;]+);", said)
+    bare.sh(FIRST, update)
+    bare.sh(FIRST, f"echo ETCD_NAME=etcd01 >>{RPM.variables}; systemctl restart etcd")
+    ours.inv("adopt", guide.ALL[0]).ok()
+    ours.inv("deploy").ok()
+    assert old_client_reads(bare, RPM)
