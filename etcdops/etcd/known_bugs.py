@@ -5,7 +5,7 @@ Sources: etcd's CHANGELOG, README, blog and security advisories.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from etcdops.etcd.releases import parse_version
@@ -71,6 +71,15 @@ BUGS = {
     "lets any user turn authentication off while the quota is full (etcd pull request"
     " 22386)": {"3.5.0": "3.5.36"},
 }
+# Bugs that are worth a note, but no warning: etcd has published no advisory for them.
+_UNTIL_DECEMBER_2026 = {"3.5.0": "3.5.37", "3.6.0": "3.6.18", "3.7.0": "3.7.5"}
+LESSER_BUGS = {
+    "can get its old database back in a power cut right after a defragmentation by"
+    " another tool than etcdops": _UNTIL_DECEMBER_2026,
+    "takes a request for one key with an empty range_end for all keys from there on": (
+        _UNTIL_DECEMBER_2026
+    ),
+}
 ENDED = {"3.4": "3.4 gets no more bug fixes (its support ended in June 2026)"}
 
 
@@ -79,14 +88,25 @@ def known_bugs(version: str, settings: Collection[str] = ()) -> tuple[KnownBug, 
 
     The one that ``data_loss_bug`` reports is left out.
     """
-    number = parse_version(version)
     return tuple(
+        bug
+        for bug in _of_release(BUGS, version)
+        if bug.what != ACCEPTS_REVOKED or HTTP_PORT in settings
+    )
+
+
+def lesser_bugs(version: str) -> list[KnownBug]:
+    return _of_release(LESSER_BUGS, version)
+
+
+def _of_release(bugs: Mapping[str, Mapping[str, str]], version: str) -> list[KnownBug]:
+    number = parse_version(version)
+    return [
         KnownBug(what, fixed)
-        for what, releases in BUGS.items()
+        for what, releases in bugs.items()
         for first, fixed in releases.items()
         if parse_version(first) <= number < parse_version(fixed)
-        and (what != ACCEPTS_REVOKED or HTTP_PORT in settings)
-    )
+    ]
 
 
 def data_loss_bug(version: str) -> str:

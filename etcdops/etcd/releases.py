@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 # The releases that we know; for a new one, record its flags, too (flags.py).
-NEWEST = {"3.4": "3.4.23", "3.5": "3.5.36", "3.6": "3.6.17", "3.7": "3.7.4"}
+NEWEST = {"3.4": "3.4.23", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
 SUPPORTED_MINORS = tuple(NEWEST)
 
 _MACHINES = {"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64"}

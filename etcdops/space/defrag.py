@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 
-from etcdops import paths
+from etcdops import paths, programs
 from etcdops.cluster import health_gate, leader
 from etcdops.cluster.ask_members import ask_member
 from etcdops.errors import Refused
@@ -27,6 +27,8 @@ from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
 
 MAX_SECONDS = 3600.0  # until a member answers again after its defragmentation
+# etcd renames the new database. Before 3.5.37, 3.6.18 and 3.7.5 it does not sync that.
+SYNC_FOLDER = programs.MEMBER.then('find_member; to_disk "$member_data/member/snap"')
 
 
 def defrag(run: Run, member: str, *, force: bool) -> None:
@@ -149,6 +151,7 @@ def _shrink_one(run: Run, name: str) -> str:
         )
     after = _wait_healthy(run, MAX_SECONDS)[name].status
     assert after
+    run.fleet.on(name, lambda host: host.run(SYNC_FOLDER))
     seconds = time.monotonic() - began
     return (
         f"{format_size(before.db_size)} before, {format_size(after.db_size)} now; it"

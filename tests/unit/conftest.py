@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from etcdops.etcd import releases
+from etcdops.etcd import known_bugs, releases
 from etcdops.ssh import Fleet
 from tests.unit.fake_host import FakeHosts
 
@@ -26,6 +26,7 @@ def _newest(monkeypatch: pytest.MonkeyPatch) -> None:
         "3.7": "3.7.3",
     }.items():
         monkeypatch.setitem(releases.NEWEST, minor, version)
+    monkeypatch.setattr(known_bugs, "LESSER_BUGS", {})
 
 
 @pytest.fixture(autouse=True)

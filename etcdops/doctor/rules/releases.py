@@ -8,7 +8,7 @@ from etcdops import paths
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.etcd import cluster_health
-from etcdops.etcd.known_bugs import ENDED, data_loss_bug, known_bugs
+from etcdops.etcd.known_bugs import ENDED, data_loss_bug, known_bugs, lesser_bugs
 from etcdops.etcd.releases import architecture, minor, parse_version
 from etcdops.etcd.runtime import KubeadmPods
 from etcdops.hosts import refusals
@@ -21,6 +21,8 @@ def version(cluster: Checkup) -> FindingsAndSummary:
     running = cluster.versions
     for name, number in running.items():
         fact = cluster.hosts[name]
+        for changed in refusals.release.changed_since_adopt(fact):
+            yield Finding("warning", changed.message, name, "inv adopt")
         current = fact.paths.get(paths.CURRENT)
         if current and current.target != number:
             way = "inv deploy" if current.target in fact.overwritten else "inv restart"
@@ -59,8 +61,10 @@ def release(cluster: Checkup) -> FindingsAndSummary:
     )
     for number in sorted(running or {wanted.version}, key=parse_version):
         bugs = known_bugs(number, wanted.settings)
+        lesser = lesser_bugs(number)
         if data_loss := data_loss_bug(number):
             bugs = ()
+            lesser = []
             if running:
                 way = f"to the newest release of {minor(number)}"
                 yield Finding(
@@ -72,10 +76,11 @@ def release(cluster: Checkup) -> FindingsAndSummary:
         if manager := cluster.runtime.manager:
             way = f"let {manager} run"
         # one release that has none of them
-        fixed_in = max((bug.fixed_in for bug in bugs), key=parse_version, default="")
-        for bug in bugs:
+        fixes = [bug.fixed_in for bug in (*bugs, *lesser)]
+        fixed_in = max(fixes, key=parse_version, default="")
+        for bug in (*bugs, *lesser):
             yield Finding(
-                "warning",
+                "note" if bug in lesser else "warning",
                 f"etcd {number} {bug.what}",
                 hint=f"{way} {fixed_in}, or newer",
             )

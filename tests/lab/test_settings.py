@@ -1,0 +1,74 @@
+"""deploy refuses settings that cannot work, and shows those that only a host has."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+import pytest
+
+from tests.hosts import NAMES, Hosts, Project
+from tests.lab import guide
+from tests.lab.alarms import fill
+from tests.lab.conftest import NewProject
+from tests.lab.findings import findings
+
+pytestmark = pytest.mark.slow
+METRICS = "listen-metrics-urls"
+WOULD_NOT_WORK = [
+    ({METRICS: f"http://{guide.ALL[0]}:2381"}, "cannot-listen"),
+    ({METRICS: "http://{address}:22"}, "port-taken"),
+    ({"quota-backend-bytes": "2MiB"}, "exceeds-quota"),
+    ({"log-outputs": "/var/log/etcd.log"}, "outside-of-sandbox"),
+    ({"client-crl-file": "/etc/shadow"}, "config-rejected"),
+]
+
+
+def test_what_would_not_work_is_refused_and_hand_edits_are_shown(
+    project: NewProject, hosts: Hosts
+) -> None:
+    ours = project()
+    with ours.changed("cluster", settings={"quota-backend-bytes": 8}):
+        ours.refuses(3, kind="exceeds-quota")
+    ours.inv("deploy").ok()
+    assert fill(hosts, "/big/$n", count=3, size=1_000_000) == 3
+    hosts.eventually(lambda: ours.inv("health").code == 0)
+    for settings, kind in WOULD_NOT_WORK:
+        with ours.changed("cluster", settings=settings):
+            dry = ours.refuses(3, task=("deploy", "--dry-run"), kind=kind)
+            print(dry.stderr)
+            ours.refuses(3, kind=kind)
+
+    hosts.each(
+        "echo ETCD_MAX_TXN_OPS=1024 >>/etc/etcd/etcd.conf; sed -i '/^Type=/a"
+        " MemoryMax=3G' /etc/systemd/system/etcd.service; systemctl daemon-reload"
+    )
+    said = ours.inv("deploy", "--dry-run").ok().stderr
+    print(said)
+    assert "max-txn-ops=1024" in said
+    assert "MemoryMax=3G" in said
+    (keep,) = re.findall(r"to keep it: \S*inv (config .*)", said)
+    ours.inv(*shlex.split(keep)).ok()
+    said = ours.inv("deploy").ok().stderr
+    assert "max-txn-ops=1024" not in said
+    assert said.index("MemoryMax=3G") < said.index("==> Change")
+    running = "tr '\\0' '\\n' </proc/$(systemctl show -P MainPID etcd)/environ"
+    kept = hosts.each(f"{running} | grep TXN")
+    assert kept == dict.fromkeys(NAMES, "ETCD_MAX_TXN_OPS=1024")
+
+
+def test_the_signs_of_rhel_and_suse_ask_for_a_reboot(
+    cluster: Project, hosts: Hosts
+) -> None:
+    dnf = "#!/bin/sh\nprintf 'Core libraries were updated:\\n  * glibc\\n'; exit 1"
+    hosts.sh("etcd01", "touch /run/reboot-needed")
+    hosts.put("etcd02", "/usr/local/sbin/needs-restarting", dnf)
+    try:
+        plan = cluster.inv("reboot", "--if-needed", "--dry-run").ok().stdout
+        doctor = cluster.inv("doctor", "--json")
+    finally:
+        hosts.each("rm -f /run/reboot-needed /usr/local/sbin/needs-restarting")
+    assert set(re.findall(r"(?m)^etcd\d+", plan)) == {"etcd01", "etcd02"}
+    assert "glibc" in plan
+    assert any("range_end" in text for _, text in findings(doctor, "release", "note"))
+    cluster.inv("defrag", "etcd03", "--force").ok()
