@@ -95,19 +95,34 @@ report_files_in_use() {
     case $lost in *log* | *database*) sleep 0.5 && lost=$(lost_files) ;; esac
     [ "$lost" = unseen ] || found seen yes
     for what in ${lost#unseen}; do found lost "$what"; done
-    # Once the log has lost its beginning, a start reads it from a raft snapshot on.
+    ! lacks_raft_snapshot || found lost snapshot
+}
+# Once the log has lost its beginning, etcd before 3.7 reads it from a raft snapshot on.
+lacks_raft_snapshot() {
     set -- "$member_wal"/*.wal
-    case $1 in */0000000000000000-* | *'*.wal') ;; *)
-        set -- "$member_data"/member/snap/*.snap
-        [ -e "$1" ] || found lost snapshot
-        ;;
-    esac
+    case $1 in */0000000000000000-* | *'*.wal') return 1 ;; esac
+    set -- "$member_data"/member/snap/*.snap
+    [ ! -e "$1" ] || return 1
+    # etcd 3.4 says nothing on aarch64 without this variable
+    inspect "$pid" env ETCD_UNSUPPORTED_ARCH=arm64 "/proc/$pid/exe" --version |
+        grep -q '^etcd Version: 3\.[0-6]\.'
 }
 
 report_room() {
     stat -f -c "start${tab}room$tab%a %S %d %c" -- "$member_data/" "$member_wal/"
     for folder in "$member_data" "$member_wal"; do
         [ ! -d "$folder" ] || [ -w "$folder" ] || found read_only "$folder"
+    done
+}
+
+# The IPv4 addresses at which it is to listen, and that this host does not have
+report_foreign_addresses() {
+    [ "$(cat /proc/sys/net/ipv4/ip_nonlocal_bind)" = 0 ] || return 0
+    [ -r /proc/net/fib_trie ] || return 0
+    for address in $(printf '%s\n' "$settings" | grep -iE 'listen.[a-z]*.urls' |
+        grep -oE '//[0-9]+(\.[0-9]+){3}:' | tr -d /: | sort -u); do
+        case $address in 127.* | 0.0.0.0) continue ;; esac
+        grep -q -- "-- $address\$" /proc/net/fib_trie || found foreign "$address"
     done
 }
 
@@ -123,8 +138,9 @@ report_unusable_files() {
     [ -e /etc/systemd/system/etcd.service ] ||
         found missing /etc/systemd/system/etcd.service
     [ -e /etc/etcd/etcd.conf ] || found missing /etc/etcd/etcd.conf
+    report_foreign_addresses
     id -u etcd >/dev/null || found missing 'the account etcd'
-    # shellcheck disable=SC2016,SC2046,SC2086 # the inner shell expands them; several paths
+    # shellcheck disable=SC2016,SC2046,SC2086 # an inner shell, and several paths
     setpriv --reuid=etcd --regid=etcd --init-groups sh -c 'for file; do
         case $file in /var/lib/etcd/*/member/*) can=-w ;; *) can=-r ;; esac
         [ "$can" "$file" ] || printf "start\tdenied\t%s\n" "$file"

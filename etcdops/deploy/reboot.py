@@ -74,7 +74,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
             "nothing to do: no host asks for a reboot",
         )
         return
-    refusals.refuse(refusals.next_start.unsafe_restart(facts, names))
+    refusals.refuse(refusals.next_start.unsafe_reboot(facts, names))
     views = views_of(facts)
     health = check_health(run.names, views)
     if run.dry_run and not health:
@@ -144,7 +144,7 @@ class Reboots:
             return
         # the operator's command may have deleted or changed files of etcd
         now = {**self.facts, name: fact}
-        if reasons := [*refusals.next_start.unsafe_restart(now, [name])]:
+        if reasons := [*refusals.next_start.unsafe_reboot(now, [name])]:
             raise HostsFailed(reasons, hint=f"once that is fixed: {run.command}")
         wait_until_safe(run, name)  # the operator's command may have taken hours
         _reboot_host(run, name)

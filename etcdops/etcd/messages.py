@@ -39,6 +39,7 @@ DAMAGE = (
     " freelist|already freed|fatal error: fault|file size too small|slice bounds out of"
     " range|Page expected to be|invalid page type|failed to get all reachable"
     r" pages|cannot use none as id|checksum error|proto:\s"
+    "|wal: file not found"
 )
 # Other errors with which it ends
 LOG_LACKS_ITS_END = r"tocommit\(\d+\) is out of range"
@@ -170,6 +171,8 @@ def explain_journal(journal: str) -> str:
             return failure
         if any(line.startswith(IS_UP) for line in lines):
             break
+        if "Control process exited" in start:
+            return "a command that its unit runs before etcd has failed"
     return ""
 
 

@@ -62,6 +62,7 @@ class NextStart:
     lost: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()  # other things that it needs
     denied: tuple[str, ...] = ()  # files that its account may not use
+    foreign_addresses: tuple[str, ...] = ()  # in its settings, and not of its host
     is_masked: bool = False
     read_only: str = ""  # a folder with its data
     free_bytes: Mapping[str, int] = field(default_factory=dict)  # by folder
@@ -99,6 +100,7 @@ def parse(report: Report) -> NextStart:
         lost=all_of("lost"),
         missing=(*all_of("missing"), *(path for path in absent if path in used)),
         denied=tuple(path for path in all_of("denied") if path not in absent),
+        foreign_addresses=all_of("foreign"),
         is_masked=unit.get("LoadState") == "masked",
         read_only=known.get("read_only", ""),
         free_bytes=dict(zip(folders, rooms, strict=False)),
@@ -153,14 +155,14 @@ def _dangerous(
     """A file counts even if systemd has not read it yet, or a script reads it."""
     lines = re.findall(r"(?m)^(.*?):(.*)$", texts.get("mentions", ""))
     lines += [(MANAGER, line) for line in texts.get("manager", "").splitlines()]
-    found = [
+    written = [
         DangerousSetting(match[1].lower().replace("_", "-"), source, line)
         for source, line in lines
         if (match := DANGEROUS.match(line))
     ]
-    rest = {*HARM} - {setting.name for setting in found}
+    rest = {*HARM} - {setting.name for setting in written}
     source = LOADED_UNIT if "unit" in texts else CONTAINER
-    return found + [
+    return written + [
         DangerousSetting(name, source) for name in rest if settings.is_true(name)
     ]
 

@@ -91,6 +91,7 @@ def test_member_would_not_come_back(cluster: Project, hosts: Hosts) -> None:
     for fault in (
         f"chmod 600 {paths.PEER_CA}",
         f"echo ETCD_HEARTBEAT_INTERVAL=soon >>{paths.CONF}",
+        f"echo ETCD_LISTEN_METRICS_URLS=http://198.18.40.9:2381 >>{paths.CONF}",
         f"chown 0 {paths.DATA_DIR}/member/snap/db",
     ):
         hosts.sh(name, fault)

@@ -14,13 +14,14 @@ from etcdops.errors import Reason, Refused
 from etcdops.etcd import flag_values
 from etcdops.etcd.flags import variable_of
 from etcdops.etcd.quorum_and_leader import quorum
-from etcdops.etcd.why_down import DEPLOY, LOG_FILE, on_host
+from etcdops.etcd.why_down import DEPLOY, LOG_FILE, START, on_host
 from etcdops.hosts import next_start
 from etcdops.hosts.facts import Facts
 from etcdops.hosts.next_start import HARM, DangerousSetting, NextStart
 from etcdops.output import format_size
 
 LOOK_AGAIN = "inv status"
+PORTS = ("client", "peer", "metrics")
 PARTS = {
     "log": "write-ahead log",
     "database": "database",
@@ -84,6 +85,17 @@ def data_in_danger(
     for risk in _left(facts, deployed):
         if risk.endangers_data and risk.refusal.host in names:
             yield risk.refusal
+
+
+def unsafe_reboot(facts: Facts, names: Collection[str]) -> Iterator[Refused]:
+    yield from unsafe_restart(facts, names)
+    for name in names:
+        if facts[name].unit.enabled == "disabled":
+            yield facts[name].refused(
+                "would not come back from a reboot: its unit is disabled",
+                START,
+                kind="would-not-start",
+            )
 
 
 def dangerous_settings(facts: Facts, deployed: Collection[str]) -> Iterator[Refused]:
@@ -209,6 +221,21 @@ def _obstacles(name: str, start: NextStart) -> Iterator[tuple[str, str]]:
         )
     if start.kind == "own":
         yield from _wrong_settings(name, start)
+        yield from _foreign_addresses(start)
+
+
+def _foreign_addresses(start: NextStart) -> Iterator[tuple[str, str]]:
+    """If the host has lost the address for the other members, it has moved, and the
+    member is not healthy anyway."""
+    urls = " ".join(start.settings.get(f"listen-{port}-urls") for port in PORTS)
+    for address in start.foreign_addresses:
+        at = f"//{address}:"
+        if at in urls and at not in start.running.get("listen-peer-urls"):
+            yield (
+                f"it is to listen at {address}, which its host does not have",
+                f"{DEPLOY} writes etcd.conf again; if config.yaml has that address,"
+                " correct it there first",
+            )
 
 
 def _wrong_settings(name: str, start: NextStart) -> Iterator[tuple[str, str]]:

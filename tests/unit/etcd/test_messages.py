@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from etcdops.etcd.messages import explain_failure, find_hint, is_damage
+from etcdops.etcd.messages import explain_failure, explain_journal, find_hint, is_damage
 
 
 def log(level: str, msg: str, **more: str) -> str:
@@ -120,6 +120,17 @@ EXPLAINED = {
 @pytest.mark.parametrize(("output", "reason"), EXPLAINED.values(), ids=EXPLAINED.keys())
 def test_explain_failure(output: str, reason: str) -> None:
     assert explain_failure(output) == reason
+
+
+def test_an_older_error_does_not_explain_a_start_that_failed_before_etcd() -> None:
+    journal = (
+        "Starting etcd.service...",
+        "Started etcd.service",
+        log("error", "stopped serving", error="use of closed network connection"),
+        "Starting etcd.service...",
+        "etcd.service: Control process exited, code=exited, status=1/FAILURE",
+    )
+    assert "before etcd" in explain_journal("\n".join(journal))
 
 
 WAYS: dict[str, tuple[str, str]] = {

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
@@ -16,7 +17,7 @@ from etcdops.hosts.next_start import NEXT_START, DangerousSetting, NextStart
 from etcdops.hosts.refusals import next_start as risks
 from etcdops.hosts.script_report import Report
 from etcdops.status import quota
-from tests.unit.build import NAMES, serving, status, three, view
+from tests.unit.build import ACTIVE, NAMES, serving, status, three, view
 from tests.unit.fake_host import FakeHost, FakeHosts
 
 pytestmark = pytest.mark.linux
@@ -127,7 +128,15 @@ def replace_database(member: Member) -> None:
     member.host.put(DATABASE, "a copy")
 
 
-def lose_beginning(member: Member) -> None:
+def listen_elsewhere(member: Member) -> None:
+    member.host.put("/proc/sys/net/ipv4/ip_nonlocal_bind", "0\n")
+    member.host.put("/proc/net/fib_trie", "|-- 192.0.2.11\n")
+    urls = "https://192.0.2.11:2379,https://127.0.0.1:2379,https://192.0.2.1:2379"
+    add(paths.CONF, f"ETCD_LISTEN_CLIENT_URLS={urls}")(member)
+
+
+def lose_beginning(member: Member, version: str = "3.6.16") -> None:
+    member.host.put("/usr/local/bin/etcd", f"#!/bin/sh\necho 'etcd Version: {version}'")
     member.host.path(FIRST).unlink()
     member.host.path(f"/proc/{member.pid}/fd/0").unlink()
     member.host.put(f"{paths.WAL_DIR}/{7:016x}-{900:016x}.wal", "content")
@@ -178,6 +187,7 @@ FAULTS: dict[str, tuple[Callable[[Member], object], str, str]] = {
         "would-not-start",
         "name is both",
     ),
+    "address of another host": (listen_elsewhere, "would-not-start", "192.0.2.1,"),
     "no inodes": (
         lambda member: member.host.program(
             "stat", r'[ "$1" != -f ] || printf "start\troom\t99999 4096 0 50\n"'
@@ -197,6 +207,17 @@ def test_fault(
     assert risk.refusal.kind == kind
     assert words in risk.reason.text
     assert risk.reason.message.startswith("do not ") is risk.endangers_data
+
+
+def test_etcd_3_7_starts_without_a_raft_snapshot(member: Member) -> None:
+    lose_beginning(member, "3.7.4")
+    assert member.risks() == []
+
+
+def test_a_host_whose_unit_is_disabled_is_not_rebooted() -> None:
+    facts = three(serving, serving("etcd02", unit=replace(ACTIVE, enabled="disabled")))
+    assert [one.host for one in risks.unsafe_reboot(facts, NAMES)] == ["etcd02"]
+    assert [*risks.unsafe_restart(facts, NAMES)] == []
 
 
 def test_who_is_refused() -> None:
