@@ -151,6 +151,20 @@ def _turn(one: Object, present: Objects) -> int:
     return 2 if one.is_encrypted or one.is_noise else 1
 
 
+def replaced(gone: Iterable[Object], old: Relations, present: Objects) -> list[Object]:
+    """Those objects that are gone and not missed, because their controller makes its
+    own. Owners come first in ``gone``."""
+    unmissed: dict[bytes, Object] = {}
+    for one in gone:
+        has_controller = any(
+            is_there(owner, present) or owner.key in unmissed
+            for owner in old.owners(one)
+        )
+        if one.is_noise or (one.is_routine and has_controller):
+            unmissed[one.key] = one
+    return list(unmissed.values())
+
+
 def why_gone(one: Object, old: Relations, present: Objects) -> str:
     """Why an object that was just written is not there any more."""
     for container in map(present.get, container_keys(one.place)):

@@ -77,9 +77,9 @@ def require_they_stay(
     time.sleep(STAY_SECONDS)
     present = read_present(client, old, objects)
     gone = [one for one in objects if not is_there(one, present)]
-    if replaced := [one for one in gone if one.is_routine]:
+    if replaced := way_back.replaced(gone, old, present):
         run.ui.line(f"replaced by their controllers: {summary(replaced)}")
-    if lost := [one for one in gone if not one.is_routine]:
+    if lost := [one for one in gone if one not in replaced]:
         why = way_back.why_gone(lost[0], old, present)
         raise OpsError(
             f"Kubernetes has deleted {summary(lost)} again; the first, {lost[0]},"

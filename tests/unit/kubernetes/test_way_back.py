@@ -205,6 +205,17 @@ def test_what_kubernetes_would_delete_again_is_left_out() -> None:
     assert {*way_back.left_out(old, wanted, present.objects)} == {*wanted[:-1]}
 
 
+def test_only_what_has_a_controller_counts_as_replaced() -> None:
+    deployment = made_up("deployments/a/web")
+    others = [made_up("replicasets/a/set", "web"), made_up("pods/a/pod", "set")]
+    old = registry.relations([deployment, *others])
+    gone = [old.objects[entry.key] for entry in others]
+    assert (
+        way_back.replaced(gone, old, registry.relations([deployment]).objects) == gone
+    )
+    assert way_back.replaced(gone, old, {}) == []
+
+
 def test_objects_that_own_each_other_are_written() -> None:
     old = registry.relations([made_up("as/x/a", "b"), made_up("bs/x/b", "a")])
     assert [len(stage) for stage in way_back.stages(old, old.objects.values(), {})] == [
