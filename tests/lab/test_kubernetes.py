@@ -152,9 +152,9 @@ def test_a_definition_comes_back_and_an_emergency_needs_nothing_else(
     ours.inv(*without_owner).failed(1, "Deployment web")
     hosts.sh(FIRST, DAMAGE_DATABASE)
     hosts.eventually(lambda: "invalid database" in ours.inv("status").stderr)
+    restore(ours, *whole)
     following.signal(signal.SIGINT)
     assert "invalid database" in following.end().stdout
-    restore(ours, *whole)
     cluster.wait_until_ready()
     hosts.eventually(lambda: serves(cluster, "shop"), 120)
     assert contents(cluster, "shop") == shop

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 import json
 import os
+import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -19,6 +20,7 @@ from etcdops.etcd import runtime
 from etcdops.hosts.script_report import Report
 from etcdops.hosts.task_table import fitting_advice
 from etcdops.status import slow_requests
+from etcdops.status.logs import FOLLOW_POD
 from tests.unit.build import VERSION, address
 from tests.unit.fake_host import FakeHost, FakeHosts
 
@@ -77,6 +79,19 @@ def test_logs_reads_all_files_of_the_pod(host: FakeHost, capsys: Any) -> None:
             "warn",
             "three\n",
         ]
+
+
+@pytest.mark.timeout(30)
+def test_follow_goes_on_with_the_next_start(tmp_path: Path) -> None:
+    folder = tmp_path / LOGS.lstrip("/")
+    folder.mkdir(parents=True)
+    (folder / "9.log").write_text("old\nnewest\n")
+    script = FOLLOW_POD.text.replace("/var/log", f"{tmp_path}/var/log")
+    argv = ["sh", "-c", script, "sh", "", "--lines=1"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as tail:
+        assert tail.stdout.readline() == b"newest\n"
+        (folder / "10.log").write_text("first\nsecond\n")
+        assert tail.stdout.readline() == b"first\n"
 
 
 def test_without_a_log_nothing_is_claimed(
