@@ -64,7 +64,9 @@ def sizes(
     rest = [used for _, used in by_size[ROWS:]]
     if rest:
         rows.append(_row(f"{len(rest)} others", rest))
-    columns = ("size", "keys", "revisions", by or "begins with")
+    columns = ["size", "keys", "revisions", "begins with"]
+    if by:
+        columns[-1] = by
     run.emit(document, lambda: run.ui.table(columns, rows))
 
 
