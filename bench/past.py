@@ -3,8 +3,9 @@
     ./inv dev.bench --what=past      # or: python bench/past.py
 
 One member gets 215,000 puts of 200 bytes in 95,500 requests, which is a log of about 51
-MiB; or ETCDOPS_BENCH_TIMES as many. Then keys are deleted, and the history is
-compacted. It measures the processor time and the memory of each command once.
+MiB. With ETCDOPS_BENCH_TIMES=10, large transactions make it ten times as long. Then
+keys are deleted, and the history is compacted. It measures the processor time and the
+memory of each command once.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import ssl
 import subprocess
 import sys
 import tempfile
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -29,6 +31,8 @@ from deploy import Bench  # noqa: E402
 from etcdops.lab import lab_tasks  # noqa: E402
 
 REQUESTS = 95_500
+PUTS = 215_000
+LARGE = 125  # puts in a transaction
 CLIENTS = 8
 KEYS = 200_000  # then the same ones are written again
 VALUE = b"v" * 200
@@ -36,6 +40,12 @@ VALUE = b"v" * 200
 
 def coded(data: bytes) -> str:
     return base64.b64encode(data).decode()
+
+
+def keys_of(request: int) -> range:
+    """Every fourth request is a transaction of six puts, and the others are one."""
+    first = request // 4 * 9 + request % 4
+    return range(first, first + (6 if request % 4 == 3 else 1))
 
 
 class Past(Bench):
@@ -48,14 +58,13 @@ class Past(Bench):
         address = self.config.members[0].address
         return http.client.HTTPSConnection(address, 2379, context=tls, timeout=60)
 
-    def write(self, numbers: range) -> None:
-        """Every fourth request is a transaction of six puts, and the others are one."""
+    def write(self, requests: Sequence[range]) -> None:
+        """Each request puts the keys with these numbers."""
         connection = self.connect()
-        for number in numbers:
-            first = number // 4 * 9 + number % 4
+        for keys in requests:
             puts = [
                 {"key": coded(b"/fill/%07d" % (key % KEYS)), "value": coded(VALUE)}
-                for key in range(first, first + (6 if number % 4 == 3 else 1))
+                for key in keys
             ]
             if len(puts) == 1:
                 ask(connection, "put", puts[0])
@@ -65,7 +74,11 @@ class Past(Bench):
 
     def fill(self, times: int) -> int:
         """Returns the last revision before the deletion."""
-        parts = [range(first, REQUESTS * times, CLIENTS) for first in range(CLIENTS)]
+        requests = list(map(keys_of, range(REQUESTS)))
+        requests += [
+            range(first, first + LARGE) for first in range(PUTS, PUTS * times, LARGE)
+        ]
+        parts = [requests[first::CLIENTS] for first in range(CLIENTS)]
         with ThreadPoolExecutor(CLIENTS) as pool:
             list(pool.map(self.write, parts))
         connection = self.connect()

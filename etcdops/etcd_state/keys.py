@@ -22,7 +22,7 @@ PRAGMA synchronous = OFF;
 PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA cache_size = -16000; -- KiB
 CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, place BLOB, record BLOB);
-CREATE INDEX by_lease ON keys (lease, key) WHERE lease IS NOT NULL;
+CREATE INDEX by_lease ON keys (lease, key) WHERE lease != 0;
 """
 PUT = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?)"
 ALL_THAT_FOLLOW = b"\0"  # as the end of a range
@@ -67,9 +67,15 @@ def place_of(revision: int, number: int = 0) -> bytes:
     return b"%b_%b" % (revision.to_bytes(8), number.to_bytes(8))
 
 
-def _lease_column(lease: int) -> bytes | None:
+def _lease_column(lease: int) -> bytes | int:
     """SQLite's integers are too small for the highest ids."""
-    return lease.to_bytes(8) if lease else None
+    return lease and lease.to_bytes(8)
+
+
+def _row(key: bytes, lease: int, place: bytes, record: bytes) -> tuple[object, ...]:
+    """sqlite3 looks for an adapter for each bytes and None, and so takes twice as long
+    as with bytearray and 0."""
+    return bytearray(key), _lease_column(lease), bytearray(place), bytearray(record)
 
 
 class Keys:
@@ -93,13 +99,13 @@ class Keys:
     def load(self, elements: Iterable[tuple[bytes, bytes]]) -> None:
         """Add what is left after these elements of a snapshot's bucket."""
 
-        def rows() -> Iterator[tuple[bytes | None, ...]]:
+        def rows() -> Iterator[tuple[object, ...]]:
             for place, record in elements:
                 key, _, _, lease, version = parse(0, record)
-                yield key, _lease_column(lease), place, record if version else None
+                yield _row(key, lease, place, record if version else b"")
 
         self._db.executemany(PUT, rows())
-        self._db.execute("DELETE FROM keys WHERE record IS NULL")
+        self._db.execute("DELETE FROM keys WHERE length(record) = 0")
 
     def elements(self) -> Iterator[tuple[bytes, bytes]]:
         """The content of etcd's bucket, as it is after a compaction."""
@@ -111,7 +117,7 @@ class Keys:
 
     def get(self, key: bytes) -> Stored | None:
         query = "SELECT record FROM keys WHERE key = ?"
-        row = self._one_key.execute(query, (key,)).fetchone()
+        row = self._one_key.execute(query, (bytearray(key),)).fetchone()
         return Stored.decode(row[0]) if row else None
 
     def in_range(self, key: bytes, end: bytes) -> Iterator[Stored]:
@@ -132,19 +138,19 @@ class Keys:
         return (row[0] for row in self._db.execute(query, {"key": key, "end": end}))
 
     def names_with(self, lease: int) -> list[bytes]:
-        query = "SELECT key FROM keys WHERE lease = ? ORDER BY key"
+        query = "SELECT key FROM keys WHERE lease != 0 AND lease = ? ORDER BY key"
         return [key for (key,) in self._db.execute(query, (_lease_column(lease),))]
 
     def count_by_lease(self) -> dict[int, int]:
         """How many keys each lease has."""
-        query = "SELECT lease, count(*) FROM keys WHERE lease NOT NULL GROUP BY lease"
+        query = "SELECT lease, count(*) FROM keys WHERE lease != 0 GROUP BY lease"
         return {int.from_bytes(id_): number for id_, number in self._db.execute(query)}
 
     def put(self, new: Stored, number: int) -> KeyValue:
         """Write a key as the change ``number`` of its revision."""
         key, _, changed, version, value, lease = new
         place = place_of(changed, number)
-        self._one_key.execute(PUT, (key, _lease_column(lease), place, new.encode()))
+        self._one_key.execute(PUT, _row(key, lease, place, new.encode()))
         return KeyValue(key, value, changed, lease, version)
 
     def delete(self, key: bytes, revision: int) -> KeyValue:
