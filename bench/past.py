@@ -56,7 +56,7 @@ class Past(Bench):
         tls = ssl.create_default_context(cafile=pki / "ca.pem")
         tls.load_cert_chain(pki / "client.pem", pki / "client-key.pem")
         address = self.config.members[0].address
-        return http.client.HTTPSConnection(address, 2379, context=tls, timeout=60)
+        return http.client.HTTPSConnection(address, 2379, context=tls, timeout=600)
 
     def write(self, requests: Sequence[range]) -> None:
         """Each request puts the keys with these numbers."""

@@ -13,6 +13,7 @@ from etcdops import paths
 
 # They only serve other scripts, so the name of a program leaves them out.
 HELPERS = {
+    "api-server",
     "client",
     "common",
     "data-folder",
@@ -117,6 +118,8 @@ TEST_CONFIG = _program("test-config")
 WHO_WRITES = _for_member("wal-files", "who-writes")
 
 # For a ``Probe``, which adds them to FACTS or STATUS
+API_SERVER_LOGIN = _program("api-server", "api-server-login")
+CONNECTIONS = _for_member("connections")
 SCHEDULE_STATUS = _program("schedule-status")
 HIGHEST_REVISION = _program("highest-revision")
 MEMBER_LOGS = _for_member("member-logs")
@@ -148,6 +151,6 @@ CLEAN_HOST = _program("remove-metrics", "clean-host")
 # Installed on the hosts, where systemd runs them. After a change of their text, the
 # hosts have an old copy until it is installed again.
 BACKUP = _for_member("client", "backup")
-METRICS = _for_member("client", "metrics")
+METRICS = _for_member("api-server", "client", "metrics")
 RECORD_TIMES = _for_member("client", "old-wal", "record-times")
 NOTIFY = ShellProgram(("notify",))

@@ -30,9 +30,11 @@ dates() { # FILE: when its first certificate begins and ends.  They are text in 
 
 certificates() {
     begins='' ends=''
-    for file in server peer client ca peer-ca; do
-        [ -f "/etc/etcd/ssl/$file.pem" ] || continue
-        found=$(dates "/etc/etcd/ssl/$file.pem")
+    for file in server peer client ca peer-ca apiserver-etcd-client; do
+        path=/etc/etcd/ssl/$file.pem
+        [ $file != apiserver-etcd-client ] || path=$(api_server_file etcd-certfile)
+        [ -f "$path" ] || continue
+        found=$(dates "$path")
         begins="$begins $file=${found%%[!0-9]*}" ends="$ends $file=${found##*[!0-9]}"
     done
     metric certificate_start_timestamp_seconds 'When the certificate becomes valid.'

@@ -63,6 +63,32 @@ stage() { # ID SIZE SHA256 LOG PROGRAM ARGUMENTS...; LOG: the folder for the wri
     [ -z "$log_folder" ] || put_log "$new" "$log_folder" || abandon "its log cannot be written to $log_folder"
 }
 
+# The next steps are for restore/old_logins.py. The log may be where the user etcd can put a link in its place.
+first_log=wal/0000000000000000-0000000000000000.wal
+enter_staged() { # ID
+    enter "$1"
+    cd new/$part && { [ $part = member ] || cd member; } || exit 1
+}
+block() { dd if="$1" iflag=nofollow bs=128K skip="$2" count=1 status=none | base64 -w0; } # FILE NUMBER
+write_at() { echo "$3" | base64 -d | dd of="$1" oflag=nofollow conv=notrunc,fsync bs=1 seek="$2" status=none; }
+
+show_staged() { # ID
+    enter_staged "$1"
+    report size "$(stat -c %s snap/db)"
+    report log "$(block $first_log 0)"
+    report snap "$(cat snap/*.snap 2>/dev/null | base64 -w0)"
+}
+
+send_block() { enter_staged "$1" && block snap/db "$2"; } # ID NUMBER
+
+raise_index() { # ID INDEX PLACE_IN_DATABASE PLACE_IN_LOG, and in base64: FOR_DATABASE FOR_LOG SNAP_FILE
+    enter_staged "$1"
+    write_at snap/db "$3" "$5" && write_at $first_log "$4" "$6" || exit 1
+    [ -n "$7" ] || return 0
+    snap=$(printf snap/%016x-%016x.snap 1 "$2")
+    mv snap/*.snap "$snap" && echo "$7" | base64 -d >"$snap" && to_disk "$snap" snap
+}
+
 bar() { # ID: from here on etcd does not start, not even at boot
     rm -f -- "$home/restoring.new" && (set -C && echo "$1" >"$home/restoring.new") && # not through a link
         to_disk "$home/restoring.new" && mv -fT -- "$home/restoring.new" "$home/restoring" &&

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from etcdops import paths
+from etcdops.certificates import given_ca
 from etcdops.certificates.rotate_certs import look_at_cluster, send_certificates
 from etcdops.cluster import (
     certificates,
@@ -28,11 +29,20 @@ from etcdops.deploy import deploy
 from etcdops.errors import HostError, Refused
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
-from etcdops.hosts import desired, refusals
+from etcdops.hosts import connected_clients, desired, refusals
 from etcdops.hosts.facts import Facts, fingerprints, read_facts, views_of
 from etcdops.hosts.resources import File, diff
-from etcdops.pki.ca_rollover import CA_STEMS, STAGES, CaRollover, RolloverStage
+from etcdops.output import printable
+from etcdops.pki.ca import CA
+from etcdops.pki.ca_rollover import (
+    CA_STEMS,
+    STAGES,
+    CaRollover,
+    RolloverStage,
+    is_made_here,
+)
 from etcdops.pki.folder import CLIENT_CA
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 
@@ -69,16 +79,18 @@ CERTIFICATES = f"{paths.SERVER}, {paths.PEER}, {paths.CLIENT}"
 RESTART = "systemctl restart etcd"
 
 
-def rotate_ca(run: Run) -> None:
-    """Replace the CA for clients and the one for peers in pki.dir by new ones."""
+def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
+    """Replace the CA for clients and the one for peers in pki.dir by new ones; the
+    first by that in the files ``ca_cert`` and ``ca_key``, if they are named."""
+    certificates.require_tls(run)
+    rotation = Rotation(run, given_ca.read(run, ca_cert, ca_key))
     facts = look_at_cluster(run)
-    rotation = Rotation(run)
     rotation.check(facts)
     seconds = carry_out(
         run,
         rotation.steps(facts),
         rotation.ask,
-        restarts=True,
+        effects=[OnClients.NEW_CA, OnClients.RESTARTS],
         document={"stage": rotation.files.stage},
     )
     if seconds is None:
@@ -99,6 +111,16 @@ def rotate_ca(run: Run) -> None:
     )
 
 
+def _warn_of_own_ca(run: Run) -> None:
+    ca = run.keystore.cas()[0].ca
+    if ca and not is_made_here(ca.issuers[0]):
+        name = printable(ca.issuers[0].subject.rfc4514_string())
+        run.ui.warn(
+            f"your CA {name} is replaced by one that etcdops makes; to bring a new one"
+            " of your own, add --ca-cert=FILE --ca-key=FILE"
+        )
+
+
 @dataclass
 class Rotation:
     """``done``: the stages that this run has finished, for --json.
@@ -108,6 +130,7 @@ class Rotation:
     """
 
     run: Run
+    given: CA | None = None  # for clients, instead of one that is made here
     done: list[dict[str, Any]] = field(default_factory=list)
     expired: bool = False
     retired: Path = Path()  # where the old CAs are kept in the end
@@ -119,6 +142,10 @@ class Rotation:
     def check(self, facts: Facts) -> None:
         """``Refused`` with every reason not to change anything."""
         run = self.run
+        if self.given:
+            refusals.refuse(given_ca.reasons_against(run, self.files, self.given))
+        elif not self.files.stage:
+            _warn_of_own_ca(run)
         written = (paths.SERVER, paths.UNPACKING)
         refusals.refuse_hosts(
             facts, lambda fact: refusals.host.read_only_folders(fact, written)
@@ -189,6 +216,10 @@ class Rotation:
                 change = f"here  {LOCAL_CHANGES[stage]}"
                 of_cas = (change.format(pki=pki, stem=stem) for stem in CA_STEMS)
                 lines += dict.fromkeys(of_cas)  # some have one line for both CAs
+                if self.given and stage == "trust":
+                    lines[-1] = (
+                        f"here  copy your CA to {pki}/next, and add it to ca.pem"
+                    )
             elif not self.expired:
                 due = list(self._find_missing(facts))
             what = CERTIFICATES if stage == "leaves" else f"{CAS}; {RESTART}"
@@ -223,10 +254,15 @@ class Rotation:
     def _begin(self, stage: RolloverStage) -> None:
         """Ask first, because clients that are not ready for it are locked out."""
         pki = self.run.keystore.folder
-        self._confirm_stage(stage, CLIENTS_NEED[stage].format(pki=pki, renew=RENEW))
+        need = CLIENTS_NEED[stage].format(pki=pki, renew=RENEW)
+        self._confirm_stage(
+            stage, f"{connected_clients.describe(self.run.fleet)}; {need}"
+        )
         if stage == "leaves":
+            self.run.announce(OnClients.NEW_CA_SIGNS)
             self.files.issue_with_new_cas()
         else:
+            self.run.announce(OnClients.OLD_CA_ENDS)
             self.files.trust_only_new_cas()
 
     def _retire(self) -> None:
@@ -264,7 +300,7 @@ class Rotation:
             f"Make new CAs for {', '.join(run.names)}, because the old ones have"
             " expired"
         )
-        certificates.show_progress(run, self.files.add_new_cas(run.now()))
+        certificates.show_progress(run, self.files.add_new_cas(run.now(), self.given))
         self.files.issue_with_new_cas()
         self._restart_with_new_files("new CAs")
         self.expired = False
@@ -273,7 +309,8 @@ class Rotation:
         self.files.trust_only_new_cas()
 
     def _trust_both(self) -> None:
-        certificates.show_progress(self.run, self.files.add_new_cas(self.run.now()))
+        made = self.files.add_new_cas(self.run.now(), self.given)
+        certificates.show_progress(self.run, made)
         self._restart_with_new_files("both CAs")
         new = self.files.new_cas
         tls_checks.wait_until_correct(

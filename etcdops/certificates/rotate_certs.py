@@ -20,6 +20,7 @@ from etcdops.hosts import desired, refusals
 from etcdops.hosts.facts import Facts, views_of
 from etcdops.output import count
 from etcdops.pki.folder import CLIENTS
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 
 
@@ -37,6 +38,7 @@ def rotate_certs(run: Run) -> None:
     run.keystore = keystore
     plan = deploy.decide(run, facts, desired.distribute)
     refusals.refuse(tls_checks.hosts_without_forwarding(run))
+    run.announce(OnClients.INTERRUPTION)
     deploy.record_plan(run, plan)
     if run.dry_run:
         return

@@ -40,6 +40,7 @@ from etcdops.hosts.resources import Change, diff
 from etcdops.hosts.tls_stage import HTTP, HTTPS, TlsStage
 from etcdops.members import member_list
 from etcdops.pki import ca_rollover
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, do_all, host_lines, lines_of
 
@@ -51,6 +52,7 @@ def enable_tls(run: Run, *, close_http: bool) -> None:
     if close_http and change.is_due:
         is_plain = TlsStage.PLAIN in change.stages.values()
         who = " (all clients use it so far)" if is_plain else ""
+        run.announce(OnClients.CLOSED_HTTP)
         run.confirm(
             f"The members stop serving plain http{who}, one after the other: clients"
             " then need https",
@@ -66,6 +68,8 @@ def disable_tls(run: Run, *, close_https: bool) -> None:
     if auth_state.is_on(run):
         refusals.refuse(auth_refusals.cut_off_without_tls(run, change.facts))
     if change.is_due:
+        if close_https:
+            run.announce(OnClients.CLOSED_HTTPS)
         away = (
             "; the members stop serving https, one after the other: clients then need"
             " http"
@@ -164,7 +168,8 @@ def _reasons_against(change: TlsChange) -> Iterator[Refused]:
 def _change(change: TlsChange) -> None:
     """Make all changes, and say what clients need now."""
     is_done = change.is_done
-    seconds = carry_out(change.run, change.steps(), restarts=change.is_due)
+    effects = [OnClients.RESTARTS] if change.is_due else []
+    seconds = carry_out(change.run, change.steps(), effects=effects)
     if seconds is None:
         return
     config = change.run.config

@@ -25,6 +25,8 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.output import discard, ignore_write_errors, sign_of_life
 
 if TYPE_CHECKING:
+    from etcdops.applications.watch import Watch
+    from etcdops.runs.effects import Effect
     from etcdops.runs.run import Run as Run
 else:
     # for the annotations of tasks: --list and completion must not wait for the real one
@@ -122,12 +124,13 @@ def task(
             for name, value in given.items():
                 if value == NOT_GIVEN:
                     given[name] = None
+            applications = _Applications()
             run = Run(
                 config_path(context.config._runtime_path, makes_config=makes_config),
                 words=_words(),
                 command=program_name.typed_command(),
                 task=task_.row,
-                warn_of_restarts=_warn_of_restarts,
+                listener=applications,
                 **{flag: given.pop(flag) for flag in flags},
             )
             break_lock = given.pop("break_lock", False)
@@ -152,6 +155,8 @@ def task(
                     if canary is not None:
                         run.set_canary(given.pop("canary"), given.pop("max_gap"))
                     function(run, **given)
+                    if applications.watch:
+                        applications.watch.report(run)
 
         signature = inspect.signature(function)
         _, *own = signature.parameters.values()
@@ -198,11 +203,16 @@ def may_harm(task: Task[Any]) -> bool:
     return "yes" in names or task.name in {"prune", "compact", "down"}
 
 
-def _warn_of_restarts(run: Run) -> None:
-    """Applications are not the subject of the packages that restart members."""
-    from etcdops.clients import running_patroni
+class _Applications:
+    """Loads applications/ when a plan first affects clients: most runs have none."""
 
-    running_patroni.warn_of_restarts(run)
+    watch: Watch | None = None
+
+    def announce(self, run: Run, effects: set[Effect]) -> None:
+        from etcdops.applications.watch import Watch
+
+        self.watch = self.watch or Watch()
+        self.watch.announce(run, effects)
 
 
 @contextmanager

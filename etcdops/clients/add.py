@@ -3,7 +3,6 @@ configuration."""
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -112,11 +111,9 @@ def _password(
     """Its password, '' if it needs none; and whether etcd must be told it."""
     if not wanted.kind.uses_gateway:
         return "", False
-    folder = application.folder_of(run.keystore, wanted.name)
-    content = run.keystore.read(folder / application.PASSWORD) or b""
-    kept = content.decode().strip()
+    kept = application.password_of(run.keystore, wanted.name)
     if not kept:
-        return secrets.token_urlsafe(24), True
+        return application.make_password(), True
     # A run that was killed may have written the file, and not told etcd.
     return kept, known is not None and not known.kind.uses_gateway
 

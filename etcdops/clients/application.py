@@ -3,6 +3,7 @@ files of its folder."""
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -201,6 +202,15 @@ def folder_of(keystore: Keystore, name: str) -> Path:
 def shown_folder(config: Config, name: str) -> str:
     """The same folder in a message: as it is reached from the current one."""
     return f"{config.shown(config.pki.dir)}/{CLIENTS}/{name}"
+
+
+def make_password() -> str:
+    return secrets.token_urlsafe(24)
+
+
+def password_of(keystore: Keystore, name: str) -> str:
+    """'' if it has none."""
+    return (keystore.read(folder_of(keystore, name) / PASSWORD) or b"").decode().strip()
 
 
 def read(keystore: Keystore, name: str) -> Application | None:

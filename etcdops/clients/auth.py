@@ -25,6 +25,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.hosts.run_etcdctl import etcdctl
+from etcdops.runs.effects import NewLogin, OnClients
 from etcdops.runs.run import Run, password_prompt
 from etcdops.runs.steps import Step, carry_out, within
 
@@ -96,7 +97,8 @@ def auth_enable(run: Run) -> None:
         credentials.confirm_password(user, password_prompt())
         run.confirm(question)
 
-    if carry_out(run, _steps(run, present.users), ask) is not None:
+    steps = _steps(run, present.users)
+    if carry_out(run, steps, ask, effects=[NewLogin()]) is not None:
         run.ui.result(
             f"authentication is on, and tested on {', '.join(run.names)}; {shown}"
         )
@@ -192,7 +194,12 @@ def auth_disable(run: Run) -> None:
         f" {run.config.cluster.name} from then on"
     )
     step = _etcdctl_step(run, "auth", "disable")
-    if carry_out(run, [step], lambda: run.confirm(question)) is None:
+    if (
+        carry_out(
+            run, [step], lambda: run.confirm(question), effects=[OnClients.INTERRUPTION]
+        )
+        is None
+    ):
         return
     if auth_state.is_on(run):
         raise Unhealthy(

@@ -7,9 +7,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from etcdops import paths
-from etcdops.clients import application, running_patroni
+from etcdops.clients import application
 from etcdops.clients.application import PROGRAMS, Application
-from etcdops.clients.running_patroni import Postgres
 from etcdops.clients.users_and_roles import Access, Permission
 from etcdops.cluster.auth_state import AuthState
 from etcdops.errors import Refused
@@ -99,7 +98,6 @@ class InUse:
 
     clients: Sequence[str] = ()  # addresses of other machines that are connected
     keys: Sequence[str] = ()
-    postgres: Sequence[Postgres] = ()
     applications: Sequence[Application] = ()  # that have a certificate from here
 
 
@@ -109,16 +107,11 @@ def look(run: Run, facts: Facts) -> InUse:
         own |= fact.addresses
     connected = connected_clients.read(run.fleet)
     prefixes = [prefix for program in PROGRAMS.values() for prefix in program.prefixes]
-    of_patroni = [
-        *PROGRAMS[running_patroni.PROGRAM].prefixes,
-        *running_patroni.prefixes(run),
-    ]
     host = run.fleet[run.names[0]]
     keys = Report(run_client(host, SCRIPT, *prefixes))
     return InUse(
         sorted(connected - own),
         [key for key in keys.values() if key],
-        running_patroni.parse(run_client(host, running_patroni.SCRIPT, *of_patroni)),
         application.read_all(run.keystore) if run.config.cluster.tls else (),
     )
 
@@ -166,17 +159,6 @@ def programs_cut_off(
                     f" client.revoke {client.name}"
                 ),
                 kind="client-without-user",
-            )
-    for cluster in used.postgres:
-        if not cluster.paused:
-            yield Refused(
-                f"Patroni runs PostgreSQL with the keys {cluster.scope}/, and its"
-                " primary would be read-only for a while",
-                hint=(
-                    "patronictl pause; give Patroni its user and password, reload it;"
-                    " docs/access.md has the steps"
-                ),
-                kind="patroni-cut-off",
             )
 
 

@@ -43,8 +43,8 @@ def renew(run: Run, name: str = "") -> None:
         run.ui.result(f"renewed {client.name}: copy {folder}/*.pem to its host")
         if client.kind.uses_gateway:
             run.ui.line(
-                f"its password stays; for a new one, delete {folder}/password, then:"
-                f" inv client.add {client.name}"
+                f"its password stays; for a new one: inv client.renew {client.name}"
+                " --password"
             )
 
     steps = []

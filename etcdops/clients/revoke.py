@@ -20,6 +20,7 @@ from etcdops.hosts.resources import Reloaded
 from etcdops.pki import handshake, revocation
 from etcdops.pki.folder import REVOKED
 from etcdops.pki.keystore import Keystore
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
@@ -71,7 +72,8 @@ def revoke(run: Run, name: str) -> None:
     if restarts:
         question += f"; {', '.join(restarts)} restart for that, one at a time"
     ask = partial(run.confirm, question)
-    if carry_out(run, steps, ask, restarts=bool(restarts)) is None:
+    effects = [OnClients.RESTARTS] if restarts else []
+    if carry_out(run, steps, ask, effects=effects) is None:
         return
     if not known_access.on:
         run.ui.result(

@@ -156,6 +156,10 @@ def plan(
     return commands
 
 
+def new_password(application: Application) -> Command:
+    return ("user", "passwd", application.name, "--interactive=false")
+
+
 def describe(command: Command) -> str:
     """The command without its flags."""
     words = [word for word in command if not word.startswith("--")]
@@ -223,7 +227,7 @@ def change(
     run: Run, member: str, commands: Sequence[Command], password: str = ""
 ) -> None:
     """Run etcdctl commands on the host of ``member``, one after the other; only `user
-    add` reads the password."""
+    add` and `user passwd` read the password."""
     stdin = f"{password}\n".encode()
     for words in commands:
         etcdctl(run.fleet[member], *words, stdin=stdin)

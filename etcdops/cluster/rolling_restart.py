@@ -18,6 +18,7 @@ from etcdops.errors import HostError, LockLost, OpsError, Refused, Unhealthy, ca
 from etcdops.etcd import quorum_and_leader
 from etcdops.etcd.quorum_and_leader import Views
 from etcdops.hosts import apply
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, do_all, lines_of
 
@@ -55,7 +56,7 @@ def one_by_one(
         return
     views = health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
     compare_data.check_same(run, views)
-    run.announce_restarts()
+    run.announce(OnClients.RESTARTS)
     order = quorum_and_leader.leader_last(names, views)
     for at, name in enumerate(run.interrupts.one_by_one(order, done)):
         yield name, order[at + 1 :]

@@ -42,6 +42,7 @@ from etcdops.hosts.resources import (
     written_paths,
 )
 from etcdops.output import count
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import host_lines
 
@@ -292,16 +293,12 @@ def record_plan(run: Run, plan: Plan) -> None:
     two, a configuration that etcd rejects, a release that cannot be downloaded.
     """
     rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
-    if closed := closed_client_ports(run.config, plan.facts):
-        run.ui.warn(
-            f"port {', '.join(closed)} closes when its members restart: that shuts out"
-            " every client that does not know the new client_port yet"
-        )
     host_changes.warn_of_hand_edits(run, plan.reconfigured)
+    if plan.restart:
+        closes = closed_client_ports(run.config, plan.facts)
+        run.announce(OnClients.RESTARTS, *([OnClients.CLOSED_PORT] if closes else []))
     run.record_plan(plan.lines())
     if run.dry_run:
-        if plan.restart:
-            run.announce_restarts()
         _test_config(run, plan)
         host_changes.fetch_archives(run, plan.facts, plan.changes)
 

@@ -25,6 +25,7 @@ from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.output import count
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, within
 from etcdops.ssh.background import in_background
@@ -84,7 +85,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     names = leader_last(names, views)
     require_third_member(run, views, names)
     plan = Reboots(run, facts, if_needed, before)
-    seconds = carry_out(run, plan.steps(names), restarts=True)
+    seconds = carry_out(run, plan.steps(names), effects=[OnClients.RESTARTS])
     if seconds is None:
         return
     run.emit(

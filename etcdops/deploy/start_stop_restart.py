@@ -31,6 +31,7 @@ from etcdops.etcd.why_unhealthy import hanging_members
 from etcdops.hosts import apply, desired, refusals
 from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.output import count
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, within
 
@@ -119,7 +120,7 @@ def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) 
         Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
     ]
     started = ", ".join([*stopped, *hanging])
-    if carry_out(run, steps) is not None and started:
+    if carry_out(run, steps, effects=[OnClients.START]) is not None and started:
         run.ui.result(f"etcd runs on {started}")
     return bool(started)
 
@@ -138,6 +139,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     """Stop these members, for example for work on their hosts, while the others go on;
     without ``members``, all. The data stays where it is."""
     if not members:
+        run.announce(OnClients.OUTAGE)
         run.confirm(
             f"This stops etcd on {', '.join(run.names)}: cluster"
             f" {run.config.cluster.name} is down until inv start"
@@ -151,7 +153,7 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     ]
     refusals.refuse(refusals.next_start.data_in_danger(facts, names))
     step = Step.on(names, "systemctl stop etcd", lambda: _stop(run, names, facts))
-    if carry_out(run, [step]) is None:
+    if carry_out(run, [step], effects=[OnClients.INTERRUPTION]) is None:
         return
     done = f"{', '.join(names)} stopped, and the others serve" if members else "stopped"
     run.ui.result(f"{done}; inv start starts it again")
@@ -225,7 +227,7 @@ def restart(run: Run, members: str = "") -> None:
         Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
         within(running_canary(run), rolling),
     ]
-    seconds = carry_out(run, steps, restarts=True)
+    seconds = carry_out(run, steps, effects=[OnClients.RESTARTS])
     if seconds is None:
         return
     order = [*hanging, *others]

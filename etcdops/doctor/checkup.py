@@ -18,6 +18,8 @@ from typing import Any
 
 from etcdops import paths, programs
 from etcdops.answers import Answers
+from etcdops.applications import own_keys
+from etcdops.applications.patroni.postgres import Postgres, clusters_in
 from etcdops.backup import last_backup, missing_writes
 from etcdops.backup.latest import is_ahead
 from etcdops.backup.manifest import Manifest
@@ -261,6 +263,7 @@ class Checkup:
     missing_writes: MissingWrites | None = None
     unique_writes: Sequence[Reason] = ()  # of members that were thrown out
     release_errors: Sequence[OpsError] = ()
+    postgres: Sequence[Postgres] | None = None  # None: no member has told
 
     @property
     def answers(self) -> Answers[View]:
@@ -367,6 +370,15 @@ def _with_pki(run: Run, state: Checkup) -> Checkup:
         ca_rotation=CaRotation(stage, find_missing(desired)) if stage else None,
         lets_clients_in=keystore.members_let_clients_in,
     )
+
+
+def with_patroni(run: Run, state: Checkup) -> Checkup:
+    """Add the PostgreSQL clusters that Patroni describes in etcd."""
+    serving = [name for name, view in state.views.items() if view.has_quorum]
+    reading = own_keys.in_cluster(run.only(serving[:1])) if serving else None
+    if reading is None:
+        return state
+    return replace(state, postgres=[*clusters_in(reading.keys).values()])
 
 
 def with_store(run: Run, state: Checkup) -> Checkup:

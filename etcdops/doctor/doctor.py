@@ -7,6 +7,7 @@ of the table.
 from __future__ import annotations
 
 from etcdops import paths
+from etcdops.applications.api_server import API_SERVER
 from etcdops.backup import missing_writes
 from etcdops.config.settings import Member
 from etcdops.doctor import checkup
@@ -14,6 +15,7 @@ from etcdops.doctor.check_hosts import HOSTS, _host_row
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.findings_table import Row, milliseconds, named, report
 from etcdops.doctor.rules import (
+    applications,
     backups,
     certificates,
     disk_space,
@@ -21,6 +23,7 @@ from etcdops.doctor.rules import (
     members,
     releases,
 )
+from etcdops.hosts.connected_clients import CONNECTED
 from etcdops.past.member_logs import LOGS
 from etcdops.pki.handshake import Served
 from etcdops.runs.run import Run
@@ -49,6 +52,8 @@ DOCTOR = HOSTS | named(
     certificates.pki,
     certificates.clients,
     certificates.revoked,
+    applications.applications,
+    applications.watchers,
     backups.backup,
     backups.upkeep,
 )
@@ -58,7 +63,10 @@ OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 
 def doctor(run: Run) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
-    cluster = checkup.collect(run, *missing_writes.PROBES, LOGS, SLOW_REQUESTS)
+    cluster = checkup.collect(
+        run, *missing_writes.PROBES, LOGS, SLOW_REQUESTS, API_SERVER, CONNECTED
+    )
+    cluster = checkup.with_patroni(run, cluster)
     cluster = checkup.with_newest_backup(run, cluster)
     skipped = OF_DEPLOY if cluster.is_managed else set()
     rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}

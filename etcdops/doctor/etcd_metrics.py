@@ -52,6 +52,8 @@ class Metrics:
     uptime: float = 0.0  # seconds; 0 if unknown
     open_files: int = 0
     most_files: int = 0
+    watchers: int = 0
+    memory: int = 0  # bytes
 
 
 def parse_metrics(text: str, now: float) -> Metrics:
@@ -79,4 +81,6 @@ def parse_metrics(text: str, now: float) -> Metrics:
         uptime=max(0.0, now - started) if started else 0.0,
         open_files=int(values["process_open_fds"]),
         most_files=int(values["process_max_fds"]),
+        watchers=int(values["etcd_debugging_mvcc_watcher_total"]),
+        memory=int(values["process_resident_memory_bytes"]),
     )

@@ -16,7 +16,7 @@ from __future__ import annotations
 import os
 import struct
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import islice
 from operator import add, lt
@@ -65,6 +65,11 @@ class Page:
     read: Callable[[int, int], bytes]
     value_starts: list[int]
     value_ends: list[int]
+    offset: int = 0  # in the file
+
+    def place_of(self, key: bytes) -> int:
+        """Where in the file the value of ``key`` begins."""
+        return self.offset + self.value_starts[self.keys.index(key)]
 
     def items(self, *, buckets: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Keys and values of a leaf, without its buckets; or only its buckets."""
@@ -104,6 +109,7 @@ class Database:
         self.path = path
         with file_errors(path, "read"):
             self._file = path.open("rb", buffering=0)
+            self._size = os.fstat(self._file.fileno()).st_size
 
     def __enter__(self) -> Self:
         return self
@@ -135,6 +141,13 @@ class Database:
         leaf = next(self._bucket_leaves(name, backwards=True), None)
         return leaf.keys[-1] if leaf and leaf.keys else None
 
+    def place_of(self, name: bytes, key: bytes) -> int:
+        """Where in the file the value of a key of this bucket begins."""
+        for leaf in self._bucket_leaves(name):
+            if key in leaf.keys:
+                return leaf.place_of(key)
+        raise DamagedData(f"{self.path}: has no {key.decode()}", hint=DamagedData.HINT)
+
     def buckets(self) -> list[bytes]:
         return [key for leaf in self._leaves(self.meta.root) for key in leaf.keys]
 
@@ -150,7 +163,7 @@ class Database:
             )
             raise DamagedData(f"{self.path}: is not an etcd database", hint=hint)
         newest = max(metas, key=lambda meta: meta.transaction)
-        size = os.fstat(self._file.fileno()).st_size
+        size = self._size
         if newest.size > size:
             what = f"the database in it has {newest.size} bytes, the file only {size}"
             raise DamagedData(
@@ -240,7 +253,8 @@ class Database:
                     if isinstance(bucket, int):
                         yield from self._leaves(bucket, backwards=backwards)
                     else:
-                        yield bucket
+                        offset = leaf.place_of(name) + BUCKET_HEADER.size
+                        yield replace(bucket, offset=offset)
 
     def _leaves(self, root: int, *, backwards: bool = False) -> Iterator[Page]:
         waiting = [root]
@@ -301,11 +315,13 @@ class Database:
                 else self._read(offset + start, end - start)
             )
 
-        return self._parse(page, read, (1 + overflow) * self.meta.page_size)
+        return self._parse(page, read, (1 + overflow) * self.meta.page_size, offset)
 
-    def _parse(self, page: int, read: Callable[[int, int], bytes], length: int) -> Page:
+    def _parse(
+        self, page: int, read: Callable[[int, int], bytes], length: int, offset: int = 0
+    ) -> Page:
         try:
-            return parse_page(read, length)
+            return parse_page(read, length, offset)
         except (ValueError, struct.error):
             self._damaged(page)
 
@@ -316,7 +332,7 @@ class Database:
         )
 
 
-def parse_page(read: Callable[[int, int], bytes], length: int) -> Page:
+def parse_page(read: Callable[[int, int], bytes], length: int, offset: int = 0) -> Page:
     """Parse a page of ``length`` bytes, read by ``read(start, end)``; ``ValueError`` if
     it is damaged."""
     _, flags, count, _ = PAGE.unpack(read(0, HEADER))
@@ -344,6 +360,7 @@ def parse_page(read: Callable[[int, int], bytes], length: int) -> Page:
         read=read,
         value_starts=ends,
         value_ends=value_ends,
+        offset=offset,
     )
 
 

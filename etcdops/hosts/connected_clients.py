@@ -5,29 +5,37 @@ from __future__ import annotations
 import ipaddress
 import re
 
+from etcdops import programs
+from etcdops.hosts.probe import Probe
+from etcdops.hosts.script_report import Report
 from etcdops.ssh import Fleet, Host
-
-# The local and the remote address of each established connection to the port $1
-SCRIPT = r"""
-port=$(printf %04X "$1")
-sed -n "s/^ *[0-9]*: \([0-9A-F]*\):$port \([0-9A-F]*\):[0-9A-F]* 01 .*/\1 \2/p" \
-    /proc/net/tcp /proc/net/tcp6 2>/dev/null || :
-"""
 
 
 def read(fleet: Fleet) -> set[str]:
     """Their addresses, on all hosts together. The members are among them."""
-    return set().union(*fleet.all(_ask).values())
+    return set().union(*fleet.all(ask).values())
 
 
-def _ask(host: Host) -> set[str]:
-    return parse(host.run(SCRIPT, str(host.member.for_clients.port)).stdout)
+def describe(fleet: Fleet) -> str:
+    """Who is connected, for a warning. A program that uses the member on its own host
+    looks like etcd's own gateway, and is left out."""
+    answers = fleet.try_all(ask)
+    addresses = sorted(set().union(*answers.values()))
+    unseen = f" (not seen: {', '.join(answers.errors)})" if answers.errors else ""
+    return f"connected now from other hosts: {', '.join(addresses) or 'none'}{unseen}"
 
 
-def parse(text: str) -> set[str]:
-    """The addresses in the output of ``SCRIPT``, without the host's own."""
-    connections = map(str.split, text.splitlines())
+def ask(host: Host) -> set[str]:
+    return parse(Report(host.run(programs.CONNECTIONS).stdout))
+
+
+def parse(report: Report) -> set[str]:
+    """The addresses that files/connections.sh reports, without the host's own."""
+    connections = report.of_kind("connection")
     return {_address(there) for here, there in connections if here != there}
+
+
+CONNECTED = Probe(parse, programs.CONNECTIONS)
 
 
 def _address(text: str) -> str:

@@ -125,7 +125,7 @@ class KeyClient:
         limit = FIRST_PAGE
         while True:
             answer = self.send(f"get --limit={limit} --rev={revision}", first, end)
-            page = [_key_value(entry) for entry in answer.get("kvs", ())]
+            page = [parse_key_value(entry) for entry in answer.get("kvs", ())]
             yield from page
             if not answer.get("more"):
                 return
@@ -138,10 +138,10 @@ class KeyClient:
         for start in range(0, len(keys), BATCH):
             requests = [request("get", key) for key in keys[start : start + BATCH]]
             for answer in self.send_all(requests):
-                yield from map(_key_value, answer.get("kvs", ()))
+                yield from map(parse_key_value, answer.get("kvs", ()))
 
 
-def _key_value(entry: Mapping[str, Any]) -> KeyValue:
+def parse_key_value(entry: Mapping[str, Any]) -> KeyValue:
     """As etcdctl prints it, which leaves out zero values."""
     return KeyValue(
         base64.b64decode(entry["key"]),

@@ -22,6 +22,7 @@ from etcdops.etcd.quorum_and_leader import without_quorum
 from etcdops.members import member_list
 from etcdops.members.join import Join
 from etcdops.members.member_list import Survey
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 
@@ -94,7 +95,11 @@ def _add(join: Join) -> None:
             " an odd number is better"
         )
     loss = join.look_at_old_data()
-    if carry_out(run, _steps(join), lambda: _ask(join, loss)) is not None:
+    effects = [OnClients.INTERRUPTION]
+    if (
+        carry_out(run, _steps(join), lambda: _ask(join, loss), effects=effects)
+        is not None
+    ):
         run.ui.result(
             f"{name} is a voter: {voters} members are healthy, and"
             f" {run.config.path.name} has it"

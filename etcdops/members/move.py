@@ -29,6 +29,7 @@ from etcdops.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.hosts.resources import Change, diff
 from etcdops.hosts.script_report import Report
 from etcdops.members import member_list
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, lines_of
 
@@ -183,7 +184,8 @@ def _move(move: Move) -> None:
         return
     member_list.warn_of_silent_hosts(run, move.facts)
     restarts = move.systemctl_verb == "restart"
-    if carry_out(run, steps, lambda: _ask(move), restarts=restarts) is not None:
+    effect = OnClients.RESTARTS if restarts else OnClients.INTERRUPTION
+    if carry_out(run, steps, lambda: _ask(move), effects=[effect]) is not None:
         run.ui.result(f"{where}, is healthy, and all members know it")
 
 

@@ -8,6 +8,7 @@ from etcdops.cluster.leader import hand_over, successor
 from etcdops.errors import Refused, Unhealthy
 from etcdops.etcd import quorum_and_leader, why_unhealthy
 from etcdops.etcd.cluster_health import check_health
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 
@@ -35,5 +36,7 @@ def move_leader(run: Run, to: str) -> None:
         )
     change = f"etcdctl move-leader: {target} leads"
     step = Step.on([leader], change, lambda: hand_over(run, views, target))
-    if (seconds := carry_out(run, [step])) is not None:
+    if (
+        seconds := carry_out(run, [step], effects=[OnClients.INTERRUPTION])
+    ) is not None:
         run.ui.result(f"{leader} led, {target} leads now; it took {seconds:.2f} s")

@@ -21,6 +21,7 @@ from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.members import clean_host, member_list
 from etcdops.output import count
 from etcdops.past import unique_writes
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 
@@ -159,7 +160,10 @@ def _remove(run: Run, removal: Removal) -> None:
     cluster = run.config.cluster.name
     question = f"Remove member {name} from cluster {cluster} for good"
     done = carry_out(
-        run, removal.steps(), lambda: run.confirm(question, removal.survey.facts)
+        run,
+        removal.steps(),
+        lambda: run.confirm(question, removal.survey.facts),
+        effects=[OnClients.INTERRUPTION],
     )
     if done is None:
         return

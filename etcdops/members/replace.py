@@ -28,6 +28,7 @@ from etcdops.members.join import Join
 from etcdops.members.join_state import runs_with_quorum
 from etcdops.members.remove import leaving, require_removable
 from etcdops.past import unique_writes
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 
@@ -313,7 +314,10 @@ def _replace(plan: Replacement) -> None:
         " from the others"
     )
     done = carry_out(
-        run, plan.steps(), lambda: run.confirm(question, join.survey.facts)
+        run,
+        plan.steps(),
+        lambda: run.confirm(question, join.survey.facts),
+        effects=[OnClients.INTERRUPTION],
     )
     if done is None:
         return

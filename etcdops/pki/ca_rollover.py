@@ -70,15 +70,21 @@ class CaRollover:
                 return True
         return False
 
-    def add_new_cas(self, now: datetime) -> list[FileAction]:
+    def add_new_cas(self, now: datetime, given: CA | None = None) -> list[FileAction]:
         """Make the new CAs, and put old and new ones into ca.pem and peer-ca.pem.
 
-        The user's own CA, which signs for clients and peers, is replaced by two CAs.
+        ``given`` becomes the CA for clients; that for members is always made here.
         """
         mark = f" {now:%Y-%m-%d}"  # tells users which CA is which
         # one made by hand gets its .gitignore, so that next/ needs none
         atomic_file.secret_folder(self.folder)
-        made = replace(self._next, mark=mark).update(now, cas=self._next.ca_stems())
+        if given:
+            atomic_file.secret_folder(self._next.folder)
+            atomic_file.write(
+                self._next.pair(CLIENT_CA, given.certificate_pem, given.key_pem)
+            )
+        stems = self._next.ca_stems(is_new=True)
+        made = replace(self._next, mark=mark).update(now, cas=stems)
         with atomic_file.locked(self.folder):
             for stem in CA_STEMS:
                 self._copy_old_ca(stem)
@@ -142,6 +148,12 @@ class CaRollover:
             with atomic_file.locked(self.folder):
                 atomic_file.move(path, to)
 
+    def new_issuer(self, now: datetime) -> x509.Certificate:
+        """The new CA for clients, in any stage."""
+        ca = self._next.load_ca(CLIENT_CA) or self._files.load_ca(CLIENT_CA)
+        assert ca  # the first stage has made it
+        return ca.issuer(now)
+
     @property
     def new_cas(self) -> dict[str, CA]:
         """The new CAs, until they issue."""
@@ -151,6 +163,11 @@ class CaRollover:
     def old_cas(self) -> dict[str, CA]:
         """The old CAs, without those whose key is elsewhere."""
         return {stem: ca for stem, ca in self._old.cas() if ca and ca.key_pem}
+
+
+def is_made_here(ca: x509.Certificate) -> bool:
+    """Whether gen-ca or rotate-ca has made this CA for clients."""
+    return ca.subject.rfc4514_string().startswith(f"CN={COMMON_NAMES[CLIENT_CA]}")
 
 
 def made_after(issuers: Sequence[bytes], bundle: bytes) -> bytes:

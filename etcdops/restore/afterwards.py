@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from etcdops import paths
+from etcdops.applications.watch import show_left
 from etcdops.backup import create, schedule
 from etcdops.backup.manifest import Manifest
 from etcdops.cluster.ask_members import ask_members
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, Reason
 from etcdops.hosts.facts import Facts
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step
@@ -20,52 +21,57 @@ from etcdops.runs.upkeep_record import LastRun
 
 # for a run that only completes one which was cut short
 NOT_DONE = "left to do: inv backup; on new hosts also inv snapshot.schedule"
+NOT_HANDED_OVER = Reason("nobody has looked at the applications", "inv doctor")
+NO_BACKUP = Reason("the new cluster has no backup", "inv backup")
+NO_SCHEDULE = Reason("not all hosts make backups again", "inv snapshot.schedule")
 
 
-def steps(run: Run, facts: Facts, backups: Sequence[Manifest]) -> list[Step]:
-    """Store a backup, schedule backups where the cluster had that, and list what is
-    left to the operator. None of it can fail the restore.
+def steps(
+    run: Run,
+    facts: Facts,
+    backups: Sequence[Manifest],
+    hand_over: Callable[[], Sequence[Reason]],
+) -> list[Step]:
+    """Wait for the applications, store a backup, schedule backups where the cluster had
+    that, and list what is left to the operator. None of it can fail the restore.
 
     ``facts``: of the hosts before it. ``backups``: of this cluster, the newest first.
+    ``hand_over`` returns what is left to do for the applications.
     """
     lacking = [name for name in facts if paths.BACKUP_TIMER not in facts[name].paths]
     had_schedule = len(lacking) < len(facts)
     if not any(fact.identity for fact in facts.values()):  # the hosts are new
         had_schedule = had_schedule or was_scheduled(backups)
     left = list(_left_to_do(run, had_schedule))
+    urgent: list[Reason] = []
 
     def back_up() -> None:
         restored = run.without_password()
         manifest = create.backup_without_pruning(restored, ask_members(restored))
         run.ui.line(manifest.file)
 
-    def attempt(work: Callable[[], object], missing: str) -> None:
+    def attempt(work: Callable[[], object], missing: Reason) -> None:
         try:
             work()
         except OpsError as error:
             run.ui.warn(str(error))
-            left.insert(0, missing)
-
-    def show_left() -> None:
-        if left:
-            run.ui.step("Left to do")
-        for line in left:
-            run.ui.line(line)
+            urgent.append(missing)
 
     return [
+        Step([], lambda: attempt(lambda: urgent.extend(hand_over()), NOT_HANDED_OVER)),
         Step(
             ["here  store a backup of the new cluster"],
-            lambda: attempt(back_up, "the new cluster has no backup: inv backup"),
+            lambda: attempt(back_up, NO_BACKUP),
         ),
         Step.on(
             lacking if had_schedule else [],
             "schedule backups again",
             lambda: attempt(
                 lambda: schedule.schedule(run.without_password(), {}),
-                "not all hosts make backups again: inv snapshot.schedule",
+                NO_SCHEDULE,
             ),
         ),
-        Step([], show_left),
+        Step([], lambda: show_left(run, [*urgent, *left])),
     ]
 
 
@@ -80,14 +86,16 @@ def was_scheduled(backups: Sequence[Manifest]) -> bool:
     return newest.scheduled or (not newest.digits and newest.hash is None)
 
 
-def _left_to_do(run: Run, had_schedule: bool) -> Iterator[str]:
+def _left_to_do(run: Run, had_schedule: bool) -> Iterator[Reason]:
     if run.config.cluster.tls and not any(ca for _, ca in run.keystore.cas()):
-        yield (
-            "the CAs are new, so no client gets in with its old certificate: inv"
-            " client.add NAME for each application"
+        yield Reason(
+            "the CAs are new, so no client gets in with its old certificate",
+            "inv client.add NAME for each application",
         )
     if not had_schedule:
-        yield "the hosts make no backups by themselves: inv snapshot.schedule"
+        yield Reason("the hosts make no backups by themselves", "inv snapshot.schedule")
     upkeep = LastRun.read(run.config)
     if not upkeep or not upkeep.next_by:
-        yield "upkeep has not run by itself on this machine: inv upkeep.schedule"
+        yield Reason(
+            "upkeep has not run by itself on this machine", "inv upkeep.schedule"
+        )

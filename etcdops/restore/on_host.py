@@ -84,6 +84,9 @@ def step(
     name: Literal[
         "revision",
         "stage",
+        "show_staged",
+        "send_block",
+        "raise_index",
         "halt",
         "swap",
         "release",

@@ -192,6 +192,11 @@ def _manifest_of(run: Run, history: History) -> Manifest:
     )
 
 
+def rewritten(snapshot: Snapshot, path: Path, keys: int) -> Snapshot:
+    """The file ``path``, which was made of ``snapshot``."""
+    return _described(snapshot.name, path, keys, snapshot.manifest, None)
+
+
 def _described(
     name: str, path: Path, keys: int, source: Manifest | None, taken: datetime | None
 ) -> Snapshot:

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -33,6 +33,7 @@ from etcdops.errors import (
     HostError,
     HostsFailed,
     OpsError,
+    Reason,
     Refused,
     Unreachable,
     raise_local,
@@ -47,6 +48,7 @@ from etcdops.hosts.facts import read_facts
 from etcdops.hosts.refusals.settings import exceeds_quota
 from etcdops.output import format_size
 from etcdops.restore import afterwards, hosts_with_old_data, on_host, swap_data
+from etcdops.restore.handover import Handover
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.past_snapshot import snapshot_of_logs
 from etcdops.restore.restore_refusals import (
@@ -54,9 +56,12 @@ from etcdops.restore.restore_refusals import (
     running_members_not_in_config,
 )
 from etcdops.restore.swap_data import DataSwap
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, do_all, lines_of
 from etcdops.ssh import Host
+
+FOR_PATRONI = "restore Patroni paused, without its leader and nodes, if the data has it"
 
 
 def recover(run: Run) -> None:
@@ -78,7 +83,7 @@ def recover(run: Run) -> None:
         recovery = Recovery(run, part, hosts, backups)
         if not hosts.survivors:
             recovery.read_logs()
-        later = afterwards.steps(part, hosts.facts, backups.own)
+        later = afterwards.steps(part, hosts.facts, backups.own, recovery.hand_over)
         carry_out(run, [*recovery.steps(), *later], recovery.ask)
 
 
@@ -125,6 +130,7 @@ class Recovery:
     backups: Backups
     from_logs: Snapshot | None = None  # if there is no survivor
     began: float = 0.0  # when the user had agreed
+    _handover: Handover = field(init=False)  # when the data is known
 
     def read_logs(self) -> None:
         """Without a survivor no log changes any more, so the user can see the result
@@ -171,7 +177,7 @@ class Recovery:
         ]
         return [
             Step(
-                [*stopped, *lines_of(new_keys), *started],
+                [*stopped, *lines_of(new_keys), f"here  {FOR_PATRONI}", *started],
                 lambda: self._replace_or_restart(new_keys),
             )
         ]
@@ -191,6 +197,9 @@ class Recovery:
         seconds = time.monotonic() - self.began
         self.run.ui.result(f"recovered in {seconds:.1f} s: {swap.result}")
         hosts_with_old_data.warn_of_given_up(self.run, self.hosts)
+
+    def hand_over(self) -> list[Reason]:
+        return self._handover.finish(waits=True)
 
     def _newest_data(self) -> Snapshot:
         """Save what the survivors hold, and what the logs of damaged members add."""
@@ -231,7 +240,9 @@ class Recovery:
         do_all(new_keys)
         old = replace(hosts, facts=part.fleet.all(read_facts))
         seen = swap_data.newest_revision(run, self.backups.manifests, [])
-        swap = DataSwap.plan(part, old, snapshot, seen)
+        self._handover = Handover.plan(part, hosts, snapshot)
+        data = self._handover.data(self.backups.work)
+        swap = DataSwap.plan(part, old, snapshot, seen, data)
         swap.prepare()
         with swap.discard_on_error():
             # saving and sending may have taken long
@@ -321,6 +332,7 @@ def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
             f"recovery {id_} was cut short in its last step, and is complete now"
         )
         run.ui.line(afterwards.NOT_DONE)
+        part.announce(OnClients.START)
 
 
 def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:

@@ -11,6 +11,7 @@ from itertools import chain, filterfalse
 
 from etcdops import paths
 from etcdops.answers import Answers
+from etcdops.applications.patroni import restore as patroni
 from etcdops.backup import create, find
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.latest import describe_age
@@ -34,12 +35,14 @@ from etcdops.restore import (
     restore_refusals,
     swap_data,
 )
+from etcdops.restore.handover import Handover
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.past_snapshot import snapshot_at
 from etcdops.restore.recover import restart_survivors, save_survivors
 from etcdops.restore.source import OfMember, Source, parse_source
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs import typed_times
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, host_lines
 
@@ -48,12 +51,6 @@ PUTTING_BACK = (
     " start)"
 )
 
-
-# They remember the objects that the snapshot does not have.
-RESTART_KUBELETS = (
-    "on every other node of Kubernetes, run: systemctl restart kubelet; until then,"
-    " pods may run there that the snapshot does not have"
-)
 SAVE_LAST = "save a last snapshot of the cluster as it is"
 
 
@@ -65,6 +62,7 @@ def restore(
     revision: str | None,
     raw: bool,
     of_cluster: str,
+    as_it_is: bool = False,
 ) -> None:
     """Replace all data of the cluster by the ``Source`` that ``which``, ``at`` and
     ``revision`` name."""
@@ -85,7 +83,8 @@ def restore(
                 _check_is_restored(run, finished, snapshot)
                 run.ui.line(afterwards.NOT_DONE)
             else:
-                _replace_data(backups, old, snapshot, of_cluster)
+                handover = Handover.plan(run, old, snapshot, as_it_is=as_it_is)
+                _replace_data(backups, handover, of_cluster)
 
         match source:
             case LocalFile() | Backup():
@@ -146,15 +145,24 @@ def _latest_backup(backups: Backups) -> Snapshot:
     return snapshot
 
 
-def _replace_data(
-    backups: Backups, old: OldCluster, snapshot: Snapshot, of_cluster: str
-) -> None:
-    """Refuse, show what is lost, ask, and restore ``snapshot`` on all hosts."""
+def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None:
+    """Refuse, show what is lost, ask, and restore the snapshot on all hosts."""
     run = backups.run
+    old = handover.old
+    snapshot = handover.snapshot
     restore_refusals.check(run, old, snapshot, of_cluster)
+    refusals.refuse(handover.patroni_is_unknown())
     _show(run, old, snapshot)
-    restoration = Restoration(backups, old, snapshot)
-    later = afterwards.steps(run, old.facts, backups.own)
+    for line in handover.lines:
+        run.ui.line(f"it will {line}")
+    restoration = Restoration(backups, old, snapshot, handover)
+    is_copy = of_cluster not in ("", run.config.cluster.name)
+    later = afterwards.steps(
+        run,
+        old.facts,
+        backups.own,
+        lambda: restoration.handover.finish(waits=not is_copy),
+    )
     carry_out(run, [*restoration.steps(), *later], restoration.ask)
 
 
@@ -177,6 +185,7 @@ class Restoration:
     backups: Backups
     old: OldCluster
     snapshot: Snapshot
+    handover: Handover
     began: float = 0.0  # when the user had agreed
 
     def ask(self) -> None:
@@ -205,7 +214,9 @@ class Restoration:
             steps.append(Step(undo, lambda: _undo_before_restore(self.backups, old)))
         if not old.is_kubeadm:  # which issues those of its members itself
             steps += certificates.for_new_cluster(run, old.facts.values())
-        return [*steps, Step(_changes(run, old, self.snapshot), self._swap_data)]
+        lines = host_lines({"here": self.handover.lines})
+        lines += _changes(run, old, self.snapshot)
+        return [*steps, Step(lines, self._swap_data)]
 
     def _swap_data(self) -> None:
         run = self.backups.run
@@ -215,23 +226,29 @@ class Restoration:
         seen = swap_data.newest_revision(
             run, self.backups.manifests, [] if old.statuses else old.stopped
         )
-        swap = DataSwap.plan(run, old, self.snapshot, seen)
-        swap.prepare()
-        with swap.discard_on_error():
-            # sending may have taken long, and somebody may have started etcd
-            now = hosts_with_old_data.read(run)
-            refusals.refuse(
-                restore_refusals.running_members_not_in_config(run, now.facts, "status")
-            )
-            save_last_snapshot(self.backups, now)
-            swap = replace(swap, old=now)
-        swap.start_new_cluster()
+        # it reads their keys again: the question may have been open for long
+        self.handover = replace(self.handover, old=old)
+        with patroni.paused(run, self.handover.postgres):
+            data = self.handover.data(self.backups.work)
+            swap = DataSwap.plan(run, old, self.snapshot, seen, data)
+            swap.prepare()
+            with swap.discard_on_error():
+                swap = replace(swap, old=self._save_old_cluster())
+            swap.start_new_cluster()
         swap.commit()
         seconds = time.monotonic() - self.began
         run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
-        if old.is_kubeadm:
-            run.ui.warn(RESTART_KUBELETS)
         hosts_with_old_data.warn_of_given_up(run, self.old)
+
+    def _save_old_cluster(self) -> OldCluster:
+        """Sending may have taken long, and somebody may have started etcd since."""
+        run = self.backups.run
+        now = hosts_with_old_data.read(run)
+        refusals.refuse(
+            restore_refusals.running_members_not_in_config(run, now.facts, "status")
+        )
+        save_last_snapshot(self.backups, now)
+        return now
 
 
 def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
@@ -290,6 +307,7 @@ def undo(run: Run) -> None:
         run,
         [Step(list(_undo_changes(old)), lambda: _undo_and_report(run, old))],
         lambda: run.confirm(f"{what[0].upper()}{what[1:]}{newer}", old.facts),
+        effects=[OnClients.START],
     )
 
 
@@ -389,7 +407,7 @@ def _finish_interrupted(run: Run, old: OldCluster) -> str:
         f"set aside the old data that restore {id_} replaced",
         lambda: swap_data.set_old_data_aside(run, id_, names),
     )
-    if carry_out(run, [step]) is not None:
+    if carry_out(run, [step], effects=[OnClients.START]) is not None:
         run.ui.result(
             f"restore {id_} was cut short in its last step, and is complete now"
         )

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 from etcdops import paths
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest
 from etcdops.cluster import host_changes
 from etcdops.config.settings import Config
+from etcdops.config.types import HostPort
 from etcdops.errors import Refused
 from etcdops.etcd.releases import parse_version
 from etcdops.etcd_files.verify import SnapshotInfo
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts
 from etcdops.hosts.refusals.settings import exceeds_quota
+from etcdops.pki.folder import MEMBERS
+from etcdops.pki.read_certificate import PemError, inspect
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
@@ -31,8 +35,39 @@ def check(run: Run, old: OldCluster, snapshot: Snapshot, of_cluster: str) -> Non
             *snapshot_does_not_fit(
                 run.config, snapshot.info, snapshot.manifest, of_cluster
             ),
+            *keys_of_other_cluster(run, snapshot.manifest),
         ]
     )
+
+
+def keys_of_other_cluster(run: Run, manifest: Manifest | None) -> Iterator[Refused]:
+    """The snapshot is of another cluster, and pki.dir is a copy of that one's: it has a
+    certificate for one of its hosts. Each host here could then read and write there."""
+    config = run.config
+    if (
+        not manifest
+        or manifest.cluster == config.cluster.name
+        or not config.cluster.tls
+    ):
+        return
+    theirs = {
+        HostPort.of(url).host for member in manifest.members for url in member.peer_urls
+    }
+    theirs -= {name for member in config.members for name in member.own_addresses}
+    for path in sorted(run.keystore.folder.glob(f"{MEMBERS}/*/peer.pem")):
+        with suppress(PemError):
+            if shared := sorted(theirs.intersection(inspect(path.read_bytes()).sans)):
+                yield Refused(
+                    f"{config.pki.dir} is that of the cluster {manifest.cluster}, with"
+                    f" a key for {shared[0]}: the hosts of {config.cluster.name} could"
+                    " read and write there",
+                    hint=(
+                        f"move {config.pki.dir} away, then the restore makes new CAs;"
+                        " docs/restore.md#a-copy-for-staging has the steps"
+                    ),
+                    kind="pki-of-other-cluster",
+                )
+                return
 
 
 def snapshot_does_not_fit(

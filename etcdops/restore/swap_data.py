@@ -27,6 +27,7 @@ from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views, statuses_of, without_quorum
 from etcdops.etcd.why_unhealthy import why_unhealthy
+from etcdops.etcd_state.snapshots import users_in
 from etcdops.hosts import desired, tls_stage
 from etcdops.hosts.facts import Facts
 from etcdops.hosts.resources import (
@@ -41,6 +42,7 @@ from etcdops.hosts.resources import (
 from etcdops.output import count
 from etcdops.restore import on_host
 from etcdops.restore.hosts_with_old_data import OldCluster
+from etcdops.restore.old_logins import raise_raft_index
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -65,17 +67,19 @@ class DataSwap:
         old: OldCluster,
         snapshot: Snapshot,
         seen: int = 0,
+        data: Snapshot | None = None,
     ) -> Self:
         """Decide what to do, with the certificates that are in pki.dir now. Changes
         nothing.
 
         ``seen``: the newest revision that clients may have seen although no running
-        member has it.
+        member has it. ``data``: what is restored, if that was made of the ``snapshot``.
         """
         config = run.config
-        info = snapshot.info
+        data = data or snapshot
+        info = data.info
         token = host_changes.new_token(config, old.facts)
-        id_ = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{info.sha256[:8]}"
+        id_ = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{snapshot.info.sha256[:8]}"
         seen = max(old.revision, seen, info.revision)
         first = on_host.first_revision(
             config.cluster.version, seen, run.now().timestamp()
@@ -102,7 +106,7 @@ class DataSwap:
                 if not isinstance(resource, LogFolder)
             ]
             changes[name] = diff(resources, old.facts[name])
-        return cls(run, old, snapshot, id_, token, bump, changes)
+        return cls(run, old, data, id_, token, bump, changes)
 
     @property
     def revision(self) -> int:
@@ -149,6 +153,10 @@ class DataSwap:
                     progress,
                 )
             )
+            if users_in(self.snapshot.path).users:
+                # as with revisions, no cluster counts faster than the microseconds
+                index = int(run.now().timestamp() * 1_000_000)
+                run.fleet.all(lambda host: raise_raft_index(host, self.id, index))
 
     def _restore_command(self, name: str) -> list[str]:
         """The program of etcd that restores the snapshot for this member, and its

@@ -22,6 +22,7 @@ from etcdops.etcd import credentials
 from etcdops.etcd.credentials import Credentials
 from etcdops.hosts.facts import HostFacts, changes_since, read_facts
 from etcdops.output import Reporter, sign_of_life
+from etcdops.runs.effects import Effect, Listener
 from etcdops.runs.interrupts import Interrupts
 from etcdops.runs.operation import Operation
 from etcdops.ssh import Clock, Fleet
@@ -53,8 +54,8 @@ class Run:
     check_canary: Callable[[], None] = lambda: None
     # what the last canary has measured, for --json
     canary_report: Mapping[str, object] | None = None
-    # tells what the first restart of a member does to others
-    warn_of_restarts: Callable[[Run], None] | None = None
+    # tells what a plan does to applications
+    listener: Listener | None = None
     interrupts: Interrupts = field(default_factory=Interrupts)
     # the lock and the record, if this run changes something
     operation: Operation | None = None
@@ -249,12 +250,11 @@ class Run:
         """Say that every host is looked at now, which takes a moment."""
         self.ui.step(f"Look at {', '.join(self.names)}")
 
-    def announce_restarts(self) -> None:
-        """Call this before members restart, and where a dry run would restart them: the
-        operator is warned once."""
-        if warn := self.warn_of_restarts:
-            self.warn_of_restarts = None
-            warn(self)
+    def announce(self, *effects: Effect) -> None:
+        """Call this before clients are affected, also in a dry run. The operator is
+        warned once of each effect; ``Refused`` if an application would take harm."""
+        if self.listener and effects:
+            self.listener.announce(self, {*effects})
 
     def explain_interrupt(self, error: BaseException) -> OpsError:
         """Say how far the run had come when Ctrl-C stopped it, and which command

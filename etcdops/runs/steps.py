@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
+from etcdops.runs.effects import Effect
 from etcdops.runs.run import Run
 
 
@@ -63,7 +64,7 @@ def carry_out(
     steps: Sequence[Step],
     ask: Callable[[], object] = lambda: None,
     *,
-    restarts: bool = False,
+    effects: Iterable[Effect] = (),
     document: Mapping[str, object] = {},
 ) -> float | None:
     """Print the steps in a dry run; otherwise record them, ``ask`` the operator, and do
@@ -71,12 +72,13 @@ def carry_out(
 
     Returns how many seconds they took, None in a dry run.
 
-    ``restarts``: whether members would restart. ``document``: what a dry run with
+    ``effects``: what they do to clients. ``document``: what a dry run with
     --json prints beside the plan.
     """
-    run.record_plan(lines_of(steps), document)
-    if restarts:
-        run.announce_restarts()
+    lines = lines_of(steps)
+    if lines:
+        run.announce(*effects)
+    run.record_plan(lines, document)
     if run.dry_run:
         return None
     ask()

@@ -22,6 +22,7 @@ from etcdops.etcd.quota_and_defrag import DatabaseSize, quota
 from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.hosts.run_etcdctl import EtcdctlFailed, etcdctl
 from etcdops.output import format_size
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
@@ -108,7 +109,11 @@ def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) ->
             kind="summary",
         )
     lines = [f"{name}  etcdctl defrag: {sizes[name]}" for name in in_order(run, names)]
-    carry_out(run, [Step(lines, lambda: _shrink_in_turn(run, names))])
+    carry_out(
+        run,
+        [Step(lines, lambda: _shrink_in_turn(run, names))],
+        effects=[OnClients.INTERRUPTION],
+    )
 
 
 def in_order(run: Run, names: Sequence[str]) -> list[str]:

@@ -20,6 +20,7 @@ from etcdops.etcd.quota_and_defrag import (
 )
 from etcdops.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.output import format_size
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 from etcdops.space.alarms import find_alarms
@@ -72,7 +73,7 @@ def space(run: Run, *, ask: bool = False) -> None:
             lambda: _end_alarm(run),
         ),
     ]
-    carry_out(run, steps)
+    carry_out(run, steps, effects=[OnClients.INTERRUPTION])
 
 
 def _compact(run: Run) -> None:

@@ -22,6 +22,7 @@ from etcdops.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.output import count
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, lines_of, within
 from etcdops.upgrade import downgrade_state, plan_notes
@@ -189,7 +190,9 @@ def _change(
         for line in plan_notes.lines(hops):
             run.ui.result(line)
     steps = [*checks, within(running_canary(run), steps)]
-    seconds = carry_out(run, steps, restarts=bool(path), document={"hops": hops})
+    seconds = carry_out(
+        run, steps, effects=[OnClients.RESTARTS], document={"hops": hops}
+    )
     if seconds is None:
         return
     what = f"nothing to do: {target} runs"

@@ -4,6 +4,7 @@ that client.add has written."""
 from __future__ import annotations
 
 import hashlib
+import re
 import subprocess
 from typing import Any
 
@@ -11,6 +12,7 @@ from etcdops.lab import cache, image
 from etcdops.lab.process import run
 from tests.hosts import Project
 from tests.lab.members import address
+from tests.process import Done
 
 PACKAGES = ("patroni", "python3-idna", "python3-openssl", "postgresql-15")
 CACHE = cache.CACHE / "postgres"
@@ -20,7 +22,7 @@ scope: demo
 name: NAME
 restapi: {listen: "ADDRESS:8008", connect_address: "ADDRESS:8008"}
 bootstrap:
-  dcs: {ttl: 30, loop_wait: 10, retry_timeout: 10}
+  dcs: {ttl: 30, loop_wait: 3, retry_timeout: 10}
   initdb: [{encoding: UTF8}, data-checksums]
 postgresql:
   listen: "0.0.0.0:5432"
@@ -42,11 +44,25 @@ patroni --version >&2
 cd /
 find usr etc var/lib/dpkg var/lib/postgresql -xdev -cnewer /root/debs -print0 | tar --null --no-recursion -T - -cf -
 """
-# Every failed write is a line of the journal.
-WRITER = f"""
-{PSQL} 'create table w(t timestamptz)'
-n=0; while [ $n -lt 18000 ]; do {PSQL} 'insert into w values (now())' || echo failed; n=$((n + 1)); sleep 0.1; done
+# Runs on each node, and notes the number of each row whose commit PostgreSQL has
+# acknowledged there. That number is the time.
+WRITER = """
+import time, psycopg2
+connection = None
+with open("/root/commits", "a", buffering=1) as commits:
+    for _ in range(18000):
+        number = time.time_ns()
+        try:
+            if not connection or connection.closed:
+                connection = psycopg2.connect("host=127.0.0.1 user=postgres")
+                connection.autocommit = True
+            connection.cursor().execute("insert into w values (%s)", [number])
+            print(number, "ok", file=commits)
+        except psycopg2.Error:
+            print(number, "failed", file=commits)
+        time.sleep(0.2)
 """
+LAG = "alter role replicator nologin; select pg_terminate_backend(pid) from pg_stat_replication"
 
 
 class Postgres:
@@ -142,10 +158,71 @@ class Postgres:
             self.hosts.eventually(
                 self.can_fail_over if name != self.primary else self.leads, 120
             )
-        self.hosts.put(self.primary, "/root/writer.sh", WRITER)
-        self.hosts.sh(
-            self.primary, "systemd-run --quiet --unit=test-writer sh /root/writer.sh"
+        self.sql("create table w(number bigint)")
+        for name in self.names:
+            self.hosts.put(name, "/root/writer.py", WRITER)
+            self.hosts.sh(
+                name, "systemd-run --quiet --unit=test-writer python3 /root/writer.py"
+            )
+
+    def sql(self, query: str) -> str:
+        return self.hosts.sh(self.primary, f"{PSQL} '{query}'", check=False)
+
+    def switch_over(self) -> None:
+        """Make the replica the primary, and wait until the other node follows it."""
+        (replica,) = {*self.names} - {self.primary}
+        self.type(f"patronictl switchover --force --candidate={replica}")
+        self.primary = replica
+        self.hosts.eventually(lambda: self.leads() and self.can_fail_over(), 90)
+
+    def let_replica_lag(self) -> None:
+        """From now on, each commit is lost if the replica is promoted."""
+        self.sql(LAG)
+        self.takes_writes()
+
+    def type(self, command: str) -> str:
+        """A command of patronictl, as an operator types it on a node."""
+        settings = "PATRONICTL_CONFIG_FILE=/etc/patroni/config.yml"
+        return self.hosts.sh(self.primary, f"{settings} {command}")
+
+    def type_what_is_left(self, done: Done) -> list[str]:
+        """Type each patronictl that a run has printed, and return their verbs."""
+        commands = re.findall(r": (patronictl \w+ demo.*)", done.stderr)
+        for command in commands:
+            self.type(command)
+        return [command.split()[1] for command in commands]
+
+    @property
+    def is_paused(self) -> bool:
+        return "pause: true" in self.type("patronictl show-config")
+
+    def _writes(self, name: str) -> dict[int, bool]:
+        lines = self.hosts.sh(name, "cat /root/commits").splitlines()
+        return {int(line.split()[0]): line.endswith("ok") for line in lines}
+
+    def takes_writes(self) -> None:
+        """Wait until the primary has acknowledged five more commits."""
+        before = sum(self._writes(self.primary).values())
+        self.hosts.eventually(
+            lambda: sum(self._writes(self.primary).values()) > before + 5, 90
         )
+
+    def is_read_only(self) -> bool:
+        return self.sql("select pg_is_in_recovery()") == "t"
+
+    def has_lost_nothing(self, since: int, *, failed_writes: bool = False) -> None:
+        """The primary has every commit that any node has acknowledged, and no other
+        node has acknowledged one ``since`` then, in nanoseconds."""
+        self.takes_writes()
+        writes = {name: self._writes(name) for name in self.names}
+        rows = set(map(int, self.sql("select number from w").split()))
+        for name, of_node in writes.items():
+            assert {number for number, ok in of_node.items() if ok} <= rows, name
+            later = {ok for number, ok in of_node.items() if number > since}
+            if name != self.primary:
+                assert later == {False}, f"{name} was a primary, too"
+            elif not failed_writes:
+                assert later == {True}, f"{name} has refused writes"
 
     def copy_certificates(self) -> None:
         """What client.add has written last, or client.renew."""
@@ -164,15 +241,13 @@ class Postgres:
         password = (self.folder / "password").read_text().strip()
         lines = f"  username: patroni\\n  password: {password}"
         self.hosts.each(
-            f"sed -i 's|^etcd3:.*|&\\n{lines}|' /etc/patroni/config.yml; "
+            f"sed -i -e '/^  username:/d' -e '/^  password:/d' -e 's|^etcd3:.*|&\\n{lines}|' /etc/patroni/config.yml; "
             "systemctl kill --signal=HUP --kill-who=main test-patroni",
             self.names,
         )
 
     def patronictl(self, command: str) -> None:
-        """Run patronictl where the primary is."""
-        words = f"patronictl -c /etc/patroni/config.yml {command} --wait"
-        self.hosts.sh(self.primary, f"su postgres -s /bin/sh -c '{words}'")
+        self.type(f"patronictl {command} --wait")
 
     def leads(self) -> bool:
         """Whether Patroni has just said that it has the lock."""
@@ -192,13 +267,7 @@ class Postgres:
 
     def never_failed(self) -> bool:
         """Whether the same primary has taken every write since its start."""
-        failed = self.hosts.sh(
-            self.primary,
-            "journalctl -u test-writer -o cat --no-pager | grep -c failed || :",
+        state = self.sql(
+            "select timeline_id, pg_is_in_recovery() from pg_control_checkpoint()"
         )
-        state = self.hosts.sh(
-            self.primary,
-            f"{PSQL} 'select timeline_id, pg_is_in_recovery() from"
-            " pg_control_checkpoint()'",
-        )
-        return (failed, state) == ("0", "1|f")
+        return all(self._writes(self.primary).values()) and state == "1|f"

@@ -3,14 +3,15 @@ cluster below it changes."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 import pytest
 
 from tests.hosts import BARE, VERSION, Hosts, Project
-from tests.lab import kept
 from tests.lab.application import DENIED, shop
 from tests.lab.conftest import NewProject
+from tests.lab.members import address
 from tests.lab.postgres import Postgres
 from tests.lab.releases import archives
 
@@ -49,9 +50,17 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
         "defrag --force",
         "rotate-certs",
         f"upgrade --to={VERSION}",
+        "move-leader",
+        "replace-member etcd03 --yes",
     ):
-        new.start(*task.split()).end(LONG).ok()
+        done = new.start(*task.split()).end(LONG).ok()
+        assert "etcd04 is the primary" in done.stdout, task
         assert postgres.never_failed(), task
+    with new.changed("cluster", client_port=12379):
+        asked = new.terminal("deploy", answers={"Go on? [yes/no]": "no"})
+    assert asked.code == 3 and address("etcd04") in asked.stdout
+    for task in ("disable-tls --close-https", "rotate-ca"):
+        assert address("etcd05") in new.inv(*task.split(), "--dry-run").ok().stderr
     questions = {
         "before the third. Go on? [yes/no]": "yes",
         "which has both; for the applications": renew,
@@ -60,9 +69,7 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
     new.terminal("rotate-ca", answers=questions, seconds=LONG).ok()
     assert postgres.never_failed(), "rotate-ca"
 
-    new.inv("auth-enable", "--yes").failed(
-        3, "Patroni runs PostgreSQL", "patronictl pause"
-    )
+    new.refuses(3, task=["auth-enable", "--yes"], kind="patroni-cut-off")
     postgres.patronictl("pause")
     postgres.log_in()
     new.inv("auth-enable", "--yes").ok()
@@ -71,23 +78,95 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
     hosts.eventually(postgres.leads)
     postgres.patronictl("resume")
     asked = new.terminal("restart", answers={"Go on? [yes/no]": "no"})
-    assert asked.code == 3 and "Patroni 3.0.2 loses its login" in asked.stdout
+    assert asked.code == 3 and "patronictl pause demo" in asked.stdout
     assert DENIED in shop(new, hosts, "get --prefix /service/")
     assert postgres.never_failed()
 
 
+@pytest.fixture
+def postgres(project: NewProject, hosts: Hosts) -> Iterator[Postgres]:
+    """With authentication, and with a backup from before the last switchover. The
+    replica lags, and its name is the leader's in that backup."""
+    with hosts.more(5):
+        hosts.each(BARE, ["etcd04", "etcd05"])
+        new = project()
+        for task in ("deploy", "client.add patroni", "auth-enable --yes"):
+            new.inv(*task.split()).ok()
+        new.inv("client.add", "patroni").ok()  # now with its password
+        postgres = Postgres(new, "etcd04", "etcd05")
+        postgres.install()
+        postgres.start()
+        new.inv("put", "/shop/1", "good").ok()
+        new.inv("backup").ok()
+        postgres.switch_over()
+        postgres.let_replica_lag()
+        yield postgres
+
+
+@pytest.mark.timeout(900)
+def test_a_restore_costs_no_commit_and_no_write(
+    postgres: Postgres, hosts: Hosts
+) -> None:
+    """Patroni has a newer password than the backup, and a token of the old cluster."""
+    new = postgres.project
+    new.refuses(
+        3, task=["client.renew", "patroni", "--password"], kind="patroni-cut-off"
+    )
+    since = time.time_ns()
+    postgres.patronictl("pause")
+    old_password = (postgres.folder / "password").read_text()
+    new.inv("client.renew", "patroni", "--password").ok()
+    assert (postgres.folder / "password").read_text() != old_password
+    postgres.log_in()
+    postgres.patronictl("resume")
+
+    new.inv("del", "/shop/1").ok()
+    done = new.inv("restore", "latest", "--yes").ok()
+    print(done.stderr, done.stdout)
+    assert f"{postgres.primary} is the primary" in done.stdout
+    assert new.inv("get", "/shop/1").ok().stdout.strip() == "good"
+    assert not postgres.is_paused
+    postgres.has_lost_nothing(since)
+
+
 @pytest.mark.third_party
-@pytest.mark.timeout(1500)
-def test_a_primary_leads_again_after_going_back(new: Project, hosts: Hosts) -> None:
-    """Its lock is in the restored data, with a lease that has ended since."""
-    postgres = Postgres(new, "etcd04", "etcd05")
-    postgres.install()
-    postgres.start()
-    new.etcdctl("etcd01", "put /shop/1 good")
-    revision = kept.revision(new)
-    new.etcdctl("etcd01", "del --prefix ''")
-    # Patroni writes its keys anew
-    hosts.eventually(lambda: kept.revision(new) > revision + 1)
-    new.inv("restore", f"--revision={revision}", "--yes").ok()
-    assert new.etcdctl("etcd01", "get --print-value-only /shop/1") == "good"
-    hosts.eventually(lambda: postgres.leads() and postgres.can_fail_over(), 180)
+@pytest.mark.timeout(900)
+def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None:
+    new = postgres.project
+    since = time.time_ns()
+    (backup,) = new.inv("snapshot.list", "--json").ok().json()
+    postgres.patronictl("pause")
+    done = new.inv("restore", f"--revision={backup['revision'] + 1}", "--yes").ok()
+    print(done.stderr, done.stdout)
+    assert postgres.is_paused
+    findings = new.inv("doctor", "--json").json()["findings"]
+    (advice,) = [one["do"] for one in findings if one["check"] == "applications"]
+    assert advice.endswith("patronictl resume demo")
+    assert postgres.type_what_is_left(done) == ["resume"]
+    assert not postgres.is_paused
+    postgres.has_lost_nothing(since)
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(1200)
+def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) -> None:
+    """First all hosts are new, and the primary has stepped down. Then the quorum is lost
+    while Patroni is paused, so that the primary stays one."""
+    new = postgres.project
+    since = time.time_ns()
+    hosts.each(BARE)
+    hosts.eventually(postgres.is_read_only, 90)
+    done = new.inv("restore", "latest", "--yes").ok()
+    print(done.stderr, done.stdout)
+    assert postgres.is_read_only()
+    assert postgres.type_what_is_left(done) == ["show-config", "failover", "resume"]
+    postgres.has_lost_nothing(since, failed_writes=True)
+
+    hosts.eventually(postgres.leads)
+    since = time.time_ns()
+    postgres.patronictl("pause")
+    hosts.each(BARE, ["etcd02", "etcd03"])
+    done = new.inv("recover", "--yes").ok()
+    print(done.stderr, done.stdout)
+    assert postgres.type_what_is_left(done) == ["show-config", "resume"]
+    postgres.has_lost_nothing(since)

@@ -51,8 +51,17 @@ def rotate_certs(run: Run) -> None:
     rotate_certs(run)
 
 
-@task("dry_run", "json", "yes", canary=True)
-def rotate_ca(run: Run) -> None:
+@task(
+    "dry_run",
+    "json",
+    "yes",
+    canary=True,
+    help={
+        "ca_cert": "The file with a CA of your own, for clients [etcdops makes one]",
+        "ca_key": "The file with the key of that CA",
+    },
+)
+def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     """Replace the CAs while clients go on writing.
 
     1. Every member trusts the old and the new CAs.
@@ -62,20 +71,19 @@ def rotate_ca(run: Run) -> None:
     Members restart one at a time. The command asks before a step that locks out
     clients without a new CA or certificate. If a run was killed, run the same
     command again; inv status shows the stage that it has reached.
-
-    It makes the new CAs itself, also in the place of a CA of your own.
     """
     from etcdops.certificates.rotate_ca import rotate_ca
 
-    rotate_ca(run)
+    rotate_ca(run, ca_cert, ca_key)
 
 
 @task("json", help={"days": "Only those that end within so many days [all]"})
 def certs(run: Run, days: int = 0) -> None:
     """Show until when each certificate is valid.
 
-    Those in pki.dir: of the CAs, the members, the applications and yours. inv doctor
-    also looks at those on the hosts.
+    Those in pki.dir: of the CAs, the members, the applications and yours; and those
+    with which API servers on the members' hosts log in. inv doctor also looks at the
+    others on the hosts.
     """
     from etcdops.certificates.certs import certs
 

@@ -57,21 +57,25 @@ def list_(run: Run) -> None:
 
 @task(
     "dry_run",
-    help={"name": "The application [all whose certificate expires soon]"},
+    help={
+        "name": "The application [all whose certificate expires soon]",
+        "password": "Make a new password instead, for Patroni or APISIX.",
+    },
 )
-def renew(run: Run, name: str = "") -> None:
-    """Renew the certificates of applications.
+def renew(run: Run, name: str = "", password: bool = False) -> None:
+    """Renew the certificates of applications, or a password.
 
         inv client.renew
         inv client.renew patroni
 
     Without a name, those that expire soon or are from an old CA. Then copy the files
-    to the application's host. The old certificate works until it expires. A password
-    stays: for a new one, delete pki/clients/NAME/password and run inv client.add NAME.
+    to the application's host. The old certificate works until it expires. An old
+    password stops working at once.
     """
     from etcdops.clients.certificate import renew
+    from etcdops.clients.password import renew_password
 
-    renew(run, name)
+    (renew_password if password else renew)(run, name)
 
 
 @task("dry_run", "yes", "without", help={"name": "The application"})

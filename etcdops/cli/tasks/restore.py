@@ -25,6 +25,7 @@ from etcdops.errors import UsageError
         "of_cluster": (
             "The name of the cluster that the backup is from, if it is not this one"
         ),
+        "as_it_is": "Restore Patroni's keys, too. Only while no Patroni runs.",
     },
 )
 def restore(
@@ -34,6 +35,7 @@ def restore(
     revision: str | None = None,
     raw: bool = False,
     of_cluster: str = "",
+    as_it_is: bool = False,
 ) -> None:
     """Restore a backup, or the cluster at any earlier moment.
 
@@ -52,7 +54,15 @@ def restore(
         )
     from etcdops.restore.restore import restore
 
-    restore(run, snapshot, at=at, revision=revision, raw=raw, of_cluster=of_cluster)
+    restore(
+        run,
+        snapshot,
+        at=at,
+        revision=revision,
+        raw=raw,
+        of_cluster=of_cluster,
+        as_it_is=as_it_is,
+    )
 
 
 @task(

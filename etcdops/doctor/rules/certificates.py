@@ -55,7 +55,7 @@ def certificates(cluster: Checkup) -> FindingsAndSummary:
                 continue
             days.append(info.days_left(cluster.now))
             where = of_ports.get(path) or path
-            yield from _wrong_dates(info, where, name, cluster.now, renew)
+            yield from wrong_dates(info, where, name, cluster.now, renew)
             missing = ", ".join(wanted for wanted in names if wanted not in info.sans)
             if path in of_ports and missing:  # clients that use it refuse the member
                 present = ", ".join(info.sans) or "no address"
@@ -67,7 +67,7 @@ def certificates(cluster: Checkup) -> FindingsAndSummary:
                 )
         for path, pem in host.ca_files.items():
             if ca := read(pem):
-                yield from _wrong_dates(
+                yield from wrong_dates(
                     ca,
                     path,
                     name,
@@ -131,7 +131,7 @@ def trust(cluster: Checkup) -> FindingsAndSummary:
             "note",
             "one CA signs for clients and members, so a client's certificate is also"
             " accepted between members",
-            hint="inv rotate-ca makes a CA for each while the cluster serves",
+            hint="inv rotate-ca makes a CA for each; every client needs new files then",
         )
     yield "every member trusts the CAs in pki.dir" if is_known else _no_tls(cluster)
 
@@ -241,7 +241,7 @@ def days_left(pem: str, now: datetime) -> int | None:
     return info.days_left(now) if info else None
 
 
-def _wrong_dates(
+def wrong_dates(
     info: CertInfo, what: str, name: str, now: datetime, hint: str
 ) -> Iterator[Finding]:
     if info.not_after <= now:

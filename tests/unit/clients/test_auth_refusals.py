@@ -8,11 +8,11 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from etcdops.clients.running_patroni import Postgres
 
 from etcdops.clients import auth_refusals
 from etcdops.clients.application import Application
 from etcdops.clients.auth_refusals import InUse
-from etcdops.clients.running_patroni import Postgres
 from etcdops.clients.users_and_roles import Access, Permission
 from etcdops.pki.keystore import Keystore
 from etcdops.ssh import Clock, Completed

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from etcdops.clients.running_patroni import Postgres
 
 from etcdops.clients import running_patroni
-from etcdops.clients.running_patroni import Postgres
 
 OLD = 'primary /service/demo\t{"role": "master", "version": "3.0.2", "timeline": 1} '
 NEW = 'primary /service/demo\t{"role": "primary", "version": "4.1.5"} '

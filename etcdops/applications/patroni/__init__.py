@@ -1,0 +1,1 @@
+"""Patroni, which keeps in etcd which node of a PostgreSQL cluster is the primary."""

@@ -1,0 +1,199 @@
+"""A PostgreSQL cluster, as Patroni describes it in the keys below its scope.
+
+    initialize     the id of the database
+    config         its settings, with "pause": true while Patroni changes nothing
+    leader         the name of the primary: its lock, with a lease
+    members/NAME   the role and the position of each node that runs, with a lease
+    sync, status, history, failsafe, failover, optime/leader   written by the primary
+
+Citus has these keys for each of its groups.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from etcdops.applications.known import KeysByName, Recovered
+from etcdops.errors import Reason
+from etcdops.etcd.etcdctl_output import parse_object
+from etcdops.etcd.key_format import KeyValue
+from etcdops.output import printable
+
+DEFAULT_TTL = 30  # seconds
+PRIMARY = {"primary", "master", "standby_leader"}
+# The first releases of Patroni that log in again by themselves to keep their lock. etcd
+# asks for a valid login there since 3.4.42, 3.5.28 and 3.6.9.
+KEEPS_LOGIN = ((3, 3, 9), (4, 0, 8), (4, 1, 1))
+
+
+@dataclass(frozen=True)
+class Postgres:
+    """``folder``: such as /service/demo/. ``keys``: by their names in it."""
+
+    folder: str
+    keys: Mapping[str, KeyValue]
+
+    def __str__(self) -> str:
+        return f"Patroni {printable(self.folder.removesuffix('/'))}"
+
+    def _object(self, name: str) -> dict[str, Any]:
+        key = self.keys.get(name)
+        return parse_object(key.value.decode(errors="replace")) if key else {}
+
+    @property
+    def is_paused(self) -> bool:
+        return str(self._object("config").get("pause")).lower() in {"true", "on", "1"}
+
+    def config_with(self, *, pause: bool) -> bytes:
+        """The key `config`, as patronictl pause or resume would write it."""
+        config = self._object("config")
+        config.pop("pause", None)
+        config |= {"pause": True} if pause else {}
+        return json.dumps(config, separators=(",", ":")).encode()
+
+    @property
+    def ttl(self) -> int:
+        ttl = self._object("config").get("ttl")
+        return ttl if isinstance(ttl, int) else DEFAULT_TTL
+
+    @property
+    def leader(self) -> str:
+        lock = self.keys.get("leader")
+        return lock.value.decode(errors="replace") if lock else ""
+
+    @property
+    def nodes(self) -> dict[str, dict[str, Any]]:
+        """What each node says of itself."""
+        return {
+            name.removeprefix("members/"): self._object(name)
+            for name in self.keys
+            if name.startswith("members/")
+        }
+
+    @property
+    def version(self) -> str:
+        """Of Patroni on the primary; '' if unknown."""
+        return str(self.nodes.get(self.leader, {}).get("version", ""))
+
+    def patronictl(self, verb: str, *flags: str) -> str:
+        *above, last = self.folder.strip("/").split("/")
+        is_group = last.isdigit() and len(above) > 1  # of Citus: /service/demo/1/
+        scope = [above[-1], f"--group={last}"] if is_group else [last]
+        return printable(shlex.join(["patronictl", verb, *scope, *flags]))
+
+
+def clusters_in(keys: KeysByName) -> dict[str, Postgres]:
+    """By their folders. Other programs may have a key `initialize`, but not with the id
+    of a database beside a `config`."""
+    folders = [
+        name.removesuffix("initialize")
+        for name, key in keys.items()
+        if name.endswith("/initialize") and re.fullmatch(rb"\d{15,20}", key.value)
+    ]
+    return {
+        folder: in_folder(folder, keys)
+        for folder in sorted(folders)
+        if f"{folder}config" in keys
+    }
+
+
+def in_folder(folder: str, keys: KeysByName) -> Postgres:
+    own = {
+        name.removeprefix(folder): key
+        for name, key in keys.items()
+        if name.startswith(folder)
+    }
+    return Postgres(folder, own)
+
+
+def keeps_login(version: str) -> bool:
+    """Whether this Patroni logs in again by itself; False if the version is unknown."""
+    match = re.match(r"(\d+)\.(\d+)\.(\d+)", version)
+    release = tuple(map(int, match.groups())) if match else ()
+    of_its_minor = [known for known in KEEPS_LOGIN if known[:2] == release[:2]]
+    return release >= (of_its_minor or KEEPS_LOGIN)[-1]
+
+
+def has_primary(now: Postgres) -> bool:
+    """Whether the node with the lock is the only primary."""
+    return _primaries(now) == [now.leader]
+
+
+def _primaries(now: Postgres) -> list[str]:
+    return [
+        name
+        for name, node in now.nodes.items()
+        if node.get("role") in PRIMARY and node.get("state") == "running"
+    ]
+
+
+def without_position(now: Postgres, expected: Collection[str]) -> list[str]:
+    """The nodes that do not say which commits they have."""
+    return [
+        name
+        for name in sorted({*expected, *now.nodes})
+        if not isinstance(now.nodes.get(name, {}).get("xlog_location"), int)
+    ]
+
+
+def furthest(now: Postgres) -> str:
+    """The node with the newest commits. One on an older timeline was a primary before a
+    failover, and what only it has is given up already."""
+    nodes = now.nodes
+    has_timelines = all("timeline" in node for node in nodes.values())
+
+    def position(name: str) -> tuple[int, int]:
+        node = nodes[name]
+        return node["timeline"] if has_timelines else 0, node["xlog_location"]
+
+    return max(nodes, key=position)
+
+
+def judge(now: Postgres, expected: Collection[str], *, is_renewed: bool) -> Recovered:
+    """``expected``: the nodes that ran before. ``is_renewed``: the primary has shown
+    that it reaches etcd; its keys stay for a while if it does not."""
+    resume = []
+    if now.is_paused:
+        paused = f"{now} is paused, and does not fail over"
+        resume.append(Reason(paused, now.patronictl("resume")))
+    if not expected and not now.nodes:
+        return Recovered(False, f"{now}: no node runs", resume)
+    primaries = _primaries(now)
+    if len(primaries) > 1:
+        stop = Reason(
+            "stop PostgreSQL on those without the lock", now.patronictl("list")
+        )
+        words = f"{now} has several primaries: {printable(', '.join(primaries))}"
+        return Recovered(False, words, [stop, *resume])
+    if is_renewed and has_primary(now):
+        words = f"{now}: {printable(now.leader)} is the primary, and holds its lock"
+        if silent := sorted({*expected} - {*now.nodes}):
+            words += f"; {printable(', '.join(silent))} has not reported again"
+        return Recovered(not silent, words, resume)
+    if now.leader or not now.is_paused:
+        look = Reason(f"{now}: read its log on each node", now.patronictl("list"))
+        return Recovered(False, f"{now}: no primary renews its lock", [look, *resume])
+    words = f"{now}: no node is the primary, and PostgreSQL takes no writes"
+    return Recovered(False, words, [_promote(now, expected), *resume])
+
+
+def _promote(now: Postgres, expected: Collection[str]) -> Reason:
+    silent = without_position(now, expected)
+    if silent or not now.nodes:
+        return Reason(
+            f"{now}: {printable(', '.join(silent)) or 'any node'} may have the newest"
+            " commits, so start Patroni and PostgreSQL there; then promote the node"
+            " with the highest TL and the least lag, with patronictl failover",
+            now.patronictl("list"),
+        )
+    name = furthest(now)
+    return Reason(
+        f"{now}: of {printable(', '.join(now.nodes))}, {printable(name)} has the newest"
+        " commits; if there is no other node, promote it",
+        now.patronictl("failover", f"--candidate={name}", "--force"),
+    )

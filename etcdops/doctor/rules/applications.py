@@ -1,0 +1,64 @@
+"""Rules about the applications on top of the cluster."""
+
+from __future__ import annotations
+
+from etcdops.applications import api_server
+from etcdops.applications.api_server import API_SERVER
+from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.rules import certificates
+from etcdops.doctor.rules.rule import Finding, FindingsAndSummary
+from etcdops.hosts.connected_clients import CONNECTED
+from etcdops.output import format_size
+
+MANY_WATCHERS = 10_000  # as in the alert EtcdWatchersMany
+
+
+def applications(cluster: Checkup) -> FindingsAndSummary:
+    """Patroni that is paused or has no primary, and certificates of API servers that
+    end soon."""
+    seen = []
+    for postgres in cluster.postgres or ():
+        if postgres.is_paused:
+            paused = f"{postgres} is paused, and does not fail over"
+            hint = f"when it has a primary: {postgres.patronictl('resume')}"
+            yield Finding("warning", paused, hint=hint)
+        if postgres.nodes and not postgres.leader:
+            hint = postgres.patronictl("list")
+            yield Finding("warning", f"{postgres} has no primary", hint=hint)
+        seen.append(
+            f"{postgres} has a primary" if postgres.leader else f"{postgres} is off"
+        )
+    for name, host in cluster.hosts.items():
+        if not (server := API_SERVER.of(host.view)):
+            continue
+        renew = (
+            api_server.RENEW_IN_POD if host.runtime.in_container else api_server.RENEW
+        )
+        what = f"the certificate of its API server, {server.certificate_file},"
+        if info := certificates.read(server.certificate.decode(errors="replace")):
+            yield from certificates.wrong_dates(info, what, name, cluster.now, renew)
+            days = info.days_left(cluster.now)
+            seen.append(f"the API server on {name} can log in for {days} days")
+        else:
+            yield Finding("error", f"{what} cannot be read", name, renew)
+    if cluster.postgres is not None:
+        yield "; ".join(seen) or "no Patroni, and no API server on these hosts"
+
+
+def watchers(cluster: Checkup) -> FindingsAndSummary:
+    """Members with so many watchers that a client seems to leak them. etcd does not
+    tell whose they are."""
+    for name, metrics in cluster.metrics.items():
+        if metrics.watchers >= MANY_WATCHERS:
+            clients = ", ".join(sorted(CONNECTED.of(cluster.hosts[name].view)))
+            yield Finding(
+                "warning",
+                f"it has {metrics.watchers} watchers, and takes"
+                f" {format_size(metrics.memory)} of memory; its clients are on"
+                f" {clients or 'its own host'}",
+                name,
+                "restart the client that does not close its watches",
+            )
+    if cluster.metrics:
+        most = max(metrics.watchers for metrics in cluster.metrics.values())
+        yield f"at most {most} on a member"

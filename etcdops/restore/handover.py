@@ -1,0 +1,141 @@
+"""Takes the applications from the old cluster to the restored one, for restore and
+recover."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import cached_property
+from pathlib import Path
+from typing import Self
+
+from etcdops.applications import own_keys, watch
+from etcdops.applications.known import KeysByName
+from etcdops.applications.kubernetes import Kubernetes
+from etcdops.applications.patroni import restore as patroni
+from etcdops.applications.patroni.postgres import clusters_in
+from etcdops.backup.find import Snapshot
+from etcdops.clients import application, users_and_roles
+from etcdops.clients.application import Application
+from etcdops.errors import Reason, Refused
+from etcdops.etcd_state import snapshots
+from etcdops.restore.hosts_with_old_data import OldCluster
+from etcdops.restore.past_snapshot import rewritten
+from etcdops.runs.run import Run
+
+
+@dataclass(frozen=True)
+class Handover:
+    """``restored``: the applications' keys in the snapshot. ``as_it_is``: do nothing
+    for Patroni."""
+
+    run: Run
+    old: OldCluster
+    snapshot: Snapshot
+    restored: KeysByName
+    as_it_is: bool
+
+    @classmethod
+    def plan(
+        cls, run: Run, old: OldCluster, snapshot: Snapshot, *, as_it_is: bool = False
+    ) -> Self:
+        return cls(run, old, snapshot, own_keys.in_snapshot(snapshot.path), as_it_is)
+
+    @cached_property
+    def _present(self) -> KeysByName:
+        if not self.old.with_quorum:
+            return {}
+        reading = own_keys.in_cluster(self.run, *clusters_in(self.restored))
+        return reading.keys if reading else {}
+
+    @cached_property
+    def postgres(self) -> list[patroni.Kept]:
+        return [] if self.as_it_is else patroni.to_keep(self._present, self.restored)
+
+    @cached_property
+    def _kubernetes(self) -> Kubernetes | None:
+        return Kubernetes.after_restore_of(self.restored, self._present)
+
+    @cached_property
+    def _without_user(self) -> list[Application]:
+        """The applications of client.add that the snapshot does not know."""
+        users = snapshots.users_in(self.snapshot.path).users
+        clients = application.read_all(self.run.keystore)
+        return [client for client in clients if client.name.encode() not in users]
+
+    @cached_property
+    def _with_newer_password(self) -> list[Application]:
+        return [
+            client
+            for client in application.read_all(self.run.keystore)
+            if client not in self._without_user
+            and _has_newer_password(self.run, client, self.snapshot)
+        ]
+
+    def patroni_is_unknown(self) -> Iterator[Refused]:
+        """It cannot be paused if neither a member nor the snapshot has its keys."""
+        is_newer = any(client.program == "patroni" for client in self._without_user)
+        if is_newer and not (self.postgres or self.old.with_quorum or self.as_it_is):
+            yield Refused(
+                "the snapshot is from before Patroni, and no member tells which node is"
+                " the primary: a replica that lags could be promoted",
+                hint=(
+                    "use a later backup; or stop Patroni on all nodes, restore with"
+                    " --as-it-is, and start Patroni first where the primary was"
+                ),
+                kind="patroni-unknown",
+            )
+
+    @property
+    def lines(self) -> list[str]:
+        """For the plan."""
+        lines = [line for kept in self.postgres for line in kept.lines]
+        if self._kubernetes:
+            lines.append(f"wait for {self._kubernetes}, which goes back, too")
+        return lines + [
+            f"give {client.name} its present password again"
+            for client in self._with_newer_password
+        ]
+
+    def data(self, work: Path) -> Snapshot:
+        """What is restored: the snapshot, with other keys for Patroni."""
+        snapshot = self.snapshot
+        if not self.postgres:
+            return snapshot
+        path = work / "for-patroni.db"
+        with snapshots.empty_state(work) as state:
+            snapshots.load(state, snapshot.path, snapshot.info.revision)
+            patroni.put_into(state, self.postgres)
+            snapshots.save(state, path)
+            return rewritten(snapshot, path, state.keys.count())
+
+    def finish(self, *, waits: bool) -> list[Reason]:
+        """In the restored cluster. Returns what is left to do.
+
+        ``waits``: the applications are expected to come; they are not in a copy.
+        """
+        run = self.run.without_password()
+        seconds = None if waits else 0
+        for client in self._with_newer_password:
+            command = users_and_roles.new_password(client)
+            password = application.password_of(run.keystore, client.name)
+            users_and_roles.change(run, run.names[0], [command], password)
+        to_do = [
+            Reason(f"etcd has no user for {name}", f"inv client.add {name}")
+            for name in (client.name for client in self._without_user)
+        ]
+        if self.postgres:
+            to_do += watch.show(run, patroni.resume(run, self.postgres, seconds))
+        if self._kubernetes:
+            to_do += watch.show(run, self._kubernetes.wait(run, seconds))
+            to_do += self._kubernetes.left_to_do(run, in_pods=self.old.is_kubeadm)
+        return to_do
+
+
+def _has_newer_password(run: Run, client: Application, snapshot: Snapshot) -> bool:
+    file = application.folder_of(run.keystore, client.name) / application.PASSWORD
+    if not client.kind.uses_gateway or not file.exists():
+        return False
+    written = datetime.fromtimestamp(file.stat().st_mtime, UTC)
+    return not snapshot.manifest or written > snapshot.manifest.taken

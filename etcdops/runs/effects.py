@@ -1,0 +1,39 @@
+"""What a plan does to the clients of the cluster. applications/ says what that means
+for each application that we know."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from etcdops.runs.run import Run
+
+
+class OnClients(Enum):
+    START = auto()  # of members that were down
+    INTERRUPTION = auto()  # a member comes, goes or changes, and the others serve
+    RESTARTS = auto()  # of members, one at a time
+    OUTAGE = auto()  # until somebody starts the cluster again
+    CLOSED_PORT = auto()
+    CLOSED_HTTP = auto()
+    CLOSED_HTTPS = auto()
+    NEW_CA = auto()  # a rotation begins or goes on; the next two are its stages
+    NEW_CA_SIGNS = auto()
+    OLD_CA_ENDS = auto()
+
+
+@dataclass(frozen=True)
+class NewLogin:
+    """Clients of the keys that begin so need a password that they do not have yet."""
+
+    prefix: str = ""
+
+
+Effect = OnClients | NewLogin
+
+
+class Listener(Protocol):
+    def announce(self, run: Run, effects: set[Effect]) -> None:
+        """Warn of these effects before they happen, or refuse them."""
