@@ -248,7 +248,7 @@ class Matrix:
         self.project.env |= hook
         self.project.own_python = True
         try:
-            return self.project.start(*self.task.words)
+            return self.project.start(*self._words)
         finally:
             self.project.own_python = False
             for name in hook:
@@ -265,7 +265,7 @@ class Matrix:
             self.hits.update([died.kind] if died else [])
             if clients and not (self.task.interrupts and self._is_down_on_purpose()):
                 clients.go_on()
-            again = self.project.start(*self.task.words).end(LONGEST)
+            again = self.project.start(*self._words).end(LONGEST)
             assert again.code == 0, ("the same again", again)
             reread(self.project)
             if clients:
@@ -301,6 +301,13 @@ class Matrix:
             "members": "\n".join(sorted(lists)),
             "users and roles": str(users),
         }
+
+    @property
+    def _words(self) -> list[str]:
+        """With the name of the state's backup for `latest`: a restore that is killed
+        late has stored a newer one."""
+        names = [path.stem for path in (self.state.folder / "backups").glob("*.json")]
+        return [max(names) if word == "latest" else word for word in self.task.words]
 
     def _writing(self) -> contextlib.AbstractContextManager[Clients | None]:
         if not self.state.members:
