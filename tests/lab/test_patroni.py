@@ -118,7 +118,8 @@ def test_a_restore_costs_no_commit_and_no_write(
     new.inv("client.renew", "patroni", "--password").ok()
     assert (postgres.folder / "password").read_text() != old_password
     postgres.log_in()
-    postgres.patronictl("resume")
+    # it fails until Patroni has logged in with the new password
+    hosts.eventually(lambda: postgres.patronictl("resume") or not postgres.is_paused)
 
     new.inv("del", "/shop/1").ok()
     done = new.inv("restore", "latest", "--yes").ok()
