@@ -18,11 +18,12 @@ import pytest
 
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import read_certificate, signed_by
-from tests.hosts import ADDRESS, BARE, NAMES, Hosts, Project
+from tests.hosts import BARE, NAMES, Hosts, Project
 from tests.lab import kubernetes_cluster
 from tests.lab.conftest import NewProject
 from tests.lab.findings import findings, states
 from tests.lab.gateway import Gateway
+from tests.lab.members import address
 
 pytestmark = pytest.mark.slow
 KUBERNETES_PKI = "/etc/kubernetes/pki"
@@ -78,9 +79,9 @@ def test_a_running_cluster_moves_to_a_companys_ca(project: NewProject) -> None:
     ours.healthy()
 
     team = read_certificate((ours.folder / "team.crt").read_bytes())
-    for address in map(ADDRESS.get, NAMES):
+    for name in NAMES:
         for port, is_signed in ((2379, True), (2380, False)):
-            shown = ssl.get_server_certificate((address, port), timeout=5)
+            shown = ssl.get_server_certificate((address(name), port), timeout=5)
             assert signed_by(read_certificate(shown.encode()), team) is is_signed
     ours.refuses(3, task=["rotate-ca", *given, "--yes"], kind="ca-is-not-new")
     assert "CN=Team" in ours.inv("rotate-ca", "--dry-run").ok().stderr
@@ -113,7 +114,7 @@ def test_a_copy_for_staging_does_not_open_production(
     keys = "--cert=/etc/etcd/ssl/client.pem --key=/etc/etcd/ssl/client-key.pem"
     put = f"/opt/etcd/current/etcdctl {keys} --insecure-skip-tls-verify put /a 1"
     for name, expected in ((last["name"], "OK"), ("etcd01", "")):
-        endpoint = f"--endpoints=https://{ADDRESS[name]}:2379"
+        endpoint = f"--endpoints=https://{address(name)}:2379"
         assert hosts.sh(last["name"], f"{put} {endpoint}", check=False) == expected
 
 
@@ -126,7 +127,7 @@ def test_doctor_names_the_client_that_leaks_watchers(
     assert not findings(cluster.inv("doctor", "--json"), "watchers")
     (cluster.folder / "watches").write_bytes(body * 12_000)
     files = f"--cacert {pki}/ca.pem --cert {pki}/client.pem --key {pki}/client-key.pem"
-    url = f"https://{ADDRESS['etcd02']}:2379/v3/watch"
+    url = f"https://{address('etcd02')}:2379/v3/watch"
     words = f"curl -sm 120 --noproxy * --http2 {files} --data-binary @watches {url}"
     with subprocess.Popen(
         words.split(), cwd=cluster.folder, stdout=subprocess.DEVNULL
@@ -138,7 +139,7 @@ def test_doctor_names_the_client_that_leaks_watchers(
             [(member, words)] = findings(cluster.inv("doctor", "--json"), "watchers")
         finally:
             leak.kill()
-    with socket.create_connection((ADDRESS["etcd02"], 2379), timeout=5) as connection:
+    with socket.create_connection((address("etcd02"), 2379), timeout=5) as connection:
         assert member == "etcd02" and connection.getsockname()[0] in words
 
 
@@ -155,7 +156,7 @@ def test_kubernetes_works_when_a_task_has_ended(
         assert f"{name}:{own}.crt" in listed
         ours.inv("backup").ok()
         done = ours.inv("restore", "latest", "--yes").ok()
-        assert cluster.is_ready() and ADDRESS[name] in done.stdout
+        assert cluster.is_ready() and address(name) in done.stdout
 
         ours.inv("deploy", "--from-kubeadm").ok()
         done = ours.inv("restore", "latest", "--yes").ok()
@@ -190,7 +191,7 @@ def test_kubernetes_works_when_a_task_has_ended(
         give_new_files()
         done = ours.start("rotate-ca", "--yes").end(300).ok()
         print(done.stderr, done.stdout)
-        assert cluster.is_ready() and ADDRESS[name] in done.stdout
+        assert cluster.is_ready() and address(name) in done.stdout
 
         assert states(ours.inv("doctor", "--json"))["applications"] == "ok"
         year = timedelta(days=365)
