@@ -73,8 +73,8 @@ def _harm_to_primary(
                 f"{cluster} needs a new login, and its primary would be read-only until"
                 " it has that",
                 hint=(
-                    f"{cluster.patronictl('pause')}; docs/access.md has the steps that"
-                    " follow"
+                    f"{cluster.patronictl('pause')}; docs/applications.md has the"
+                    " steps that follow"
                 ),
                 kind="patroni-cut-off",
             )

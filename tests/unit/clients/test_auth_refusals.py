@@ -8,7 +8,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from etcdops.clients.running_patroni import Postgres
 
 from etcdops.clients import auth_refusals
 from etcdops.clients.application import Application
@@ -66,17 +65,7 @@ def run_here(program: str, *arguments: str, **_: object) -> Completed:
     [
         (InUse([], KUBERNETES), ROOT, ["kubernetes has keys in this cluster"]),
         (InUse([], KUBERNETES), Access(users={"k8s": ["root"]}), []),
-        (
-            InUse([], SERVICE, [Postgres("/service/demo")]),
-            ROOT,
-            ["patroni has keys", "Patroni runs PostgreSQL"],
-        ),
-        (
-            InUse([], SERVICE, [Postgres("/service/demo")]),
-            PATRONI,
-            ["Patroni runs PostgreSQL"],
-        ),
-        (InUse([], SERVICE, [Postgres("/service/demo", paused=True)]), PATRONI, []),
+        (InUse([], SERVICE), ROOT, ["patroni has keys"]),
         (InUse([], SERVICE), PATRONI, []),
         (InUse(), ROOT, []),
         (
@@ -125,7 +114,7 @@ def test_the_role_root_counts_only_for_a_program_that_needs_it() -> None:
     assert [message.split()[0] for message in messages] == ["apisix", "kubernetes"]
 
 
-def test_every_program_and_patroni_is_found(tmp_path: Path) -> None:
+def test_every_program_is_found(tmp_path: Path) -> None:
     for name in ("a", "b"):
         folder = tmp_path / "clients" / name
         folder.mkdir(parents=True)
@@ -141,4 +130,4 @@ def test_every_program_and_patroni_is_found(tmp_path: Path) -> None:
     )
     used = auth_refusals.look(run, {})
     assert used.keys == KUBERNETES
-    assert used.postgres == [Postgres("/a/demo"), Postgres("/b/demo")]
+    assert [client.name for client in used.applications] == ["a", "b"]

@@ -90,7 +90,7 @@ def planned(
         names=NAMES,
         dry_run=True,
         record_plan=lambda planned, document: lines.extend(planned),
-        announce_restarts=lambda: announced.append("once"),
+        announce=lambda *effects: announced.extend("once" for _ in effects),
         confirm=pytest.fail,
     )
     revoke.revoke(run, name)

@@ -3,6 +3,7 @@
 import pytest
 
 from etcdops.hosts.connected_clients import parse
+from etcdops.hosts.script_report import Report
 
 LOOPBACK, LOOPBACK6 = "0100007F", "00000000000000000000000001000000"
 
@@ -30,12 +31,11 @@ LOOPBACK, LOOPBACK6 = "0100007F", "00000000000000000000000001000000"
     ],
 )
 def test_connected_clients(here: str, there: str, clients: set[str]) -> None:
-    assert parse(f"{here} {there}\n") == clients
+    assert parse(Report(f"connection\t{here}\t{there}\n")) == clients
 
 
 def test_client_with_several_connections_counts_once() -> None:
-    text = (
-        "652812C6 662812C6\n" * 3
-        + "0000000000000000FFFF0000652812C6 0000000000000000FFFF0000662812C6\n"
-    )
-    assert parse(text) == {"198.18.40.102"}
+    mapped = "0000000000000000FFFF0000"
+    text = "connection\t652812C6\t662812C6\n" * 3
+    text += f"connection\t{mapped}652812C6\t{mapped}662812C6\n"
+    assert parse(Report(text)) == {"198.18.40.102"}

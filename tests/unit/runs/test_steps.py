@@ -6,13 +6,16 @@ import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from etcdops.errors import Refused
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, within
 
+RESTARTS = [OnClients.RESTARTS]
 LINES = ["here  make ca.pem", "etcd01  restart", "etcd02  restart"]
 
 
@@ -37,7 +40,7 @@ def plan(done: list[str]) -> list[Step]:
 def run_with(done: list[str], **options: bool) -> Run:
     return Run(
         Path("config.yaml"),
-        warn_of_restarts=lambda run: done.append("warned"),
+        listener=SimpleNamespace(announce=lambda run, effects: done.append("warned")),
         **options,
     )
 
@@ -48,7 +51,7 @@ def test_a_dry_run_prints_the_steps_and_does_none(
 ) -> None:
     done: list[str] = []
     run = run_with(done, dry_run=True)
-    assert carry_out(run, plan(done), pytest.fail, restarts=restarts) is None
+    assert carry_out(run, plan(done), pytest.fail, effects=RESTARTS * restarts) is None
     assert capsys.readouterr().out.splitlines() == LINES
     assert done == ["warned"] * restarts
 
@@ -62,7 +65,9 @@ def test_scripts_get_one_document(capsys: pytest.CaptureFixture[str]) -> None:
 def test_a_run_warns_and_asks_and_then_does_the_steps_in_order() -> None:
     """A step without a host is not done."""
     done: list[str] = []
-    carry_out(run_with(done), plan(done), lambda: done.append("asked"), restarts=True)
+    carry_out(
+        run_with(done), plan(done), lambda: done.append("asked"), effects=RESTARTS
+    )
     assert done == [
         *("warned", "asked"),
         *("made", "canary", "restarted", "checked", "report"),

@@ -137,7 +137,7 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
             check_canary=lambda: None,
             said=said,
             interrupts=SimpleNamespace(one_by_one=lambda names, done: iter(names)),
-            announce_restarts=lambda: None,
+            announce=lambda *effects: None,
             ui=SimpleNamespace(step=lambda text: None, warn=said.append),
         )
 

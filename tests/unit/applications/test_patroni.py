@@ -1,0 +1,202 @@
+"""What is read from Patroni's keys, which of them a restore keeps, and what the operator
+is told."""
+
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.applications import own_keys
+from etcdops.applications.patroni import patroni, postgres, restore
+from etcdops.applications.patroni.patroni import Locks, Patroni
+from etcdops.errors import Refused
+from etcdops.etcd.key_format import KeyValue
+from etcdops.etcd_state import snapshots
+from etcdops.etcd_state.keys import Stored
+from etcdops.runs.effects import NewLogin, OnClients
+
+DEMO = "/service/demo/"
+PRIMARY = {"role": "master", "state": "running", "xlog_location": 90, "timeline": 2}
+REPLICA = {"role": "replica", "state": "running", "xlog_location": 50, "timeline": 2}
+
+
+def keys(leader="", folder=DEMO, config=None, changed=5, **nodes):
+    values = {
+        "initialize": ("7445566778899001122", 0),
+        "config": (json.dumps(config or {"ttl": 30}), 0),
+        "sync": ('{"leader": "a"}', 0),
+        "failover": ('{"member": "b"}', 0),
+        **({"leader": (leader, 7)} if leader else {}),
+        **{f"members/{name}": (json.dumps(node), 7) for name, node in nodes.items()},
+    }
+    return {
+        folder + name: KeyValue(
+            (folder + name).encode(), value.encode(), changed, lease
+        )
+        for name, (value, lease) in values.items()
+    }
+
+
+def cluster(*arguments, **named):
+    (only,) = postgres.clusters_in(keys(*arguments, **named)).values()
+    return only
+
+
+def test_other_programs_are_not_taken_for_patroni():
+    other = keys(folder="/app/")
+    other["/app/initialize"] = KeyValue(b"/app/initialize", b"yes", 1)
+    assert Patroni.find(other) is None
+    assert list(Patroni.find(other | keys(folder="/pg/x/")).clusters) == ["/pg/x/"]
+
+
+@pytest.mark.parametrize(
+    ("folder", "command"),
+    [
+        ("/service/15/", "patronictl list 15"),
+        ("/service/citus/1/", "patronictl list citus --group=1"),
+        ("/service/a b;c/", "patronictl list 'a b;c'"),
+    ],
+)
+def test_commands_name_the_scope(folder, command):
+    assert cluster(folder=folder).patronictl("list") == command
+
+
+def restored(tmp_path: Path, present, past):
+    """All keys after a restore of a snapshot with the keys ``past``."""
+    path = tmp_path / "snapshot.db"
+    with snapshots.empty_state(tmp_path) as state:
+        state.revision = 5
+        for number, key in enumerate([*past.values(), KeyValue(b"/shop", b"1", 5)]):
+            state.keys.put(Stored(key.key, 5, 5, 1, key.value, key.lease), number)
+        snapshots.save(state, path)
+        restore.put_into(state, restore.to_keep(present, own_keys.in_snapshot(path)))
+        return {
+            key.key.decode().removeprefix(DEMO): key.value.decode()
+            for key in state.keys.with_prefix(b"")
+        }
+
+
+def test_without_the_old_cluster_only_settings_come_back_paused(tmp_path):
+    after = restored(tmp_path, {}, keys("a", a=PRIMARY, b=REPLICA))
+    assert set(after) == {"/shop", "initialize", "config"}
+    assert json.loads(after["config"]) == {"ttl": 30, "pause": True}
+
+
+@pytest.mark.parametrize("past", [{}, keys("a", a=PRIMARY)], ids=["older", "has it"])
+def test_present_keys_win_but_nobody_leads(tmp_path, past):
+    present = keys("b", config={"ttl": 60}, b=PRIMARY)
+    after = restored(tmp_path, present, past)
+    assert set(after) == {"/shop", "initialize", "config", "sync"}
+    assert json.loads(after["config"]) == {"ttl": 60, "pause": True}
+
+
+@pytest.mark.parametrize(
+    ("present", "is_ours"),
+    [
+        (keys("a", a=PRIMARY), True),
+        (keys("a", config={"pause": True}, a=PRIMARY), False),
+        (keys(), False),
+        ({}, False),
+    ],
+    ids=["runs", "paused", "stopped", "unknown"],
+)
+def test_only_our_own_pause_is_ended(present, is_ours):
+    (kept,) = restore.to_keep(present, keys("a", a=PRIMARY))
+    assert kept.is_paused_by_us is is_ours
+
+
+PAUSED = {"config": {"pause": True}}
+STOPPED = {"role": "replica", "state": "stopped"}
+FORMER = REPLICA | {"xlog_location": 99, "timeline": 1}
+PROMOTE = "failover demo --candidate=b --force"
+
+
+@pytest.mark.parametrize(
+    ("now", "is_renewed", "works", "commands"),
+    [
+        (cluster("a", a=PRIMARY, b=REPLICA), True, True, []),
+        (cluster("a", a=PRIMARY, b=REPLICA), False, False, ["list demo"]),
+        (cluster("a", a=PRIMARY), True, False, []),
+        (cluster("a", a=PRIMARY, b=PRIMARY), True, False, ["list demo"]),
+        (cluster("a", **PAUSED, a=PRIMARY, b=REPLICA), True, True, ["resume demo"]),
+        (
+            cluster(**PAUSED, a=REPLICA, b=REPLICA | {"xlog_location": 51}),
+            False,
+            False,
+            [PROMOTE, "resume demo"],
+        ),
+        (
+            cluster(**PAUSED, a=FORMER, b=REPLICA),
+            False,
+            False,
+            [PROMOTE, "resume demo"],
+        ),
+        (cluster(**PAUSED, b=REPLICA), False, False, ["list demo", "resume demo"]),
+        (
+            cluster(**PAUSED, a=STOPPED, b=REPLICA),
+            False,
+            False,
+            ["list demo", "resume demo"],
+        ),
+    ],
+    ids=[
+        *("well", "lock not renewed", "replica away", "two primaries", "paused"),
+        *("furthest", "older timeline", "node away", "node stopped"),
+    ],
+)
+def test_what_is_left_to_do(now, is_renewed, works, commands):
+    outcome = postgres.judge(now, ["a", "b"], is_renewed=is_renewed)
+    assert outcome.works is works
+    assert [one.hint.removeprefix("patronictl ") for one in outcome.to_do] == commands
+
+
+@pytest.mark.parametrize(
+    ("seconds_left", "leads"), [([28, 23, 18], False), ([28, 23, 29], True)]
+)
+def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads):
+    reading = own_keys.Reading(keys("a", a=PRIMARY), 5)
+    answers = (json.dumps({"ttl": left}) for left in seconds_left)
+    monkeypatch.setattr(own_keys, "below", lambda run, folders: reading)
+    monkeypatch.setattr(own_keys, "ask_any", lambda run, ask: next(answers))
+    monkeypatch.setattr(
+        patroni, "time", SimpleNamespace(monotonic=iter([0, 5, 10]).__next__)
+    )
+    locks = Locks(None, postgres.clusters_in(reading.keys))
+    for _ in seconds_left:
+        locks.look()
+    assert locks.leads(DEMO) is leads
+
+
+@pytest.mark.parametrize(
+    ("effect", "node", "kind"),
+    [
+        (NewLogin(), PRIMARY, "refusal"),
+        (NewLogin("/apisix"), PRIMARY, ""),
+        (OnClients.RESTARTS, PRIMARY | {"version": "3.0.2"}, "warning"),
+        (OnClients.RESTARTS, PRIMARY | {"version": "4.1.5"}, ""),
+        (OnClients.CLOSED_PORT, PRIMARY, "warning"),
+        (OnClients.OUTAGE, PRIMARY, "warning"),
+        (OnClients.INTERRUPTION, PRIMARY, ""),
+    ],
+)
+def test_harm_unless_it_is_paused(monkeypatch, effect, node, kind):
+    monkeypatch.setattr(own_keys, "ask_any", lambda run, ask: "on\tyes")
+    harms = Patroni.find(keys("a", a=node)).harm(None, effect)
+    kinds = ["refusal" if isinstance(one, Refused) else "warning" for one in harms]
+    assert "".join(kinds) == kind
+    assert not list(Patroni.find(keys("a", **PAUSED, a=node)).harm(None, effect))
+
+
+@pytest.mark.parametrize(
+    "version", ["3.3.9", "4.0.8", "4.0.10", "4.1.1", "4.2.0", "5.0.0"]
+)
+def test_logs_in_again_by_itself(version):
+    assert postgres.keeps_login(version)
+
+
+@pytest.mark.parametrize(
+    "version", ["", "3.0.2", "3.2.99", "3.3.8", "4.0.7", "4.1.0", "4.1"]
+)
+def test_loses_its_login(version):
+    assert not postgres.keeps_login(version)
