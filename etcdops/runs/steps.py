@@ -64,7 +64,7 @@ def carry_out(
     steps: Sequence[Step],
     ask: Callable[[], object] = lambda: None,
     *,
-    effects: Iterable[Effect] = (),
+    effects: Sequence[Effect] = (),
     document: Mapping[str, object] = {},
 ) -> float | None:
     """Print the steps in a dry run; otherwise record them, ``ask`` the operator, and do
@@ -76,7 +76,7 @@ def carry_out(
     --json prints beside the plan.
     """
     lines = lines_of(steps)
-    if lines:
+    if lines and effects:
         run.announce(*effects)
     run.record_plan(lines, document)
     if run.dry_run:

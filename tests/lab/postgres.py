@@ -6,16 +6,21 @@ from __future__ import annotations
 import hashlib
 import re
 import subprocess
+import sys
+from pathlib import Path
 from typing import Any
 
 from etcdops.lab import cache, image
 from etcdops.lab.process import run
 from tests.hosts import Project
+from tests.lab.findings import findings
 from tests.lab.members import address
-from tests.process import Done
 
 PACKAGES = ("patroni", "python3-idna", "python3-openssl", "postgresql-15")
 CACHE = cache.CACHE / "postgres"
+# Debian 12 has 3.0.2. This one logs in again by itself, and takes its libraries from there.
+NEWER = "patroni==4.1.5 --hash=sha256:7aad8c1539e6c51c269a8005169dd54ddc7668437b7900fa6099d7894e224c84 --hash=sha256:9233df8cef01ac62e92cf6e564afe80ada284d87d2b4393874d807dde753cd05"
+LOCAL = "/usr/local/lib/python3.11/dist-packages"
 PSQL = "/usr/lib/postgresql/15/bin/psql -U postgres -h 127.0.0.1 -qAtc"
 CONFIG = """
 scope: demo
@@ -123,6 +128,23 @@ class Postgres:
                     stdin=file,
                 )
 
+    def update_patroni(self) -> None:
+        """Put a newer release before that of Debian."""
+        folder = self.project.folder / "newer"
+        (self.project.folder / "newer.txt").write_text(NEWER)
+        uv = Path(sys.executable).with_name("uv")
+        words = ["pip", "install", "--no-deps", f"--target={folder}", "--requirement"]
+        with self.hosts.outside():
+            subprocess.run([uv, *words, f"{folder}.txt"], check=True, timeout=120)
+        for name in self.names:
+            files = subprocess.Popen(["tar", "-cf", "-", "-C", folder, "."], stdout=-1)
+            self._root(
+                name, f"mkdir -p {LOCAL} && tar -xf - -C {LOCAL}", stdin=files.stdout
+            )
+
+    def restart_patroni(self) -> None:
+        self.hosts.each("systemctl restart test-patroni", self.names)
+
     def _root(
         self,
         name: str,
@@ -185,12 +207,17 @@ class Postgres:
         settings = "PATRONICTL_CONFIG_FILE=/etc/patroni/config.yml"
         return self.hosts.sh(self.primary, f"{settings} {command}")
 
-    def type_what_is_left(self, done: Done) -> list[str]:
+    def type_what_is_left(self, printed: str) -> list[str]:
         """Type each patronictl that a run has printed, and return their verbs."""
-        commands = re.findall(r": (patronictl \w+ demo.*)", done.stderr)
+        commands = re.findall(r"[:;] (patronictl \w+ demo.*)", printed)
         for command in commands:
             self.type(command)
         return [command.split()[1] for command in commands]
+
+    def advice(self) -> str:
+        """What doctor says of Patroni."""
+        done = self.project.inv("doctor", "--json")
+        return "\n".join(words for _, words in findings(done, "applications"))
 
     @property
     def is_paused(self) -> bool:

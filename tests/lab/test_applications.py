@@ -106,7 +106,8 @@ def test_a_copy_for_staging_does_not_open_production(
     )
     shutil.copytree(production.folder / "pki", staging.folder / "pki")
     restore = ["restore", str(backup), "--of-cluster=test", "--yes"]
-    staging.refuses(3, task=restore, kind="pki-of-other-cluster")
+    staging.inv(*restore).failed(3)
+    assert "pki-of-other-cluster" in staging.refusal_kinds()
     (staging.folder / "pki").rename(staging.folder / "away")
     staging.inv(*restore).ok()
     assert staging.inv("get", "/shop/1").ok().stdout.strip() == "good"

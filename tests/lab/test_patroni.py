@@ -84,7 +84,9 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
 
 
 @pytest.fixture
-def postgres(project: NewProject, hosts: Hosts) -> Iterator[Postgres]:
+def postgres(
+    project: NewProject, hosts: Hosts, request: pytest.FixtureRequest
+) -> Iterator[Postgres]:
     """With authentication, and with a backup from before the last switchover. The
     replica lags, and its name is the leader's in that backup."""
     with hosts.more(5):
@@ -95,6 +97,8 @@ def postgres(project: NewProject, hosts: Hosts) -> Iterator[Postgres]:
         new.inv("client.add", "patroni").ok()  # now with its password
         postgres = Postgres(new, "etcd04", "etcd05")
         postgres.install()
+        if getattr(request, "param", "") == "4.1.5":
+            postgres.update_patroni()
         postgres.start()
         new.inv("put", "/shop/1", "good").ok()
         new.inv("backup").ok()
@@ -132,24 +136,24 @@ def test_a_restore_costs_no_commit_and_no_write(
 
 @pytest.mark.third_party
 @pytest.mark.timeout(900)
+@pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
 def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None:
     new = postgres.project
     since = time.time_ns()
-    (backup,) = new.inv("snapshot.list", "--json").ok().json()
+    (backup,) = new.inv("snapshot.list", "--json").ok().json()["backups"]
     postgres.patronictl("pause")
     done = new.inv("restore", f"--revision={backup['revision'] + 1}", "--yes").ok()
     print(done.stderr, done.stdout)
     assert postgres.is_paused
-    findings = new.inv("doctor", "--json").json()["findings"]
-    (advice,) = [one["do"] for one in findings if one["check"] == "applications"]
-    assert advice.endswith("patronictl resume demo")
-    assert postgres.type_what_is_left(done) == ["resume"]
+    assert postgres.advice().endswith("patronictl resume demo")
+    assert postgres.type_what_is_left(done.stderr) == ["resume"]
     assert not postgres.is_paused
     postgres.has_lost_nothing(since)
 
 
 @pytest.mark.third_party
 @pytest.mark.timeout(1200)
+@pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
 def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) -> None:
     """First all hosts are new, and the primary has stepped down. Then the quorum is lost
     while Patroni is paused, so that the primary stays one."""
@@ -160,7 +164,11 @@ def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) ->
     done = new.inv("restore", "latest", "--yes").ok()
     print(done.stderr, done.stdout)
     assert postgres.is_read_only()
-    assert postgres.type_what_is_left(done) == ["show-config", "failover", "resume"]
+    assert postgres.type_what_is_left(done.stderr) == [
+        "show-config",
+        "failover",
+        "resume",
+    ]
     postgres.has_lost_nothing(since, failed_writes=True)
 
     hosts.eventually(postgres.leads)
@@ -169,5 +177,24 @@ def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) ->
     hosts.each(BARE, ["etcd02", "etcd03"])
     done = new.inv("recover", "--yes").ok()
     print(done.stderr, done.stdout)
-    assert postgres.type_what_is_left(done) == ["show-config", "resume"]
+    assert postgres.type_what_is_left(done.stderr) == ["show-config", "resume"]
     postgres.has_lost_nothing(since)
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(1200)
+def test_an_older_patroni_is_restarted_first(postgres: Postgres, hosts: Hosts) -> None:
+    """After an outage, 3.0.2 asks for the members with its old token, and never logs in
+    again."""
+    since = time.time_ns()
+    hosts.each(BARE)
+    hosts.eventually(postgres.is_read_only, 90)
+    done = postgres.project.start("restore", "latest", "--yes").end(LONG).ok()
+    print(done.stderr, done.stdout)
+    assert postgres.type_what_is_left(done.stderr) == ["show-config"]
+    postgres.restart_patroni()
+    hosts.eventually(lambda: " ".join(postgres.names) in postgres.advice())
+    assert postgres.type_what_is_left(postgres.advice()) == ["restart"]
+    hosts.eventually(lambda: "failover" in postgres.advice())
+    assert postgres.type_what_is_left(postgres.advice()) == ["failover", "resume"]
+    postgres.has_lost_nothing(since, failed_writes=True)

@@ -12,6 +12,7 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.answers import Answers
+from etcdops.applications.api_server import API_SERVER
 from etcdops.backup import missing_writes
 from etcdops.config.settings import Config
 from etcdops.doctor.checkup import WRITE_SECONDS, HostCheckup
@@ -19,6 +20,7 @@ from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.runtime import OWN
 from etcdops.etcd.why_down import ServiceFacts
+from etcdops.hosts.connected_clients import CONNECTED
 from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
 from etcdops.hosts.next_start import NextStart
 from etcdops.past.member_logs import LOGS
@@ -186,7 +188,7 @@ def examined(
 ) -> HostCheckup:
     """A host that has answered all that doctor, check and upkeep ask."""
     answers = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
-    answered = asked(facts.view, *missing_writes.PROBES, LOGS)
+    answered = asked(facts.view, *missing_writes.PROBES, LOGS, API_SERVER, CONNECTED)
     answered = replace(answered, probed={**answered.probed, **answers})
     return HostCheckup(**vars(replace(facts, view=answered)), **known)
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -156,44 +156,56 @@ def furthest(now: Postgres) -> str:
 
 def judge(now: Postgres, expected: Collection[str], *, is_renewed: bool) -> Recovered:
     """``expected``: the nodes that ran before. ``is_renewed``: the primary has shown
-    that it reaches etcd; its keys stay for a while if it does not."""
-    resume = []
-    if now.is_paused:
-        paused = f"{now} is paused, and does not fail over"
-        resume.append(Reason(paused, now.patronictl("resume")))
-    if not expected and not now.nodes:
-        return Recovered(False, f"{now}: no node runs", resume)
+    that it reaches etcd; its keys stay for a while if it does not.
+
+    To resume Patroni is advised only when that cannot promote the wrong node.
+    """
     primaries = _primaries(now)
+    silent = _names({*expected} - {*now.nodes})
     if len(primaries) > 1:
-        stop = Reason(
-            "stop PostgreSQL on those without the lock", now.patronictl("list")
-        )
-        words = f"{now} has several primaries: {printable(', '.join(primaries))}"
-        return Recovered(False, words, [stop, *resume])
+        stop = f"{now}: stop PostgreSQL on those without the lock"
+        words = f"{now} has several primaries: {_names(primaries)}"
+        return Recovered(False, words, [Reason(stop, now.patronictl("list"))])
     if is_renewed and has_primary(now):
         words = f"{now}: {printable(now.leader)} is the primary, and holds its lock"
-        if silent := sorted({*expected} - {*now.nodes}):
-            words += f"; {printable(', '.join(silent))} has not reported again"
-        return Recovered(not silent, words, resume)
+        words += f"; {silent} has not reported again" if silent else ""
+        return Recovered(not silent, words, _resume(now))
+    if silent or not now.nodes:
+        words = f"{now}: {silent or 'no node'} has {'not ' if silent else ''}reported"
+        start = (
+            f"{now}: restart Patroni on {silent or 'every node'}, which may have the"
+            " newest commits; then inv doctor says what follows"
+        )
+        is_needed = silent or now.is_paused
+        return Recovered(False, words, [Reason(start)] if is_needed else [])
     if now.leader or not now.is_paused:
         look = Reason(f"{now}: read its log on each node", now.patronictl("list"))
-        return Recovered(False, f"{now}: no primary renews its lock", [look, *resume])
+        return Recovered(False, f"{now}: no primary renews its lock", [look])
     words = f"{now}: no node is the primary, and PostgreSQL takes no writes"
-    return Recovered(False, words, [_promote(now, expected), *resume])
+    return Recovered(False, words, _promote(now))
 
 
-def _promote(now: Postgres, expected: Collection[str]) -> Reason:
-    silent = without_position(now, expected)
-    if silent or not now.nodes:
-        return Reason(
-            f"{now}: {printable(', '.join(silent)) or 'any node'} may have the newest"
-            " commits, so start Patroni and PostgreSQL there; then promote the node"
-            " with the highest TL and the least lag, with patronictl failover",
-            now.patronictl("list"),
+def _names(nodes: Iterable[str]) -> str:
+    return printable(", ".join(sorted(nodes)))
+
+
+def _resume(now: Postgres) -> list[Reason]:
+    paused = f"{now} is paused, and does not fail over"
+    return [Reason(paused, now.patronictl("resume"))] if now.is_paused else []
+
+
+def _promote(now: Postgres) -> list[Reason]:
+    if stopped := without_position(now, ()):
+        start = (
+            f"{now}: {_names(stopped)} may have the newest commits, so start PostgreSQL"
+            " there"
         )
+        command = now.patronictl("restart", *stopped, "--force")
+        return [Reason(start, command), Reason("then inv doctor says what follows")]
     name = furthest(now)
-    return Reason(
-        f"{now}: of {printable(', '.join(now.nodes))}, {printable(name)} has the newest"
-        " commits; if there is no other node, promote it",
-        now.patronictl("failover", f"--candidate={name}", "--force"),
+    promote = (
+        f"{now}: of {_names(now.nodes)}, {printable(name)} has the newest commits; if"
+        " there is no other node, promote it"
     )
+    command = now.patronictl("failover", f"--candidate={name}", "--force")
+    return [Reason(promote, command), *_resume(now)]

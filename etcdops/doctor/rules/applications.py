@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from etcdops.applications import api_server
 from etcdops.applications.api_server import API_SERVER
+from etcdops.applications.patroni.postgres import judge
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules import certificates
-from etcdops.doctor.rules.rule import Finding, FindingsAndSummary
+from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.hosts.connected_clients import CONNECTED
 from etcdops.output import format_size
 
@@ -18,16 +19,11 @@ def applications(cluster: Checkup) -> FindingsAndSummary:
     end soon."""
     seen = []
     for postgres in cluster.postgres or ():
-        if postgres.is_paused:
-            paused = f"{postgres} is paused, and does not fail over"
-            hint = f"when it has a primary: {postgres.patronictl('resume')}"
-            yield Finding("warning", paused, hint=hint)
-        if postgres.nodes and not postgres.leader:
-            hint = postgres.patronictl("list")
-            yield Finding("warning", f"{postgres} has no primary", hint=hint)
-        seen.append(
-            f"{postgres} has a primary" if postgres.leader else f"{postgres} is off"
-        )
+        state = judge(postgres, postgres.nodes, is_renewed=True)
+        seen.append(state.words)
+        if state.to_do and not state.works:
+            yield Finding("error", state.words)
+        yield from findings(state.to_do, level="warning")
     for name, host in cluster.hosts.items():
         if not (server := API_SERVER.of(host.view)):
             continue

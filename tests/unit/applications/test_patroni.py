@@ -132,12 +132,12 @@ PROMOTE = "failover demo --candidate=b --force"
             False,
             [PROMOTE, "resume demo"],
         ),
-        (cluster(**PAUSED, b=REPLICA), False, False, ["list demo", "resume demo"]),
+        (cluster(**PAUSED, b=REPLICA), False, False, [""]),
         (
             cluster(**PAUSED, a=STOPPED, b=REPLICA),
             False,
             False,
-            ["list demo", "resume demo"],
+            ["restart demo a --force", ""],
         ),
     ],
     ids=[

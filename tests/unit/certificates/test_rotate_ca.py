@@ -11,6 +11,7 @@ from typing import Any, cast
 import pytest
 
 from etcdops import paths
+from etcdops.answers import Answers
 from etcdops.certificates import rotate_ca
 from etcdops.certificates.rotate_ca import CaRotation, Rotation, find_missing
 from etcdops.cluster import host_changes, rolling_restart
@@ -20,6 +21,7 @@ from etcdops.hosts.facts import CA_VARIABLES, HostFacts, fingerprints
 from etcdops.hosts.resources import Directory, File, Symlink
 from etcdops.pki.ca import Pair
 from etcdops.pki.ca_rollover import RolloverStage
+from etcdops.pki.folder import CaFiles
 from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.runs.run import Run
 from etcdops.runs.steps import do_all
@@ -182,7 +184,12 @@ def rotation(
         Any, SimpleNamespace(all=lambda work: dict(zip(NAMES, hosts, strict=True)))
     )
     run.config = config()
-    run.keystore = cast(Any, SimpleNamespace(member_files=lambda member, now: pki))
+    run.keystore = cast(
+        Any,
+        SimpleNamespace(
+            member_files=lambda member, now: pki, cas=lambda: [CaFiles("ca", None)]
+        ),
+    )
     task = Rotation(run)
     task.__dict__["files"] = SimpleNamespace(
         stage=stage, old_ca_expired=lambda now: ended
@@ -260,7 +267,9 @@ class Hosts:
         self.log: list[str] = []
         self.files = {name: self.current(name) for name in NAMES}
         self.loaded = dict(self.files)
-        run._fleet = cast(Any, SimpleNamespace(all=self.facts))
+        run._fleet = cast(
+            Any, SimpleNamespace(all=self.facts, try_all=lambda work: Answers({}))
+        )
         monkeypatch.setattr(
             host_changes, "push", lambda run, changes: self.push(*changes)
         )

@@ -83,8 +83,6 @@ def run_here(program: str, *arguments: str, **_: object) -> Completed:
         "nobody connected from elsewhere",
         "a user that may do all",
         "patroni unprepared",
-        "not paused",
-        "ready",
         "patroni is gone",
         "no keys",
         "an application from after the restored backup",

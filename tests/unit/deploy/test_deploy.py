@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -22,6 +23,7 @@ from etcdops.hosts import desired
 from etcdops.hosts.facts import HostFacts, UnitFact
 from etcdops.hosts.resources import Change, File
 from etcdops.pki.keystore import Keystore
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from tests.unit.build import (
     NAMES,
@@ -421,13 +423,13 @@ def test_a_member_that_does_not_answer_does_not_count_as_leader() -> None:
 
 
 @pytest.mark.parametrize("port", [2379, 4001])
-def test_a_client_port_that_closes_is_warned_of(
-    log: Log, capsys: pytest.CaptureFixture[str], port: int
-) -> None:
+def test_a_client_port_that_closes_is_warned_of(log: Log, port: int) -> None:
     def listening(name: str) -> HostFacts:
         urls = f"http://{address(name)}:{port},http://[::1]:{port}"
         fact = plain(name)
         return replace(fact, running={**fact.running, "ETCD_LISTEN_CLIENT_URLS": urls})
 
-    deploy.deploy(run_with(three(listening), dry_run=True))
-    assert (f"port {port} closes" in capsys.readouterr().err) == (port != 2379)
+    announced = set()
+    listener = SimpleNamespace(announce=lambda run, effects: announced.update(effects))
+    deploy.deploy(run_with(three(listening), dry_run=True, listener=listener))
+    assert (OnClients.CLOSED_PORT in announced) == (port != 2379)

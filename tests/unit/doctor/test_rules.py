@@ -15,6 +15,7 @@ import pytest
 
 from etcdops import paths
 from etcdops.answers import Answers
+from etcdops.applications.patroni.postgres import Postgres
 from etcdops.backup.missing_writes import MissingWrites, Reached
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.config.settings import Config, NotifySection
@@ -27,6 +28,7 @@ from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.etcd import runtime
 from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import View
+from etcdops.etcd.key_format import KeyValue
 from etcdops.hosts import backup_units
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import HostFacts, UnitFact
@@ -143,7 +145,7 @@ def cluster(
         config,
         Answers(states),
         NOW,
-        **{"newest_backup": backup, "store": "backups", **known},
+        **{"newest_backup": backup, "store": "backups", "postgres": [], **known},
     )
 
 
@@ -1313,8 +1315,35 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         cluster(lets_clients_in=True),
         [
             "note -: one CA signs for clients and members, so a client's certificate is"
-            " also accepted between members; inv rotate-ca makes a CA for each while"
-            " the cluster serves"
+            " also accepted between members; inv rotate-ca makes a CA for each; every"
+            " client needs new files then"
+        ],
+    ),
+    "a paused Patroni without a node": (
+        "applications",
+        cluster(
+            postgres=[
+                Postgres("/a/b/", {"config": KeyValue(b"", b'{"pause":true}', 1)})
+            ]
+        ),
+        [
+            "error -: Patroni /a/b: no node has reported",
+            "warning -: Patroni /a/b: restart Patroni on every node, which may have the"
+            " newest commits; then inv doctor says what follows",
+        ],
+    ),
+    "a client leaks watchers": (
+        "watchers",
+        cluster(
+            replace(
+                host(healthy("etcd02")),
+                metrics=Metrics(watchers=79090, memory=175 << 20),
+            )
+        ),
+        [
+            "warning etcd02: it has 79090 watchers, and takes 175 MiB of memory; its"
+            " clients are on its own host; restart the client that does not close its"
+            " watches"
         ],
     ),
     "a member that has left": (

@@ -105,6 +105,7 @@ ARGUMENTS = {
     "exit",
     "false",
     "grep",
+    "kill",
     "kubernetes",
     "latest",
     "ls",

@@ -52,7 +52,7 @@ def test_the_schedule_comes_back_where_it_was_lost(
     run, hosts, backups, scheduled_again
 ):
     facts = {str(number): fact for number, fact in enumerate(hosts)}
-    _, *lines = lines_of(afterwards.steps(run, facts, backups))
+    _, *lines = lines_of(afterwards.steps(run, facts, backups, list))
     assert [line.split()[0] for line in lines] == scheduled_again
 
 
@@ -61,7 +61,7 @@ def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
         raise OpsError("the store is read-only")
 
     monkeypatch.setattr(create, "backup_without_pruning", fail)
-    do_all(afterwards.steps(run, {"etcd01": host()}, []))
+    do_all(afterwards.steps(run, {"etcd01": host()}, [], list))
     warning, title, *left = capsys.readouterr().err.splitlines()
     assert (warning, title) == ("warning: the store is read-only", "==> Left to do")
     assert [line.rpartition("inv ")[2].split()[0] for line in left] == [

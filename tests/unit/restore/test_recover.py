@@ -29,6 +29,7 @@ from tests.unit.build import (
     view,
     with_restores,
 )
+from tests.unit.restore.no_applications import NoApplications
 
 AWAY = Unreachable("no answer within 10 s", host="etcd01")
 
@@ -83,6 +84,7 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
         return SimpleNamespace(info=SimpleNamespace(size=20480))
 
     monkeypatch.setattr(recover, "save_survivors", save)
+    monkeypatch.setattr(recover.Handover, "plan", NoApplications)
     monkeypatch.setattr(recover.certificates, "issue", lambda *_, **__: None)
     monkeypatch.setattr(recover.DataSwap, "plan", lambda *_, **__: swap)
     monkeypatch.setattr(recover, "data_cannot_be_replaced", lambda part, state: [])

@@ -30,6 +30,7 @@ from tests.unit.build import NAMES, config, serving, status, three, view, with_r
 from tests.unit.fleet import Answering
 from tests.unit.logs_on_hosts import set_members
 from tests.unit.restore.failing_hosts import Fleet
+from tests.unit.restore.no_applications import NoApplications
 
 USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
 SHA = "0badcafe"
@@ -107,6 +108,7 @@ def restore_again(
             restore.find, "open_backups", lambda run, id_: nullcontext(backups)
         )
         monkeypatch.setattr(restore.restore_refusals, "check", check)
+        monkeypatch.setattr(restore.Handover, "plan", NoApplications)
         monkeypatch.setattr(swap_data, "wait_for_quorum", wait_for_quorum)
         restore.restore(run, which, **USUAL)
 
