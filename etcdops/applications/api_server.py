@@ -47,7 +47,7 @@ def _read(pem: bytes) -> list[x509.Certificate]:
 
 def parse(report: Report) -> ApiServer | None:
     """None if the host has no API server."""
-    if "api_certificate" not in report:
+    if not report.of_kind("api_certificate"):
         return None
     [(certificate_file, certificate)] = report.of_kind("api_certificate")
     [(ca_file, cas)] = report.of_kind("api_ca")

@@ -18,7 +18,7 @@ from tests.lab.members import address
 
 PACKAGES = ("patroni", "python3-idna", "python3-openssl", "postgresql-15")
 CACHE = cache.CACHE / "postgres"
-# Debian 12 has 3.0.2. This one logs in again by itself, and takes its libraries from there.
+# It logs in again by itself, and runs with the libraries of Debian's 3.0.2.
 NEWER = "patroni==4.1.5 --hash=sha256:7aad8c1539e6c51c269a8005169dd54ddc7668437b7900fa6099d7894e224c84 --hash=sha256:9233df8cef01ac62e92cf6e564afe80ada284d87d2b4393874d807dde753cd05"
 LOCAL = "/usr/local/lib/python3.11/dist-packages"
 PSQL = "/usr/lib/postgresql/15/bin/psql -U postgres -h 127.0.0.1 -qAtc"

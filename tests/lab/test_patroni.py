@@ -155,8 +155,8 @@ def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
 def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) -> None:
-    """First all hosts are new, and the primary has stepped down. Then the quorum is lost
-    while Patroni is paused, so that the primary stays one."""
+    """First all hosts are new, and the primary has stepped down. Then the quorum is
+    lost while Patroni is paused, so that the primary stays one."""
     new = postgres.project
     since = time.time_ns()
     hosts.each(BARE)

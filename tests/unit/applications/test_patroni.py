@@ -1,5 +1,5 @@
-"""What is read from Patroni's keys, which of them a restore keeps, and what the operator
-is told."""
+"""What is read from Patroni's keys, which of them a restore keeps, and what the
+operator is told."""
 
 import json
 from pathlib import Path

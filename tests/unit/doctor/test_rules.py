@@ -22,6 +22,7 @@ from etcdops.config.settings import Config, NotifySection
 from etcdops.doctor.check_hosts import CHECK
 from etcdops.doctor.checkup import Checkup, Connection, HostCheckup
 from etcdops.doctor.doctor import DOCTOR
+from etcdops.doctor.etcd_metrics import Metrics
 from etcdops.doctor.findings_table import apply
 from etcdops.doctor.rules.rule import Finding, NotKnownYet, Rule
 from etcdops.errors import HostError, OpsError, UsageError
