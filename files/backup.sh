@@ -125,7 +125,7 @@ if [ "$disk" = "$(stat -c %d /var/lib/etcd 2>/dev/null)" ] ||
     own_disk=' as etcd itself has its data on that disk; set backup.schedule.dir to another one, or a smaller keep'
 fi
 free=$(($(stat -f -c '%a * %S' -- "$dir")))
-[ $free -ge $need ] || fail "no room in $dir: $((free >> 20)) MiB free, $((need >> 20)) MiB needed$own_disk"
+[ $free -ge $need ] || fail "no room in $dir: $(size_text "$free") free, $(size_text "$need") needed$own_disk"
 
 client snapshot save "$work/db" >"$work/said" 2>&1 || fail "etcd did not give the snapshot: $(last_words "$work/said")"
 # A restore may have replaced the cluster since the first question.  Under the old id, this backup would push out the

@@ -4,6 +4,13 @@ tab=$(printf '\t') newline='
 
 # What a script found goes to standard output, one fact a line: KEY<tab>VALUE.  etcdops/hosts/script_report.py reads it.
 report() { printf '%s\t%s\n' "$1" "$2"; }
+size_text() { # BYTES: as etcdops shows sizes, such as 4.1 MiB
+    for unit in TiB:40 GiB:30 MiB:20; do
+        tenths=$((($1 * 10 + (1 << ${unit#*:}) / 2) >> ${unit#*:}))
+        [ $(($1 >> ${unit#*:})) = 0 ] || { echo "$((tenths / 10)).$((tenths % 10)) ${unit%:*}" && return; }
+    done
+    if [ "$1" -ge 1024 ]; then echo "$((($1 + 512) >> 10)) KiB"; else echo "$1 B"; fi
+}
 report_files() { # key=KEY FILE ...: line by line, so that one process is enough for many files
     if command -v awk >/dev/null; then
         awk '{ print "line\t" key "\t" $0 }' "$@" </dev/null

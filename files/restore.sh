@@ -41,11 +41,11 @@ stage() { # ID SIZE SHA256 LOG PROGRAM ARGUMENTS...; LOG: the folder for the wri
     done
     free=$(($(stat -f -c '%a * %S' -- "$home")))
     [ "$free" -gt $((size * 2 + (256 << 20))) ] ||
-        give_up "$((free >> 20)) MiB free for $home, $(((size * 2 >> 20) + 256)) MiB needed to restore beside the old data"
+        give_up "$(size_text "$free") free for $home, $(size_text $((size * 2 + (256 << 20)))) needed to restore beside the old data"
     if [ -n "$log_folder" ]; then # a running etcd stops when the disk of its log is full
         existing "$log_folder"
         free=$(($(stat -f -c '%a * %S' -- "$dir")))
-        [ "$free" -gt $((256 << 20)) ] || give_up "$((free >> 20)) MiB free for $log_folder, 256 MiB needed for another log"
+        [ "$free" -gt $((256 << 20)) ] || give_up "$(size_text "$free") free for $log_folder, 256.0 MiB needed for another log"
     fi
     mkdir -- "$home/restore-$id" || exit 1
     enter "$id"

@@ -16,7 +16,7 @@ mkdir -- "$home/.etcdops-salvage.$$" && work=$home/.etcdops-salvage.$$ || exit 1
 [ -d "$member_wal" ] || [ -f "$data/member/snap/db" ] || give_up "there is no data in $data"
 size=$(($(du -c -s -k "$data/member/snap" "$member_wal/." 2>/dev/null | tail -n 1 | cut -f1) << 10)) # the log may be on another disk
 free=$(($(stat -f -c '%a * %S' -- "$home")))
-[ "$free" -gt $((size * 2)) ] || give_up "$((free >> 20)) MiB free for $home, $((size * 2 >> 20)) MiB needed for a copy and a snapshot"
+[ "$free" -gt $((size * 2)) ] || give_up "$(size_text "$free") free for $home, $(size_text $((size * 2))) needed for a copy and a snapshot"
 start_copy() { # LENGTH RECORD
     mkdir -p -- "$work/data/member/wal" &&
         cp -a --reflink=auto -- "$data/member/snap" "$work/data/member" &&

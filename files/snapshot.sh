@@ -23,7 +23,7 @@ place=
 for dir in $places; do
     [ -n "$place" ] || { [ "$(($(stat -f -c '%a * %S' -- "$dir")))" -lt "$need" ] || place=$dir; }
 done
-[ -n "$place" ] || give_up "no room for a snapshot of $((need >> 20)) MiB in /var/tmp or /var/lib/etcd"
+[ -n "$place" ] || give_up "no room for a snapshot of $(size_text "$need") in /var/tmp or /var/lib/etcd"
 find /dev/shm /var/tmp /var/lib/etcd -maxdepth 1 -name '.etcdops-snapshot.*' -mmin +90 \
     -exec rm -rf -- {} + 2>/dev/null # left by killed runs: none takes longer than an hour
 work=$(mktemp -d "$place/.etcdops-snapshot.XXXXXXXX") || exit 1

@@ -46,7 +46,7 @@ for dir in /var/tmp /var/lib/etcd; do
     fi
 done
 if [ -z "$place" ]; then
-    need="$((need >> 20)) MiB needed"
+    need="$(size_text "$need") needed"
     echo "no room for a drill in /var/tmp or /var/lib/etcd: $need" >&2
     exit 1
 fi

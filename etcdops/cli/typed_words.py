@@ -15,7 +15,9 @@ NO_FLAG = re.compile(r"-[\d.\s]|---|-(?!f)[^=]*[/\s]")
 TIME_FLAGS = ("--at", "--since", "--time", "--date")
 # What belongs to the time before it, also if they do not make one together
 REST_OF_A_TIME = re.compile(
-    r"\d\d?[:.h]\d\d(?!\.\d+\.)[\d:.,+-]*|[ap]m|ago", re.IGNORECASE
+    r"\d\d?[:.h]\d\d(?!\.\d+\.)[\d:.,+-]*"
+    r"|[ap]m|ago|morning|(after)?noon|evening|(mid)?night",
+    re.IGNORECASE,
 )
 
 

@@ -45,7 +45,7 @@ def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> s
     logins = [host.strip() for host in hosts.split(",") if host.strip()]
     text = _text(path, logins or EXAMPLE, name or DEFAULT_NAME)
     if ask and not name:  # after the hosts were checked
-        text = _text(path, logins or EXAMPLE, _ask_name(path))
+        text = _text(path, logins or EXAMPLE, _ask_name(path), "the name")
         _refuse_existing(path)
     script = missing_script(path)
     # config.yaml comes last: once it is there, the same command is refused
@@ -82,7 +82,9 @@ def _refuse_existing(path: Path) -> None:
         )
 
 
-def _text(path: Path, logins: Sequence[str], name: str) -> str:
+def _text(
+    path: Path, logins: Sequence[str], name: str, given_as: str = "--name"
+) -> str:
     """The content of the new file; ``UsageError`` if a login or the name is wrong."""
     users = {login.rpartition("@")[0] for login in logins}
     common_user = users.pop() if len(users) == 1 else ""
@@ -106,6 +108,6 @@ def _text(path: Path, logins: Sequence[str], name: str) -> str:
         parse_config(text, path)
     except ConfigError as error:  # the only text in it that we have not written
         mistakes = "; ".join(problem.message for problem in error.problems)
-        flag = "--name" if error.problems[0].key == "cluster.name" else "--hosts"
+        flag = given_as if error.problems[0].key == "cluster.name" else "--hosts"
         raise UsageError(f"{flag}: {mistakes}") from None
     return text

@@ -14,6 +14,7 @@ from etcdops import paths
 from etcdops.errors import Reason
 from etcdops.etcd import messages
 from etcdops.etcd.restore_state import NO_RESTORE, WAY_TO_END, RestoreState
+from etcdops.output import format_size
 
 START = "inv start"
 DEPLOY = "inv deploy"
@@ -163,7 +164,7 @@ def _causes(
         way = f"{on_host(mount, START)}; if its disk has failed, {other_host(name)}"
         yield f"etcd does not run, and {folder} is read-only", way
     if service.free_bytes < LOG_FILE:
-        left = f"only {service.free_bytes >> 20} MiB left"
+        left = f"only {format_size(service.free_bytes)} left"
         way = f"free some space, then {START}"
         if service.has_old_wal:
             way = f"{START} deletes old files of its log, which etcd does not need"

@@ -73,7 +73,7 @@ def test_disk_is_full_on_one_member(project: NewProject, hosts: Hosts) -> None:
             new.inv("start").failed(
                 4,
                 "error: etcd02: etcd did not start: ",
-                "/var/lib/etcd has only 0 MiB left",
+                "/var/lib/etcd has only ",
             )
             new.inv("restart").failed(3, "nothing was restarted: etcd02: ")
             new.inv("defrag", "--force").failed(

@@ -326,7 +326,7 @@ def test_full_disk(scheduled: Project, hosts: Hosts) -> None:
     )
     results, made = run(hosts)
     assert (made, results[name]) == (set(), "exit-code")
-    assert f"backup failed: no room in {DIR}: 8 MiB free" in said(hosts, name)
+    assert f"backup failed: no room in {DIR}: 8." in said(hosts, name)
     assert hosts.sh(name, f"ls -A {DIR}") == ""
     reason = (
         f"{name}: its last scheduled backup failed; journalctl -u etcdops-backup on the"

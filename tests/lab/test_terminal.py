@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import shlex
+import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -37,3 +40,37 @@ def test_a_name_and_a_command_can_be_copied(cluster: Project, hosts: Hosts) -> N
     command = next(line for line in lines if line.endswith("inv start"))
     cluster.inv(*shlex.split(command)[1:]).ok()
     cluster.inv("health").ok()
+
+
+@pytest.mark.slow
+def test_colours_questions_and_users_text(cluster: Project, tmp_path: Path) -> None:
+    for variables, has_colours in (({}, True), ({"NO_COLOR": "1"}, False)):
+        cluster.env = {"TERM": "xterm", "COLUMNS": "80", **variables}
+        shown = cluster.terminal("doctor", answers={}).stdout
+        assert bool(re.search(r"\x1b\[[\d;]*3\dm", shown)) is has_colours
+    print(*visible_lines(shown), sep="\n")
+    cluster.env = {}
+    assert "\x1b" not in cluster.inv("doctor").stdout
+
+    cluster.inv("put", "/text/1", "a\x1b[2Jb").ok()
+    declined = cluster.terminal("space", answers={"Go on? [yes/no]": "no"})
+    print(declined.stdout)
+    assert declined.code == 3
+
+    again = "while sleep 0.5; do etcdctl put /text/2 $(printf 'a\\033[2Jb'); done"
+    writer = cluster.start("ssh", "etcd01", f"timeout 6 sh -c {shlex.quote(again)}")
+    watched = cluster.terminal("watch", "/text/", answers={"/text/2": "\x03"}).stdout
+    writer.end()
+    print(watched)
+    assert "[2Jb" in watched and "\x1b[2J" not in watched
+
+    cluster.inv("backup").ok()
+    for task, offered in (("restart", "etcd02"), ("restore", "test-2")):
+        assert offered in cluster.inv("--complete", "--", "inv", task, "").stdout
+
+    new = Project(cluster.hosts, tmp_path)
+    address = new.config.pop("members")[0]["address"]
+    lines = [f"{name}: {new.config[name]}\n" for name in ("ssh", "release")]
+    (tmp_path / "config.yaml").write_text("".join(lines))
+    print(new.inv("adopt", address).ok().stdout)
+    subprocess.run(["./inv", "health"], cwd=tmp_path, check=True, timeout=60)

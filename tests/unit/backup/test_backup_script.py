@@ -203,11 +203,11 @@ def full_disk(member: Member) -> None:
         (unreadable, "cannot be read: Error: invalid database"),
         (restored, "the cluster was replaced while the backup was made"),
         (stopped, "the cluster was replaced while the backup was made"),
-        (no_room, "16 MiB free, 16 MiB needed"),
+        (no_room, "16.0 MiB free, 16.0 MiB needed"),
         (
             no_room_for_etcd,
             (
-                "1040 MiB needed as etcd itself has its data on that disk; set"
+                "1.0 GiB needed as etcd itself has its data on that disk; set"
                 " backup.schedule.dir to another"
             ),
         ),

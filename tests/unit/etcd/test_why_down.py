@@ -57,12 +57,12 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "full disk": (
         {"free_bytes": 47_000_000, "failure": "no space left on device"},
-        "etcd does not run, and /var/lib/etcd has only 44 MiB left; free some space,"
+        "etcd does not run, and /var/lib/etcd has only 44.0 MiB left; free some space,"
         " then inv start",
     ),
     "full disk, with old files of the log": (
         {"free_bytes": 0, "has_old_wal": True},
-        "etcd does not run, and /var/lib/etcd has only 0 MiB left; inv start deletes old"
+        "etcd does not run, and /var/lib/etcd has only 0 B left; inv start deletes old"
         " files of its log, which etcd does not need",
     ),
     "read-only disk": (
