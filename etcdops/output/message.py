@@ -20,9 +20,9 @@ from etcdops.program_name import typed_command, users_text, with_typed_name
 # A command ends before one of these words. tests/unit/output/test_message.py names
 # the messages whose word is missing.
 VERBS = """
-    adds begins brings changes checks compares connects corrects creates does drops ends
-    explains finds finishes frees gives goes installs issues keeps lets lists looks
-    makes measures moves names prevents prints puts reads removes repairs replaces
+    adds begins brings changes checks compares connects copies corrects creates does
+    drops ends explains finds finishes frees gives goes installs issues keeps lets lists
+    looks makes measures moves names prevents prints puts reads removes repairs replaces
     resets restarts restores revokes says sets shows signs starts stops stores takes
     tells turns uses writes
 """

@@ -22,7 +22,7 @@ def applications(cluster: Checkup) -> FindingsAndSummary:
         state = judge(postgres, postgres.nodes, is_renewed=True)
         seen.append(state.words)
         if state.to_do and not state.works:
-            yield Finding("error", state.words)
+            yield Finding("error", state.words, hint=postgres.patronictl("list"))
         yield from findings(state.to_do, level="warning")
     for name, host in cluster.hosts.items():
         if not (server := API_SERVER.of(host.view)):
@@ -37,7 +37,7 @@ def applications(cluster: Checkup) -> FindingsAndSummary:
             seen.append(f"the API server on {name} can log in for {days} days")
         else:
             yield Finding("error", f"{what} cannot be read", name, renew)
-    if cluster.postgres is not None:
+    if cluster.postgres is not None and cluster.hosts:
         yield "; ".join(seen) or "no Patroni, and no API server on these hosts"
 
 

@@ -1328,7 +1328,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             ]
         ),
         [
-            "error -: Patroni /a/b: no node has reported",
+            "error -: Patroni /a/b: no node has reported; patronictl list b",
             "warning -: Patroni /a/b: restart Patroni on every node, which may have the"
             " newest commits; then inv doctor says what follows",
         ],
@@ -1342,7 +1342,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             )
         ),
         [
-            "warning etcd02: it has 79090 watchers, and takes 175 MiB of memory; its"
+            "warning etcd02: it has 79090 watchers, and takes 175.0 MiB of memory; its"
             " clients are on its own host; restart the client that does not close its"
             " watches"
         ],

@@ -57,7 +57,7 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "full disk": (
         {"free_bytes": 47_000_000, "failure": "no space left on device"},
-        "etcd does not run, and /var/lib/etcd has only 44.0 MiB left; free some space,"
+        "etcd does not run, and /var/lib/etcd has only 44.8 MiB left; free some space,"
         " then inv start",
     ),
     "full disk, with old files of the log": (
