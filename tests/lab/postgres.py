@@ -209,7 +209,7 @@ class Postgres:
 
     def type_what_is_left(self, printed: str) -> list[str]:
         """Type each patronictl that a run has printed, and return their verbs."""
-        commands = re.findall(r"[:;] (patronictl \w+ demo.*)", printed)
+        commands = re.findall(r"[:;] (patronictl [\w-]+ demo.*)", printed)
         for command in commands:
             self.type(command)
         return [command.split()[1] for command in commands]

@@ -52,6 +52,7 @@ def test_a_client_logs_in_again_after_a_restore(
     changes = ours.inv("snapshot.changes", "--since=1h").ok()
     command = re.findall(r"inv (restore-keys /apisix/late .*)", changes.stdout)[0]
     ours.inv(*shlex.split(command), "--yes").ok()
+    hosts.each(BARE, ["etcd03"])
     ours.inv("replace-member", "etcd03", "--yes").ok()
     hosts.each(BARE, ["etcd02", "etcd03"])
     ours.inv("recover", "--yes").ok()

@@ -51,7 +51,8 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
         "rotate-certs",
         f"upgrade --to={VERSION}",
         "move-leader",
-        "replace-member etcd03 --yes",
+        "remove-member etcd03 --yes",
+        f"add-member etcd03 --address={address('etcd03')} --yes",
     ):
         done = new.start(*task.split()).end(LONG).ok()
         assert "etcd04 is the primary" in done.stdout, task
