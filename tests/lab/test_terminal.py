@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.hosts import Hosts, Project
+from tests.lab.conftest import NewProject
 from tests.terminal import visible_lines
 
 WIDTH = 60
@@ -43,7 +44,7 @@ def test_a_name_and_a_command_can_be_copied(cluster: Project, hosts: Hosts) -> N
 
 
 @pytest.mark.slow
-def test_colours_questions_and_users_text(cluster: Project, tmp_path: Path) -> None:
+def test_colours_users_text_and_completion(cluster: Project, tmp_path: Path) -> None:
     for variables, has_colours in (({}, True), ({"NO_COLOR": "1"}, False)):
         cluster.env = {"TERM": "xterm", "COLUMNS": "80", **variables}
         shown = cluster.terminal("doctor", answers={}).stdout
@@ -51,11 +52,6 @@ def test_colours_questions_and_users_text(cluster: Project, tmp_path: Path) -> N
     print(*visible_lines(shown), sep="\n")
     cluster.env = {}
     assert "\x1b" not in cluster.inv("doctor").stdout
-
-    cluster.inv("put", "/text/1", "a\x1b[2Jb").ok()
-    declined = cluster.terminal("space", answers={"Go on? [yes/no]": "no"})
-    print(declined.stdout)
-    assert declined.code == 3
 
     again = "while sleep 0.5; do etcdctl put /text/2 $(printf 'a\\033[2Jb'); done"
     writer = cluster.start("ssh", "etcd01", f"timeout 6 sh -c {shlex.quote(again)}")
@@ -74,3 +70,15 @@ def test_colours_questions_and_users_text(cluster: Project, tmp_path: Path) -> N
     (tmp_path / "config.yaml").write_text("".join(lines))
     print(new.inv("adopt", address).ok().stdout)
     subprocess.run(["./inv", "health"], cwd=tmp_path, check=True, timeout=60)
+
+
+@pytest.mark.slow
+def test_space_asks_while_clients_can_write(project: NewProject) -> None:
+    ours = project(cluster={"settings": {"quota-backend-bytes": 10 << 20}})
+    ours.inv("deploy").ok()
+    for _ in range(17):
+        ours.inv("put", "/large", "-", stdin=b"x" * (500 << 10)).ok()
+    declined = ours.terminal("space", answers={"Go on? [yes/no]": "no"})
+    print(declined.stdout)
+    assert declined.code == 3
+    ours.etcdctl("etcd01", "get /large --keys-only --rev=2")
