@@ -24,7 +24,7 @@ LAST_OF_OURS = "ETCDOPS_STARTED_WITH"  # in etcd.conf
 OUR_VARIABLES = {LAST_OF_OURS, "ETCD_UNSUPPORTED_ARCH"}
 # These keys of the unit follow the release of etcd or of etcdops.
 FOLLOWING = re.compile("Description|Documentation|Assert.*")
-LOST = "which inv deploy removes"
+LOST = "which config.yaml lacks, so it will be removed"
 
 
 def find(config: Config, facts: HostFacts) -> Iterator[Reason]:

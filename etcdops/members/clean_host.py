@@ -37,6 +37,7 @@ MEMBER_FILES = (
 BY_HAND = (
     "systemctl disable --now etcd etcdops-backup.timer; rm -f"
     f" {paths.CONF} {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT}"
+    f" {paths.CLIENT_CA} {paths.PEER_CA} {paths.REVOKED}"
 )
 
 

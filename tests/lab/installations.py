@@ -205,6 +205,18 @@ RPM = Installation(
     unit=OF_PACKAGE,
     variables="/etc/etcd/etcd.conf",
 )
+# "Kubernetes the Hard Way": one member, on loopback only
+HARD_WAY = Installation(
+    "3.6.14",
+    {
+        **CLUSTER,
+        "listen-client-urls": "http://127.0.0.1:2379",
+        "advertise-client-urls": "http://127.0.0.1:2379",
+        "listen-peer-urls": "http://127.0.0.1:2380",
+        "initial-advertise-peer-urls": "http://127.0.0.1:2380",
+        "initial-cluster": "{name}=http://127.0.0.1:2380",
+    },
+)
 INSTALLATIONS = {
     "kubespray": replace(KUBESPRAY, version="3.6.14"),
     "autobase": Installation(

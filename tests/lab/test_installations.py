@@ -16,6 +16,7 @@ from tests.lab.conftest import NewProject
 from tests.lab.findings import findings
 from tests.lab.installations import (
     DEBIAN,
+    HARD_WAY,
     INSTALLATIONS,
     KUBESPRAY,
     RPM,
@@ -134,14 +135,21 @@ def test_keys_of_the_api_v2_are_named_wherever_they_could_be_lost(
     assert "API v2" not in ours.inv("backup").ok().stderr
 
 
+@pytest.mark.parametrize("kind", [RPM, HARD_WAY], ids=["rpm", "hard-way"])
 def test_a_single_member_with_the_defaults_gets_steps_that_work(
-    project: NewProject, bare: Hosts
+    project: NewProject, bare: Hosts, kind: Installation
 ) -> None:
-    ours = built(project, bare, RPM, [FIRST])
-    said = ours.refuses(3, task=("adopt", guide.ALL[0]), kind="default-name").stderr
+    ours = built(project, bare, kind, [FIRST])
+    adopt = ("adopt", guide.ALL[0])
+    said = ours.refuses(3, task=adopt, kind="loopback-peer-url").stderr
+    has_no_name = "default-name" in ours.refusal_kinds()
+    assert has_no_name == (kind is RPM)
     (update,) = re.findall(r"on the host: (etcdctl [^;]+);", said)
-    bare.sh(FIRST, update)
-    bare.sh(FIRST, f"echo ETCD_NAME=etcd01 >>{RPM.variables}; systemctl restart etcd")
-    ours.inv("adopt", guide.ALL[0]).ok()
+    bare.sh(FIRST, f"PATH=$PATH:{kind.programs} {update}")
+    if has_no_name:
+        rename = f"echo ETCD_NAME=etcd01 >>{kind.variables}"
+        bare.sh(FIRST, f"{rename}; systemctl restart etcd")
+    opens_port = "other hosts will reach it" in ours.inv(*adopt).ok().stdout
+    assert opens_port == (kind is HARD_WAY)
     ours.inv("deploy").ok()
-    assert old_client_reads(bare, RPM)
+    assert old_client_reads(bare, kind)

@@ -7,7 +7,7 @@ import shlex
 
 import pytest
 
-from tests.hosts import NAMES, Hosts, Project
+from tests.hosts import NAMES, NEW, OLD, Hosts, Project, members
 from tests.lab import guide
 from tests.lab.alarms import fill
 from tests.lab.conftest import NewProject
@@ -72,3 +72,17 @@ def test_the_signs_of_rhel_and_suse_ask_for_a_reboot(
     assert "glibc" in plan
     assert any("range_end" in text for _, text in findings(doctor, "release", "note"))
     cluster.inv("defrag", "etcd03", "--force").ok()
+
+
+@pytest.mark.parametrize("version", [OLD, NEW])
+def test_a_log_file_works_with_the_folder_that_the_hint_names(
+    project: NewProject, hosts: Hosts, version: str
+) -> None:
+    ours = project(version=version, members=members("etcd01"))
+    ours.inv("deploy").ok()
+    settings = {"log-outputs": "/var/log/etcd/etcd.log"}
+    unit = {"Service": {"LogsDirectory": "etcd"}}
+    with ours.changed("cluster", settings=settings, unit=unit):
+        ours.inv("deploy").ok()
+    owner = hosts.sh("etcd01", "stat -c %U /var/log/etcd/*; rm -r /var/log/etcd")
+    assert owner == "etcd"
