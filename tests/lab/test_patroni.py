@@ -57,8 +57,9 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
         done = new.start(*task.split()).end(LONG).ok()
         assert "etcd04 is the primary" in done.stdout, task
         assert postgres.never_failed(), task
-    with new.changed("cluster", client_port=12379):
-        asked = new.terminal("deploy", answers={"Go on? [yes/no]": "no"})
+    new.inv("config", "cluster.client_port", "12379").ok()
+    asked = new.terminal("deploy", answers={"Go on? [yes/no]": "no"})
+    new.inv("config", "cluster.client_port", "2379").ok()
     assert asked.code == 3 and address("etcd04") in asked.stdout
     for task in ("disable-tls --close-https", "rotate-ca"):
         assert address("etcd05") in new.inv(*task.split(), "--dry-run").ok().stderr
