@@ -26,8 +26,9 @@ SLOW = (
     " kB/s' >&2"
 )
 NO_TCP = "#!/bin/sh\necho 'bash: /dev/tcp/a/1: No such file or directory' >&2\nexit 1"
-# the slowest write may be slow, and one host has a data folder of root
-DEPENDS = {"disk", "account"}
+# the slowest write may be slow, one host has a data folder of root, and the release has
+# later fixes
+DEPENDS = {"disk", "account", "release"}
 READ_ONLY = "mount --bind /usr/local /usr/local && mount -o remount,ro,bind /usr/local"
 FOREIGN = (
     "cp /usr/bin/sleep /usr/bin/etcd && systemd-run --quiet --unit=etcd"

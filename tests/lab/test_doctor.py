@@ -58,7 +58,8 @@ def test_all_well(patient: Project, hosts: Hosts) -> None:
     document = done.json()
     assert document["cluster"] == "test"
     assert list(states(done)) == list(DOCTOR)
-    assert {check for check, state in states(done).items() if state != "ok"} <= MEASURED
+    remarked = {check for check, state in states(done).items() if state != "ok"}
+    assert remarked <= {*MEASURED, "release"}  # a note that it has later fixes
     rows = document["members"]
     assert [row["member"] for row in rows] == list(NAMES)
     assert sorted(row["role"] for row in rows) == ["follower", "follower", "leader"]
