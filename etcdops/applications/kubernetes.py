@@ -41,6 +41,7 @@ class Kubernetes:
     prefix: str
     servers: Collection[str]
     kubeadm_has_etcd: bool = False
+    any_will_do: bool = False  # the servers are those of a snapshot, and may be gone
 
     @classmethod
     def find(cls, keys: KeysByName) -> Self | None:
@@ -57,9 +58,9 @@ class Kubernetes:
         """As a snapshot has it, but with the API servers that run now."""
         then = cls.find(restored)
         now = cls.find(present)
-        return (
-            replace(then, servers=now.servers) if then and now and now.servers else then
-        )
+        if then and now and now.servers:
+            return replace(then, servers=now.servers)
+        return then and replace(then, any_will_do=True)
 
     def __str__(self) -> str:
         servers = printable(", ".join(self.servers))
@@ -98,6 +99,8 @@ class Kubernetes:
             return _written_after(first, self.prefix, reading.keys)
 
         def missing(servers: Collection[str]) -> list[Reason]:
+            if servers and self.any_will_do:
+                return []
             silent = printable(", ".join(sorted({*self.servers} - {*servers})))
             return (
                 [Reason(f"the API server at {silent} is not ready")] if silent else []

@@ -60,13 +60,7 @@ class Watch:
 
     def report(self, run: Run) -> None:
         """Wait until the applications work again, and say whether they do."""
-        # The operator has yet to start the cluster, or to pass on the password.
-        is_early = any(
-            effect is OnClients.OUTAGE
-            or (isinstance(effect, NewLogin) and effect.prefix)
-            for effect in self.announced
-        )
-        if run.dry_run or is_early:
+        if run.dry_run or not all(map(_ends_with_task, self.announced)):
             return
         applications = self.applications
         if applications is None:
@@ -75,6 +69,14 @@ class Watch:
         for application in applications or ():
             to_do += show(run, application.wait(run))
         show_left(run, to_do)
+
+
+def _ends_with_task(effect: Effect) -> bool:
+    """Whether there is something to wait for. After the others, the operator has yet to
+    start the cluster or to pass on a password, or no client was interrupted."""
+    return effect == NewLogin() or (
+        isinstance(effect, OnClients) and effect is not OnClients.OUTAGE
+    )
 
 
 def _in_cluster(run: Run) -> list[KnownApplication] | None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import base64
+from contextlib import suppress
 from dataclasses import dataclass
 
+from etcdops.errors import OpsError
 from etcdops.hosts.run_etcdctl import run_client
 from etcdops.hosts.script_report import Report
 from etcdops.pki import read_certificate
@@ -42,6 +44,13 @@ def is_on(run: Run) -> bool:
     """Whether authentication is on; ``HostsFailed`` if a member does not tell, because
     it may be on then."""
     return any(state.on for state in read_states(run).values())
+
+
+def seems_on(run: Run) -> bool:
+    """``is_on`` for a restore, which goes on if a member does not tell."""
+    with suppress(OpsError):
+        return is_on(run)
+    return False
 
 
 def read_states(run: Run) -> dict[str, AuthState]:

@@ -4,7 +4,8 @@ recover."""
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cached_property
 from pathlib import Path
@@ -27,35 +28,38 @@ from etcdops.runs.run import Run
 
 @dataclass(frozen=True)
 class Handover:
-    """``restored``: the applications' keys in the snapshot. ``as_it_is``: do nothing
-    for Patroni."""
+    """``restored``: the applications' keys in the snapshot. ``present``: those in the
+    old cluster, None if it does not tell. ``as_it_is``: do nothing for Patroni."""
 
     run: Run
     old: OldCluster
     snapshot: Snapshot
     restored: KeysByName
     as_it_is: bool
+    present: KeysByName | None = None
 
     @classmethod
     def plan(
         cls, run: Run, old: OldCluster, snapshot: Snapshot, *, as_it_is: bool = False
     ) -> Self:
-        return cls(run, old, snapshot, own_keys.in_snapshot(snapshot.path), as_it_is)
+        restored = own_keys.in_snapshot(snapshot.path)
+        return cls(run, old, snapshot, restored, as_it_is).after_look_at(old)
 
-    @cached_property
-    def _present(self) -> KeysByName:
-        if not self.old.with_quorum:
-            return {}
-        reading = own_keys.in_cluster(self.run, *clusters_in(self.restored))
-        return reading.keys if reading else {}
+    def after_look_at(self, old: OldCluster) -> Self:
+        """With the keys that the cluster has now, if it tells them."""
+        folders = clusters_in(self.restored)
+        reading = own_keys.in_cluster(self.run, *folders) if old.with_quorum else None
+        return replace(self, old=old, present=reading.keys if reading else self.present)
 
     @cached_property
     def postgres(self) -> list[patroni.Kept]:
-        return [] if self.as_it_is else patroni.to_keep(self._present, self.restored)
+        return (
+            [] if self.as_it_is else patroni.to_keep(self.present or {}, self.restored)
+        )
 
     @cached_property
     def _kubernetes(self) -> Kubernetes | None:
-        return Kubernetes.after_restore_of(self.restored, self._present)
+        return Kubernetes.after_restore_of(self.restored, self.present or {})
 
     @cached_property
     def _without_user(self) -> list[Application]:
@@ -73,10 +77,18 @@ class Handover:
             and _has_newer_password(self.run, client, self.snapshot)
         ]
 
-    def patroni_is_unknown(self) -> Iterator[Refused]:
-        """It cannot be paused if neither a member nor the snapshot has its keys."""
+    def reasons_against(self) -> Iterator[Refused]:
+        """Where PostgreSQL could lose commits."""
+        for cluster in clusters_in(self.present or {}).values():
+            if self.as_it_is and cluster.nodes:
+                yield Refused(
+                    f"{cluster} runs, and with its old keys it may promote the wrong node",
+                    hint="leave out --as-it-is, or stop Patroni on all nodes",
+                    kind="patroni-runs",
+                )
+        # it cannot be paused if neither a member nor the snapshot has its keys
         is_newer = any(client.program == "patroni" for client in self._without_user)
-        if is_newer and not (self.postgres or self.old.with_quorum or self.as_it_is):
+        if is_newer and self.present is None and not (self.postgres or self.as_it_is):
             yield Refused(
                 "the snapshot is from before Patroni, and no member tells which node is"
                 " the primary: a replica that lags could be promoted",
@@ -91,6 +103,8 @@ class Handover:
     def lines(self) -> list[str]:
         """For the plan."""
         lines = [line for kept in self.postgres for line in kept.lines]
+        if self.as_it_is:
+            lines.append("restore Patroni's old keys: it must be stopped on all nodes")
         if self._kubernetes:
             lines.append(f"wait for {self._kubernetes}, which goes back, too")
         return lines + [
@@ -115,8 +129,23 @@ class Handover:
 
         ``waits``: the applications are expected to come; they are not in a copy.
         """
-        run = self.run.without_password()
-        seconds = None if waits else 0
+        with self.when_restored():
+            return self._finish(self.run.without_password(), None if waits else 0)
+
+    @contextmanager
+    def when_restored(self) -> Iterator[None]:
+        """Say what a failure or Ctrl-C in the block leaves behind."""
+        try:
+            yield
+        except BaseException:
+            if self.postgres:
+                self.run.ui.warn(
+                    "the data is restored, and Patroni may still be paused; inv doctor"
+                    " says what to do"
+                )
+            raise
+
+    def _finish(self, run: Run, seconds: float | None) -> list[Reason]:
         for client in self._with_newer_password:
             command = users_and_roles.new_password(client)
             password = application.password_of(run.keystore, client.name)

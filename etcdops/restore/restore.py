@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import chain, filterfalse
 
@@ -151,7 +150,7 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     old = handover.old
     snapshot = handover.snapshot
     restore_refusals.check(run, old, snapshot, of_cluster)
-    refusals.refuse(handover.patroni_is_unknown())
+    refusals.refuse(handover.reasons_against())
     _show(run, old, snapshot)
     for line in handover.lines:
         run.ui.line(f"it will {line}")
@@ -226,8 +225,8 @@ class Restoration:
         seen = swap_data.newest_revision(
             run, self.backups.manifests, [] if old.statuses else old.stopped
         )
-        # it reads their keys again: the question may have been open for long
-        self.handover = replace(self.handover, old=old)
+        # the question may have been open for long
+        self.handover = self.handover.after_look_at(old)
         with patroni.paused(run, self.handover.postgres):
             data = self.handover.data(self.backups.work)
             swap = DataSwap.plan(run, old, self.snapshot, seen, data)
@@ -235,7 +234,8 @@ class Restoration:
             with swap.discard_on_error():
                 swap = replace(swap, old=self._save_old_cluster())
             swap.start_new_cluster()
-        swap.commit()
+        with self.handover.when_restored():
+            swap.commit()
         seconds = time.monotonic() - self.began
         run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
         hosts_with_old_data.warn_of_given_up(run, self.old)
@@ -492,7 +492,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
             "authentication is on in this snapshot: its users come back, with the"
             f" passwords that it has: {users}"
         )
-    elif old.statuses and _authenticates(run):
+    elif old.statuses and auth_state.seems_on(run):
         run.ui.warn(
             "authentication is on now, but off in this snapshot: after the restore"
             " every client may do everything, until you run inv auth-enable"
@@ -526,13 +526,6 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         f"the running cluster: revision {old.revision},"
         f" {count(len(clients), 'client host')} connected{lost}"
     )
-
-
-def _authenticates(run: Run) -> bool:
-    # a cluster that does not answer this is restored all the same
-    with suppress(OpsError):
-        return auth_state.is_on(run)
-    return False
 
 
 def _undo_changes(old: OldCluster) -> Iterator[str]:

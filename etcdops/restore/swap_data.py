@@ -19,7 +19,7 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest, check_restored_data
-from etcdops.cluster import compare_data, health_gate, host_changes
+from etcdops.cluster import auth_state, compare_data, health_gate, host_changes
 from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.start_order import start_members
 from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
@@ -153,10 +153,15 @@ class DataSwap:
                     progress,
                 )
             )
-            if users_in(self.snapshot.path).users:
+            if self._may_have_old_logins():
                 # as with revisions, no cluster counts faster than the microseconds
                 index = int(run.now().timestamp() * 1_000_000)
                 run.fleet.all(lambda host: raise_raft_index(host, self.id, index))
+
+    def _may_have_old_logins(self) -> bool:
+        if users_in(self.snapshot.path).users:
+            return True
+        return bool(self.old.with_quorum) and auth_state.seems_on(self.run)
 
     def _restore_command(self, name: str) -> list[str]:
         """The program of etcd that restores the snapshot for this member, and its

@@ -11,6 +11,7 @@ from etcdops.errors import HostsFailed, OpsError, extended
 from etcdops.etcd.key_format import KeyValue, request, unchanged_since
 from etcdops.keys.key_client import BATCH, KeyClient
 from etcdops.output import count
+from etcdops.runs.effects import OldValues
 from etcdops.runs.run import Run
 
 BATCH_SIZE = 512 << 10  # bytes in one transaction; etcd allows 1.5 MiB
@@ -81,11 +82,12 @@ def confirm_and_write(
 ) -> list[KeyValue]:
     """Write the keys of one stage after the other, and return those that nobody else
     has changed first. A dry run prints the ``plan`` instead."""
+    wanted = [entry for stage in stages for entry in stage]
+    run.announce(OldValues(frozenset(entry.key for entry in wanted)))
     if run.dry_run:
         for line in plan:
             run.ui.data(line)
         return []
-    wanted = [entry for stage in stages for entry in stage]
     total = count(len(wanted), noun)
     replaced = sum(1 for entry in wanted if entry.changed)
     also = f", and replaces the value of {replaced} of them" if replaced else ""

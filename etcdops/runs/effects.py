@@ -3,7 +3,7 @@ for each application that we know."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Protocol
 
@@ -31,7 +31,14 @@ class NewLogin:
     prefix: str = ""
 
 
-Effect = OnClients | NewLogin
+@dataclass(frozen=True)
+class OldValues:
+    """These keys get values of the past, while the cluster serves."""
+
+    keys: frozenset[bytes] = field(repr=False)
+
+
+Effect = OnClients | NewLogin | OldValues
 
 
 class Listener(Protocol):

@@ -94,7 +94,9 @@ def postgres(
     with hosts.more(5):
         hosts.each(BARE, ["etcd04", "etcd05"])
         new = project()
-        for task in ("deploy", "client.add patroni", "auth-enable --yes"):
+        (new.folder / "early").mkdir()
+        early = f"backup {new.folder}/early/"
+        for task in ("deploy", early, "client.add patroni", "auth-enable --yes"):
             new.inv(*task.split()).ok()
         new.inv("client.add", "patroni").ok()  # now with its password
         postgres = Postgres(new, "etcd04", "etcd05")
@@ -127,6 +129,7 @@ def test_a_restore_costs_no_commit_and_no_write(
     # it fails until Patroni has logged in with the new password
     hosts.eventually(lambda: postgres.patronictl("resume") or not postgres.is_paused)
 
+    new.inv("restore", "latest", "--as-it-is", "--yes").failed(3)
     new.inv("del", "/shop/1").ok()
     done = new.inv("restore", "latest", "--yes").ok()
     print(done.stderr, done.stdout)
@@ -191,6 +194,9 @@ def test_an_older_patroni_is_restarted_first(postgres: Postgres, hosts: Hosts) -
     since = time.time_ns()
     hosts.each(BARE)
     hosts.eventually(postgres.is_read_only, 90)
+    (before_patroni,) = postgres.project.folder.glob("early/*.db")
+    postgres.project.inv("restore", str(before_patroni), "--yes").failed(3)
+    assert "patroni-unknown" in postgres.project.refusal_kinds()
     done = postgres.project.start("restore", "latest", "--yes").end(LONG).ok()
     print(done.stderr, done.stdout)
     assert postgres.type_what_is_left(done.stderr) == ["show-config"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -53,10 +54,13 @@ def test_colours_users_text_and_completion(cluster: Project, tmp_path: Path) -> 
     cluster.env = {}
     assert "\x1b" not in cluster.inv("doctor").stdout
 
-    again = "while sleep 0.5; do etcdctl put /text/2 $(printf 'a\\033[2Jb'); done"
-    writer = cluster.start("ssh", "etcd01", f"timeout 6 sh -c {shlex.quote(again)}")
-    watched = cluster.terminal("watch", "/text/", answers={"/text/2": "\x03"}).stdout
-    writer.end()
+    with ThreadPoolExecutor(1) as pool:
+        answers = {"/text/2": "\x03"}
+        watch = pool.submit(cluster.terminal, "watch", "/text/", answers=answers)
+        cluster.hosts.eventually(
+            lambda: cluster.inv("put", "/text/2", "a\x1b[2Jb").ok() and watch.done()
+        )
+    watched = watch.result().stdout
     print(watched)
     assert "[2Jb" in watched and "\x1b[2J" not in watched
 
@@ -76,8 +80,10 @@ def test_colours_users_text_and_completion(cluster: Project, tmp_path: Path) -> 
 def test_space_asks_while_clients_can_write(project: NewProject) -> None:
     ours = project(cluster={"settings": {"quota-backend-bytes": 10 << 20}})
     ours.inv("deploy").ok()
-    for _ in range(17):
-        ours.inv("put", "/large", "-", stdin=b"x" * (500 << 10)).ok()
+    for _ in range(25):
+        ours.inv("put", "/large", "-", stdin=b"x" * (400 << 10)).ok()
+        if "nothing to do" not in ours.inv("space", "--dry-run").stdout:
+            break
     declined = ours.terminal("space", answers={"Go on? [yes/no]": "no"})
     print(declined.stdout)
     assert declined.code == 3

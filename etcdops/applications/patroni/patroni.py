@@ -16,9 +16,10 @@ from etcdops.errors import Reason, Refused
 from etcdops.etcd.etcdctl_output import parse_object
 from etcdops.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.hosts.script_report import Report
-from etcdops.runs.effects import Effect, NewLogin, OnClients
+from etcdops.runs.effects import Effect, NewLogin, OldValues, OnClients
 from etcdops.runs.run import Run
 
+DECIDING = ("config", "sync", "failover")  # keys without a lease that decide who leads
 POLL = 1.0  # seconds
 LONGEST_WAIT = 120  # seconds
 # Seconds by which the end of a lease must have moved. etcd tells whole seconds, and its
@@ -39,7 +40,9 @@ class Patroni:
 
     def harm(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
         for cluster in self.clusters.values():
-            if cluster.leader and not cluster.is_paused:
+            if isinstance(effect, OldValues):
+                yield from _harm_of_old_values(cluster, effect)
+            elif cluster.leader and not cluster.is_paused:
                 yield from _harm_to_primary(run, cluster, effect)
 
     def wait(self, run: Run, seconds: float | None = None) -> Iterator[Recovered]:
@@ -97,6 +100,18 @@ def _harm_to_primary(
             )
 
 
+def _harm_of_old_values(cluster: Postgres, effect: OldValues) -> Iterator[Reason]:
+    names = [
+        name for name in DECIDING if (cluster.folder + name).encode() in effect.keys
+    ]
+    if names and cluster.nodes:
+        yield Reason(
+            f"{cluster} runs, and an old {' or '.join(names)} can end a pause or promote"
+            " the wrong node",
+            "use a prefix without its keys",
+        )
+
+
 def _loses_login(run: Run, cluster: Postgres) -> bool:
     if postgres.keeps_login(cluster.version):
         return False
@@ -115,6 +130,7 @@ class Locks:
     run: Run
     before: Mapping[str, Postgres]
     now: dict[str, Postgres] = field(default_factory=dict)
+    _began: float = field(default_factory=time.monotonic)
     _first_revision: int = 0
     _first_ends: dict[int, float] = field(default_factory=dict)  # by lease
     _renewed: set[int] = field(default_factory=set)  # leases
@@ -164,10 +180,18 @@ class Locks:
         ]
 
     def _is_settled(self, folder: str) -> bool:
-        """Whether it works, or all nodes wait for the operator."""
+        """Whether it works, or all nodes wait until somebody resumes Patroni."""
         now = self.now.get(folder)
         if not now or self.judge(folder).works:
             return bool(now)
-        are_replicas = all(node.get("role") == "replica" for node in now.nodes.values())
-        is_unknown = postgres.without_position(now, self.before[folder].nodes)
-        return now.is_paused and are_replicas and not now.leader and not is_unknown
+        if now.leader or not now.is_paused:
+            return False
+        if postgres.without_position(now, self.before[folder].nodes):
+            return False
+        # a primary that nobody knows of may still report
+        return now.is_standby or time.monotonic() - self._began > now.ttl
+
+    def may_resume(self, folder: str) -> bool:
+        """While it is paused, no node of a standby cluster takes the lock."""
+        is_standby = self.before[folder].is_standby and self._is_settled(folder)
+        return is_standby or self.leads(folder)

@@ -49,6 +49,11 @@ class Postgres:
     def is_paused(self) -> bool:
         return str(self._object("config").get("pause")).lower() in {"true", "on", "1"}
 
+    @property
+    def is_standby(self) -> bool:
+        """Whether all of it follows another cluster, and so has no commits of its own."""
+        return bool(self._object("config").get("standby_cluster"))
+
     def config_with(self, *, pause: bool) -> bytes:
         """The key `config`, as patronictl pause or resume would write it."""
         config = self._object("config")
@@ -170,19 +175,27 @@ def judge(now: Postgres, expected: Collection[str], *, is_renewed: bool) -> Reco
         words = f"{now}: {printable(now.leader)} is the primary, and holds its lock"
         words += f"; {silent} has not reported again" if silent else ""
         return Recovered(not silent, words, _resume(now))
+    words, to_do = _without_primary(now, silent)
+    return Recovered(False, f"{now}: {words}{'; it is paused' * now.is_paused}", to_do)
+
+
+def _without_primary(now: Postgres, silent: str) -> tuple[str, list[Reason]]:
+    """What is wrong, and what helps. ``silent``: the nodes that have not reported."""
+    look = Reason(f"{now}: read its log on each node", now.patronictl("list"))
     if silent or not now.nodes:
-        words = f"{now}: {silent or 'no node'} has {'not ' if silent else ''}reported"
-        start = (
+        start = Reason(
             f"{now}: restart Patroni on {silent or 'every node'}, which may have the"
             " newest commits; then inv doctor says what follows"
         )
-        is_needed = silent or now.is_paused
-        return Recovered(False, words, [Reason(start)] if is_needed else [])
+        words = f"{silent} has not reported" if silent else "no node has reported"
+        return words, [start] if silent or now.is_paused else []
     if now.leader or not now.is_paused:
-        look = Reason(f"{now}: read its log on each node", now.patronictl("list"))
-        return Recovered(False, f"{now}: no primary renews its lock", [look])
-    words = f"{now}: no node is the primary, and PostgreSQL takes no writes"
-    return Recovered(False, words, _promote(now))
+        return "no primary renews its lock", [look]
+    if now.is_standby:
+        return "no node leads this standby cluster", _resume(now)
+    if any(node.get("replication_state") == "streaming" for node in now.nodes.values()):
+        return "its replicas follow a primary that has not reported", [look]
+    return "no node is the primary, and PostgreSQL takes no writes", _promote(now)
 
 
 def _names(nodes: Iterable[str]) -> str:

@@ -160,10 +160,13 @@ def resume(
     """Wait for Patroni in the restored cluster, and resume it where we have paused it
     and its primary has the lock."""
     patroni = Patroni({one.cluster.folder: one.cluster for one in kept})
-    locks = patroni.wait_for_locks(run, seconds)
-    for one in kept:
-        if one.is_paused_by_us and locks.leads(one.cluster.folder):
-            _set_pause(run, one.cluster, pause=False)
+    ours = [one.cluster for one in kept if one.is_paused_by_us]
+    locks = patroni.wait_for_locks(run, None if ours else seconds)
+    for cluster in ours:
+        if locks.may_resume(cluster.folder):
+            _set_pause(run, cluster, pause=False)
+    if any(cluster.is_standby for cluster in ours):
+        locks = patroni.wait_for_locks(run)
     locks.look()
     for one in kept:
         outcome = locks.judge(one.cluster.folder)

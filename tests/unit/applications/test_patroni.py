@@ -14,7 +14,7 @@ from etcdops.errors import Refused
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_state import snapshots
 from etcdops.etcd_state.keys import Stored
-from etcdops.runs.effects import NewLogin, OnClients
+from etcdops.runs.effects import NewLogin, OldValues, OnClients
 
 DEMO = "/service/demo/"
 PRIMARY = {"role": "master", "state": "running", "xlog_location": 90, "timeline": 2}
@@ -109,6 +109,8 @@ def test_only_our_own_pause_is_ended(present, is_ours):
 PAUSED = {"config": {"pause": True}}
 STOPPED = {"role": "replica", "state": "stopped"}
 FORMER = REPLICA | {"xlog_location": 99, "timeline": 1}
+STREAMING = REPLICA | {"replication_state": "streaming"}
+STANDBY = {"pause": True, "standby_cluster": {"host": "far"}}
 PROMOTE = "failover demo --candidate=b --force"
 
 
@@ -139,10 +141,18 @@ PROMOTE = "failover demo --candidate=b --force"
             False,
             ["restart demo a --force", ""],
         ),
+        (cluster(**PAUSED, a=STREAMING, b=REPLICA), False, False, ["list demo"]),
+        (
+            cluster(config=STANDBY, a=STREAMING, b=REPLICA),
+            False,
+            False,
+            ["resume demo"],
+        ),
     ],
     ids=[
         *("well", "lock not renewed", "replica away", "two primaries", "paused"),
         *("furthest", "older timeline", "node away", "node stopped"),
+        *("unknown primary", "standby cluster"),
     ],
 )
 def test_what_is_left_to_do(now, is_renewed, works, commands):
@@ -176,6 +186,7 @@ def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads)
         (OnClients.RESTARTS, PRIMARY | {"version": "3.0.2"}, "warning"),
         (OnClients.RESTARTS, PRIMARY | {"version": "4.1.5"}, ""),
         (OnClients.CLOSED_PORT, PRIMARY, "warning"),
+        (OldValues(frozenset({b"/shop"})), PRIMARY, ""),
         (OnClients.OUTAGE, PRIMARY, "warning"),
         (OnClients.INTERRUPTION, PRIMARY, ""),
     ],
@@ -200,3 +211,9 @@ def test_logs_in_again_by_itself(version):
 )
 def test_loses_its_login(version):
     assert not postgres.keeps_login(version)
+
+
+def test_an_old_config_is_warned_of_also_while_paused():
+    effect = OldValues(frozenset({f"{DEMO}config".encode()}))
+    assert list(Patroni.find(keys("a", **PAUSED, a=PRIMARY)).harm(None, effect))
+    assert not list(Patroni.find(keys()).harm(None, effect))

@@ -1,5 +1,6 @@
 """Stands for ``Handover.plan`` where a test has no snapshot to read."""
 
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,8 +13,14 @@ class NoApplications:
     as_it_is: bool = False
     lines = postgres = ()
 
-    def patroni_is_unknown(self):
+    def reasons_against(self):
         return ()
+
+    def after_look_at(self, old):
+        return self
+
+    def when_restored(self):
+        return nullcontext()
 
     def data(self, work):
         return self.snapshot
