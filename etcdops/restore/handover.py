@@ -82,7 +82,8 @@ class Handover:
         for cluster in clusters_in(self.present or {}).values():
             if self.as_it_is and cluster.nodes:
                 yield Refused(
-                    f"{cluster} runs, and with its old keys it may promote the wrong node",
+                    f"{cluster} runs, and with its old keys it may promote the"
+                    " wrong node",
                     hint="leave out --as-it-is, or stop Patroni on all nodes",
                     kind="patroni-runs",
                 )

@@ -175,6 +175,7 @@ class Postgres:
                 name,
                 "mkdir -p /var/lib/postgresql/15; chown -R postgres /etc/patroni"
                 " /var/lib/postgresql/15; systemd-run --quiet --unit=test-patroni"
+                " --property=KillMode=process --property=TimeoutStopSec=10"
                 " --uid=postgres patroni /etc/patroni/config.yml",
             )
             self.hosts.eventually(

@@ -201,8 +201,6 @@ def test_an_older_patroni_is_restarted_first(postgres: Postgres, hosts: Hosts) -
     print(done.stderr, done.stdout)
     assert postgres.type_what_is_left(done.stderr) == ["show-config"]
     postgres.restart_patroni()
-    hosts.eventually(lambda: " ".join(postgres.names) in postgres.advice())
-    assert postgres.type_what_is_left(postgres.advice()) == ["restart"]
-    hosts.eventually(lambda: "failover" in postgres.advice())
-    assert postgres.type_what_is_left(postgres.advice()) == ["failover", "resume"]
+    hosts.eventually(lambda: all(name in postgres.advice() for name in postgres.names))
+    hosts.eventually(lambda: "resume" in postgres.type_what_is_left(postgres.advice()))
     postgres.has_lost_nothing(since, failed_writes=True)

@@ -106,8 +106,8 @@ def _harm_of_old_values(cluster: Postgres, effect: OldValues) -> Iterator[Reason
     ]
     if names and cluster.nodes:
         yield Reason(
-            f"{cluster} runs, and an old {' or '.join(names)} can end a pause or promote"
-            " the wrong node",
+            f"{cluster} runs, and an old {' or '.join(names)} can end a pause or"
+            " promote the wrong node",
             "use a prefix without its keys",
         )
 

@@ -51,7 +51,7 @@ class Postgres:
 
     @property
     def is_standby(self) -> bool:
-        """Whether all of it follows another cluster, and so has no commits of its own."""
+        """Whether it follows another cluster, and so has no commits of its own."""
         return bool(self._object("config").get("standby_cluster"))
 
     def config_with(self, *, pause: bool) -> bytes:
@@ -173,7 +173,7 @@ def judge(now: Postgres, expected: Collection[str], *, is_renewed: bool) -> Reco
         return Recovered(False, words, [Reason(stop, now.patronictl("list"))])
     if is_renewed and has_primary(now):
         words = f"{now}: {printable(now.leader)} is the primary, and holds its lock"
-        words += f"; {silent} has not reported again" if silent else ""
+        words += f"; nothing was heard of {silent}" if silent else ""
         return Recovered(not silent, words, _resume(now))
     words, to_do = _without_primary(now, silent)
     return Recovered(False, f"{now}: {words}{'; it is paused' * now.is_paused}", to_do)
@@ -187,7 +187,7 @@ def _without_primary(now: Postgres, silent: str) -> tuple[str, list[Reason]]:
             f"{now}: restart Patroni on {silent or 'every node'}, which may have the"
             " newest commits; then inv doctor says what follows"
         )
-        words = f"{silent} has not reported" if silent else "no node has reported"
+        words = f"nothing was heard of {silent or 'any node'}"
         return words, [start] if silent or now.is_paused else []
     if now.leader or not now.is_paused:
         return "no primary renews its lock", [look]
@@ -217,8 +217,8 @@ def _promote(now: Postgres) -> list[Reason]:
         return [Reason(start, command), Reason("then inv doctor says what follows")]
     name = furthest(now)
     promote = (
-        f"{now}: of {_names(now.nodes)}, {printable(name)} has the newest commits; if"
-        " there is no other node, promote it"
+        f"{now}: {printable(name)} has the newest commits; promote it, unless there are"
+        f" more nodes than {_names(now.nodes)}"
     )
     command = now.patronictl("failover", f"--candidate={name}", "--force")
     return [Reason(promote, command), *_resume(now)]
