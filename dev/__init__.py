@@ -13,7 +13,7 @@ from etcdops.cli.task import Run, end, task
     words=True,
     help={
         "tier": "lint, unit, ssh, stores, cli, guide, infra, lab, chaos or vagrant",
-        "part": "One part of the slow tests: 2/8, or commit (the commit chooses)",
+        "part": "One part of the slow tests: 2/10, or commit (the commit chooses)",
     },
 )
 def test(run: Run, tier: str = "", part: str = "") -> None:

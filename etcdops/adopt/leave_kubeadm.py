@@ -49,7 +49,7 @@ def leave_kubeadm(run: Run) -> None:
 
         change = "put etcd back into its pod, because its move was cut short"
         step = Step.on(cut_short, f"{change}; then look again", put_back)
-        if carry_out(run, [step]) is None:
+        if carry_out(run, [step], effects=()) is None:
             return
     facts = run.fleet.all(read_facts)
     pods = [name for name, fact in facts.items() if fact.runtime.in_container]

@@ -71,7 +71,7 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     if edit and edit.new != edit.old:
         line = f"here  {edit.path.name}: {', '.join(changes)}"
         steps.insert(0, Step([line], edit.write))
-    carry_out(run, steps)
+    carry_out(run, steps, effects=())
     if run.dry_run:
         return
     if run.config.notify.url:
@@ -109,7 +109,7 @@ def unschedule(run: Run) -> None:
         lines,
         lambda host: host.run(programs.REMOVE_SCHEDULE, *installed[host.name]),
     )
-    carry_out(run, [step])
+    carry_out(run, [step], effects=())
     if not run.dry_run:
         run.ui.result(
             "done: the hosts make no more backups, and keep the ones that they have"

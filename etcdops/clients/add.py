@@ -76,7 +76,7 @@ def add(
     ]
     if wanted.prefix_warning:
         run.ui.warn(wanted.prefix_warning)
-    if carry_out(run, steps) is None:
+    if carry_out(run, steps, effects=()) is None:
         return
 
     section = wanted.kind.section

@@ -56,7 +56,7 @@ def auth_enable(run: Run) -> None:
             "etcdctl auth disable, because an earlier run was cut short",
             lambda: _undo_killed_run(run, denied),
         )
-        carry_out(run, [step])
+        carry_out(run, [step], effects=())
         return
     facts = _look(run)
     states = auth_state.read_states(run)
@@ -69,7 +69,10 @@ def auth_enable(run: Run) -> None:
         _test_access(run)
         # a killed run may have left the temporary user
         delete = _etcdctl_step(run, "user", "delete", RESCUE_USER)
-        if RESCUE_USER in present.users and carry_out(run, [delete]) is None:
+        if (
+            RESCUE_USER in present.users
+            and carry_out(run, [delete], effects=()) is None
+        ):
             return
         if not run.dry_run:
             _rescue_file(run).unlink(missing_ok=True)

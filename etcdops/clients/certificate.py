@@ -52,7 +52,7 @@ def renew(run: Run, name: str = "") -> None:
         if items := plan(keystore, client, now):
             lines = [f"{item.action}  {pki}/{item.path}" for item in items]
             steps.append(Step(lines, partial(renew_one, client)))
-    if carry_out(run, steps) is not None and not steps:
+    if carry_out(run, steps, effects=()) is not None and not steps:
         run.ui.result("nothing to do: no certificate of an application expires soon")
 
 

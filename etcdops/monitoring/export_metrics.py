@@ -71,7 +71,7 @@ def install(run: Run) -> None:
         # once now, so that a mistake shows here and not in a journal
         "systemctl start etcdops-metrics.service",
     )
-    carry_out(run, [step])
+    carry_out(run, [step], effects=())
     if not run.dry_run:
         folders = ", ".join(sorted({host.textfiles for host in hosts.values()}))
         run.ui.result(
@@ -93,7 +93,7 @@ def remove(run: Run) -> None:
         lines,
         lambda host: host.run(programs.REMOVE_METRICS),
     )
-    carry_out(run, [step])
+    carry_out(run, [step], effects=())
     if not run.dry_run:
         run.ui.result(
             "done: the hosts export no more metrics" if step.lines else "nothing to do"

@@ -84,7 +84,8 @@ def recover(run: Run) -> None:
         if not hosts.survivors:
             recovery.read_logs()
         later = afterwards.steps(part, hosts.facts, backups.own, recovery.hand_over)
-        carry_out(run, [*recovery.steps(), *later], recovery.ask)
+        # the handover asks the applications
+        carry_out(run, [*recovery.steps(), *later], recovery.ask, effects=())
 
 
 def _reasons_against(
@@ -315,6 +316,7 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
             hosts.facts,
             answer=run.config.cluster.name,
         ),
+        effects=(),
     )
     return seconds is not None and not hosts.with_quorum
 
@@ -359,6 +361,7 @@ def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
         run,
         [Step.on(stopped, change, cancel)],
         lambda: run.confirm(question, hosts.facts),
+        effects=(),
     )
 
 

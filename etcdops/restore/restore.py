@@ -117,7 +117,11 @@ def _with_data_of_member(
     lines = [f"{name}  {change}" for change in _before_saving(run, old, name)]
     lines += [f"{name}  save its data, and restore that everywhere"]
     lines += [f"{host}  {replace_data}" for host in run.names]
-    carry_out(run, [Step(lines, lambda: then(_data_of_member(backups, old, name)))])
+    carry_out(
+        run,
+        [Step(lines, lambda: then(_data_of_member(backups, old, name)))],
+        effects=(),
+    )
 
 
 def _before_saving(run: Run, old: OldCluster, name: str) -> list[str]:
@@ -162,7 +166,8 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
         backups.own,
         lambda: restoration.handover.finish(waits=not is_copy),
     )
-    carry_out(run, [*restoration.steps(), *later], restoration.ask)
+    # the handover asks the applications
+    carry_out(run, [*restoration.steps(), *later], restoration.ask, effects=())
 
 
 def _refuse_other_time(old: OldCluster, source: Source) -> None:

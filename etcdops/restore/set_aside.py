@@ -69,6 +69,7 @@ def drop(run: Run, name: str) -> None:
         run,
         [Step.on(hosts, f"delete /var/lib/etcd/aside-{name}", delete)],
         lambda: run.confirm(f"Delete the old data {name} on {where} for good"),
+        effects=(),
     )
 
 

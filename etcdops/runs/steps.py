@@ -64,7 +64,7 @@ def carry_out(
     steps: Sequence[Step],
     ask: Callable[[], object] = lambda: None,
     *,
-    effects: Sequence[Effect] = (),
+    effects: Sequence[Effect],
     document: Mapping[str, object] = {},
 ) -> float | None:
     """Print the steps in a dry run; otherwise record them, ``ask`` the operator, and do
@@ -72,7 +72,8 @@ def carry_out(
 
     Returns how many seconds they took, None in a dry run.
 
-    ``effects``: what they do to clients. ``document``: what a dry run with
+    ``effects``: what they do to clients; it has no default, so that no plan can forget
+    it. ``document``: what a dry run with
     --json prints beside the plan.
     """
     lines = lines_of(steps)

@@ -58,7 +58,7 @@ def compact(run: Run, keep: int) -> None:
         run.ui.result(f"compacted to revision {target}, of {revision}")
 
     change = f"etcdctl compact {target}, of {revision}"
-    carry_out(run, [Step.on([name], change, drop_history)])
+    carry_out(run, [Step.on([name], change, drop_history)], effects=())
 
 
 def _run_unless_compacted(run: Run, name: str, script: str, target: int) -> bool:

@@ -110,7 +110,7 @@ def schedule(run: Run) -> None:
     if state != "ActiveState=active":
         lines.append(f"here  start {units.timer.name}")
     steps = [Step(lines, lambda: units.install(files))] if lines else []
-    if carry_out(run, steps) is None:
+    if carry_out(run, steps, effects=()) is None:
         return
     _warn_of_lingering(run, units)
     journal = shlex.join(["journalctl", *units.options, "-u", units.service.name])
@@ -128,7 +128,7 @@ def unschedule(run: Run) -> None:
     files = [path for path in (units.timer, units.service) if path.exists()]
     lines = [f"here  delete {path}" for path in files]
     steps = [Step(lines, lambda: units.remove(files))] if files else []
-    if carry_out(run, steps) is not None:
+    if carry_out(run, steps, effects=()) is not None:
         run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING)
 
 

@@ -58,7 +58,7 @@ def test_a_dry_run_prints_the_steps_and_does_none(
 
 def test_scripts_get_one_document(capsys: pytest.CaptureFixture[str]) -> None:
     run = run_with([], dry_run=True, json=True)
-    carry_out(run, plan([]), document={"stage": "trust"})
+    carry_out(run, plan([]), document={"stage": "trust"}, effects=())
     assert json.loads(capsys.readouterr().out) == {"stage": "trust", "plan": LINES}
 
 
@@ -80,5 +80,5 @@ def test_no_step_is_done_if_the_operator_says_no() -> None:
 
     done: list[str] = []
     with pytest.raises(Refused):
-        carry_out(run_with(done), plan(done), say_no)
+        carry_out(run_with(done), plan(done), say_no, effects=())
     assert done == []
