@@ -74,6 +74,9 @@ report_files_of_service() {
         [ -e "$path" ] || fact missing "$path"
     done
     for path in "/etc/systemd/system/$member_unit.d"/*.conf; do [ ! -e "$path" ] || fact drop_in "$path"; done
+    # The journal often lacks what the guard has said: its process ends too soon.
+    ! grep -qs ETCDOPS_STARTED_WITH "/etc/systemd/system/$member_unit.d"/*.conf ||
+        grep -qs ETCDOPS_STARTED_WITH /etc/etcd/etcd.conf || fact replaced_conf yes
     release=$(readlink -f /opt/etcd/current)
     [ -x "$release/etcd" ] || [ -z "$(find "$release/etcd" -perm -100 2>/dev/null)" ] || fact noexec yes
     [ ! -d "$release" ] || ! is_overwritten "$release" || fact missing "the program of etcd ${release##*/}"

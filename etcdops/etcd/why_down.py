@@ -47,6 +47,7 @@ class ServiceFacts:
     disk_error: bool = False  # the kernel cannot read its data
     cannot_execute: bool = False  # the program is on a file system with noexec
     missing: tuple[str, ...] = ()  # paths that etcd needs
+    replaced_conf: bool = False  # by another tool, so the guard stops etcd
     drop_ins: tuple[str, ...] = ()  # files that change the unit
     foreign_file: str = ""  # one in its data that belongs to another account
     read_only: bool = False  # of the disk with its data
@@ -81,6 +82,7 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         disk_error="disk_error" in known,
         cannot_execute="noexec" in known,
         missing=tuple(value for name, value in facts if name == "missing"),
+        replaced_conf="replaced_conf" in known,
         drop_ins=tuple(
             path for name, path in facts if name == "drop_in" and path != paths.GUARD
         ),
@@ -158,6 +160,8 @@ def _causes(
         yield f"{state} {service.missing[-1]} is missing", DEPLOY
     if service.runs:
         yield _hanging(service, name)
+    if service.replaced_conf:
+        yield f"etcd does not start: another tool has replaced {paths.CONF}", DEPLOY
     folder = paths.STATE_DIR
     if service.read_only:
         mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {folder})"
