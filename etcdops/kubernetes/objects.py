@@ -48,7 +48,7 @@ NOISE = {
 REPLACED = {"controllerrevisions", "jobs", "pods", "replicasets"}
 
 
-class Owner(NamedTuple):
+class OwnerReference(NamedTuple):
     kind: str
     name: str
     uid: str
@@ -66,7 +66,7 @@ class Object(NamedTuple):
     place: Place
     kind: str
     uid: str = ""
-    owners: tuple[Owner, ...] = ()
+    owners: tuple[OwnerReference, ...] = ()
     deletion: datetime | None = None
     claims: tuple[str, ...] = ()
     is_encrypted: bool = False
@@ -150,7 +150,9 @@ def _from_protobuf(key: bytes, place: Place, value: bytes) -> Object:
             deletion = datetime.fromtimestamp(time[1], UTC)
         elif field == 13:
             _, owner = read_fields(content)
-            owners.append(Owner(*(owner[number].decode() for number in (1, 3, 4))))
+            owners.append(
+                OwnerReference(*(owner[number].decode() for number in (1, 3, 4)))
+            )
     uids = UID.findall(value) if place.resource == VOLUMES else []
     claims = tuple(map(bytes.decode, uids))
     return Object(key, place, type_[2].decode(), uid, tuple(owners), deletion, claims)
@@ -161,7 +163,7 @@ def _from_json(key: bytes, place: Place, value: bytes) -> Object:
     metadata = document["metadata"]
     uid = str(metadata["uid"])
     owners = tuple(
-        Owner(*(str(owner[field]) for field in Owner._fields))
+        OwnerReference(*(str(owner[field]) for field in OwnerReference._fields))
         for owner in metadata.get("ownerReferences") or ()
     )
     time = metadata.get("deletionTimestamp")
