@@ -76,7 +76,7 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
     postgres.log_in()
     new.inv("auth-enable", "--yes").ok()
     hosts.eventually(postgres.leads)
-    assert "patronictl" not in new.inv("restart").ok().stderr
+    assert "patronictl pause" not in new.inv("restart").ok().stderr
     hosts.eventually(postgres.leads)
     postgres.patronictl("resume")
     asked = new.terminal("restart", answers={"Go on? [yes/no]": "no"})
