@@ -1,4 +1,5 @@
 # Reports how an API server on this host logs in to etcd. api-server.sh comes before it.
+# shellcheck disable=SC2154 # common.sh sets $tab
 with_content() { # FILE: its name, and its certificates in base64
     printf '%s\t' "$1"
     sed -n '/BEGIN CERT/,/END CERT/p' "$1" 2>/dev/null | base64 -w0

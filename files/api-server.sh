@@ -6,7 +6,7 @@ api_server_pid() {
     done
 }
 
-# The manifest comes first: the API server may be down because its certificate has ended.
+# The manifest comes first: with a certificate that has ended, no API server runs.
 api_server_file() { # FLAG
     {
         cat /etc/kubernetes/manifests/kube-apiserver.yaml ||

@@ -1,5 +1,6 @@
 # Reports both addresses of each connection to the client port of the running member.
 # config.yaml may name another port by now. member.sh comes before this.
+# shellcheck disable=SC2154 # common.sh sets $tab
 find_member
 connections_pid=${member_pid:-0}
 [ -z "$member_unit" ] ||

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +27,7 @@ def certs(run: Run, days: int = 0) -> None:
     those that end so soon."""
     certificates.require_tls(run)
     rows: dict[x509.Certificate, dict[str, Any]] = {}
-    for file, path, content in [*_in_pki(run), *_of_api_servers(run)]:
+    for file, path, content in chain(_in_pki(run), _of_api_servers(run)):
         try:
             bundle = x509.load_pem_x509_certificates(readable(content))
         except UNREADABLE:

@@ -14,14 +14,8 @@ from collections.abc import Collection, Iterable, Mapping
 from etcdops.etcd import flags
 
 # No task does these two jobs.
-NEW_PASSWORD = (
-    "for a new password, delete pki/clients/NAME/password, then: inv client.add NAME"  # noqa: S105
-)
-OWN_CA = (
-    "no task brings a CA of your own into a running cluster, and inv rotate-ca makes "
-    "new ones itself; deploy a new cluster with yours, and restore a backup there: "
-    "docs/certificates.md#a-ca-of-your-own"
-)
+NEW_PASSWORD = "inv client.renew NAME --password"  # noqa: S105 - a command
+OWN_CA = "inv rotate-ca --ca-cert=FILE --ca-key=FILE"
 # What does a job, and the words that people know for it. Words may be joined by any of
 # `.`, `-` and `_`, in any order, with or without an `s` at the end.
 OTHER_WORDS = {
@@ -375,13 +369,13 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         "inv upgrade without a version takes the newest patch release": "latest newest",
     },
     "downgrade": {"write it without a flag: inv downgrade VALUE": "release"},
-    "rotate-ca": {OWN_CA: "ca ca-cert ca-key ca-file cacert cert key from import"},
+    "rotate-ca": {OWN_CA: "ca ca-file cacert cert key from import"},
     "gen-ca": {
         "before the first deploy, put ca.pem and ca-key.pem into pki/: "
         "docs/certificates.md#a-ca-of-your-own": "ca ca-cert ca-key cert key import",
         "it keeps the CAs that exist; inv rotate-ca replaces them": "force new renew",
     },
-    "client.renew": {NEW_PASSWORD: "password new-password pass"},
+    "client.renew": {NEW_PASSWORD: "new-password pass"},
     "compact": {"inv compact --keep=N keeps the newest N revisions": "revision rev to"},
     "history": {"inv history --limit=0": "all"},
     "who": {"inv who shows slow requests, too; inv doctor looks for the cause": "slow"},

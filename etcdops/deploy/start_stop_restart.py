@@ -139,7 +139,8 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
     """Stop these members, for example for work on their hosts, while the others go on;
     without ``members``, all. The data stays where it is."""
     if not members:
-        run.announce(OnClients.OUTAGE)
+        if run.can_confirm:  # else it is refused at once, without a connection
+            run.announce(OnClients.OUTAGE)
         run.confirm(
             f"This stops etcd on {', '.join(run.names)}: cluster"
             f" {run.config.cluster.name} is down until inv start"

@@ -515,6 +515,10 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         address for member in run.config.members for address in member.own_addresses
     }
     clients = connected_clients.read(run.fleet) - members
+    # those on the members' own hosts, such as API servers, cannot be told from etcd
+    connected = "no client on another host"
+    if clients:
+        connected = f"{count(len(clients), 'client host')} connected"
     newer = old.revision - info.revision
     lost = ""
     if newer > 0:
@@ -527,10 +531,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
     # a restore has raised them, so they do not count writes
     if is_of_other or newer >= on_host.BUMP:
         lost = "; everything that is not in this snapshot will be lost"
-    run.ui.line(
-        f"the running cluster: revision {old.revision},"
-        f" {count(len(clients), 'client host')} connected{lost}"
-    )
+    run.ui.line(f"the running cluster: revision {old.revision}, {connected}{lost}")
 
 
 def _undo_changes(old: OldCluster) -> Iterator[str]:

@@ -41,6 +41,6 @@ class OldValues:
 Effect = OnClients | NewLogin | OldValues
 
 
-class Listener(Protocol):
+class EffectListener(Protocol):
     def announce(self, run: Run, effects: set[Effect]) -> None:
         """Warn of these effects before they happen, or refuse them."""

@@ -22,7 +22,7 @@ from etcdops.etcd import credentials
 from etcdops.etcd.credentials import Credentials
 from etcdops.hosts.facts import HostFacts, changes_since, read_facts
 from etcdops.output import Reporter, sign_of_life
-from etcdops.runs.effects import Effect, Listener
+from etcdops.runs.effects import Effect, EffectListener
 from etcdops.runs.interrupts import Interrupts
 from etcdops.runs.operation import Operation
 from etcdops.ssh import Clock, Fleet
@@ -55,7 +55,7 @@ class Run:
     # what the last canary has measured, for --json
     canary_report: Mapping[str, object] | None = None
     # tells what a plan does to applications
-    listener: Listener | None = None
+    listener: EffectListener | None = None
     interrupts: Interrupts = field(default_factory=Interrupts)
     # the lock and the record, if this run changes something
     operation: Operation | None = None
@@ -163,6 +163,10 @@ class Run:
         home = os.environ.get("XDG_CACHE_HOME")
         return (Path(home) if home else self.config.resolve("~/.cache")) / "etcdops"
 
+    @property
+    def can_confirm(self) -> bool:
+        return self.yes or self.dry_run or sys.stdin.isatty()
+
     def confirm(
         self,
         what: str,
@@ -182,7 +186,7 @@ class Run:
         """
         if self.yes or self.dry_run:
             return
-        if not sys.stdin.isatty():
+        if not self.can_confirm:
             raise Refused(
                 f"this must be confirmed, but there is no terminal: {what}",
                 hint=hint,

@@ -316,7 +316,13 @@ def test_the_task_gets_the_whole_time(line: Line) -> None:
     ]
 
 
-NOT_GIVEN = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
+NOT_GIVEN = {
+    "at": None,
+    "revision": None,
+    "raw": False,
+    "of_cluster": "",
+    "as_it_is": False,
+}
 
 
 @pytest.mark.parametrize(

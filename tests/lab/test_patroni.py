@@ -145,9 +145,10 @@ def test_a_restore_costs_no_commit_and_no_write(
 def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None:
     new = postgres.project
     since = time.time_ns()
-    (backup,) = new.inv("snapshot.list", "--json").ok().json()["backups"]
+    backups = new.inv("snapshot.list", "--json").ok().json()["backups"]
+    revision = max(backup["revision"] for backup in backups) + 1
     postgres.patronictl("pause")
-    done = new.inv("restore", f"--revision={backup['revision'] + 1}", "--yes").ok()
+    done = new.inv("restore", f"--revision={revision}", "--yes").ok()
     print(done.stderr, done.stdout)
     assert postgres.is_paused
     assert postgres.advice().endswith("patronictl resume demo")

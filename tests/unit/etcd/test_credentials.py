@@ -330,6 +330,7 @@ def one(etcd: Etcd, folder: Path) -> Any:
         config=parse_config(TEXT, folder / "config.yaml"),
         keystore=PkiFolder(folder / "pki"),
         record_plan=lambda lines, document: None,
+        announce=lambda *effects: None,
         confirm=lambda words: None,
         reconnect=lambda: None,
         interrupts=SimpleNamespace(defer=lambda activity: nullcontext()),

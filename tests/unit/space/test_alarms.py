@@ -191,6 +191,7 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
     run: Any = SimpleNamespace(
         dry_run=False,
         record_plan=lambda lines, document: None,
+        announce=lambda *effects: None,
         confirm=lambda what, facts, answer: None,
         config=config(),
         ui=SimpleNamespace(result=print, line=print),
