@@ -334,7 +334,7 @@ def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
             f"recovery {id_} was cut short in its last step, and is complete now"
         )
         run.ui.line(afterwards.NOT_DONE)
-        part.announce(OnClients.START)
+        run.announce(OnClients.START)
 
 
 def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
