@@ -59,7 +59,9 @@ class Handover:
 
     @cached_property
     def _kubernetes(self) -> Kubernetes | None:
-        return Kubernetes.after_restore_of(self.restored, self.present or {})
+        known = Kubernetes.after_restore_of(self.restored, self.present or {})
+        # its keys may have any prefix
+        return known or (Kubernetes("", ()) if self.old.is_kubeadm else None)
 
     @cached_property
     def _without_user(self) -> list[Application]:
