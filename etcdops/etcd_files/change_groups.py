@@ -19,6 +19,7 @@ from etcdops.etcd.key_format import KeyValue
 
 FEW = 20  # groups: up to here, each revision has its own
 MANY = 10_000  # groups: beyond that, what is farther apart is joined as well
+MANY_KEYS = 50_000  # in new groups: then they are joined, and a key is held once
 GAP = 100  # revisions between two changes that still belong together
 # keys: a transaction with so many does not belong to the small ones around it
 LARGE = 100
@@ -172,7 +173,7 @@ def group(
     ``writer_of`` tells who has written a revision.
     """
     groups: list[Group] = []
-    count = 0
+    count = new_keys = 0
     gap = GAP
     leased: set[bytes] = set()
     for revision, transaction in groupby(changes, attrgetter("changed")):
@@ -201,8 +202,10 @@ def group(
             group.large = group.count >= LARGE
             group.writers.add(writer)
             count += group.count
+            new_keys += len(group.changed)
             groups.append(group)
-        while len(groups) > MANY:
+        while len(groups) > MANY or new_keys > MANY_KEYS:
+            new_keys = 0
             groups = _joined(groups, len(prefix), gap)
             if len(groups) > MANY // 2:
                 gap *= 10
