@@ -108,6 +108,20 @@ lacks_raft_snapshot() {
         grep -q '^etcd Version: 3\.[0-6]\.'
 }
 
+# Whether the settings name another folder with a log, while the known one has one, too.
+# The member may have run with that copy for weeks.
+report_second_log() {
+    set -- "$member_wal"/*.wal
+    [ -e "$1" ] || return 0
+    for folder in $(printf '%s\n' "$settings" | grep -v '^ *#' |
+        grep -oiE "(data|wal)[-_]dir[=: \"']+/[^ \"';]+" | sed 's|^[^/]*||'); do
+        for log in "$folder" "$folder/member/wal"; do
+            set -- "$log"/*.wal
+            [ ! -e "$1" ] || same "$log" "$member_wal" || found second_log yes
+        done
+    done
+}
+
 report_room() {
     stat -f -c "start${tab}room$tab%a %S %d %c" -- "$member_data/" "$member_wal/"
     for folder in "$member_data" "$member_wal"; do
@@ -140,6 +154,9 @@ report_unusable_files() {
     [ -e /etc/etcd/etcd.conf ] || found missing /etc/etcd/etcd.conf
     report_foreign_addresses
     id -u etcd >/dev/null || found missing 'the account etcd'
+    # cluster.unit may give it more rights than its account has
+    rights='SupplementaryGroups|AmbientCapabilities'
+    ! grep -qsE "^($rights)=" /etc/systemd/system/etcd.service || return 0
     # shellcheck disable=SC2016,SC2046,SC2086 # an inner shell, and several paths
     setpriv --reuid=etcd --regid=etcd --init-groups sh -c 'for file; do
         case $file in /var/lib/etcd/*/member/*) can=-w ;; *) can=-r ;; esac
@@ -161,6 +178,7 @@ report_unusable_files() {
     fi
     is_etcd "/proc/$pid" || pid=''
     report_settings
+    report_second_log
     [ -n "$pid" ] || exit 0 # etcd-status.sh says why it does not run
     report_files_in_use
     report_room

@@ -29,10 +29,10 @@ HARM = {
 }
 # One of them as a flag, a variable or a key, in a line that is no comment
 DANGEROUS = re.compile(
-    r"""(?ix) ^ (?!\s*;) [^#]*? (?<![$\w{]) (?:ETCD_)?
+    r"""(?ix) ^ (?!\s*(?:;|Description=)) [^#]*? (?<![$\w{]) (?:ETCD_)?
     (force[-_]new[-_]cluster | unsafe[-_]no[-_]fsync)
     # unless it is off, empty, or has the value of a variable
-    (?! ["']? [=:] \s* ["']? ( (false|f|0|no|off)\b | \$ | ["']?\s*$ ) )"""
+    (?! ["']? \s* [=:] \s* ["']? ( (false|f|0|no|off)\b | \$ | ["']?\s*(\#|$) ) )"""
 )
 NO_SETTINGS = EffectiveSettings({})
 
@@ -57,6 +57,7 @@ class NextStart:
     settings: EffectiveSettings = NO_SETTINGS  # of the next start
     dangerous: tuple[DangerousSetting, ...] = ()
     twice: tuple[str, ...] = ()  # settings that are both a flag and a variable
+    has_second_log: bool = False  # in a folder that its settings name
     has_seen_files: bool = False  # that the process has open
     # what a start would not find of its data: log, database, snapshot
     lost: tuple[str, ...] = ()
@@ -96,6 +97,7 @@ def parse(report: Report) -> NextStart:
         settings=settings,
         dangerous=tuple(_dangerous(texts, settings)),
         twice=tuple(_twice(command, variables) if unit and config is None else ()),
+        has_second_log="second_log" in known,
         has_seen_files="seen" in known,
         lost=all_of("lost"),
         missing=(*all_of("missing"), *(path for path in absent if path in used)),

@@ -19,6 +19,7 @@ from etcdops.runs.run import Run
 # without data.
 MEMBER_FILES = (
     paths.UNIT,
+    paths.GUARD,
     paths.CONF,
     paths.SERVER_KEY,
     paths.SERVER,

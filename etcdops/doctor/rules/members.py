@@ -50,6 +50,9 @@ def restart(cluster: Checkup) -> FindingsAndSummary:
     data."""
     risks = refusals.next_start.of_hosts(cluster.hosts, len(cluster.config.names))
     yield from findings(risk.refusal for risk in risks)
+    for name, host in cluster.running.items():
+        if host.next_start.running.values and not host.next_start.has_seen_files:
+            yield Finding("note", "the files that etcd has open cannot be seen", name)
     if seen := sum(host.next_start.has_seen_files for host in cluster.hosts.values()):
         yield f"{count(seen, 'member')} would come back with the same data"
 

@@ -155,14 +155,20 @@ def _other_folders(name: str, start: NextStart) -> Iterator[Risk]:
         folder = start.settings.get(setting)
         # an adopted unit may have a relative path, or a specifier such as %S
         if folder.startswith("/") and normpath(folder) not in folders:
+            way = way_to_other_folder(setting)
+            if start.has_second_log:
+                way = (
+                    f"{start.data_dir} has a log, too: move the one that it no longer"
+                    f" uses away; {way}"
+                )
             refusal = Refused(
                 f"do not start or restart it: {setting} was changed to {folder} on its"
                 " host, where it may not find all that it has acknowledged",
                 host=name,
-                hint=way_to_other_folder(setting),
+                hint=way,
                 kind="dangerous-setting",
             )
-            yield Risk(refusal, deploy_mends=True)
+            yield Risk(refusal, deploy_mends=not start.has_second_log)
 
 
 def way_to_other_folder(setting: str) -> str:

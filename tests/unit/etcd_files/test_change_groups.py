@@ -9,6 +9,7 @@ from itertools import count
 import pytest
 
 from etcdops.etcd.key_format import KeyValue
+from etcdops.etcd_files import change_groups
 from etcdops.etcd_files.change_groups import MANY, Group, group, worst
 
 # the revision of the first change by a mistake, which begins at step 4000
@@ -183,3 +184,21 @@ def test_a_key_may_look_like_a_folder() -> None:
     assert locks.is_single
     (locks,) = group([put("/locks/a", 3, 2), put("/locks/b", 3, 2)]).largest(1)
     assert not locks.is_single
+
+
+def test_large_transactions_hold_each_key_once(monkeypatch) -> None:
+    held = []
+    join = change_groups._joined
+
+    def count_and_join(groups, start, gap):
+        held.append(sum(len(one.changed) for one in groups))
+        return join(groups, start, gap)
+
+    monkeypatch.setattr(change_groups, "MANY_KEYS", 1000)
+    monkeypatch.setattr(change_groups, "_joined", count_and_join)
+    change_groups.group(
+        KeyValue(b"/a/%d" % key, b"", revision, version=2)
+        for revision in range(1, 100)
+        for key in range(125)
+    )
+    assert max(held) < 1500

@@ -118,6 +118,29 @@ def test_the_command_in_the_hint_removes_a_dangerous_setting(
     assert member.risks() == []
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "force-new-cluster : false",
+        "force-new-cluster:  # off",
+        "Description=never use force-new-cluster",
+    ],
+)
+def test_a_setting_that_is_only_named_is_harmless(line: str) -> None:
+    assert not next_start.DANGEROUS.match(line)
+
+
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_deploy_does_not_go_back_from_a_copy_of_the_data(
+    member: Member, has_copy: bool
+) -> None:
+    add(paths.CONF, "ETCD_DATA_DIR=/var/lib/copy")(member)
+    if has_copy:
+        member.host.put("/var/lib/copy/member/wal/0-0.wal", "later writes")
+    (risk,) = member.risks()
+    assert risk.deploy_mends is not has_copy
+
+
 def with_config_file(member: Member) -> None:
     show(member.host, member.pid, "--config-file /etc/etcd/etcd.yml")
     member.host.put("/etc/etcd/etcd.yml", "name: etcd01\nforce-new-cluster: true")
