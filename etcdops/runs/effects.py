@@ -5,10 +5,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Protocol
-
-if TYPE_CHECKING:
-    from etcdops.runs.run import Run
 
 
 class OnClients(Enum):
@@ -39,8 +35,3 @@ class OldValues:
 
 
 Effect = OnClients | NewLogin | OldValues
-
-
-class EffectListener(Protocol):
-    def announce(self, run: Run, effects: set[Effect]) -> None:
-        """Warn of these effects before they happen, or refuse them."""

@@ -11,7 +11,7 @@ from datetime import datetime
 from functools import cached_property
 from getpass import getpass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from etcdops import paths
 from etcdops.answers import Answers
@@ -22,13 +22,18 @@ from etcdops.etcd import credentials
 from etcdops.etcd.credentials import Credentials
 from etcdops.hosts.facts import HostFacts, changes_since, read_facts
 from etcdops.output import Reporter, sign_of_life
-from etcdops.runs.effects import Effect, EffectListener
+from etcdops.runs.effects import Effect
 from etcdops.runs.interrupts import Interrupts
 from etcdops.runs.operation import Operation
 from etcdops.ssh import Clock, Fleet
 
 if TYPE_CHECKING:
     from etcdops.pki.keystore import Keystore
+
+
+class EffectListener(Protocol):
+    def announce(self, run: Run, effects: set[Effect]) -> None:
+        """Warn of these effects before they happen, or refuse them."""
 
 
 @dataclass
