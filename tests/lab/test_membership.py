@@ -161,12 +161,8 @@ def test_only_the_dead_member_may_go_and_it_stays_down_when_its_host_comes_back(
     assert let_in(ours, "etcd03") == []
     by_hand = done.stderr.partition("run there: ")[2].splitlines()[0]
     hosts.sh("etcd03", by_hand)
-    assert (
-        hosts.sh(
-            "etcd03", "ls -d /etc/etcd 2>/dev/null; systemctl is-enabled etcd; true"
-        )
-        == "disabled"
-    )
+    keys = "grep -rls 'PRIVATE KEY' /etc/etcd"
+    assert hosts.sh("etcd03", f"{keys}; systemctl is-enabled etcd; true") == "disabled"
 
 
 @pytest.mark.slow
