@@ -39,7 +39,7 @@ done <<END
 $1
 END
 shift
-scopes=$(printf '%s\n' "$listed" | sed -n 's|/initialize$|/|p' | sort -u)
+scopes=$(printf '%s\n' "$listed" | sed -nE 's#/(initialize|leader)$#/#p' | sort -u)
 while IFS= read -r scope; do [ -z "$scope" ] || set -- "$@" "$scope"; done <<END
 $scopes
 END

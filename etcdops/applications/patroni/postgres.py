@@ -93,18 +93,22 @@ class Postgres:
 
 
 def clusters_in(keys: KeysByName) -> dict[str, Postgres]:
-    """By their folders. Other programs may have a key `initialize`, but not with the id
-    of a database beside a `config`."""
-    folders = [
-        name.removesuffix("initialize")
-        for name, key in keys.items()
-        if name.endswith("/initialize") and re.fullmatch(rb"\d{15,20}", key.value)
-    ]
-    return {
-        folder: in_folder(folder, keys)
-        for folder in sorted(folders)
-        if f"{folder}config" in keys
+    """By their folders."""
+    marks = (name.rpartition("/") for name in keys)
+    folders = {
+        f"{above}/" for above, _, last in marks if last in ("initialize", "leader")
     }
+    clusters = (in_folder(folder, keys) for folder in sorted(folders))
+    return {cluster.folder: cluster for cluster in clusters if _is_patroni(cluster)}
+
+
+def _is_patroni(cluster: Postgres) -> bool:
+    """Other programs may have keys of these names, but not with the id of a database or
+    the URL of a node."""
+    initialize = cluster.keys.get("initialize")
+    has_id = initialize is not None and initialize.value.isdigit()
+    has_node = any("conn_url" in node for node in cluster.nodes.values())
+    return "config" in cluster.keys and (has_id or has_node)
 
 
 def in_folder(folder: str, keys: KeysByName) -> Postgres:

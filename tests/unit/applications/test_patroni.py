@@ -47,6 +47,9 @@ def test_other_programs_are_not_taken_for_patroni():
     other = keys(folder="/app/")
     other["/app/initialize"] = KeyValue(b"/app/initialize", b"yes", 1)
     assert Patroni.find(other) is None
+    running = keys("a", a=PRIMARY | {"conn_url": "postgres://a"})
+    del running[f"{DEMO}initialize"]  # somebody has just deleted it
+    assert Patroni.find(running)
     assert list(Patroni.find(other | keys(folder="/pg/x/")).clusters) == ["/pg/x/"]
 
 
