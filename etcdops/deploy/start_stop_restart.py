@@ -73,6 +73,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     if is_stuck and not plan.start:
         # no restart helps, or there is no quorum for one: it is of no use to wait
         raise Unhealthy(str(check_health(run.config.names, views)))
+    if plan.start:
+        run.announce(OnClients.START)
     record_plan(run, plan)
     if run.dry_run:
         return

@@ -152,6 +152,10 @@ def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None
     print(done.stderr, done.stdout)
     assert postgres.is_paused
     assert postgres.advice().endswith("patronictl resume demo")
+    assert "patronictl resume demo" in done.stderr
+    new.inv("stop", "--yes").ok()
+    done = new.inv("start").ok()
+    assert f"{postgres.primary} is the primary" in done.stdout
     assert postgres.type_what_is_left(done.stderr) == ["resume"]
     assert not postgres.is_paused
     postgres.has_lost_nothing(since)
