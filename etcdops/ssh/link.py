@@ -117,7 +117,7 @@ class Link:
                 raise _lost() from None
             raise
         finally:
-            channel.close()
+            close(channel)
         # the channel is closed, so it ends with its next chunk
         if wait([feeding], timeout=5).done:
             feeding.result()  # raises the error of an iterable, if any
@@ -260,11 +260,12 @@ def _silent(limit: float) -> HostError:
     )
 
 
-def close(transport: Transport) -> None:
-    """Close ``transport`` at once, in any state."""
-    # If its jump host is closed already, the last message cannot be sent.
+def close(stream: Transport | Channel) -> None:
+    """Close a connection or one of its channels, in any state."""
+    # The last message cannot be sent if another thread is closing the connection, or
+    # if its jump host is closed already.
     with contextlib.suppress(*BROKEN):
-        transport.close()
+        stream.close()
 
 
 def _send(channel: Channel, data: bytes) -> bool:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from paramiko.channel import Channel
 
 from etcdops.errors import HostError
 from etcdops.ssh import Fleet, Host, sudo
@@ -320,6 +321,16 @@ def test_no_session_at_all(ground: Ground) -> None:
         pytest.raises(HostError, match="allows no session"),
     ):
         fleet["m1"].run("true")
+
+
+def test_a_connection_that_breaks_right_after_a_command(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def cannot_send(channel: Channel) -> None:
+        raise EOFError
+
+    monkeypatch.setattr(Channel, "close", cannot_send)
+    assert host.run("echo done").stdout == "done\n"
 
 
 def test_lost_connection_is_reported_and_opened_again(host: Host) -> None:
