@@ -66,7 +66,12 @@ def test_who_has_written_what(open_: Project, hosts: Hosts) -> None:
         "/service/f": [("application", "patroni")],
     }
     clients = open_.inv("who", "/service/", "--json").ok().json()["clients"]
-    writes = {client["client"]: client["writes"] for client in clients}
+    # On a busy machine, the address of a slow request is listed as well.
+    writes = {
+        client["client"]: client["writes"]
+        for client in clients
+        if client["kind"] != "address"
+    }
     # what root has deleted before this test may count
     assert writes.pop("root") in (1, 2)
     assert writes == {"patroni": 4, "shop": 3, gateway[1]: 1}

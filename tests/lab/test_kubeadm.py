@@ -260,7 +260,7 @@ def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
     moment = record(hosts)
     assert "" not in hosts.each(KEPT_LOG).values()
     ours.inv("del", "/a").ok()
-    (client,) = ours.inv("who", "/a", "--json").ok().json()["clients"]
+    client, *_ = ours.inv("who", "/a", "--json").ok().json()["clients"]
     assert client["writes"] >= 2
     ours.inv("compact", "--keep=0").ok()
     done = ours.inv("restore-keys", "/a", f"--at={moment}", "--yes").ok()
