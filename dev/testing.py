@@ -36,7 +36,7 @@ QUICK_MINUTES = 7
 SLOW_MARKS = ("slow", "fault", "third_party")
 IS_SLOW = f"({' or '.join(SLOW_MARKS)})"
 WITH_SLOW_TESTS = ("stores", "chaos", "lab")
-# If more tests of a part fail, that is no bad luck, and none is run again.
+# If more tests of a run fail, that is no bad luck, and none is run again.
 MOST_UNSTEADY = 4
 TESTS_FAILED = 1  # pytest's exit code
 
@@ -105,6 +105,8 @@ def test(run: Run, tier: str, part: str) -> int:
         raise UsageError("--tier and --part exclude each other", hint="give one")
     if part:
         return _test_part(run, part)
+    if tier == "lab":
+        return _pytest_with_second_try(run, _prepare(run, Selection.of_tier(tier)))
     if tier:
         return _pytest(run, _prepare(run, Selection.of_tier(tier)))
     if run.words:
@@ -119,7 +121,7 @@ def test(run: Run, tier: str, part: str) -> int:
 
 
 def _test_part(run: Run, text: str) -> int:
-    """Run one part of the slow tests, and once more each of its tests that has failed.
+    """Run one part of the slow tests.
 
     The commit chooses the kills and the walk, so the second try repeats the first.
     """
@@ -130,7 +132,14 @@ def _test_part(run: Run, text: str) -> int:
         os.environ.setdefault(name, value)
     minutes = math.ceil(LONGEST_PART / 60 * PARTS / part.of)
     run.ui.step(f"Test part {part}: about {minutes} minutes on two processors")
-    arguments = [f"--part={part}", *_prepare(run, SLOW)]
+    return _pytest_with_second_try(run, [f"--part={part}", *_prepare(run, SLOW)])
+
+
+def _pytest_with_second_try(run: Run, arguments: Sequence[str]) -> int:
+    """Run pytest, and then alone each test that has failed.
+
+    With nine members on two processors, etcd now and then misses an election.
+    """
     with tempfile.TemporaryDirectory() as cache:
         code = _pytest(run, [f"--override-ini=cache_dir={cache}", *arguments])
         # With words such as -x, the tests after a failure may not have run.

@@ -84,7 +84,6 @@ def test_without_a_flag_it_says_how_long_it_takes_and_what_else_there_is(
 @pytest.mark.parametrize(
     ("tier", "words", "arguments"),
     [
-        ("lab", [], ["tests/lab", "-m", NOT_SLOW, *SIDE_BY_SIDE]),
         ("vagrant", [], ["tests/vagrant", "-m", NOT_SLOW]),
         ("unit", ["-k", "a b"], ["tests/unit", "-m", NOT_SLOW, "-k", "a b"]),
         (
@@ -107,6 +106,12 @@ def test_what_pytest_gets(
     run.words = tuple(words)
     testing.test(run, tier, "")
     assert fake.calls == [arguments]
+
+
+def test_the_tier_lab_has_workers(run: Run, fake: Pytest) -> None:
+    testing.test(run, "lab", "")
+    ((_, *arguments),) = fake.calls
+    assert arguments == ["tests/lab", "-m", NOT_SLOW, *SIDE_BY_SIDE]
 
 
 @pytest.mark.parametrize(("tier", "part"), [("slow", ""), ("", "9/8"), ("lab", "1/8")])
@@ -173,16 +178,19 @@ def test_the_commit_chooses_the_part_and_the_kills(
     ],
     ids=["unsteady", "fails again", "too many"],
 )
-def test_a_test_of_a_part_that_fails_runs_once_more_alone(
+@pytest.mark.parametrize(("tier", "part"), [("", "1/8"), ("lab", "")])
+def test_a_test_with_faults_that_fails_runs_once_more_alone(
     run: Run,
     fake: Pytest,
     capsys: pytest.CaptureFixture[str],
     fails: dict[str, int],
     code: int,
     again: list[str],
+    tier: str,
+    part: str,
 ) -> None:
     fake.fails = dict(fails)
-    assert testing.test(run, "", "1/8") == code
+    assert testing.test(run, tier, part) == code
     assert fake.calls[1:] == [[test] for test in again]
     named = [line.split()[1] for line in capsys.readouterr().out.splitlines()]
     assert named == (again if code == 0 else [])
