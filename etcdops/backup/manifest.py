@@ -66,6 +66,7 @@ class Manifest(BaseModel):
     # Random, so that no two runs write the same files. Scheduled backups have none, and
     # earlier releases had none.
     digits: str = Field("", pattern=r"^(\d{4})?$")
+    entry: int | None = None  # the last entry of the log whose effect it has
     keys: int | None = None  # number of live keys at that revision
     hash: int | None = None  # etcd's hashkv at that revision
     # where the hash begins: only hashes with the same one can be compared

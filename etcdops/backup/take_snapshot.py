@@ -19,6 +19,7 @@ from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, HostError, OpsError
 from etcdops.etcd.etcdctl_output import parse_object, parse_view
 from etcdops.etcd_files import wal
+from etcdops.etcd_files.log_entries import last_entry_in
 from etcdops.etcd_files.verify import (
     RecordedMember,
     SnapshotInfo,
@@ -58,7 +59,8 @@ def take(
     data = MemberData()
     with suppress(OpsError):  # without an answer the backup is still good
         data = compare_data.ask(host, info.revision)  # a drill compares that
-    return manifest_of(host, cluster, report, info, data)
+    manifest = manifest_of(host, cluster, report, info, data)
+    return manifest.model_copy(update={"entry": last_entry_in(target)})
 
 
 def save_stopped_member(

@@ -343,6 +343,14 @@ class ScheduleSection(Section):
     dir: types.HostFolder = "/var/backups/etcd"
 
 
+class ContinuousSection(Section):
+    """For how long the store keeps the cluster's log, and how often it gets what is
+    new."""
+
+    keep: types.Lifetime
+    every: types.Period = timedelta(seconds=10)
+
+
 class BackupSection(Section):
     """Where backups are stored: in ``dir`` on this machine, in ``s3``, or on an
     ``sftp`` host.
@@ -356,6 +364,7 @@ class BackupSection(Section):
     sftp: Annotated[SftpSection | None, types.Given] = None
     age: Annotated[AgeSection | None, types.Given] = None
     schedule: ScheduleSection = ScheduleSection()
+    continuous: Annotated[ContinuousSection | None, types.Given] = None
     old_wal_percent: int = Field(default=25, ge=0, le=90)
 
 

@@ -173,6 +173,13 @@ def _hours(value: object) -> object:
     return time
 
 
+def _period(value: object) -> object:
+    time = duration(value)
+    if not time:
+        raise ValueError("write seconds, minutes or hours, such as 10s")
+    return time
+
+
 def _interval(value: object) -> object:
     interval = duration(value) or timedelta()
     day = timedelta(days=1)
@@ -392,6 +399,7 @@ PlainText = Annotated[str, AfterValidator(_text)]
 FILLED = _matches("(?s).+", "must not be empty")
 FilledPath = Annotated[PathName, FILLED]
 Interval = Annotated[timedelta, BeforeValidator(_interval)]
+Period = Annotated[timedelta, BeforeValidator(_period)]
 Seconds = Annotated[float, BeforeValidator(_seconds)]
 TimeOfDay = Annotated[timedelta, BeforeValidator(_time_of_day)]
 Lifetime = Annotated[timedelta, BeforeValidator(_hours)]

@@ -209,6 +209,7 @@ def _described(
             "compact_revision": info.compact_revision,
             "keys": keys,
             "hash": None,
+            "entry": None,
             "encrypted": False,
             **dict.fromkeys(("size", "stored_size"), info.size),
             **dict.fromkeys(("sha256", "stored_sha256"), info.sha256),

@@ -111,7 +111,7 @@ class Sftp:
         Folders that exist keep their mode.
         """
         with self._doing(folder):
-            if not self._exists(folder):
+            if not self.exists(folder):
                 self.make_folder(str(PurePosixPath(folder).parent))
                 self._client.mkdir(folder, 0o700)
 
@@ -188,8 +188,8 @@ class Sftp:
         with self._doing(path), contextlib.suppress(FileNotFoundError):
             self._client.remove(path)
 
-    def _exists(self, path: str) -> bool:
-        with contextlib.suppress(FileNotFoundError):
+    def exists(self, path: str) -> bool:
+        with self._doing(path), contextlib.suppress(FileNotFoundError):
             return bool(self._client.stat(path))
         return False
 

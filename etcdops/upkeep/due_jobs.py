@@ -21,7 +21,7 @@ from etcdops.backup.missing_writes import RECORD
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.prune import expired, prune, reasons_to_keep
 from etcdops.backup.schedule_status import SCHEDULE
-from etcdops.backup.stores.encrypted import IDENTITY
+from etcdops.backup.stores.age_keys import IDENTITY
 from etcdops.backup.verify import verify
 from etcdops.clients import certificate
 from etcdops.config.settings import KeepSection

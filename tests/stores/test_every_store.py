@@ -162,3 +162,19 @@ def test_ctrl_c_leaves_no_incomplete_file(place: Place, tmp_path: Path) -> None:
     with pytest.raises(KeyboardInterrupt):
         place.store.fetch(listed, tmp_path / "target", interrupt)
     assert [path.name for path in tmp_path.iterdir() if "target" in path.name] == []
+
+
+def test_plain_files_in_a_folder(place: Place, tmp_path: Path) -> None:
+    """As the log needs them. They are not among the backups."""
+    store = place.store
+    assert store.files("log") == {}
+    source = tmp_path / "source"
+    backup = store.add(source, make(source), no_progress)
+    for name in ("log/a.gz", "log/a.gz", "log/b.gz"):  # two runs may write the same
+        store.put(name, b"abc")
+    assert store.files("log") == {"a.gz": 3, "b.gz": 3}
+    assert b"".join(store.read("log/a.gz")) == b"abc"
+    assert (store.manifests(), store.damaged) == ([backup], [])
+    store.delete("log/a.gz")
+    store.delete("log/a.gz")
+    assert store.files("log") == {"b.gz": 3}

@@ -236,7 +236,8 @@ def shown(default: Any) -> str:
     if isinstance(default, bool):
         return f"`{str(default).lower()}`"
     if isinstance(default, timedelta):
-        return f"`{default // timedelta(hours=1)}h`"
+        hours = default // timedelta(hours=1)
+        return f"`{hours}h`" if hours else f"`{default.seconds}s`"
     return f"`{default}`"
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from etcdops import atomic_file
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup.manifest import FILE_NAME, Manifest
-from etcdops.backup.stores.store import Store, checked, part_of, sha256
+from etcdops.backup.stores.store import Store, checked, own_part, part_of, sha256
 from etcdops.backup.workspace import LOCK_TIMEOUT
 from etcdops.errors import OpsError
 from etcdops.output import Progress
@@ -57,12 +57,12 @@ class FolderStore(Store):
         super().__init__(str(folder))
         self._folder = folder
 
-    def files(self) -> dict[str, int]:
+    def files(self, folder: str = "") -> dict[str, int]:
         files: dict[str, int] = {}
         with (
-            file_errors(self._folder, "read"),
+            file_errors(self._folder / folder, "read"),
             suppress(FileNotFoundError),
-            os.scandir(self._folder) as entries,
+            os.scandir(self._folder / folder) as entries,
         ):
             for entry in entries:
                 with suppress(FileNotFoundError):  # another run has renamed it since
@@ -72,6 +72,24 @@ class FolderStore(Store):
 
     def read(self, name: str) -> Iterator[bytes]:
         return read_chunks(self._folder / name)
+
+    def put(self, name: str, content: bytes) -> None:
+        path = self._folder / name
+        part = self._folder / own_part(name)
+        with file_errors(path):
+            # not the store itself, which is missing if its disk is not mounted
+            path.parent.mkdir(mode=0o700, exist_ok=True)
+            try:
+                with create_private(part) as stream:
+                    stream.write(content)
+                    atomic_file.sync_file(stream)
+                atomic_file.move(part, path)
+            finally:
+                part.unlink(missing_ok=True)
+
+    def delete(self, name: str) -> None:
+        with file_errors(self._folder / name, "removed"):
+            (self._folder / name).unlink(missing_ok=True)
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         atomic_file.secret_folder(self._folder)

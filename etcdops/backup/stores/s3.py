@@ -97,15 +97,16 @@ class S3Store(Store):
         self._prefix = f"{section.prefix}/" if section.prefix else ""
         self._client = _client(section)
 
-    def files(self) -> dict[str, int]:
+    def files(self, folder: str = "") -> dict[str, int]:
         files: dict[str, int] = {}
+        prefix = f"{self._prefix}{folder}/" if folder else self._prefix
         with self._translated_errors():
             pages = self._client.get_paginator("list_objects_v2")
             for page in pages.paginate(
-                Bucket=self._bucket, Prefix=self._prefix, Delimiter="/"
+                Bucket=self._bucket, Prefix=prefix, Delimiter="/"
             ):
                 for entry in page.get("Contents", []):
-                    files[entry["Key"].removeprefix(self._prefix)] = entry["Size"]
+                    files[entry["Key"].removeprefix(prefix)] = entry["Size"]
         return files
 
     def read(self, name: str) -> Iterator[bytes]:
@@ -114,6 +115,15 @@ class S3Store(Store):
             body = self._client.get_object(Bucket=self._bucket, Key=key)["Body"]
             with body:
                 yield from body.iter_chunks(CHUNK)
+
+    def put(self, name: str, content: bytes) -> None:
+        key = self._prefix + name
+        with self._translated_errors():  # the server compares the MD5 of the request
+            self._client.put_object(Bucket=self._bucket, Key=key, Body=content)
+
+    def delete(self, name: str) -> None:
+        with self._translated_errors():
+            self._client.delete_object(Bucket=self._bucket, Key=self._prefix + name)
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         etag = expected_etag(
@@ -144,9 +154,8 @@ class S3Store(Store):
         return manifest
 
     def remove(self, manifest: Manifest) -> None:
-        for name in (manifest.document, manifest.file):
-            with self._translated_errors():
-                self._client.delete_object(Bucket=self._bucket, Key=self._prefix + name)
+        self.delete(manifest.document)
+        self.delete(manifest.file)
 
     def close(self) -> None:
         self._client.close()

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from etcdops.atomic_file import read_chunks
 from etcdops.backup.manifest import FILE_NAME, Manifest
-from etcdops.backup.stores.store import Store, checked, sha256
+from etcdops.backup.stores.store import Store, checked, own_part, sha256
 from etcdops.config.settings import SftpSection, SshSection
 from etcdops.errors import HostError, OpsError
 from etcdops.output import Progress
@@ -38,16 +38,29 @@ class SftpStore(Store):
         self._resolve = resolve
         self._sftp: Sftp | None = None
 
-    def files(self) -> dict[str, int]:
+    def files(self, folder: str = "") -> dict[str, int]:
         with self._open() as sftp:
-            return {
-                name: file.size
-                for name, file in sftp.listing(self._section.path).items()
-            }
+            files = sftp.listing(self._path(folder))
+        return {name: file.size for name, file in files.items()}
 
     def read(self, name: str) -> Iterator[bytes]:
         with self._open() as sftp:
             yield from sftp.chunks(self._path(name))
+
+    def put(self, name: str, content: bytes) -> None:
+        path = self._path(name)
+        part = own_part(path)
+        with self._open() as sftp:
+            sftp.make_folder(str(PurePosixPath(path).parent))
+            sftp.write(part, [content])
+            if sftp.exists(path):  # another run has written the same
+                sftp.remove(part)
+            else:
+                sftp.rename(part, path)
+
+    def delete(self, name: str) -> None:
+        with self._open() as sftp:
+            sftp.remove(self._path(name))
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         with self._open() as sftp:

@@ -2,12 +2,13 @@
 
 A backup is two files: NAME.db (NAME.db.age if it is encrypted) and NAME.json, its
 manifest. A store writes the manifest last and removes it first, so a file without a
-manifest is no backup.
+manifest is no backup. The log (backup/log/) is plain files in a folder of the store.
 """
 
 from __future__ import annotations
 
 import hashlib
+import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -33,12 +34,20 @@ class Store(ABC):
         self.damaged: list[str] = []
 
     @abstractmethod
-    def files(self) -> dict[str, int]:
-        """The files in the store, with their size in bytes."""
+    def files(self, folder: str = "") -> dict[str, int]:
+        """The files in the store or in one of its folders, with their size in bytes."""
 
     @abstractmethod
     def read(self, name: str) -> Iterator[bytes]:
-        """The content of a file, in pieces."""
+        """The content of a file, such as 'NAME.db' or 'log/NAME.gz', in pieces."""
+
+    @abstractmethod
+    def put(self, name: str, content: bytes) -> None:
+        """Write a small file into a folder of the store, whole or not at all."""
+
+    @abstractmethod
+    def delete(self, name: str) -> None:
+        """Delete a file that ``put`` has written, if it exists."""
 
     @abstractmethod
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
@@ -150,3 +159,8 @@ def sha256(chunks: Iterable[bytes]) -> str:
 def part_of(path: Path) -> Path:
     """The name that the local file ``path`` has until it is complete."""
     return path.with_name(f".{path.name}.part")
+
+
+def own_part(name: str) -> str:
+    """The name of a file until ``put`` has written it. Two runs may write the same."""
+    return f"{name}.{secrets.token_hex(4)}.part"

@@ -257,7 +257,8 @@ def test_manifest_is_that_of_inv_backup(tmp_path: Path, shell: str) -> None:
     db = member.dir / manifest.file
     assert db.exists()
     assert {path.stat().st_mode & 0o777 for path in (made, db)} == {0o600}
-    assert set(json.loads(made.read_text())) == set(Manifest.model_fields) - {"digits"}
+    fields = set(Manifest.model_fields) - {"digits", "entry"}
+    assert set(json.loads(made.read_text())) == fields
     assert (manifest.size, manifest.sha256) == (
         len(snapshot()),
         hashlib.sha256(snapshot()).hexdigest(),

@@ -1,0 +1,119 @@
+"""The keys of age (https://age-encryption.org) that config.yaml names."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from etcdops import file_encoding
+from etcdops.config.settings import AgeSection
+from etcdops.errors import OpsError, UsageError
+from etcdops.extras import extra_missing
+
+IDENTITY = (
+    "set backup.age.identity in config.yaml to the file with the secret key, as"
+    " age-keygen writes it"
+)
+
+
+class AgeKeys:
+    """Without ``recipients``, nothing is to be encrypted."""
+
+    def __init__(
+        self, section: AgeSection | None, resolve: Callable[[str], Path]
+    ) -> None:
+        """``UsageError`` if pyrage is not installed."""
+        # config.yaml has been checked: each is a valid one
+        self.recipients = [
+            load_pyrage().x25519.Recipient.from_str(key)
+            for key in (section.recipients if section else ())
+        ]
+        self._identity = (
+            resolve(section.identity) if section and section.identity else None
+        )
+
+    def encrypt(self, content: bytes) -> bytes:
+        return bytes(load_pyrage().encrypt(content, self.recipients))
+
+    def decrypt(self, name: str, content: bytes) -> bytes:
+        """The ``content`` of the file ``name``, decrypted."""
+        identities = self.identities(name)
+        pyrage = load_pyrage()
+        try:
+            return bytes(pyrage.decrypt(content, identities))
+        except (pyrage.DecryptError, OSError) as error:  # OSError: damaged bytes
+            raise not_decrypted(name, error) from None
+
+    def identities(self, name: str) -> list[Any]:
+        """All secret keys in the file that backup.age.identity names, to read the
+        file ``name``."""
+        path = self._identity
+        if path is None:
+            raise UsageError(
+                f"{name} is encrypted, and no secret key is configured",
+                hint=IDENTITY,
+            )
+        pyrage = load_pyrage()
+        try:
+            text = file_encoding.decode(path.read_bytes())
+        except OSError as error:
+            raise UsageError(
+                f"{path}: the secret key of age cannot be read: {error.strerror}",
+                hint=IDENTITY,
+            ) from None
+        if text.startswith(("age-encryption.org/", "-----BEGIN AGE ENCRYPTED FILE")):
+            raise UsageError(
+                f"{path}: the secret key is protected by a passphrase, which etcdops"
+                " cannot ask for",
+                hint=(
+                    f"age -d {path} > FILE; set backup.age.identity to FILE, and delete"
+                    " FILE afterwards"
+                ),
+            )
+        identities = []
+        for number, line in enumerate(text.splitlines(), 1):
+            # other lines may say whose key it is
+            if key := re.match(r"[^#]*?(AGE-SECRET-KEY-[\w-]+)", line):
+                if key[1].startswith("AGE-SECRET-KEY-PQ-"):
+                    raise UsageError(
+                        f"{path}: line {number} is a post-quantum key of age, which"
+                        " etcdops cannot use",
+                        hint=(
+                            "make a pair of the other kind: age-keygen -pq=false -o"
+                            " FILE"
+                        ),
+                    )
+                try:
+                    identities.append(pyrage.x25519.Identity.from_str(key[1]))
+                except pyrage.IdentityError:
+                    message = f"{path}: line {number} is not a whole secret key of age"
+                    raise UsageError(
+                        message, hint="copy that key again, or delete the line"
+                    ) from None
+        if identities:
+            return identities
+        raise UsageError(
+            f"{path}: has no secret key of age (AGE-SECRET-KEY-1...)", hint=IDENTITY
+        )
+
+
+def not_decrypted(name: str, error: Exception) -> OpsError:
+    return OpsError(
+        f"{name}: cannot be decrypted with backup.age.identity: {error}",
+        hint=(
+            "if it was encrypted for another key, set backup.age.identity to the file"
+            " with that key"
+        ),
+    )
+
+
+def load_pyrage() -> Any:
+    try:
+        import pyrage
+    except ImportError:
+        raise extra_missing(
+            "age", "backup.age needs the Python package pyrage, which is not installed"
+        ) from None
+    return pyrage
