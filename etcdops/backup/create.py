@@ -107,8 +107,11 @@ def _new_file(run: Run, name: str) -> Path:
             path.mkdir(mode=0o700, exist_ok=True)
         if path.is_dir():
             path /= f"{run.config.cluster.name}-{run.now():%Y%m%dT%H%M%SZ}.db"
-        if run.config.backup.age and path.suffix != ".age":
-            path = path.with_name(f"{path.name}.age")
+        if run.config.backup.age:  # the copy is the stored file, and is named like it
+            stem = path.name.removesuffix(".age")
+            if run.config.backup.compress and not stem.endswith(".gz"):
+                stem += ".gz"
+            path = path.with_name(f"{stem}.age")
         if path.exists():
             raise UsageError(f"{name} exists already", hint="name a new file")
         if not path.parent.is_dir():

@@ -18,7 +18,7 @@ from etcdops.backup.manifest import FILE_NAME, Manifest, NoManifest, manifest_pa
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.stored import Backup, Latest, LocalFile, Stored
 from etcdops.backup.stores.choose import open_store
-from etcdops.backup.stores.encrypted import EncryptedStore
+from etcdops.backup.stores.compressed import CompressedStore
 from etcdops.backup.stores.folder import FolderStore, keep
 from etcdops.backup.stores.store import Store
 from etcdops.backup.workspace import workspace_for
@@ -140,8 +140,8 @@ class Backups:
         if manifest and manifest.encrypted and is_age:
             (self.work / manifest.file).symlink_to(path)
             config = self.run.config
-            store = EncryptedStore(
-                FolderStore(self.work), config.backup.age, config.resolve
+            store = CompressedStore(
+                FolderStore(self.work), config.backup, config.resolve
             )
             return replace(self, store=store)._from_store(manifest)
         return self._verified(path.name, path, manifest, raw)
@@ -177,7 +177,8 @@ class Backups:
     def _from_store(self, manifest: Manifest) -> Snapshot:
         backup = self.run.config.backup
         path = self.run.config.resolve(backup.dir) / manifest.file
-        if backup.s3 or backup.sftp or manifest.encrypted or not path.is_file():
+        is_plain = not (manifest.compressed or manifest.encrypted)
+        if backup.s3 or backup.sftp or not is_plain or not path.is_file():
             path = self.work / f"{manifest.name}.db"
             with self.run.ui.transfer("fetch") as progress:
                 self.store.fetch(manifest, path, progress)
@@ -215,7 +216,7 @@ def _is_a_folder(word: str, folder: Path) -> UsageError:
         path
         for path in folder.glob("[!.]*")
         if path.is_file() and os.access(path, os.R_OK)
-        if path.name.endswith(".db.age") or unpack.may_be_snapshot(path)
+        if path.name.endswith((".db.age", ".db.gz.age")) or unpack.may_be_snapshot(path)
     ]
     # OpenShift writes static_kuberesources_TIME.tar.gz beside snapshot_TIME.db
     plain = [path for path in snapshots if not unpack.is_packed(path)]

@@ -27,7 +27,7 @@ from etcdops.etcd_files.verify import RecordedMember, SnapshotInfo
 
 MAX_SIZE = 1 << 20  # bytes of a manifest; one with the times of three days has 200 KB
 NAME = r"[A-Za-z0-9][A-Za-z0-9._-]*-\d{8}T\d{6}Z-r\d+(-\d{4})?(-rescue)?"
-FILE_NAME = re.compile(rf"(?P<name>{NAME})\.(?P<kind>json|db|db\.age)")
+FILE_NAME = re.compile(rf"(?P<name>{NAME})\.(?P<kind>json|db(\.gz)?(\.age)?)")
 
 HexDigest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 Hex = Annotated[str, Field(pattern=r"^[0-9a-f]{0,16}$")]
@@ -43,7 +43,7 @@ class NoManifest(OpsError):
 
 class Manifest(BaseModel):
     """Describes one backup. ``stored_*`` describe the file in the store, ``size`` and
-    ``sha256`` the same, decrypted.
+    ``sha256`` the same, decrypted and unpacked.
 
     Keys from a newer release are ignored. A value is ``None`` if it was unknown when
     the backup was made.
@@ -78,6 +78,7 @@ class Manifest(BaseModel):
     size: int = Field(ge=0)
     sha256: HexDigest
     tool_version: str
+    compressed: bool = False
     encrypted: bool = False
     stored_size: int = Field(ge=0)
     stored_sha256: HexDigest
@@ -95,7 +96,8 @@ class Manifest(BaseModel):
     @property
     def file(self) -> str:
         """The name of the snapshot file in the store."""
-        return f"{self.name}.db.age" if self.encrypted else f"{self.name}.db"
+        file = f"{self.name}.db.gz" if self.compressed else f"{self.name}.db"
+        return f"{file}.age" if self.encrypted else file
 
     @property
     def document(self) -> str:
@@ -142,7 +144,10 @@ class Manifest(BaseModel):
             return cls.load(stream.read(MAX_SIZE), path)
 
     def dump(self) -> bytes:
-        return json.dumps(self.model_dump(mode="json"), indent=2).encode() + b"\n"
+        # without compression, the file stays as it was before there was any
+        left_out = set() if self.compressed else {"compressed"}
+        values = self.model_dump(mode="json", exclude=left_out)
+        return json.dumps(values, indent=2).encode() + b"\n"
 
     def check_file(self, info: SnapshotInfo, where: object) -> None:
         """``OpsError`` if ``info`` is not of the snapshot that this manifest describes;
@@ -161,7 +166,7 @@ def by_age(manifest: Manifest) -> tuple[datetime, int, str]:
 
 
 def manifest_path(snapshot: Path) -> Path:
-    stem = snapshot.name.removesuffix(".age").removesuffix(".db")
+    stem = snapshot.name.removesuffix(".age").removesuffix(".gz").removesuffix(".db")
     return snapshot.with_name(f"{stem}.json")
 
 

@@ -362,6 +362,7 @@ class BackupSection(Section):
     keep: KeepSection = KeepSection()
     s3: Annotated[S3Section | None, types.Given] = None
     sftp: Annotated[SftpSection | None, types.Given] = None
+    compress: bool = False
     age: Annotated[AgeSection | None, types.Given] = None
     schedule: ScheduleSection = ScheduleSection()
     continuous: Annotated[ContinuousSection | None, types.Given] = None

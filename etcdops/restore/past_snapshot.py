@@ -210,6 +210,7 @@ def _described(
             "keys": keys,
             "hash": None,
             "entry": None,
+            "compressed": False,
             "encrypted": False,
             **dict.fromkeys(("size", "stored_size"), info.size),
             **dict.fromkeys(("sha256", "stored_sha256"), info.sha256),

@@ -628,6 +628,18 @@ def test_encrypted_backup(ours: Project, tmp_path: Path) -> None:
     ours.inv("snapshot.verify", name, "--drill").ok()
     restore(ours, name).ok()
     is_restored(ours, then, now)
+    # compressed as well, in the same store
+    ours.inv("config", "backup.compress", "true").ok()
+    kept.fill(ours, "packed")
+    then = Moment.of(ours)
+    made = ours.inv("backup", str(tmp_path / "own.db"), "--json").ok().json()
+    stored = (tmp_path / "store" / f"{made['name']}.db.gz.age").read_bytes()
+    assert len(stored) < made["size"] / 2
+    assert (tmp_path / "own.db.gz.age").read_bytes() == stored
+    kept.fill(ours, "lost")
+    now = Moment.of(ours)
+    restore(ours, "latest").ok()
+    is_restored(ours, then, now)
 
 
 @pytest.mark.slow

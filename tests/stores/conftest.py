@@ -22,12 +22,13 @@ import pyrage
 import pytest
 from botocore.loaders import JSONFileLoader
 
+from etcdops.backup.stores.compressed import CompressedStore
 from etcdops.backup.stores.encrypted import EncryptedStore
 from etcdops.backup.stores.folder import FolderStore
 from etcdops.backup.stores.s3 import S3Store
 from etcdops.backup.stores.sftp import SftpStore
 from etcdops.backup.stores.store import Store
-from etcdops.config.settings import AgeSection, S3Section, SftpSection
+from etcdops.config.settings import AgeSection, BackupSection, S3Section, SftpSection
 from etcdops.ssh.sftp import Sftp
 from tests.ssh.conftest import Ground, Sshd, free_port, ground  # noqa: F401
 
@@ -167,6 +168,9 @@ def age(tmp_path: Path) -> AgeSection:
         "age-folder",
         "age-s3",
         pytest.param("age-sftp", marks=pytest.mark.sshd),
+        "gzip-folder",
+        "gzip-age-s3",
+        pytest.param("gzip-sftp", marks=pytest.mark.sshd),
     ]
 )
 def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:
@@ -190,7 +194,11 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Place]:
     else:
         folder = tmp_path / "backups"
         store = FolderStore(folder)
-    if "age" in words:
+    if "gzip" in words:
+        keys = {"age": age(tmp_path)} if "age" in words else {}
+        section = BackupSection.model_validate({"compress": True, **keys})
+        store = CompressedStore(store, section, Path)
+    elif "age" in words:
         store = EncryptedStore(store, age(tmp_path), Path)
     yield Place(store, folder)
     store.close()

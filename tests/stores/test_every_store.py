@@ -47,12 +47,10 @@ def test_add_list_and_fetch(place: Place, tmp_path: Path) -> None:
     assert seen[-1][1] == seen[-1][2] >= manifest.size
     (listed,) = place.store.manifests()
     assert added == listed
-    encrypted = (
-        {"encrypted", "stored_size", "stored_sha256"} if listed.encrypted else set()
-    )
-    assert listed.model_dump(exclude=encrypted) == manifest.model_dump(
-        exclude=encrypted
-    )
+    changed = set()
+    if listed.compressed or listed.encrypted:
+        changed = {"compressed", "encrypted", "stored_size", "stored_sha256"}
+    assert listed.model_dump(exclude=changed) == manifest.model_dump(exclude=changed)
     assert names(place) == {f"{manifest.name}.json", listed.file}
     assert (place.folder / listed.file).stat().st_size == listed.stored_size
     place.store.fetch(listed, target, no_progress)

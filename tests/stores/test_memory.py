@@ -25,15 +25,15 @@ LIMIT = 200  # MiB; the file has 191, and Python with its libraries needs about 
 PROGRAM = """
 import sys
 from pathlib import Path
-from etcdops.config.settings import AgeSection, S3Section, SftpSection, SshSection
-from etcdops.backup.stores.encrypted import EncryptedStore
+from etcdops.config.settings import AgeSection, BackupSection, S3Section, SftpSection, SshSection
+from etcdops.backup.stores.compressed import CompressedStore
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stores.s3 import S3Store
 from etcdops.backup.stores.sftp import SftpStore
 
 source, target = Path(sys.argv[1]), Path(sys.argv[2])
 manifest = Manifest.load(sys.argv[3].encode(), "argv")
-store = EncryptedStore({store}, {age}, Path)
+store = CompressedStore({store}, BackupSection(**{backup}), Path)
 store.add(source, manifest, lambda name, done, total: None)
 store.fetch(store.manifests()[0], target, lambda name, done, total: None)
 store.close()
@@ -45,6 +45,7 @@ print(next(line for line in Path("/proc/self/status").read_text().splitlines() i
     "kind",
     [
         "age-s3",
+        "gzip-age-s3",
         pytest.param("s3", marks=pytest.mark.slow),
         pytest.param("sftp", marks=[pytest.mark.slow, pytest.mark.sshd]),
     ],
@@ -75,8 +76,9 @@ def test_a_large_snapshot_needs_little_memory(
         )
         ssh: SshSection = ground.ssh()
         store = f"SftpStore({section!r}, {ssh!r}, Path)"
-    keys: AgeSection | None = age(tmp_path) if "age" in kind else None
-    program = PROGRAM.format(store=store, age=repr(keys))
+    keys: dict[str, AgeSection] = {"age": age(tmp_path)} if "age" in kind else {}
+    backup = {"compress": "gzip" in kind, **keys}
+    program = PROGRAM.format(store=store, backup=repr(backup))
     argv = [
         sys.executable,
         "-c",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from etcdops.backup.stores.encrypted import EncryptedStore
+from etcdops.backup.stores.compressed import CompressedStore
 from etcdops.backup.stores.folder import FolderStore
 from etcdops.backup.stores.s3 import S3Store
 from etcdops.backup.stores.sftp import SftpStore
@@ -27,7 +27,7 @@ def open_store(config: Config) -> Iterator[Store]:
         store = SftpStore(backup.sftp, config.ssh, config.resolve)
     else:
         store = FolderStore(config.resolve(backup.dir))
-    store = EncryptedStore(store, backup.age, config.resolve)
+    store = CompressedStore(store, backup, config.resolve)
     try:
         yield store
     finally:

@@ -167,6 +167,11 @@ class FolderStore(Store):
             if name["kind"] == "json" and not whole.exists():
                 whole.with_suffix(".db").unlink(missing_ok=True)
                 whole.with_suffix(".db.age").unlink(missing_ok=True)
+                # NAME.db.gz may be a copy that somebody has packed: ask the manifest
+                with suppress(OpsError):
+                    manifest = Manifest.read(part)
+                    if manifest.document == whole.name:
+                        (self._folder / manifest.file).unlink(missing_ok=True)
             part.unlink(missing_ok=True)
 
 

@@ -1,8 +1,9 @@
 """What all stores of backups have in common.
 
-A backup is two files: NAME.db (NAME.db.age if it is encrypted) and NAME.json, its
-manifest. A store writes the manifest last and removes it first, so a file without a
-manifest is no backup. The log (backup/log/) is plain files in a folder of the store.
+A backup is two files: NAME.db (with .gz if it is compressed, then .age if it is
+encrypted) and NAME.json, its manifest. A store writes the manifest last and removes it
+first, so a file without a manifest is no backup. The log (backup/log/) is plain files
+in a folder of the store.
 """
 
 from __future__ import annotations

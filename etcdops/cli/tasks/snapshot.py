@@ -12,7 +12,7 @@ RAW = "The file is member/snap/db from the disk of a dead member, not a backup."
 
 def _is_key_prefix(word: str) -> bool:
     """Whether a word in the place of a backup is the beginning of keys, as /app/ is."""
-    if not word.startswith("/") or word.endswith((".db", ".age")):
+    if not word.startswith("/") or word.endswith((".db", ".db.gz", ".age")):
         return False
     try:
         return not Path(word).is_file()

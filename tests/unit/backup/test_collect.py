@@ -3,6 +3,7 @@ is room."""
 
 from __future__ import annotations
 
+import gzip
 import shutil
 from datetime import timedelta
 from pathlib import Path
@@ -35,9 +36,9 @@ def host(name: str) -> Any:
     return SimpleNamespace(name=name, run=run)
 
 
-def collect_from(folder: Path, *names: str) -> None:
+def collect_from(folder: Path, *names: str, **backup: Any) -> None:
     run = run_of(FakeFleet(host))  # type: ignore[arg-type]
-    run.config = config(folder)
+    run.config = config(folder, **backup)
     collect.collect(run, [(name, GOOD) for name in names])
 
 
@@ -49,6 +50,13 @@ def test_one_that_fails_does_not_stop_the_others(tmp_path: Path) -> None:
     assert f"delete {GOOD.name}.db" in damaged.hint
     assert (away.message, away.hint) == ("no answer", "")  # its backup may be good
     assert (tmp_path / "backups" / GOOD.file).read_bytes() == DATA
+
+
+def test_it_is_compressed_on_its_way_into_the_store(tmp_path: Path) -> None:
+    collect_from(tmp_path, "etcd01", compress=True)
+    (file,) = (tmp_path / "backups").glob("*.db*")
+    assert file.name == f"{GOOD.name}.db.gz"
+    assert gzip.decompress(file.read_bytes()) == DATA
 
 
 def test_the_disk_of_this_machine_is_not_filled(

@@ -1,0 +1,84 @@
+"""Compresses the snapshots in any store with gzip, before they are encrypted.
+
+An older release does not know NAME.db.gz, and misses NAME.db. So it reports such a
+backup as damaged, and neither restores nor deletes it.
+"""
+
+from __future__ import annotations
+
+import gzip
+from collections.abc import Callable
+from pathlib import Path
+
+from etcdops.atomic_file import CHUNK, create_private, file_errors, read_chunks
+from etcdops.backup.fetch_file import require_room
+from etcdops.backup.manifest import Manifest
+from etcdops.backup.stores.encrypted import EncryptedStore
+from etcdops.backup.stores.store import Store, sha256
+from etcdops.backup.unpack import UNREADABLE
+from etcdops.config.settings import BackupSection
+from etcdops.errors import DamagedData
+from etcdops.output import Progress
+
+LEVEL = 6  # as the program gzip
+
+
+class CompressedStore(EncryptedStore):
+    """Compresses and encrypts what is added to ``store``, as far as ``section`` asks
+    for that. What is fetched is unpacked as its manifest says."""
+
+    def __init__(
+        self, store: Store, section: BackupSection, resolve: Callable[[str], Path]
+    ) -> None:
+        super().__init__(store, section.age, resolve)
+        self._compress = section.compress
+
+    def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
+        if not self._compress:
+            return super().add(source, manifest, progress)
+        packed = source.with_name(f".{source.name}.gz")
+        try:
+            with (
+                file_errors(packed),
+                create_private(packed) as file,
+                gzip.GzipFile(f"{manifest.name}.db", "wb", LEVEL, file) as stream,
+            ):
+                stream.writelines(read_chunks(source))
+            update = {
+                "compressed": True,
+                "stored_size": packed.stat().st_size,
+                "stored_sha256": sha256(read_chunks(packed)),
+            }
+            return super().add(packed, manifest.model_copy(update=update), progress)
+        finally:
+            packed.unlink(missing_ok=True)
+
+    def fetch(self, manifest: Manifest, target: Path, progress: Progress) -> None:
+        if not manifest.compressed:
+            super().fetch(manifest, target, progress)
+            return
+        require_room(target.parent, manifest.stored_size + manifest.size)
+        packed = target.with_name(f".{target.name}.gz")
+        try:
+            super().fetch(manifest, packed, progress)
+            with file_errors(target):
+                _unpack(packed, target, manifest)
+        except BaseException:
+            target.unlink(missing_ok=True)
+            raise
+        finally:
+            packed.unlink(missing_ok=True)
+
+
+def _unpack(packed: Path, target: Path, manifest: Manifest) -> None:
+    """Write no more bytes than ``manifest`` names: only for these there is room."""
+    try:
+        with gzip.open(packed) as stream, create_private(target) as file:
+            while chunk := stream.read(CHUNK):
+                if file.tell() + len(chunk) > manifest.size:
+                    raise gzip.BadGzipFile(f"it has more than {manifest.size} bytes")
+                file.write(chunk)
+    except UNREADABLE as error:
+        raise DamagedData(
+            f"{manifest.file}: cannot be unpacked: {error}", hint=DamagedData.HINT
+        ) from None
