@@ -180,8 +180,9 @@ class Backups:
         is_plain = not (manifest.compressed or manifest.encrypted)
         if backup.s3 or backup.sftp or not is_plain or not path.is_file():
             path = self.work / f"{manifest.name}.db"
-            with self.run.ui.transfer("fetch") as progress:
-                self.store.fetch(manifest, path, progress)
+            if not path.exists():  # a run may need the same backup twice
+                with self.run.ui.transfer("fetch") as progress:
+                    self.store.fetch(manifest, path, progress)
         return self._verified(manifest.name, path, manifest)
 
     def _verified(
