@@ -133,6 +133,7 @@ SNAPSHOT = _for_member("client", "report-member", "snapshot")
 SAVE_STOPPED_MEMBER = _for_member("temporary-etcd", "save-stopped-member")
 DRILL = _for_member("temporary-etcd", "drill")
 SEND_LOG_FILE = _program("send-log-file")
+FOLLOW_LOG = _for_member("client", "wal-files", "follow-log")
 WAL_SINCE = _for_member("wal-files", "wal-since")
 
 # Changes

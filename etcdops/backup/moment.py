@@ -49,7 +49,7 @@ def recorded(
         return []
     own = [
         moment
-        for moment in _parse_records(manifest.times)
+        for moment in parse_records(manifest.times)
         if moment.revision <= manifest.revision
     ]
     # equal ones keep their order
@@ -73,7 +73,7 @@ def completed(manifest: Manifest, records: Iterable[str]) -> tuple[str, ...]:
     members."""
     known = recorded(manifest)
     for text in records:
-        known = _fill_gaps(known, _parse_records(text.splitlines()))
+        known = _fill_gaps(known, parse_records(text.splitlines()))
     known.pop()  # the moment of the backup itself is no record
     return as_lines(known)
 
@@ -85,11 +85,28 @@ def as_lines(known: Iterable[Moment]) -> tuple[str, ...]:
     )
 
 
+def with_stored(known: Sequence[Moment], stored: Iterable[Moment]) -> list[Moment]:
+    """The times of the stored log, which are closer to each other than those that are
+    ``known`` of members and backups; and of these, what it lacks."""
+    in_order = sorted(stored, key=attrgetter("revision", "time", "entry"))
+    # The name of a file tells a moment, and its content the same one with its entry.
+    stored = list({(one.revision, one.time): one for one in in_order}.values())
+    if not stored:
+        return list(known)
+    last = stored[-1]
+    later = [
+        moment
+        for moment in known
+        if moment.time > last.time and moment.revision >= last.revision
+    ]
+    return [*_fill_gaps(stored, known), *later]
+
+
 def recorded_by_members(records: Iterable[str]) -> list[Moment]:
     """What several members have recorded, which may have been down at times."""
     known: list[Moment] = []
     for text in sorted(records, key=len, reverse=True):
-        moments = _parse_records(text.splitlines())
+        moments = parse_records(text.splitlines())
         known = _fill_gaps(known, moments) if known else moments
     return known
 
@@ -120,14 +137,14 @@ def _known_to(backup: Manifest) -> list[Moment]:
     That is a moment after its own time: it also has what was written until the snapshot
     was taken.
     """
-    records = _parse_records(backup.times)
+    records = parse_records(backup.times)
     if records and records[-1].revision >= backup.revision:
         return records
     latest = max(backup.taken, records[-1].time) if records else backup.taken
     return [*records, Moment(latest + PERIOD, backup.revision)]
 
 
-def _parse_records(lines: Iterable[str]) -> list[Moment]:
+def parse_records(lines: Iterable[str]) -> list[Moment]:
     """Such as '2026-12-20T14:31:02Z 81240', perhaps with an entry behind it."""
     moments = []
     for line in lines:

@@ -1,4 +1,5 @@
-"""snapshot.prune: deletes the backups that ``backup.keep`` does not keep."""
+"""snapshot.prune: deletes the backups that ``backup.keep`` does not keep, and the log
+that is older than ``backup.continuous.keep``."""
 
 from __future__ import annotations
 
@@ -7,6 +8,9 @@ from datetime import datetime
 from operator import attrgetter
 
 from etcdops.backup.latest import is_ahead
+from etcdops.backup.log.file_names import StoredFile, stretches_of
+from etcdops.backup.log.retention import Retention
+from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.missing_writes import backups_to_keep
 from etcdops.backup.of_this_cluster import (
@@ -20,6 +24,7 @@ from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.store import Store
 from etcdops.config.settings import Config, KeepSection
 from etcdops.errors import UsageError
+from etcdops.output import count
 from etcdops.runs.run import Run
 
 
@@ -39,6 +44,7 @@ def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
             deleted.append(name)
             run.ui.result(f"{name}  {'would be deleted' if run.dry_run else 'deleted'}")
         manifests = store.manifests()
+        log = log_files(run.config, store)
     own = own_backups(run, manifests, id_, certain=True)
     for backup in backups_of_others(run, manifests, own):
         may_be_ours = not own and has_our_address(run, backup)
@@ -50,7 +56,7 @@ def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
         run.ui.result(f"{backup.name}  kept: {why}")
     for what in store.damaged:
         run.ui.warn(f"{what}; not deleted")
-    reasons = reasons_to_keep(run.config, own, rule, run.now())
+    reasons = reasons_to_keep(run.config, own, rule, run.now(), log)
     for backup in own:
         if backup in reasons:
             run.ui.result(f"{backup.name}  kept: {reasons[backup]}")
@@ -68,27 +74,64 @@ def prune_store(
     is the id of this cluster, if known.
     """
     own = own_backups(run, store.manifests(), id_, certain=True)
-    for manifest in expired(run.config, own, rule or run.config.backup.keep, run.now()):
+    log = log_files(run.config, store)
+    keep = rule or run.config.backup.keep
+    prune_log(run, store, own, log)
+    for manifest in expired(run.config, own, keep, run.now(), log):
         if not run.dry_run:
             store.remove(manifest)
         yield manifest.name
 
 
+def prune_log(
+    run: Run, store: Store, own: Collection[Manifest], log: Collection[StoredFile]
+) -> None:
+    """Delete the old ``log`` of the cluster whose backups are ``own``."""
+    files = list(_retention(run.config, own, run.now(), log).expired_files())
+    for file in () if run.dry_run else files:
+        store.delete(file.path)
+    if files:
+        done = "would be deleted" if run.dry_run else "deleted"
+        run.ui.line(f"{count(len(files), 'old file')} of the log {done}")
+
+
+def _retention(
+    config: Config,
+    backups: Collection[Manifest],
+    now: datetime,
+    log: Collection[StoredFile],
+) -> Retention:
+    settings = config.backup.continuous
+    if not settings:
+        return Retention((), now)
+    return Retention.of(stretches_of(log, backups), settings.keep, now)
+
+
 def expired(
-    config: Config, backups: Collection[Manifest], keep: KeepSection, now: datetime
+    config: Config,
+    backups: Collection[Manifest],
+    keep: KeepSection,
+    now: datetime,
+    log: Collection[StoredFile] = (),
 ) -> list[Manifest]:
     """The backups to delete, oldest first; none if ``keep`` is empty."""
-    reasons = reasons_to_keep(config, backups, keep, now)
+    reasons = reasons_to_keep(config, backups, keep, now, log)
     return sorted((backup for backup in backups if backup not in reasons), key=by_age)
 
 
 def reasons_to_keep(
-    config: Config, backups: Collection[Manifest], keep: KeepSection, now: datetime
+    config: Config,
+    backups: Collection[Manifest],
+    keep: KeepSection,
+    now: datetime,
+    log: Collection[StoredFile] = (),
 ) -> dict[Manifest, str]:
     """The backups that must not be deleted, each with the reason."""
     reasons = kept(backups, keep, now)
     for backup in backups_to_keep(config, backups):
         reasons.setdefault(backup, "it has writes that the cluster has lost")
+    for backup in _retention(config, backups, now, log).needed_backups():
+        reasons.setdefault(backup, "the stored log leads on from it")
     return reasons
 
 
@@ -115,7 +158,7 @@ def kept(
     highest_first = sorted(past, key=attrgetter("revision"), reverse=True)
     for backup in past[: keep.last]:
         reasons[backup] = f"one of the newest {keep.last}"
-    for what, candidates, name_group, count in (
+    for what, candidates, name_group, number in (
         ("the newest", past, _day, keep.daily),
         ("the newest", past, _week, keep.weekly),
         ("the newest", past, _cluster, None),
@@ -124,7 +167,7 @@ def kept(
         first: dict[str, Manifest] = {}
         for backup in candidates:
             first.setdefault(name_group(backup), backup)
-        for group in list(first)[:count]:
+        for group in list(first)[:number]:
             reasons.setdefault(first[group], f"{what} of {group}")
     return reasons
 

@@ -17,6 +17,7 @@ TASKS_AFTER = {
     "cluster.": "deploy",
     "pki.names": "deploy",
     "backup.schedule.": "snapshot.schedule",
+    "backup.continuous": "upkeep.schedule",
     "upkeep.": "upkeep.schedule",
     "notify.": "upkeep.schedule and inv snapshot.schedule",
 }

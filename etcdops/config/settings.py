@@ -400,7 +400,7 @@ class NotifySection(Section):
     def __bool__(self) -> bool:
         return bool(self.url or self.command)
 
-    def urls(self, job: Literal["upkeep", "backup"]) -> dict[str, str]:
+    def urls(self, job: Literal["upkeep", "backup", "log"]) -> dict[str, str]:
         """The URL for each event: ``URL/start``, ``URL`` and ``URL/fail``, all with the
         query of ``url``."""
         path, mark, query = self.url.replace("{job}", job).partition("?")

@@ -22,9 +22,12 @@ from etcdops.applications import own_keys
 from etcdops.applications.patroni.postgres import Postgres, clusters_in
 from etcdops.backup import last_backup, missing_writes
 from etcdops.backup.latest import is_ahead
+from etcdops.backup.log.file_names import StoredFile
+from etcdops.backup.log.reach import Reach
+from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import MissingWrites
-from etcdops.backup.of_this_cluster import of_our_name
+from etcdops.backup.of_this_cluster import of_our_name, own_backups
 from etcdops.backup.stores.choose import open_store
 from etcdops.certificates.rotate_ca import CaRotation, find_missing
 from etcdops.clients import certificate
@@ -35,7 +38,7 @@ from etcdops.doctor.etcd_metrics import Metrics, parse_metrics
 from etcdops.errors import HostError, OpsError, Reason
 from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import EndpointStatus, View
-from etcdops.etcd.quorum_and_leader import statuses_of
+from etcdops.etcd.quorum_and_leader import cluster_id_of, statuses_of
 from etcdops.etcd.releases import architecture
 from etcdops.etcd.runtime import OWN, Runtime
 from etcdops.hosts import refusals, tls_stage
@@ -258,6 +261,8 @@ class Checkup:
     newest_backup: Manifest | None = None
     store: str = ""
     stored: Mapping[str, Manifest] = field(default_factory=dict)  # by name
+    log_files: Sequence[StoredFile] = ()
+    reach: Reach | None = None  # None: the store was not read
     store_error: OpsError | None = None
     why_gone: str = ""  # the last backup that this machine has made
     missing_writes: MissingWrites | None = None
@@ -386,7 +391,15 @@ def with_store(run: Run, state: Checkup) -> Checkup:
     try:
         with open_store(run.config) as store:
             stored = {manifest.name: manifest for manifest in store.manifests()}
-            return replace(state, store=store.where, stored=stored)
+            log = log_files(run.config, store)
+        own = own_backups(run, [*stored.values()], cluster_id_of(state.views))
+        return replace(
+            state,
+            store=store.where,
+            stored=stored,
+            log_files=log,
+            reach=Reach.of(log, own, state.now),
+        )
     except OpsError as error:
         return replace(state, store_error=error)
 

@@ -164,6 +164,11 @@ def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
         yield kind, content, crc, end
 
 
+def size_of_first(records: bytes) -> int:
+    """At least as many bytes as the first of these records has, with its frame."""
+    return 8 + int.from_bytes(records[:7], "little") + 7
+
+
 def _may_be_torn(record: bytes) -> bool:
     """Whether it has zeros for a whole sector, or for its part of one."""
     return not record[0] or not record[-1] or SECTOR in record

@@ -11,7 +11,7 @@ from contextlib import closing
 
 from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
-from etcdops.backup import create, verify
+from etcdops.backup import create
 from etcdops.config.load import load_config
 from etcdops.deploy import deploy
 from etcdops.errors import Refused
@@ -20,6 +20,7 @@ from etcdops.lab import archives
 from etcdops.lab.choose_engine import choose_engine
 from etcdops.lab.engine import LabHost
 from etcdops.lab.lab import Lab, config_text
+from etcdops.past.verify_backup import verify
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status import status as health
@@ -163,7 +164,7 @@ def demo(run: Run, engine: str = "") -> None:
         key_tasks.put(cluster, "/demo/hello", "world")
         key_tasks.get_all(cluster, "/demo/")
         create.backup(cluster)
-        verify.verify(cluster, "latest", with_drill=True)
+        verify(cluster, "latest", with_drill=True)
     run.ui.result(
         f"to try the cluster: {_command('status')}; to delete it: {_sudo()}inv lab.down"
     )

@@ -2,7 +2,7 @@
 
 A restore or a recovery gives the cluster a new id, and begins a new history. Within one
 history, each snapshot has the keys of all revisions since its last compaction. And a
-log leads from a backup to every later moment.
+log, on a host or in the store, leads from a backup to every later moment.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from etcdops.backup import moment
+from etcdops.backup.log.file_names import End, StoredFile, stretches_of
+from etcdops.backup.log.reach import Span, spans_of
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.missing_writes import Reached
 from etcdops.backup.moment import Moment
@@ -22,24 +24,51 @@ from etcdops.hosts.revision_times import PERIOD
 from etcdops.past.member_logs import FOREVER, LOGS, TIMES, MemberLog
 
 HostLog = tuple[str, MemberLog]  # with the name of its host
-Span = tuple[datetime, datetime]  # in which every moment can be had
 
 
 @dataclass
 class History:
     """What there is of the cluster under one id.
 
-    ``backups``: the oldest first. ``running``: the members that answer. ``known``: when
-    it had which revision. ``fell_behind``: when old data was found to have come back,
-    after which the same revisions stand for other writes.
+    ``backups``: the oldest first. ``running``: the members that answer. ``stored``: the
+    files of its log in the store. ``fell_behind``: when old data was found to have come
+    back, after which the same revisions stand for other writes. ``recorded`` and
+    ``stored_times``: when it had which revision, by its members and backups, and by the
+    stored files that were read.
     """
 
     cluster_id: str
     backups: list[Manifest]
     logs: list[HostLog]
     running: dict[str, View]
+    stored: list[StoredFile] = field(default_factory=list)
     fell_behind: datetime | None = None
-    known: list[Moment] = field(default_factory=list)
+    recorded: list[Moment] = field(default_factory=list)
+    stored_times: set[Moment] = field(default_factory=set)
+
+    @property
+    def known(self) -> list[Moment]:
+        """When it had which revision, in the order of the revisions."""
+        stored = {*self.stored_times, *(file.end.moment for file in self.stored)}
+        if self.running:  # it may have stored more since the members have answered
+            revision = self.revision
+            stored = {one for one in stored if one.revision <= revision}
+        return moment.with_stored(self.recorded, stored)
+
+    @property
+    def has_log(self) -> bool:
+        return bool(self.logs or self.stored)
+
+    @property
+    def stored_end(self) -> End | None:
+        return max((file.end for file in self.stored), default=None)
+
+    def has_log_from(self, time: datetime) -> bool:
+        """Whether a log may lead on from a backup of this time."""
+        stretches = stretches_of(self.stored, self.backups)
+        return any(log.since <= time for _, log in self.logs) or any(
+            begin <= time <= end for begin, end in spans_of(stretches)
+        )
 
     @property
     def revision(self) -> int:
@@ -52,6 +81,7 @@ class History:
         """``FOREVER`` if a member still has this history."""
         times = [backup.taken for backup in self.backups]
         times += [log.until for _, log in self.logs]
+        times += [file.end.time for file in self.stored]
         return FOREVER if self.running else max(times)
 
     @property
@@ -60,8 +90,10 @@ class History:
 
         A restore or a recovery saves the last ones as a rescue, if it can.
         """
-        if self.running or not self.logs:
+        if self.running:
             return False
+        if not self.logs:
+            return any(file.end.revision > self.revision for file in self.stored)
         is_aside = all(log.aside for _, log in self.logs)
         return not (is_aside and self.backups and self.backups[-1].purpose == "rescue")
 
@@ -112,6 +144,7 @@ class History:
         for backup in self.backups:
             if backup.since:
                 yield backup.since, backup.taken
+        yield from spans_of(stretches_of(self.stored, self.backups))
         bases = [backup.taken for backup in self.bases]
         bases += [taken for taken in scheduled if taken >= (self.fell_behind or taken)]
         for host, log in self.logs:
@@ -144,7 +177,10 @@ def _begins_of(log: MemberLog, backups: Iterable[datetime]) -> Iterator[datetime
 
 
 def histories_of(
-    views: Mapping[str, View], backups: Iterable[Manifest], loss: Reached | None
+    views: Mapping[str, View],
+    backups: Iterable[Manifest],
+    loss: Reached | None,
+    stored: Sequence[StoredFile] = (),
 ) -> list[History]:
     """The histories of the cluster, the newest first. The ``views`` have the answers to
     ``LOGS``.
@@ -171,6 +207,7 @@ def histories_of(
             [backup for backup in backups if backup.cluster_id == id_],
             [(host, log) for host, log in logs if log.cluster_id == id_],
             {host: views[host] for host in running if running[host] == id_},
+            [file for file in stored if file.cluster_id == id_],
         )
         for id_ in sorted(ids)
     ]
@@ -195,6 +232,7 @@ def _leave_out_lost(history: History, loss: Reached) -> None:
         for backup in history.backups
         if not loss.was_lost_with(backup.taken, backup.revision)
     ]
+    history.stored = [file for file in history.stored if file.end.time >= since]
     serving = {host for host, view in history.running.items() if view.has_quorum}
     history.logs = [
         (host, log)
@@ -204,7 +242,7 @@ def _leave_out_lost(history: History, loss: Reached) -> None:
 
 
 def add_times(history: History, views: Mapping[str, View], now: datetime) -> None:
-    """Fill ``history.known``. The ``views`` have the answers to ``TIMES``."""
+    """Fill ``history.recorded``. The ``views`` have the answers to ``TIMES``."""
     records = [
         text
         for view in views.values()
@@ -220,24 +258,28 @@ def add_times(history: History, views: Mapping[str, View], now: datetime) -> Non
         if not known or newest.taken > known[-1].time:
             known.append(Moment(newest.taken, newest.revision))
     known = moment.filled_from(known, history.backups)
+    history.recorded = known
     has_ended = history.logs and not history.running
-    if known and has_ended and history.ended > known[-1].time:
+    last = next(reversed(history.known), None)
+    if last and has_ended and history.ended > last.time:
         # No later write has a time, so none is taken for an earlier one.
-        known.append(Moment(history.ended, known[-1].revision))
-    history.known = known
+        history.recorded.append(Moment(history.ended, last.revision))
 
 
 def how_far_back(
-    views: Mapping[str, View], stored: Iterable[Manifest], loss: Reached | None
+    views: Mapping[str, View],
+    stored: Iterable[Manifest],
+    loss: Reached | None,
+    log: Sequence[StoredFile] = (),
 ) -> datetime | None:
     """A restore can go back to any moment since then; None if that is not known.
 
-    ``stored`` are the backups of this cluster in the store. The ``views`` have the
-    answers to ``LOGS`` and ``SCHEDULE``.
+    ``stored`` are the backups of this cluster in the store, and ``log`` the files of
+    the log there. The ``views`` have the answers to ``LOGS`` and ``SCHEDULE``.
     """
     schedules = filter(None, map(SCHEDULE.of, views.values()))
     scheduled = [taken for schedule in schedules for taken in schedule.taken]
-    histories = histories_of(views, stored, loss)
+    histories = histories_of(views, stored, loss, log)
     return _begin_of([span for one in histories for span in one.spans(scheduled)])
 
 

@@ -6,6 +6,9 @@ from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
 from etcdops.backup.latest import describe_age
+from etcdops.backup.log.file_names import StoredFile
+from etcdops.backup.log.reach import Reach
+from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import known_loss
 from etcdops.backup.of_this_cluster import has_our_address, own_backups
@@ -25,9 +28,12 @@ def list_(run: Run) -> None:
     now = datetime.now(UTC)
     with open_store(run.config) as store:
         manifests = store.manifests()
+        log = log_files(run.config, store)
     for what in store.damaged:
         run.ui.warn(what)
-    own_names = {backup.name for backup in own_backups(run, manifests, rescues=True)}
+    own = own_backups(run, manifests, rescues=True)
+    own_names = {backup.name for backup in own}
+    reach = Reach.of(log, own, now)
     backups = [
         {
             **manifest.fields(),
@@ -38,24 +44,29 @@ def list_(run: Run) -> None:
     ]
     if not run.json:  # before the hosts are asked, which may be down
         _show(run, store.where, manifests, own_names, now)
-    back_to = _back_to(run, manifests)
+        if run.config.backup.continuous:
+            run.ui.result(str(reach))
+    back_to = _back_to(run, manifests, log)
     document = {
         "store": store.where,
         "backups": backups,
         "damaged": store.damaged,
         "back_to": back_to and back_to.isoformat(),
+        "stored_log": reach.document,
     }
     run.emit(document, lambda: run.ui.line(describe_begin(back_to)))
 
 
-def _back_to(run: Run, manifests: Sequence[Manifest]) -> datetime | None:
+def _back_to(
+    run: Run, manifests: Sequence[Manifest], log: Sequence[StoredFile]
+) -> datetime | None:
     """How far back a restore can go; None if no host answers."""
     try:
         views = ask_members(run, queries="status", also=(SCHEDULE, LOGS))
     except OpsError:  # such as a password that is wrong: it was not needed for the list
         return None
     own = own_backups(run, manifests, cluster_id_of(views), rescues=True)
-    return how_far_back(views, own, known_loss(run.config))
+    return how_far_back(views, own, known_loss(run.config), log)
 
 
 def _show(

@@ -1,4 +1,4 @@
-"""Reads the entries of one history from the logs of several hosts.
+"""Reads the entries of one history from the logs of several hosts, and of the store.
 
 All members have the same committed entries. So where one log has a gap, is damaged or
 ends, another goes on. A host only sends its files, and this machine has one at a time.
@@ -6,14 +6,15 @@ ends, another goes on. A host only sends its files, and this machine has one at 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
 from etcdops import programs
 from etcdops.backup.fetch_file import fetch_file, require_room
+from etcdops.backup.log.stored_log import StoredLog
 from etcdops.errors import OpsError, raise_local
 from etcdops.etcd_files.log_entries import EntryReader, LogEntry
 from etcdops.output import MIB
@@ -27,30 +28,38 @@ FILE_SIZE = 64_000_000  # bytes, after which etcd begins a new file
 
 @dataclass
 class _Source:
-    """A log that is not read to its end yet. It has nothing before ``next_entry``."""
+    """A log that is not read to its end yet. It has nothing before ``next_entry``.
 
-    host: str
-    log: MemberLog
+    ``read`` gives its committed entries, from the one that is needed or an earlier one.
+    """
+
+    name: str
     next_entry: int
+    read: Callable[[], Iterator[LogEntry]]
 
     def __str__(self) -> str:
-        aside = f" in {self.log.aside}" if self.log.aside else ""
-        return f"{self.host}{aside}"
+        return self.name
+
+
+def _name_of(host: str, log: MemberLog) -> str:
+    return f"{host} in {log.aside}" if log.aside else host
 
 
 @dataclass
 class LogChain:
-    """``next_entry`` is the index of the entry that is read next. ``errors``: of hosts
-    that have not sent their log."""
+    """``next_entry`` is the index of the entry that is read next. ``errors``: why a
+    log or a part of it was not read."""
 
     run: Run
     history: History
     work: Path
     next_entry: int
+    stored: StoredLog | None = None
     errors: list[OpsError] = field(default_factory=list)
     _sources: list[_Source] = field(default_factory=list)
     # logs that have more after a record that cannot be read, and the entry there
     _ends_early: dict[str, int] = field(default_factory=dict)
+    _last: LogEntry | None = None  # the one before ``next_entry``
     _tails: list[Sequence[LogEntry]] = field(default_factory=list)
 
     def entries(self) -> Iterator[LogEntry]:
@@ -60,9 +69,17 @@ class LogChain:
         may have been told that they are stored.
         """
         self._sources = [
-            _Source(host, log, log.files[0].first_entry)
+            _Source(
+                _name_of(host, log),
+                log.files[0].first_entry,
+                partial(self._on_host, host, log),
+            )
             for host, log in sorted(self.history.logs, key=self._turn)
         ]
+        if (stored := self.stored) and stored.files:
+            read = partial(self._in_store, replace(stored, errors=self.errors))
+            first = stored.files[0].first
+            self._sources.append(_Source(stored.store.where, first, read))
         term = 0
         while source := self._next_source():
             for entry in self._going_on(source):
@@ -104,33 +121,43 @@ class LogChain:
     def _going_on(self, source: _Source) -> Iterator[LogEntry]:
         """The entries of a log from ``next_entry`` on, until it ends or has a gap."""
         self.run.ui.line(f"read the log of {source}")
-        for entry in self._committed(source):
+        for entry in source.read():
             if entry.index > self.next_entry:
                 source.next_entry = entry.index
                 return
             if entry.index == self.next_entry:
+                self._last = entry
                 yield entry
+            elif self._last and entry.index == self._last.index and entry != self._last:
+                # old disks have come back, and the cluster has gone on from there
+                self.errors.append(OpsError(f"{source}: its log has other writes"))
+                break
         self._sources.remove(source)
 
-    def _committed(self, source: _Source) -> Iterator[LogEntry]:
-        first = source.log.file_with(self.next_entry)
+    def _in_store(self, log: StoredLog) -> Iterator[LogEntry]:
+        # with the last one that was read, to compare it
+        return log.entries_from(self._last.index if self._last else self.next_entry)
+
+    def _on_host(self, host: str, log: MemberLog) -> Iterator[LogEntry]:
+        first = log.file_with(self.next_entry)
         assert first  # ``_next_source`` has seen to that
         number = first.number
         reader = EntryReader()
         path = self.work / "log.wal"
         goes_on: bool | None = True
         while goes_on:
-            goes_on = self._fetch(source, number, path)
+            goes_on = self._fetch(host, log, number, path)
             if goes_on is None:
                 return
             with path.open("rb") as stream:
                 path.unlink()
                 yield from reader.committed_in(stream)
                 if _has_more(stream):
-                    self._ends_early[str(source)] = self.next_entry + len(reader.tail)
+                    end = self.next_entry + len(reader.tail)
+                    self._ends_early[_name_of(host, log)] = end
             number += 1
         # A log says late what is committed. But its member has said what is applied.
-        view = None if source.log.aside else self.history.running.get(source.host)
+        view = None if log.aside else self.history.running.get(host)
         applied = view.status.applied if view and view.status else 0
         while reader.tail and reader.tail[0].index <= applied:
             yield reader.tail.popleft()
@@ -140,21 +167,21 @@ class LogChain:
             if reader.tail[0].index > self.next_entry:
                 yield reader.tail[0]
 
-    def _fetch(self, source: _Source, number: int, path: Path) -> bool | None:
+    def _fetch(self, name: str, log: MemberLog, number: int, path: Path) -> bool | None:
         """Copy a file of the log to ``path``. Returns whether another one follows it;
         None if the host has failed."""
         require_room(self.work, FILE_SIZE)
         path.unlink(missing_ok=True)
 
         def fetch(host: Host) -> bool:
-            words = source.log.folder, f"{number:016x}", f"{number + 1:016x}"
+            words = log.folder, f"{number:016x}", f"{number + 1:016x}"
             script = partial(host.run, programs.SEND_LOG_FILE, *words)
             return "goes_on" in fetch_file(host, script, path)
 
-        answers = self.run.fleet.try_all(fetch, [source.host])
+        answers = self.run.fleet.try_all(fetch, [name])
         raise_local(answers.errors.values())
         self.errors += answers.errors.values()
-        return answers.get(source.host)
+        return answers.get(name)
 
 
 def _has_more(stream: BinaryIO) -> bool:

@@ -110,8 +110,10 @@ def find_moment(backups: Backups, wanted: Wanted) -> Location:
         info = named.info
         chosen = wanted.choose(known, info.compact_revision or 1, info.revision)
         return Location(sources, sources.history_of(named), chosen, named)
+    if isinstance(wanted, AtTime):
+        sources.read_times_around(wanted.time)
     history = history_with(wanted, sources.histories)
-    if not history or not (history.running or history.logs or _has(history, wanted)):
+    if not history or not (history.running or history.has_log or _has(history, wanted)):
         raise Refused(
             f"{backups.store.where}: no backup is from after that moment, and no host"
             " has a log",

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from etcdops.backup.find import Backups, Snapshot
+from etcdops.backup.log.stored_log import StoredLog
 from etcdops.errors import Refused
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.log_entries import (
@@ -67,7 +68,7 @@ class Replay:
         """``Refused`` unless the logs have led to ``revision``."""
         if self.state.revision < revision < END:
             why = self.chain.trouble or f"they end at revision {self.state.revision}"
-            why = why if self.chain.history.logs else "no host has one"
+            why = why if self.chain.history.has_log else "no host has one"
             raise Refused(
                 f"no log leads from {self.origin} to revision {revision}: {why}",
                 hint=OTHERS,
@@ -98,6 +99,11 @@ class Replay:
         return True
 
 
+def stored_log(backups: Backups, history: History) -> StoredLog:
+    config = backups.run.config
+    return StoredLog(config, backups.store, history.stored, history.stored_times)
+
+
 @contextmanager
 def replay_from(
     base: Snapshot | None, history: History, backups: Backups
@@ -106,7 +112,8 @@ def replay_from(
     origin = base.name if base else "the beginning of the cluster"
     backups.run.ui.step(f"Repeat the log since {origin}")
     first = last_entry_in(base.path) + 1 if base else 1
-    chain = LogChain(backups.run, history, backups.work, first)
+    stored = stored_log(backups, history)
+    chain = LogChain(backups.run, history, backups.work, first, stored)
     with snapshots.empty_state(backups.work) as state:
         if base:
             snapshots.load(state, base.path, base.info.revision)

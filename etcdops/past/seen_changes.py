@@ -26,7 +26,7 @@ from etcdops.past import kept_changes
 from etcdops.past.histories import History
 from etcdops.past.replay import END, replay_from
 from etcdops.past.sources import Sources
-from etcdops.past.wanted_moment import Wanted
+from etcdops.past.wanted_moment import AtTime, Wanted
 from etcdops.past.writers import (
     UNKNOWN,
     Writer,
@@ -109,6 +109,8 @@ def seen_until_now(backups: Backups, since: Wanted | None, keys: KeyFilter) -> S
     sources = Sources.look(backups)
     if not sources.histories:
         return seen_in_backup(backups, Latest(), since, keys)  # which says why not
+    if isinstance(since, AtTime):
+        sources.read_times_around(since.time)
     seen = _in_history(sources, sources.histories[0], since, keys)
     for later, history in pairwise(sources.histories):
         if not since or since.revision_before(seen.known) >= seen.after:
@@ -160,8 +162,7 @@ def _bases_for(history: History, after: int, before: int) -> list[Manifest | Non
     later = [
         backup
         for backup in history.bases
-        if after < backup.revision < before
-        and any(log.since <= backup.taken for _, log in history.logs)
+        if after < backup.revision < before and history.has_log_from(backup.taken)
     ]
     return [earlier[-1] if earlier else None, *later]
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from datetime import datetime
 from itertools import chain
 
 from etcdops.answers import Answers
 from etcdops.backup import create, missing_writes
 from etcdops.backup.find import Backups, Snapshot
+from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.of_this_cluster import of_our_name, own_backups
 from etcdops.backup.stored import Backup
@@ -18,6 +20,7 @@ from etcdops.etcd.quorum_and_leader import cluster_id_of
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.past.histories import History, add_times, histories_of
 from etcdops.past.member_logs import LOGS, TIMES
+from etcdops.past.replay import stored_log
 
 
 @dataclass(frozen=True)
@@ -43,10 +46,16 @@ class Sources:
                 f"{missing.reason.message}; a backup with those writes is used only if"
                 " you name it"
             )
-        histories = histories_of(views, own, missing_writes.known_loss(run.config))
+        loss = missing_writes.known_loss(run.config)
+        histories = histories_of(views, own, loss, log_files(run.config, backups.store))
         for history in histories:
             add_times(history, views, run.now())
         return cls(backups, histories)
+
+    def read_times_around(self, time: datetime) -> None:
+        """Learn all that the stored log knows of the revisions at that time."""
+        for history in self.histories:
+            stored_log(self.backups, history).read_times_around(time)
 
     def history_of(self, snapshot: Snapshot) -> History | None:
         id_ = snapshot.manifest and snapshot.manifest.cluster_id

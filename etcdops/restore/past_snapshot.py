@@ -10,7 +10,9 @@ from pathlib import Path
 from etcdops import __version__
 from etcdops.backup import moment
 from etcdops.backup.find import Backups, Snapshot
+from etcdops.backup.latest import warn_of_doubts
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.stored import Backup, Latest
 from etcdops.errors import OpsError, Refused
 from etcdops.etcd_files.verify import RecordedMember, verify_snapshot
 from etcdops.etcd_state import snapshots
@@ -18,6 +20,7 @@ from etcdops.etcd_state.snapshots import LEASE_SECONDS
 from etcdops.etcd_state.state import State
 from etcdops.etcd_state.users import Users
 from etcdops.output import count, printable
+from etcdops.past import store_alone
 from etcdops.past.histories import History
 from etcdops.past.member_logs import FOREVER
 from etcdops.past.reach_moment import UNCONFIRMED, Location, find_moment
@@ -145,6 +148,43 @@ def snapshot_of_logs(backups: Backups) -> Snapshot | None:
     return None
 
 
+def latest_in_store(backups: Backups) -> Snapshot:
+    """The cluster at the end of the log that the store has after the latest backup;
+    that backup if there is none."""
+    snapshot = _with_stored_log(backups, backups.find(Latest()))
+    assert snapshot.manifest
+    warn_of_doubts(backups.run, backups.manifests, snapshot.manifest, backups.id_)
+    return snapshot
+
+
+def _with_stored_log(backups: Backups, latest: Snapshot) -> Snapshot:
+    run = backups.run
+    manifest = latest.manifest
+    assert manifest  # it is from the store
+    if not run.config.backup.continuous:
+        store_alone.warn_of_unused_log(backups, manifest)
+        return latest
+    history = store_alone.stored_history(backups, manifest.cluster_id)
+    end = history.stored_end
+    if not end or not store_alone.is_after(end, manifest):
+        return latest
+    # A later backup with fewer writes is of old disks that have come back.
+    bases = [backup for backup in history.bases if backup.taken <= end.time]
+    base = latest
+    if bases and manifest not in bases:
+        base = backups.find(Backup(bases[-1].name))
+    path = backups.work / "end-of-stored-log.db"
+    with replay_from(base, history, backups) as replay:
+        store_alone.go_to_end(replay, end)
+        revision = replay.state.revision
+        snapshots.save(replay.state, path)
+        keys = replay.state.keys.count()
+    run.ui.line(store_alone.describe_end(history, end, revision))
+    run.ui.warn(UNCONFIRMED)
+    name = f"{base.name} with the log up to revision {revision}"
+    return _described(name, path, keys, base.manifest, end.time)
+
+
 def _go_to_end(run: Run, replay: Replay, sources: Sources, history: History) -> None:
     """Repeat all of the logs, and say what is not certain."""
     rescue = history.first_after(replay.state.revision + 1)
@@ -174,7 +214,7 @@ def _manifest_of(run: Run, history: History) -> Manifest:
     return Manifest(
         cluster=cluster.name,
         cluster_id=history.cluster_id,
-        member=", ".join(sorted({host for host, _ in history.logs})),
+        member=", ".join(sorted({host for host, _ in history.logs})) or "the store",
         member_id="",
         etcd_version=cluster.version,
         taken=run.now(),

@@ -36,7 +36,7 @@ from etcdops.restore import (
 )
 from etcdops.restore.handover import Handover
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.past_snapshot import snapshot_at
+from etcdops.restore.past_snapshot import latest_in_store, snapshot_at
 from etcdops.restore.recover import restart_survivors, save_survivors
 from etcdops.restore.source import OfMember, Source, parse_source
 from etcdops.restore.swap_data import DataSwap
@@ -132,8 +132,9 @@ def _before_saving(run: Run, old: OldCluster, name: str) -> list[str]:
 
 
 def _latest_backup(backups: Backups) -> Snapshot:
-    """The latest backup in the store, with a warning if a host has later writes."""
-    snapshot = backups.find_for_restore(Latest())
+    """The latest backup and the log after it, as the store has them. Warns if a host
+    has later writes."""
+    snapshot = latest_in_store(backups)
     latest = snapshot.manifest
     newer = [
         backup

@@ -341,6 +341,10 @@ class Run:
         other.credentials = self.credentials
         return other
 
+    def anew(self) -> Run:
+        """The same run, which reads config.yaml again, and has no connection yet."""
+        return replace(self, _fleet=None, _fleets=[], _loaded=None)
+
     def reconnect(self) -> None:
         """Allow new connections after Ctrl-C, which has closed all of them for good."""
         if self._fleet is None or not self._fleet.closed:

@@ -187,6 +187,11 @@ class Host:
         """Whether a command can run here without a new connection."""
         return self._open is not None and self._open.link.alive
 
+    def disconnect(self) -> None:
+        """End the connection with its commands. The next command makes a new one."""
+        if self._open:
+            self._open.link.close()
+
     def connect(self, address: str, port: int, timeout: float) -> Stream:
         """Connect from this host to ``address``, such as to a port of its loopback
         interface.

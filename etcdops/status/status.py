@@ -53,8 +53,9 @@ from etcdops.past.member_logs import LOGS
 from etcdops.pki import ca_rollover, read_certificate
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
-from etcdops.status import quota
+from etcdops.status import quota, stored_log
 from etcdops.status.health import YES_NO, raise_errors, with_fitting_advice
+from etcdops.status.stored_log import StoredLogState
 
 if TYPE_CHECKING:
     from etcdops.certificates.rotate_ca import CaRotation
@@ -85,6 +86,7 @@ PROBES = (*missing_writes.PROBES, LOGS, STAGE, CERTIFICATE, NEXT_START)
 def status(run: Run) -> None:
     """Show the state of every member, of backups, and of unfinished changes."""
     config = run.config
+    looking = stored_log.start_to_look(config)
     views = ask_members(run, also=PROBES)
     if different_clusters(views):
         views = _with_older_clusters(run, views)
@@ -101,7 +103,8 @@ def status(run: Run) -> None:
     known = [own.manifest] if own else []
     if _needs_stored_backups(run, views):
         known += stored()
-    back_to = how_far_back(views, known, known_loss(config))
+    log = looking.state(run, cluster_id_of(views)) if looking else StoredLogState()
+    back_to = how_far_back(views, [*known, *log.backups], known_loss(config), log.files)
     upkeep = LastRun.read(config)
     upkeep_reasons = [*upkeep.reasons(datetime.now(UTC))] if upkeep else []
     ca_rotation = _ca_rotation(run)
@@ -115,6 +118,7 @@ def status(run: Run) -> None:
         "members": rows,
         "back_to": back_to and back_to.isoformat(),
         "backup": backup and backup.document(back_to),
+        "stored_log": log.document,
         "upkeep": upkeep
         and {
             "ended": upkeep.ended.isoformat(),
@@ -138,6 +142,7 @@ def status(run: Run) -> None:
         for note in (
             backup and backup_line(backup),
             back_to and describe_begin(back_to),
+            log.reach,
             upkeep,
             f"{ca_rotation}; {ca_rotation.hint}" if ca_rotation else None,
             f"transport: {tls_change}" if tls_change else None,
@@ -155,7 +160,7 @@ def status(run: Run) -> None:
         )
     if backup:
         reasons += backup.reasons
-    raise_errors(views, [*reasons, *upkeep_reasons])
+    raise_errors(views, [*reasons, *log.reasons, *upkeep_reasons])
 
 
 def _reasons(

@@ -16,13 +16,13 @@ from etcdops.backup import create
 from etcdops.backup.backups_on_hosts import manifests_by_host
 from etcdops.backup.collect import collect
 from etcdops.backup.latest import is_ahead
+from etcdops.backup.log.reach import FOLLOW, patience, was_followed
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import RECORD
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.prune import expired, prune, reasons_to_keep
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.backup.stores.age_keys import IDENTITY
-from etcdops.backup.verify import verify
 from etcdops.clients import certificate
 from etcdops.config.settings import KeepSection
 from etcdops.deploy import deploy
@@ -37,12 +37,15 @@ from etcdops.hosts.resources import diff
 from etcdops.monitoring.prometheus_files import expires_soon, write_monitoring
 from etcdops.output import count, format_duration
 from etcdops.past.member_logs import LOGS
+from etcdops.past.verify_backup import verify
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
 from etcdops.restore import set_aside
 from etcdops.runs.run import Run
 from etcdops.space.defrag import databases, defrag
 from etcdops.space.space import STILL_FULL, space
+from etcdops.upkeep.follow import store_log_once
+from etcdops.upkeep.schedule import Units, needs_follower
 
 # until space is made again, if the keys themselves fill the quota
 DAY = timedelta(days=1)
@@ -225,11 +228,40 @@ def backup_due(state: UpkeepState) -> str:
     return f"the newest is {format_duration(age)} old" if age > limit else ""
 
 
+def log_due(state: UpkeepState) -> str:
+    """Also beside backup --follow, which may hang or stop at any time."""
+    settings = state.config.backup.continuous
+    if not settings or not state.reach:
+        return ""
+    newest = state.reach.newest(state.cluster_id)
+    applied = max((status.applied for status in state.statuses.values()), default=0)
+    if reason := next(state.reach.reasons(settings, state.cluster_id), None):
+        return reason.message
+    is_behind = newest and newest.end.entry < applied
+    return "the cluster has logged more than the store has" if is_behind else ""
+
+
+def follower_due(state: UpkeepState) -> str:
+    """A follower that is killed cannot say so itself. Where none is installed and none
+    has run, upkeep alone may store the log."""
+    config = state.config
+    settings = config.backup.continuous
+    newest = state.reach and state.reach.newest(state.cluster_id)
+    if not settings or not newest or not needs_follower(config):
+        return ""
+    age = state.now - newest.end.time
+    is_expected = was_followed(newest, settings) or Units.of(config).follower.exists()
+    if is_expected and age > patience(settings):
+        return f"the log in the store ends {format_duration(age)} ago"
+    return ""
+
+
 def prune_due(state: UpkeepState) -> str:
     """Never under the alarm CORRUPT: an old backup may be the last good one."""
     if is_corrupt(state.answers):
         return ""
-    old = expired(state.config, state.backups, state.config.backup.keep, state.now)
+    keep = state.config.backup.keep
+    old = expired(state.config, state.backups, keep, state.now, state.log_files)
     return first_and_count(
         [backup.name for backup in old if backup.name in state.stored]
     )
@@ -315,6 +347,13 @@ JOBS = (
     Job("space", space_due, lambda run, state: space(run)),
     Job("defrag", defrag_due, lambda run, state: defrag(run, "", force=False)),
     Job("backup", backup_due, lambda run, state: create.backup(run)),
+    Job(
+        "follower",
+        follower_due,
+        lambda run, state: None,
+        f"backup --follow does not store the log; {FOLLOW}",
+    ),
+    Job("log", log_due, lambda run, state: store_log_once(run)),
     Job("prune", prune_due, lambda run, state: prune(run, state.cluster_id)),
     Job(
         "drill",

@@ -1,8 +1,10 @@
-"""Notices of upkeep; files/notify.sh sends those of the backups that hosts make."""
+"""Notices of upkeep and of backup --follow; files/notify.sh sends those of the backups
+that hosts make."""
 
 from __future__ import annotations
 
 import http.client
+import platform
 import subprocess
 import urllib.error
 import urllib.request
@@ -17,8 +19,17 @@ COMMAND_TIMEOUT = 20.0  # seconds for notify.command
 LONGEST = 9000  # characters of a notice; healthchecks.io keeps 10 kB
 
 
+def title(run: Run, what: str = "upkeep") -> str:
+    """The first line of a notice."""
+    return f"{what} of the etcd cluster {run.config.cluster.name} on {platform.node()}"
+
+
 def notify(
-    run: Run, event: Literal["start", "success", "fail"], text: str = ""
+    run: Run,
+    event: Literal["start", "success", "fail"],
+    text: str = "",
+    *,
+    job: Literal["upkeep", "log"] = "upkeep",
 ) -> None:
     """Tell notify.url how the run goes, and notify.command that it failed.
 
@@ -26,7 +37,7 @@ def notify(
     """
     settings = run.config.notify
     body = printable(text)[-LONGEST:].encode()
-    if url := settings.urls("upkeep")[event]:
+    if url := settings.urls(job)[event]:
         # The timeout of a request counts from the last byte, and does not count while a
         # name is looked up.
         calling = in_background(lambda: _call(url, body))

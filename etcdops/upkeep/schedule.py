@@ -1,5 +1,5 @@
 """upkeep.schedule, upkeep.unschedule: a systemd timer on this machine, for root or for
-the user who calls it."""
+the user who calls it; and a service that stores the log."""
 
 from __future__ import annotations
 
@@ -34,6 +34,7 @@ class Units:
 
     service: Path
     timer: Path
+    follower: Path
     options: Sequence[str]
 
     @classmethod
@@ -46,10 +47,11 @@ class Units:
         home = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
         folder = Path(paths.UNITS) if is_root else home / "systemd/user"
         digest = hashlib.sha256(os.fsencode(config.path)).hexdigest()[:8]
-        stem = f"etcdops-upkeep-{config.cluster.name}-{digest}"
+        name = f"{config.cluster.name}-{digest}"
         return cls(
-            folder / f"{stem}.service",
-            folder / f"{stem}.timer",
+            folder / f"etcdops-upkeep-{name}.service",
+            folder / f"etcdops-upkeep-{name}.timer",
+            folder / f"etcdops-log-{name}.service",
             () if is_root else ("--user",),
         )
 
@@ -67,31 +69,51 @@ class Units:
             raise OpsError(f"{shlex.join(argv)}: {done.stderr.strip()}", hint=hint)
         return done.stdout.strip()
 
-    def install(self, files: Sequence[NewFile]) -> None:
-        """Write these of the files, and start the timer anew."""
-        atomic_file.private_folder(self.timer.parent)
-        with atomic_file.locked(self.timer.parent):
+    def starting(self, unit: Path, wanted: Sequence[NewFile]) -> list[Step]:
+        """The step that writes these files and starts ``unit`` anew, unless it is
+        active with them."""
+        files = atomic_file.outdated(wanted)
+        lines = [f"here  {file.path}" for file in files]
+        state = self.systemctl("show", "--property=ActiveState", unit.name)
+        if state != "ActiveState=active":
+            lines.append(f"here  start {unit.name}")
+        return [Step(lines, lambda: self._install(unit, files))] if lines else []
+
+    def removing(self, unit: Path, *others: Path) -> list[Step]:
+        """The step that stops ``unit``, and deletes its file and the ``others``."""
+        files = [path for path in (unit, *others) if path.exists()]
+        lines = [f"here  delete {path}" for path in files]
+        return [Step(lines, lambda: self._remove(unit, files))] if files else []
+
+    def _install(self, unit: Path, files: Sequence[NewFile]) -> None:
+        atomic_file.private_folder(unit.parent)
+        with atomic_file.locked(unit.parent):
             atomic_file.write(files)
         self.systemctl("daemon-reload")
-        self.systemctl("enable", self.timer.name)
-        self.systemctl("restart", self.timer.name)
+        self.systemctl("enable", unit.name)
+        self.systemctl("restart", unit.name)
 
-    def remove(self, files: Sequence[Path]) -> None:
-        """Stop the timer, and delete these of the files."""
-        self.systemctl("disable", "--now", self.timer.name)
-        # systemd notes when it elapsed last
-        self.systemctl("clean", "--what=state", self.timer.name, check=False)
+    def _remove(self, unit: Path, files: Sequence[Path]) -> None:
+        self.systemctl("disable", "--now", unit.name)
+        # systemd notes when a timer elapsed last
+        self.systemctl("clean", "--what=state", unit.name, check=False)
         for path in files:
             atomic_file.remove(path)
         self.systemctl("daemon-reload")
-        self.systemctl("reset-failed", self.service.name, check=False)
+        self.systemctl("reset-failed", unit.with_suffix(".service").name, check=False)
+
+    def journal(self, unit: Path) -> str:
+        """The command that shows what ``unit`` has printed."""
+        return shlex.join(["journalctl", *self.options, "-u", unit.name])
 
 
 def schedule(run: Run) -> None:
-    """Install and start the timer, or print the line for cron on a machine without
+    """Install and start the units, or print the line for cron on a machine without
     systemd."""
     config = run.config
-    command = [str(paths.program()), "-f", str(config.path), "upkeep"]
+    program = [str(paths.program()), "-f", str(config.path)]
+    command = [*program, "upkeep"]
+    follow = [*program, "backup", "--follow"]
     if not config.backup.keep.deletes:
         run.ui.warn(
             "backup.keep is not set, so no backup is ever deleted, and the store will"
@@ -102,45 +124,51 @@ def schedule(run: Run) -> None:
             "this machine has no systemd; this line does the same in cron (crontab -e):"
         )
         run.ui.data(cron_line(config, command), keep_line_breaks=True)
+        if needs_follower(config):
+            run.ui.warn(f"this has to run all the time, too: {shlex.join(follow)}")
         return
     units = Units.of(config)
-    files = atomic_file.outdated(unit_files(config, command, units))
-    lines = [f"here  {file.path}" for file in files]
-    state = units.systemctl("show", "--property=ActiveState", units.timer.name)
-    if state != "ActiveState=active":
-        lines.append(f"here  start {units.timer.name}")
-    steps = [Step(lines, lambda: units.install(files))] if lines else []
+    steps = units.starting(units.timer, unit_files(config, command, units))
+    if needs_follower(config):
+        steps += units.starting(units.follower, [follower_file(config, follow, units)])
+    else:
+        steps += units.removing(units.follower)
     if carry_out(run, steps, effects=()) is None:
         return
     _warn_of_lingering(run, units)
-    journal = shlex.join(["journalctl", *units.options, "-u", units.service.name])
     every = format_duration(config.upkeep.every)
     run.ui.result(
         f"{'done' if steps else NOTHING}: upkeep runs every {every}; what it says:"
-        f" {journal}"
+        f" {units.journal(units.service)}"
     )
+    if needs_follower(config):
+        journal = units.journal(units.follower)
+        run.ui.result(f"a service stores the log; what it says: {journal}")
     _try_without_terminal(run, command)
 
 
 def unschedule(run: Run) -> None:
-    """Stop the timer and delete its files. A run that is under way comes to its end."""
+    """Stop the units and delete their files. An upkeep that is under way comes to its
+    end."""
     units = Units.of(run.config)
-    files = [path for path in (units.timer, units.service) if path.exists()]
-    lines = [f"here  delete {path}" for path in files]
-    steps = [Step(lines, lambda: units.remove(files))] if files else []
+    steps = units.removing(units.timer, units.service) + units.removing(units.follower)
     if carry_out(run, steps, effects=()) is not None:
         run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING)
+
+
+def needs_follower(config: Config) -> bool:
+    """Whether the log is to be stored more often than upkeep does it."""
+    settings = config.backup.continuous
+    return settings is not None and settings.every < config.upkeep.every
 
 
 def unit_files(config: Config, command: Sequence[str], units: Units) -> list[NewFile]:
     every = config.upkeep.every
     cluster = config.cluster.name
-    # systemd reads the quotes and escapes of JSON
-    words = " ".join(json.dumps(word, ensure_ascii=False) for word in command)
     service = render(
         "etcdops-upkeep.service.j2",
         cluster=cluster,
-        command=words.replace("%", "%%").replace("$", "$$"),
+        command=_for_systemd(command),
         locked=Locked.exit_code,
     )
     timer = render(
@@ -151,6 +179,21 @@ def unit_files(config: Config, command: Sequence[str], units: Units) -> list[New
         delay=int(every.total_seconds() / 10),
     )
     return [NewFile(units.service, service, 0o644), NewFile(units.timer, timer, 0o644)]
+
+
+def follower_file(config: Config, command: Sequence[str], units: Units) -> NewFile:
+    service = render(
+        "etcdops-log.service.j2",
+        cluster=config.cluster.name,
+        command=_for_systemd(command),
+    )
+    return NewFile(units.follower, service, 0o644)
+
+
+def _for_systemd(command: Sequence[str]) -> str:
+    """systemd reads the quotes and escapes of JSON."""
+    words = " ".join(json.dumps(word, ensure_ascii=False) for word in command)
+    return words.replace("%", "%%").replace("$", "$$")
 
 
 def cron_line(config: Config, command: Sequence[str]) -> str:

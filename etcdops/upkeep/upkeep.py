@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import platform
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -31,7 +30,7 @@ from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status.status import backup_line
 from etcdops.upkeep.due_jobs import JOBS, Job, UpkeepState, read_state
-from etcdops.upkeep.notify import notify
+from etcdops.upkeep.notify import notify, title
 
 PATIENCE = 300.0  # seconds to wait for another run that has the lock
 POLL = 5.0  # seconds
@@ -67,7 +66,7 @@ def upkeep(run: Run) -> None:
         raise  # another run is at work, and the next upkeep does what is due
     except OpsError as error:
         # such as a missing password for etcd, which nobody would see in a journal
-        notify(run, "fail", f"{_title(run)}\n{error}")
+        notify(run, "fail", f"{title(run)}\n{error}")
         raise
     with _recorded(run) as results:
         state = read_state(run)
@@ -115,10 +114,6 @@ def _wait_for_lock(run: Run) -> None:
             run.ui.line(f"waiting: {error.message}")
             run.close()
             time.sleep(POLL)
-
-
-def _title(run: Run) -> str:
-    return f"upkeep of the etcd cluster {run.config.cluster.name} on {platform.node()}"
 
 
 @contextmanager
@@ -176,7 +171,7 @@ def _end_record(
         f"{result.job} {result.result}: {result.left or result.why}"
         for result in results
     ]
-    text = "\n".join([_title(run), *lines, said or "all is well"])
+    text = "\n".join([title(run), *lines, said or "all is well"])
     notify(run, "fail" if error else "success", text)
     # a member that misses it goes on telling Prometheus of the run before
     with suppress(OpsError):
@@ -217,7 +212,7 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
     # a full quota counts, and a host that does not answer
     health = check_health(run.config.names, views)
     stored = [backup for backup in state.backups if backup.name in state.stored]
-    back_to = how_far_back(views, stored, known_loss(run.config))
+    back_to = how_far_back(views, stored, known_loss(run.config), state.log_files)
     document = {
         "cluster": run.config.cluster.name,
         "healthy": bool(health),

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 
 TIMER = "etcdops-upkeep-test-*.timer"
 TRACES = (
-    "find /etc /home/ops /run -xdev -name 'etcdops-upkeep-test*'; find /var -name"
+    "find /etc /home/ops /run -xdev -name 'etcdops-*-test*'; find /var -name"
     " 'stamp-etcdops*'"
 )
 # The hosts have no PAM module that would do this at a login.
@@ -68,6 +68,16 @@ def test_it_runs_upkeep_and_leaves_nothing(
     sh(f"systemctl {option} start $(systemctl {option} show -P Unit '{TIMER}')")
     assert json.loads(sh(f"cat '{HOME}'/.etcdops/upkeep-test.json"))["exit_code"] == 0
     assert sh(f"{operator} upkeep --json").count('"job"') == 0
+
+    turn_on = 's/^{/{"backup": {"continuous": {"keep": "7d"}}, /'
+    sh(f"sed -i '{turn_on}' '{HOME}/operator.yaml'")
+    assert "a service stores the log" in sh(f"{operator} upkeep.schedule")
+    hosts.eventually(lambda: "the store reaches" in sh(f"{operator} snapshot.list"))
+    process = f"systemctl {option} show -P MainPID 'etcdops-log-*'"
+    first = sh(process)
+    sh(f"kill {first}")
+    hosts.eventually(lambda: sh(process) not in ("", "0", first))
+
     assert sh(f"{operator} upkeep.unschedule").startswith("done: ")
     assert sh(f"{operator} upkeep.unschedule") == "nothing to do"
     assert hosts.sh(OPERATOR, TRACES) == before

@@ -13,10 +13,13 @@ from etcdops.errors import UsageError
     "json",
     help={
         "file": "Also write it to this new file, or into this folder",
+        "follow": "Store what is new in the log every few seconds, until Ctrl-C.",
         "new_store": "Go on although the last backup is no longer in the store.",
     },
 )
-def backup(run: Run, file: str = "", new_store: bool = False) -> None:
+def backup(
+    run: Run, file: str = "", new_store: bool = False, follow: bool = False
+) -> None:
     """Make a backup of the cluster, and verify it.
 
     Takes a snapshot from a healthy member, verifies it, and stores it in
@@ -28,6 +31,16 @@ def backup(run: Run, file: str = "", new_store: bool = False) -> None:
             f"unknown word '{file}'",
             hint=guesses.task_for(f"backup {file}") or f"a file is ./{file}",
         )
-    from etcdops.backup.create import backup
+    if not follow:
+        from etcdops.backup.create import backup
 
-    backup(run, file, new_store=new_store)
+        backup(run, file, new_store=new_store)
+    elif file or new_store or run.json:
+        raise UsageError(
+            "--follow takes neither a file, nor --new-store or --json",
+            hint="inv backup --follow",
+        )
+    else:
+        from etcdops.upkeep import follow as follower
+
+        follower.follow(run)

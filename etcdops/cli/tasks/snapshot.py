@@ -96,7 +96,7 @@ def verify(
     Checks the SHA-256, every page of the database, and whether the backup fits its
     manifest. Changes nothing.
     """
-    from etcdops.backup.verify import verify
+    from etcdops.past.verify_backup import verify
 
     verify(run, snapshot, with_drill=drill, raw=raw)
 

@@ -9,6 +9,7 @@ from etcdops.backup import last_backup, schedule_status
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.etcd import api_v2
+from etcdops.etcd.quorum_and_leader import cluster_id_of
 from etcdops.hosts import backup_units
 from etcdops.output import format_duration
 from etcdops.status.status import backup_line
@@ -72,6 +73,10 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
             f"the newest backup in {cluster.store} is {format_duration(age)} old",
             hint=MAKE_ONE,
         )
+    if (settings := cluster.config.backup.continuous) and cluster.reach:
+        reasons = cluster.reach.reasons(settings, cluster_id_of(cluster.views))
+        yield from findings(reasons, level="warning")
+        summary.append(str(cluster.reach))
     yield "; ".join(summary)
 
 

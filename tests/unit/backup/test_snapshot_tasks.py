@@ -18,11 +18,11 @@ from etcdops.backup.prune import prune, prune_store
 from etcdops.backup.stored import Backup, Latest, parse_stored
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.folder import FolderStore
-from etcdops.backup.verify import verify
 from etcdops.backup.workspace import workspace
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd_files.verify import RecordedMember, verify_snapshot
 from etcdops.past.list_backups import list_
+from etcdops.past.verify_backup import verify
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
@@ -474,7 +474,8 @@ def test_verify_prints_what_the_drill_found(
 ) -> None:
     new = store(run := Run(config, json=True))
     monkeypatch.setattr(
-        "etcdops.backup.verify.drill", lambda run, source: {"path": source.path.name}
+        "etcdops.past.verify_backup.drill",
+        lambda run, source: {"path": source.path.name},
     )
     verify(run, "latest", with_drill=True)
     assert json.loads(capsys.readouterr().out)["drill"] == {"path": new.file}

@@ -16,8 +16,8 @@ import pytest
 
 from etcdops.backup.sizes import sizes
 from etcdops.backup.stored import Backup
-from etcdops.backup.verify import verify
 from etcdops.errors import OpsError, UsageError
+from etcdops.past.verify_backup import verify
 from etcdops.restore.source import parse_source
 from etcdops.runs.run import Run
 from tests.unit import snapshots

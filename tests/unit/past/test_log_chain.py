@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from etcdops import programs
+from etcdops.backup.log.stored_log import StoredLog, add_piece
+from etcdops.backup.stores.folder import FolderStore
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd_files import wal
+from etcdops.etcd_files.log_entries import LogEntry
+from etcdops.etcd_files.protobuf import read_fields
 from etcdops.past.histories import History, histories_of
 from etcdops.past.log_chain import LogChain
 from etcdops.past.member_logs import FOREVER, LOGS, TIMES
@@ -23,6 +28,8 @@ from tests.unit.logs_on_hosts import (
     write,
 )
 from tests.unit.probes import asked
+from tests.unit.snapshots import config
+from tests.unit.stored_log import piece
 
 pytestmark = pytest.mark.linux
 
@@ -125,6 +132,21 @@ def test_files_that_only_links_have_and_one_that_is_new(fake_hosts, tmp_path):
         return [entry.index for entry in chain.entries()]
 
     assert [read(first) for first in (2, 6, 8)] == [[], [6, 7, 8, 9], [8, 9]]
+
+
+@pytest.mark.parametrize(
+    ("term", "last"), [(1, 5), (2, 3)], ids=["same", "other writes"]
+)
+def test_the_store_goes_on_where_the_hosts_end(fake_hosts, tmp_path, term, last):
+    write(fake_hosts["etcd01"], [put(1), put(2), put(3, term), commit(3)])
+    settings = config(tmp_path, continuous={"keep": "7d"})
+    store = FolderStore(tmp_path)
+    entries = [LogEntry(n, 1, read_fields(put(n)[1])[1][4]) for n in range(2, 6)]
+    file = add_piece(settings, store, replace(piece(2, 5), entries=entries))
+    stored = StoredLog(settings, store, [file], set())
+    chain = LogChain(fake_hosts.run(), history(fake_hosts), tmp_path, 1, stored)
+    assert [entry.index for entry in chain.entries()] == [*range(1, last + 1)]
+    assert ("its log has other writes" in chain.trouble) is (term == 2)
 
 
 def test_a_host_that_fails_is_left_out(fake_hosts, tmp_path):

@@ -102,8 +102,8 @@ def restore_again(
             own=[],
             work=Path(),
             find=lambda stored: source,
-            find_for_restore=lambda stored: source,
         )
+        monkeypatch.setattr(restore, "latest_in_store", lambda backups: source)
         monkeypatch.setattr(
             restore.find, "open_backups", lambda run, id_: nullcontext(backups)
         )
@@ -141,13 +141,13 @@ def test_restore_that_had_succeeded_is_finished(
     assert output == [*FINISHED, restore.afterwards.NOT_DONE]
 
 
-def test_latest_warns_of_a_newer_backup_on_a_host(run: Run, output: list[str]) -> None:
+def test_latest_warns_of_a_newer_backup_on_a_host(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     stored, same, newer = (snapshots.manifest(revision=one) for one in (7, 7, 9))
-    backups: Any = SimpleNamespace(
-        run=run,
-        find_for_restore=lambda latest: SimpleNamespace(manifest=stored),
-        on_hosts={"etcd01": [same]},
-    )
+    latest = SimpleNamespace(manifest=stored)
+    monkeypatch.setattr(restore, "latest_in_store", lambda backups: latest)
+    backups: Any = SimpleNamespace(run=run, on_hosts={"etcd01": [same]})
     restore._latest_backup(backups)
     assert output == []
     backups.on_hosts["etcd02"] = [newer]

@@ -13,6 +13,7 @@ from typing import Any
 
 import pyrage
 import pytest
+from etcdops.backup.verify import verify
 
 from etcdops.backup import create
 from etcdops.backup.fetch_file import MIN_FREE
@@ -20,7 +21,6 @@ from etcdops.backup.manifest import Manifest
 from etcdops.backup.prune import prune
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.folder import FolderStore
-from etcdops.backup.verify import verify
 from etcdops.errors import DamagedData, OpsError
 from etcdops.etcd_files.verify import RecordedMember
 from etcdops.runs.run import Run

@@ -14,6 +14,7 @@ from etcdops.backup.stored import parse_stored
 from etcdops.errors import OpsError
 from etcdops.etcd_files.read_keys import count_keys
 from etcdops.output import count, format_size
+from etcdops.past.store_alone import drill_log
 from etcdops.runs.run import Run
 
 
@@ -29,6 +30,8 @@ def verify(
         snapshot = backups.find(parse_stored(which, raw=raw))
         keys = _count_keys(snapshot)
         drilled = drill(run, snapshot) if with_drill else None
+        if drilled and run.config.backup.continuous:
+            drilled["log"] = drill_log(backups, snapshot)
     manifest = snapshot.manifest
     if not manifest:
         run.ui.warn(
@@ -64,6 +67,11 @@ def _summary(snapshot: Snapshot, keys: int, drilled: dict[str, Any] | None) -> s
         text += f"; a test restore on {drilled['on']} works"
         if same := [what for key, what in hashes.items() if drilled.get(key)]:
             text += f", with the same data as {' and '.join(same)}"
+        if log := drilled.get("log"):
+            text += f"; the stored log leads from {log['from']}"
+            if log["same_keys_as"]:
+                text += f" to the keys of {log['same_keys_as']}, and"
+            text += f" to revision {log['revision']}"
     return text
 
 

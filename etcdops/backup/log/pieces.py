@@ -1,0 +1,80 @@
+"""The content of a piece of the stored log.
+
+It is packed with gzip, whose checksum finds damage. Its first line is JSON, such as
+{"format": 1, "times": ["2026-12-20T14:31:02Z 81240 90211"]}. Each entry follows as
+index, term and length, and then the request as etcd has logged it.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import struct
+import zlib
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from etcdops.backup import moment
+from etcdops.backup.log.file_names import End
+from etcdops.backup.moment import Moment
+from etcdops.errors import OpsError
+from etcdops.etcd_files.log_entries import LogEntry
+
+FORMAT = 1
+ENTRY_HEAD = struct.Struct(">QQI")
+
+
+@dataclass(frozen=True)
+class LogPiece:
+    """``times``: when the cluster had which revision since the piece before. A piece
+    without them is a part of a long way to catch up."""
+
+    cluster_id: str
+    end: End
+    entries: Sequence[LogEntry]
+    times: Sequence[Moment] = ()
+
+    @property
+    def first(self) -> int:
+        return self.end.entry - len(self.entries) + 1
+
+    def packed(self) -> bytes:
+        lines = moment.as_lines(self.times)
+        times = [
+            f"{line} {one.entry}" for line, one in zip(lines, self.times, strict=True)
+        ]
+        parts = [json.dumps({"format": FORMAT, "times": times}).encode() + b"\n"]
+        for entry in self.entries:
+            parts.append(ENTRY_HEAD.pack(entry.index, entry.term, len(entry.data)))
+            parts.append(entry.data)
+        return gzip.compress(b"".join(parts), compresslevel=6)
+
+
+def unpack(name: str, packed: bytes) -> tuple[list[Moment], list[LogEntry]]:
+    """The times and entries of the piece ``name``."""
+    try:
+        line, _, records = gzip.decompress(packed).partition(b"\n")
+        head = json.loads(line)
+        if head["format"] != FORMAT:
+            raise OpsError(
+                f"{name}: has the format {head['format']}", hint="use a newer etcdops"
+            )
+        return moment.parse_records(head["times"]), list(_entries(records))
+    except (
+        OSError,
+        EOFError,
+        zlib.error,
+        struct.error,
+        ValueError,
+        LookupError,
+        TypeError,
+    ) as error:
+        raise OpsError(f"{name}: is damaged: {error}") from None
+
+
+def _entries(records: bytes) -> Iterator[LogEntry]:
+    offset = 0
+    while offset < len(records):
+        index, term, length = ENTRY_HEAD.unpack_from(records, offset)
+        offset += ENTRY_HEAD.size + length
+        yield LogEntry(index, term, records[offset - length : offset])

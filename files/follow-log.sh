@@ -1,0 +1,63 @@
+# Answers questions about the member's log, one on each line of standard input, until
+# that ends. An empty line ends each answer. etcdops/backup/log/host_log.py asks them.
+# client.sh and wal-files.sh come before this.
+trap '[ $? = 0 ] || echo failed' EXIT
+
+ask() { # KEY WORD...: reports what etcdctl prints last, which comes after its warnings
+    key=$1
+    shift
+    answer=$(client --command-timeout=4s "$@" --write-out=json 2>&1 </dev/null) ||
+        give_up "etcd does not serve: $(printf '%s\n' "$answer" | last_words)"
+    report "$key" "$(printf '%s\n' "$answer" | tail -n 1)"
+}
+
+look() {
+    # A linearizable read: after it, this member has applied all that was acknowledged.
+    ask read get etcdops --keys-only
+    ask status endpoint status
+    # rounded up, so that nothing in that revision was written later
+    report time $(($(date +%s) + 1))
+}
+
+find_entry() { # ENTRY
+    number=''
+    for name in $(log_names); do
+        [ "$(first_entry "$name")" -gt "$1" ] || number=$((0x${name%-*}))
+    done
+    report file "$number"
+}
+
+find_file() { # NUMBER: sets $file
+    number=$(printf %016x "$1")
+    for file in "$number"-*.wal ../old-wal/"$number"-*.wal; do
+        [ ! -e "$file" ] || return 0
+    done
+    return 1
+}
+
+read_file() { # NUMBER OFFSET SIZE
+    # Asked first: etcd begins the next file only when this one is complete.
+    ! find_file $(($1 + 1)) || report goes_on yes
+    find_file "$1" || give_up "its log has no file $1 any more"
+    printf 'bytes\t'
+    tail -c "+$(($2 + 1))" -- "$file" 2>/dev/null | head -c "$3" |
+        nice -n 19 gzip -1 | base64 -w0
+    echo
+}
+
+send_times() { # CLUSTER
+    times=/var/lib/etcdops/times
+    [ "$(cat $times.cluster)" = "$1" ] || times=/nonexistent
+    report times "$(base64 -w0 <$times.applied)"
+} 2>/dev/null
+
+command -v gzip >/dev/null || give_up 'it has no gzip, which packs the log; install it'
+while read -r question first second third; do
+    case $question in
+    look) look ;;
+    find) find_entry "$first" ;;
+    read) read_file "$first" "$second" "$third" ;;
+    times) send_times "$first" ;;
+    esac
+    echo
+done

@@ -1,0 +1,66 @@
+"""``./inv backup --follow`` beside a test."""
+
+from __future__ import annotations
+
+import signal
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Self
+
+from etcdops.backup.log.file_names import StoredFile, files_in
+from tests.hosts import Project
+
+CONTINUOUS = {"keep": "7d", "every": "1s"}
+
+
+def stored_files(store: Path) -> list[StoredFile]:
+    return files_in({path.name: 0 for path in store.glob("log/*")})
+
+
+class Follower:
+    """Runs while the block runs. ``store`` is the folder that has the store's files."""
+
+    def __init__(self, project: Project, store: Path | None = None) -> None:
+        self.project = project
+        self.store = store or project.folder / "backups"
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.end()
+
+    def start(self) -> None:
+        self.process = self.project.start("backup", "--follow")
+
+    def end(self) -> None:
+        """Kill it, if it runs. It must never have crashed."""
+        if self.process.runs:
+            self.process.signal(signal.SIGKILL)
+        done = self.process.end()
+        assert "Traceback" not in done.stderr, done
+
+    def catches_up(self) -> datetime:
+        """Wait until the store has all that is acknowledged now. Returns a time at
+        which the cluster had that."""
+        # the time of a piece is rounded up, and comes after the question
+        asked = datetime.fromtimestamp(time.time() + 2, UTC)
+
+        def later() -> list[datetime]:
+            assert self.process.runs, self.process.end()
+            times = [file.end.time for file in stored_files(self.store)]
+            return sorted(time for time in times if time > asked)
+
+        try:
+            self.project.hosts.eventually(lambda: len(later()) > 1, 120)
+        except AssertionError as error:
+            raise AssertionError(self.process.complaints) from error
+        return later()[0]
+
+    def says(self, words: str) -> None:
+        try:
+            self.project.hosts.eventually(lambda: words in self.process.complaints, 120)
+        except AssertionError as error:
+            raise AssertionError(self.process.complaints) from error

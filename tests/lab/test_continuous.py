@@ -1,0 +1,304 @@
+"""Continuous backups: the log goes to the store all the time, and the cluster comes
+back from there alone."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import signal
+from pathlib import Path
+
+import pytest
+
+from tests.hosts import NAMES, OLD, PATCH, Hosts, Project
+from tests.lab import kept
+from tests.lab.conftest import NewProject
+from tests.lab.follower import CONTINUOUS, Follower, stored_files
+from tests.lab.releases import archives
+from tests.lab.writer import Writer
+from tests.stores.conftest import (  # noqa: F401
+    BUCKET,
+    KEY,
+    SECRET,
+    S3Server,
+    _parsed_once,
+    age,
+    credentials,
+    s3,
+)
+
+DATA = "/var/lib/etcd/default.etcd"
+COPY = "/var/tmp/copy"
+# 70 MB, so that the log begins another file; each record is larger than one read
+FILL_A_FILE = """put /large <<END >/dev/null
+$(head -c 900000 /dev/urandom | base64 -w0)
+END"""
+
+
+def deployed(project: NewProject, **sections: object) -> Project:
+    new = project(
+        backup={"continuous": CONTINUOUS}, ssh={"connect_timeout": 1}, **sections
+    )
+    new.inv("deploy").ok()
+    return new
+
+
+def everything(project: Project, name: str = NAMES[0]) -> list[dict[str, object]]:
+    """Each key with its value, revisions, version and lease."""
+    answer = project.etcdctl(name, "get --prefix '' --write-out=json")
+    return json.loads(answer).get("kvs", [])
+
+
+def hinted(said: str, start: str) -> list[str]:
+    """The words of the command that was printed last, and begins with ``start``."""
+    *_, command = re.findall(rf"inv ({start}[^;\n]*)", said)
+    return shlex.split(command)
+
+
+@pytest.mark.timeout(400)
+def test_all_hosts_burn_and_this_machine_too(
+    project: NewProject,
+    hosts: Hosts,
+    s3: S3Server,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    """Only the bucket, the secret key and config.yaml are left."""
+    backup = {
+        "continuous": CONTINUOUS,
+        "s3": {"bucket": BUCKET, "endpoint": s3.section().endpoint},
+        "age": age(tmp_path).model_dump(),
+    }
+    login = {
+        "AWS_ACCESS_KEY_ID": KEY,
+        "AWS_SECRET_ACCESS_KEY": SECRET,
+        "AWS_EC2_METADATA_DISABLED": "true",
+    }
+    old = project(backup=backup)
+    old.env |= login
+    old.inv("deploy").ok()
+    old.inv("status").failed(5, "no log of this cluster yet")
+    with Follower(old, s3.bucket) as follower:
+        follower.catches_up()
+        kept.fill(old, "early")
+        old.etcdctl("etcd01", "user add anna:a-password")
+        early = follower.catches_up()
+        then = everything(old)
+        old.etcdctl("etcd01", f"del --prefix {kept.PREFIX}early/")
+        lease = old.etcdctl("etcd01", "lease grant 3000").split()[1]
+        old.etcdctl("etcd01", f"put /leased a-secret-value --lease={lease}")
+        old.etcdctl("etcd01", "user add berta:a-password")
+        old.inv("compact", "--keep=0").ok()
+        follower.catches_up()
+        (span,) = old.inv("status", "--json").ok().json()["stored_log"]
+        assert span["from"] < early.isoformat() < span["to"]
+        last = everything(old)
+        hosts.bare()
+    assert all(file.kind == "gz.age" for file in stored_files(s3.bucket))
+
+    (tmp_path / "elsewhere").mkdir()
+    new = Project(hosts, tmp_path / "elsewhere", backup=backup)
+    new.env |= login
+    assert "the store reaches from" in new.inv("snapshot.list").ok().stdout
+    changes = new.inv("snapshot.changes", "--since=1h", "--json").ok().json()["changes"]
+    assert ("deleted", 33) in [(one["change"], one["count"]) for one in changes]
+    done = new.inv("restore", "latest", "--yes").ok()
+    assert "the stored log has all writes until" in done.stderr
+    assert everything(new) == last
+    assert new.etcdctl("etcd01", "user list").split() == ["anna", "berta"]
+    assert "TTL(3000s)" in new.etcdctl("etcd01", f"lease timetolive {lease}")
+
+    at = f"--at={early:%Y-%m-%dT%H:%M:%SZ}"
+    hosts.each("rm -rf /var/lib/etcd/aside-*")
+    new.inv("restore-keys", f"{kept.PREFIX}early/", at, "--yes").ok()
+    assert len(kept.keys(new)) == len(then) + 1
+    hosts.bare()
+    new.inv("restore", at, "--yes").ok()
+    assert everything(new) == then
+    assert new.etcdctl("etcd01", "user list") == "anna"
+
+
+@pytest.mark.fault
+@pytest.mark.timeout(600)
+def test_members_the_store_and_the_follower_fail(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    notices = tmp_path / "notices"
+    cluster = deployed(project, notify={"command": f"cat >>{notices}"})
+    store = cluster.folder / "backups"
+    with Writer(cluster, patience=1) as writer, Follower(cluster) as follower:
+        follower.says("the log comes from etcd01")
+        hosts.sh("etcd01", "systemctl stop etcd")
+        follower.says("the log comes from etcd02")
+        hosts.sh("etcd01", "systemctl start etcd")
+        hosts.firewall("etcd02", "drop")
+        try:
+            follower.says("the log comes from etcd03")
+        finally:
+            hosts.firewall("etcd02", "")
+
+        with Follower(cluster) as second:
+            second.says("the log comes from")
+            follower.catches_up()
+        follower.end()
+        writer.goes_on()
+        follower.start()
+        follower.catches_up()
+
+        store.rename(tmp_path / "away")
+        hosts.eventually(notices.exists, 120)
+        assert "the continuous backup of" in notices.read_text()
+        writer.goes_on()
+        (tmp_path / "away").rename(store)
+        follower.catches_up()
+        written = set(writer.acknowledged)
+        follower.catches_up()
+        assert len(cluster.inv("snapshot.list", "--json").json()["stored_log"]) == 1
+        follower.process.signal(signal.SIGINT)
+        follower.process.end().ok()
+    hosts.eventually(lambda: "in the store ends" in cluster.inv("status").stderr, 90)
+    assert "in the store ends" in cluster.inv("doctor").failed(5).stdout
+
+    hosts.bare()
+    cluster.inv("restore", "latest", "--yes").ok()
+    assert written <= set(kept.keys(cluster))
+
+
+@pytest.mark.fault
+@pytest.mark.timeout(600)
+def test_a_long_pause_a_gap_and_a_damaged_piece(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """upkeep alone stores the log here."""
+    cluster = deployed(project, cluster={"settings": {"snapshot-count": 10}})
+    cluster.config["backup"]["continuous"] = {"keep": "7d", "every": "6h"}
+    cluster.write()
+    store = cluster.folder / "backups"
+
+    def upkeep() -> str:
+        return cluster.inv("upkeep").ok().stderr
+
+    def spans() -> int:
+        return len(cluster.inv("snapshot.list", "--json").ok().json()["stored_log"])
+
+    def fill_a_file() -> None:
+        for _ in range(56):
+            cluster.etcdctl("etcd01", FILL_A_FILE)
+        cluster.inv("compact", "--keep=0").ok()
+
+    assert "the log is stored unencrypted" in upkeep()
+    fill_a_file()
+    upkeep()
+    assert spans() == 1
+    assert len(stored_files(store)) > 5
+    second = cluster.inv("backup", "--json").ok().json()["name"]
+    kept.fill(cluster, "a")
+    upkeep()
+    drill = cluster.inv("snapshot.verify", "latest", "--drill", "--json").ok().json()
+    assert drill["drill"]["log"]["same_keys_as"] == second
+    assert drill["drill"]["log"]["revision"] == kept.revision(cluster)
+
+    fill_a_file()
+    # as etcd does it, on hosts that keep no old files
+    hosts.each(f"cd {DATA}/member; rm -rf old-wal; rm -f wal/000000000000000[01]-*")
+    assert "has a gap from" in upkeep()
+    assert spans() == 2
+    assert ", but not from " in cluster.inv("status").ok().stdout
+
+    kept.fill(cluster, "b")
+    upkeep()
+    reached = everything(cluster)
+    kept.fill(cluster, "c")
+    upkeep()
+    damaged = store / stored_files(store)[-1].path
+    damaged.write_bytes(damaged.read_bytes()[:-20])
+    cluster.inv("snapshot.verify", "latest", "--drill").failed(3, damaged.name)
+    hosts.bare()
+    task = ("restore", "latest", "--yes")
+    done = cluster.refuses(3, damaged.name, task=task, kind="stored-log-broken")
+    cluster.inv(*hinted(done.stderr, "restore --revision"), "--yes").ok()
+    assert everything(cluster) == reached
+
+
+@pytest.mark.fault
+@pytest.mark.timeout(600)
+def test_old_disks_come_back_and_the_cluster_gets_other_ids(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    notices = tmp_path / "notices"
+    cluster = deployed(project, notify={"command": f"cat >>{notices}"})
+    with Follower(cluster) as follower:
+        follower.catches_up()
+        cluster.inv("stop", "--yes").ok()
+        hosts.each(f"rm -rf {COPY}; cp -a {DATA} {COPY}")
+        cluster.inv("start").ok()
+        kept.fill(cluster, "lost")
+        follower.catches_up()
+        before = everything(cluster)
+
+        # It must not see the cluster while that is behind, which is easy to tell.
+        follower.process.signal(signal.SIGSTOP)
+        cluster.inv("stop", "--yes").ok()
+        hosts.each(f"rm -rf {DATA} /var/lib/etcdops/times*; mv {COPY} {DATA}")
+        cluster.inv("start").ok()
+        for mark in "abcde":
+            kept.fill(cluster, mark)
+        follower.process.signal(signal.SIGCONT)
+        follower.says("has lost writes that the store has")
+        hosts.eventually(
+            lambda: notices.exists() and "has lost writes" in notices.read_text(), 120
+        )
+        cluster.inv(*hinted(follower.process.complaints, "restore latest")[:2], "--yes")
+        assert everything(cluster) == before
+
+        hosts.each("systemctl stop etcd", NAMES[1:])
+        hosts.each(f"rm -rf {DATA}", NAMES[1:])
+        cluster.inv("recover", "--yes").ok()
+        kept.fill(cluster, "recovered")
+        follower.catches_up()
+        last = everything(cluster)
+
+        # somebody deploys on the new hosts, instead of a restore
+        follower.process.signal(signal.SIGSTOP)
+        hosts.begun.remove(follower.process)
+        hosts.bare()
+        cluster.inv("deploy").ok()
+        follower.process.signal(signal.SIGCONT)
+        follower.says("this cluster is new")
+        cluster.inv("restore", "latest", "--yes").ok()
+        assert everything(cluster) == last
+        follower.catches_up()
+        cluster.inv("status").ok()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_an_upgrade_and_other_settings(project: NewProject, hosts: Hosts) -> None:
+    cluster = deployed(project, version=OLD, release=archives(hosts, OLD, PATCH))
+
+    def newest_backup() -> str:
+        backups = cluster.inv("snapshot.list", "--json").ok().json()["backups"]
+        return str(backups[0]["etcd_version"])
+
+    with Follower(cluster) as follower:
+        follower.catches_up()
+        kept.fill(cluster, "before")
+        cluster.inv("upgrade", f"--to={PATCH}", "--yes").ok()
+        kept.fill(cluster, "after")
+        hosts.eventually(lambda: newest_backup() == PATCH, 120)
+        kept.fill(cluster, "last")
+        follower.catches_up()
+        last = everything(cluster)
+        drill = cluster.inv("snapshot.verify", "latest", "--drill", "--json").ok()
+        assert drill.json()["drill"]["log"]["same_keys_as"]
+
+        config = cluster.folder / "config.yaml"
+        sections = json.loads(config.read_text())
+        del sections["backup"]
+        config.write_text("".join(f"{key}: {sections[key]}\n" for key in sections))
+        assert "no log is stored" in follower.process.end().ok().stdout
+    hosts.bare()
+    done = cluster.inv("restore", "latest", "--dry-run").ok()
+    cluster.inv(*hinted(done.stderr, "config backup")).ok()
+    cluster.inv("restore", "latest", "--yes").ok()
+    assert everything(cluster) == last

@@ -1,0 +1,88 @@
+"""The stored log in every store: pieces, bundles, and damage."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from etcdops.backup.log.bundles import bundle_pieces
+from etcdops.backup.log.file_names import StoredFile, stretches_of
+from etcdops.backup.log.stored_log import StoredLog, add_piece, log_files
+from etcdops.config.settings import Config
+from tests.stores.conftest import Place, age
+from tests.unit.snapshots import NOW, config
+from tests.unit.stored_log import HOUR, base, piece
+
+# the first and last entry of each piece, and how many hours it is old
+PIECES = [(1, 2, 2.9), (3, 4, 2.5), (4, 5, 2.4), (6, 5, 1.5), (6, 7, 1.4), (8, 9, 0)]
+
+
+@dataclass
+class Log:
+    place: Place
+    config: Config
+
+    @property
+    def files(self) -> list[StoredFile]:
+        return log_files(self.config, self.place.store)
+
+    def reader(self) -> StoredLog:
+        return StoredLog(self.config, self.place.store, self.files, set())
+
+    def bundle(self) -> None:
+        (stretch,) = stretches_of(self.files, [base(0, 3)])
+        bundle_pieces(self.place.store, stretch)
+
+
+@pytest.fixture
+def log(place: Place, tmp_path: Path, request: pytest.FixtureRequest) -> Log:
+    backup = {"continuous": {"keep": "7d"}}
+    if "age" in request.node.callspec.id:
+        backup["age"] = age(tmp_path).model_dump()
+    place.folder.mkdir(exist_ok=True)
+    log = Log(place, config(tmp_path, **backup))
+    for numbers in PIECES:
+        add_piece(log.config, place.store, piece(*numbers))
+    return log
+
+
+def indexes(reader: StoredLog, first: int = 1) -> set[int]:
+    entries = list(reader.entries_from(first))
+    assert all(entry.data == b"%d" % entry.index for entry in entries)
+    return {entry.index for entry in entries}
+
+
+def test_bundles_have_all_that_their_pieces_had(log: Log) -> None:
+    assert {file.kind for file in log.files} == {
+        "gz.age" if log.config.backup.age else "gz"
+    }
+    from_before = log.reader()
+    log.bundle()
+    assert [(file.first, file.end.entry, file.kind == "tar") for file in log.files] == [
+        (1, 5, True),
+        (6, 7, True),
+        (8, 9, False),
+    ]
+    for reader in (from_before, log.reader()):
+        assert indexes(reader) == set(range(1, 10))
+        assert reader.errors == []
+    reader = log.reader()
+    reader.read_times_around(NOW - 2.7 * HOUR)
+    assert {moment.entry for moment in reader.times} == {2, 4, 5}
+    assert indexes(reader, 8) == {8, 9}
+
+
+@pytest.mark.parametrize("is_bundled", [False, True])
+def test_damage_takes_one_piece_only(log: Log, is_bundled: bool) -> None:
+    damaged = log.files[0]
+    path = log.place.folder / damaged.path
+    content = bytearray(path.read_bytes())
+    content[-10] ^= 1
+    path.write_bytes(content)
+    if is_bundled:
+        log.bundle()
+    reader = log.reader()
+    assert indexes(reader) == set(range(3, 10))
+    assert [damaged.name in error.message for error in reader.errors] == [True]
