@@ -28,7 +28,7 @@ find /etc /opt /usr/local /var/lib /var/tmp /tmp /root /run /dev/shm -xdev \
 systemctl list-units --all --plain --no-legend 'etcdops-*' 'etcd*' | cut -d' ' -f1-4 |
     grep -vE '^(etcd.service|etcdops-times\.[a-z]*) '
 ls -d /run/systemd/system/etcd.service.d /etc/systemd/system/etcd.service.d 2>/dev/null
-pgrep -af '^timeout -k 5 '
+pgrep -af '^timeout -k 5 ' | grep -v '^[0-9]* timeout -k 5 86400' # of backup --follow
 true
 """
 
@@ -75,6 +75,7 @@ def _here(project: Project) -> list[str]:
         path
         for path in project.folder.rglob("*")
         if path.name.startswith(".") or path.suffix in PARTS
+        if path.parent.name != "log"  # backup --follow deletes them after a day
     ]
     return [
         str(path)

@@ -25,6 +25,7 @@ from tests.chaos.moves import MOVES
 from tests.chaos.walk import NEW, OLD, Walk
 from tests.hosts import Hosts, Project
 from tests.lab.addresses import new_address
+from tests.lab.follower import Follower
 from tests.lab.members import FIVE, address
 from tests.lab.releases import archives
 
@@ -72,13 +73,16 @@ def walk(
                 "connect_timeout": 1,
                 "known_hosts": str(known(hosts, tmp_path / "known_hosts")),
             },
-            backup={"keep": {"last": 5}},
+            backup={"keep": {"last": 5}, "continuous": {"keep": "7d", "every": "3s"}},
         )
         leftovers.temporary(project)
         say(f"ETCDOPS_WALK_SEED={SEED} ETCDOPS_WALK_SECONDS={SECONDS:.0f}")
         project.inv("deploy").ok()
-        with Clients(project, {name: address(name) for name in FIVE}) as clients:
-            yield Walk(hosts, project, clients, random.Random(SEED), say)
+        with (
+            Clients(project, {name: address(name) for name in FIVE}) as clients,
+            Follower(project) as follower,
+        ):
+            yield Walk(hosts, project, clients, random.Random(SEED), say, follower)
 
 
 @pytest.mark.timeout(SECONDS + 1200)
@@ -86,6 +90,7 @@ def test_nothing_is_lost_on_a_random_walk(walk: Walk) -> None:
     try:
         walk.go(SECONDS, MOVES)
         walk.full_check()
+        walk.all_hosts_burn()
     finally:
         for line in walk.table():
             walk.say(line)

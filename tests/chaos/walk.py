@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import random
+import re
 import statistics
 import time
 from collections import Counter
@@ -19,8 +20,9 @@ from dataclasses import dataclass, field
 from tests.chaos import leftovers
 from tests.chaos.clients import Clients, Origin, longest
 from tests.chaos.folders import copied
-from tests.hosts import Done, Hosts, Project
+from tests.hosts import BARE, Done, Hosts, Project
 from tests.lab import kept
+from tests.lab.follower import Follower
 from tests.lab.members import FIVE, listed, reread
 
 OLD, NEW = "3.5.16", "3.5.30"
@@ -51,6 +53,7 @@ class Walk:
     clients: Clients
     chance: random.Random
     say: Callable[[str], None]
+    follower: Follower
     events: list[Event] = field(default_factory=list)
     # of our folder, from before each move
     copies: list[Project] = field(default_factory=list)
@@ -110,6 +113,7 @@ class Walk:
             )[0]
             done[move.name] += 1
             self.make(move)
+            self.kill_follower_sometimes()
             if len(self.events) % 5 == 0:
                 self.nothing_lost()
 
@@ -128,6 +132,31 @@ class Walk:
             f"{len(self.events):3}  {name}: {outcome}; {time.monotonic() - began:.1f}"
             f" s, {len(self.names)} members of {self.version}, longest wait {gap:.1f} s"
         )
+
+    def kill_follower_sometimes(self) -> None:
+        """It then misses the next move."""
+        if not self.follower.process.runs:
+            self.follower.end()
+            self.follower.start()
+        elif self.chance.random() < 0.3:
+            self.say("     the follower is killed")
+            self.follower.end()
+
+    def all_hosts_burn(self) -> None:
+        """The cluster comes back from the store, with exactly what clients were told up
+        to some moment after the follower has last caught up."""
+        self.follower.end()
+        self.follower.start()
+        old = str(kept.cluster_id(self.project, self.names[0]))
+        safe = kept.revision(self.project, self.names[0])
+        self.follower.catches_up()
+        self.hosts.each(BARE, FIVE)
+        said = self.inv("restore", "latest", "--yes").ok().stderr
+        revision = int(re.findall(r": revision (\d+), ", said)[0])
+        assert revision >= safe, said
+        new = str(kept.cluster_id(self.project, self.names[0]))
+        self.clients.restored(new, Origin(old, revision))
+        self.nothing_lost()
 
     def whole(self) -> None:
         """Every member healthy, all of config.yaml and nobody else, and clients are

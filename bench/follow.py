@@ -1,0 +1,107 @@
+"""What does backup --follow cost a host, and how much would be lost?
+
+    ./inv dev.bench --what=follow      # or: python bench/follow.py
+
+One member gets 100 puts of 300 random bytes a second, for two minutes. It measures the
+processor time of all that the follower runs on the host, with its sshd, and how old the
+end of the stored log is at most.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path[:0] = [str(ROOT), str(ROOT / "bench")]
+
+from past import Past, ask, coded  # noqa: E402
+
+from etcdops.backup.log.file_names import FOLDER, StoredFile, files_in  # noqa: E402
+from etcdops.backup.stores.folder import FolderStore  # noqa: E402
+from etcdops.lab import lab_tasks  # noqa: E402
+
+SECONDS = 120
+CLIENTS = 4
+WRITES_A_SECOND = 100
+# The clock ticks of the script, with its children, and of the sshd that has started it.
+TICKS = r"""
+timeout=$(pgrep -f '^timeout -k 5 86400')
+for pid in $(pgrep -P "$timeout") $(ps -o ppid= -p "$timeout"); do
+    cut -d ')' -f 2 "/proc/$pid/stat" | cut -d ' ' -f 13-16
+done
+"""
+
+
+class Followed(Past):
+    """A lab of one host whose log is stored."""
+
+    def write_evenly(self, client: int) -> None:
+        connection = self.connect()
+        pause = CLIENTS / WRITES_A_SECOND
+        began = time.monotonic()
+        for number in range(int(SECONDS / pause)):
+            time.sleep(max(began + number * pause - time.monotonic(), 0))
+            key = coded(b"/fill/%d/%d" % (client, number))
+            ask(connection, "put", {"key": key, "value": coded(os.urandom(300))})
+
+    def seconds_on_host(self) -> float:
+        done = self._run.fleet.on(self._names[0], lambda host: host.run(TICKS))
+        return sum(map(int, done.stdout.split())) / os.sysconf("SC_CLK_TCK")
+
+
+def stored(store: FolderStore) -> list[StoredFile]:
+    return files_in(store.files(FOLDER))
+
+
+def main() -> None:
+    os.environ.pop("ETCDOPS_CONFIG", None)
+    inv = [str(ROOT / "inv"), "-f", str(lab_tasks.CONFIG)]
+    with tempfile.TemporaryDirectory() as name:
+        bench = Followed(Path(name), 1)
+        bench.reset()
+        bench.deploy()
+        store = FolderStore(Path(name, "store"))
+        for key, value in (("dir", store.where), ("continuous.keep", "7d")):
+            subprocess.run([*inv, "config", f"backup.{key}", value], check=True)
+        follower = subprocess.Popen([*inv, "backup", "--follow"])
+        try:
+            measure(bench, store)
+        finally:
+            follower.send_signal(signal.SIGINT)
+            follower.wait(60)
+        bench.reset()
+
+
+def measure(bench: Followed, store: FolderStore) -> None:
+    time.sleep(15)  # for its backup and its first piece
+    before = bench.seconds_on_host()
+    began = time.monotonic()
+    oldest = 0.0
+    with ThreadPoolExecutor(CLIENTS) as pool:
+        clients = [pool.submit(bench.write_evenly, number) for number in range(CLIENTS)]
+        while not all(client.done() for client in clients):
+            # a piece's time is rounded up
+            end = stored(store)[-1].end.time.timestamp() - 1
+            oldest = max(oldest, time.time() - end)
+            time.sleep(0.1)
+    for client in clients:
+        client.result()
+    seconds = time.monotonic() - began
+    share = (bench.seconds_on_host() - before) / seconds
+    rate = SECONDS * WRITES_A_SECOND / seconds
+    files = stored(store)
+    size = sum(file.size for file in files) / (files[-1].end.entry - files[0].first)
+    print(f"{share:6.1%}    of a processor on the host, at {rate:.0f} writes a second")
+    print(f"{oldest:6.1f} s  would have been lost at most")
+    print(f"{size:6.0f} B  in the store for each write")
+
+
+if __name__ == "__main__":
+    main()
