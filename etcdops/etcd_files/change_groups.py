@@ -66,6 +66,16 @@ class Group:
         self.weight += other.weight * new
         self.writers |= other.writers
 
+    def add_key(self, key: bytes, weight: float) -> None:
+        """Add a change of the same revision."""
+        self.count += 1
+        self.prefix = _common_folder(self.prefix, key)
+        if self.kind == "changed":
+            if key in self.changed:
+                return
+            self.changed.add(key)
+        self.weight += weight
+
 
 def _common_folder(prefix: bytes, other: bytes) -> bytes:
     if prefix.endswith(b"/") and other.startswith(prefix):  # as it mostly is
@@ -192,12 +202,13 @@ def group(
             kind, weight = _kind_and_weight(version)
             if has_lease:  # its application will set it again
                 weight /= 1000
-            changed = {key} if version > 1 else set()
-            new = Group(kind, has_lease, revision, revision, 1, key, weight, changed)
             if same := by_kind.get((kind, has_lease)):
-                same.add(new)
-            else:
-                by_kind[kind, has_lease] = new
+                same.add_key(key, weight)
+                continue
+            new = Group(kind, has_lease, revision, revision, 1, key, weight)
+            if version > 1:
+                new.changed.add(key)
+            by_kind[kind, has_lease] = new
         for group in by_kind.values():
             group.large = group.count >= LARGE
             group.writers.add(writer)

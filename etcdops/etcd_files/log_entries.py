@@ -13,12 +13,17 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 
+from etcdops.errors import DamagedData
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.bbolt import Database
-from etcdops.etcd_files.protobuf import read_fields
+from etcdops.etcd_files.protobuf import all_strings, read_fields
+
+if TYPE_CHECKING:
+    from etcdops.etcd_files.raft_messages import InternalRequest
 
 # The fields of an InternalRaftRequest (etcd's raft_internal.proto). All releases from
 # 3.4 to 3.7 have the same numbers.
@@ -56,6 +61,9 @@ KINDS = {
     1302: "downgrade",
     9900: "downgrade version test",
 }
+# Bytes. Python is a fifth faster if it does one kind of work for a while.
+READ_AHEAD = 128 << 10
+WITHOUT_LOG = "inv snapshot.list shows the backups; inv restore NAME uses one as it is"
 
 
 @dataclass(slots=True)
@@ -112,15 +120,25 @@ class EntryReader:
         before that are missing: the indexes then have a gap. A damaged record leaves a
         gap, too.
         """
+        from etcdops.etcd_files.raft_messages import DecodeError, HardState, RaftEntry
+
         tail = self.tail
-        for kind, content, _, _ in wal.records(stream):
+        ready: list[LogEntry] = []
+        limit = READ_AHEAD
+        for kind, content, _, end in wal.records(stream):
+            try:
+                if kind == wal.ENTRY:
+                    entry = RaftEntry.FromString(content)
+                elif kind == wal.STATE:
+                    self._committed = HardState.FromString(content).committed
+            except DecodeError:
+                kind = wal.DAMAGED
             if kind == wal.ENTRY:
-                entry = _parse(content)
-                while tail and tail[-1].index >= entry.index:
+                index = entry.index
+                while tail and tail[-1].index >= index:
                     tail.pop()
-                tail.append(entry)
-            elif kind == wal.STATE:
-                self._committed = read_fields(content)[0][3]
+                data = b"" if entry.changes_members else entry.data
+                tail.append(LogEntry(index, entry.term, data))
             elif kind == wal.SNAPSHOT:  # what it stands for may be other entries
                 index = read_fields(content)[0][1]
                 while tail and tail[0].index <= index:
@@ -128,7 +146,12 @@ class EntryReader:
             elif kind == wal.DAMAGED:
                 tail.clear()  # it may have replaced them
             while tail and tail[0].index <= self._committed:
-                yield tail.popleft()
+                ready.append(tail.popleft())
+            if end > limit:
+                yield from ready
+                ready.clear()
+                limit = end + READ_AHEAD
+        yield from ready
 
 
 def read_entries(stream: BinaryIO) -> Iterator[LogEntry]:
@@ -138,28 +161,37 @@ def read_entries(stream: BinaryIO) -> Iterator[LogEntry]:
     yield from reader.tail
 
 
-def _parse(content: bytes) -> LogEntry:
-    numbers, strings = read_fields(content)
-    changes_members = numbers[1] > 0
-    data = b"" if changes_members else strings[4]
-    return LogEntry(index=numbers[3], term=numbers[2], data=data)
-
-
 def parse_request(entry: LogEntry) -> Request | None:
     """The request in an entry; None if it has none.
 
     The kind of a request that no known release writes is its number.
     """
-    numbers, messages = read_fields(entry.data)
-    header_numbers, header_texts = read_fields(messages.pop(HEADER, b""))
-    if not messages:
-        return None
-    number, content = next(iter(messages.items()))
-    id_ = header_numbers[1] or numbers[1]
-    return Request(
-        kind=KINDS.get(number, str(number)),
-        client=header_texts[2].decode(errors="replace"),
-        member=id_ >> 48,
-        content=content,
-        auth_revision=header_numbers[3],
-    )
+    format_, error = _request_format()
+    try:
+        request = format_.FromString(entry.data)
+    except error:
+        raise DamagedData(
+            f"entry {entry.index} of the log is damaged: it is no request",
+            hint=WITHOUT_LOG,
+        ) from None
+    kind = request.WhichOneof("kind")
+    if kind and not request.of_old_api:
+        content = getattr(request, kind)
+    else:
+        others = [one for one in all_strings(entry.data) if one[0] != HEADER]
+        if not others:
+            return None
+        number, content = others[0]
+        kind = KINDS.get(number, str(number))
+    header = request.header
+    client = header.client.decode(errors="replace")
+    member = (header.id or request.id) >> 48
+    return Request(kind, client, member, content, header.auth_revision)
+
+
+@cache
+def _request_format() -> tuple[type[InternalRequest], type[Exception]]:
+    """`status` needs this module, and must not wait for the library of protobuf."""
+    from etcdops.etcd_files.raft_messages import DecodeError, InternalRequest
+
+    return InternalRequest, DecodeError

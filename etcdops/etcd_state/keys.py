@@ -7,13 +7,14 @@ is an element of etcd's bucket `key`, byte for byte, and the rows are in its ord
 from __future__ import annotations
 
 import sqlite3
+import struct
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 from etcdops.etcd.key_format import KeyValue, range_end
-from etcdops.etcd_files.protobuf import read_fields, varint
-from etcdops.etcd_files.read_keys import parse
+from etcdops.etcd_files.protobuf import varint
+from etcdops.etcd_files.schema import DecodeError, Message, declared, field
 
 # The file lives as long as one run, so it needs no protection against a crash.
 SCHEMA = """
@@ -24,8 +25,24 @@ PRAGMA cache_size = -16000; -- KiB
 CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, place BLOB, record BLOB);
 CREATE INDEX by_lease ON keys (lease, key) WHERE lease != 0;
 """
+PLACE = struct.Struct(">QcQ")
 PUT = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?)"
+# Bytes of new keys that wait in memory. SQLite is faster with many rows at a time, and
+# of a key that is written again and again it gets only the last value.
+MOST_WAITING = 1 << 20
+OVERHEAD = 200  # bytes that a key takes there besides its name and value
+HASHES = 1 << 22  # each takes a byte of memory
 ALL_THAT_FOLLOW = b"\0"  # as the end of a range
+
+
+@declared
+class _Record(Message):
+    key: bytes = field(1)
+    created: int = field(2)
+    changed: int = field(3)
+    version: int = field(4)
+    value: bytes = field(5)
+    lease: int = field(6)
 
 
 class Stored(NamedTuple):
@@ -40,10 +57,12 @@ class Stored(NamedTuple):
 
     @classmethod
     def decode(cls, record: bytes) -> Stored:
-        numbers, strings = read_fields(record)
-        return cls(
-            strings[1], numbers[2], numbers[3], numbers[4], strings[5], numbers[6]
-        )
+        """``ValueError`` if it is damaged. After a deletion, it has only the key."""
+        try:
+            one = _Record.FromString(record)
+        except DecodeError:
+            raise ValueError("the record of a key cannot be read") from None
+        return cls(one.key, one.created, one.changed, one.version, one.value, one.lease)
 
     def encode(self) -> bytes:
         """As etcd writes it. This takes a third of the time of ``protobuf.message``."""
@@ -64,7 +83,7 @@ class Stored(NamedTuple):
 
 def place_of(revision: int, number: int = 0) -> bytes:
     """Where the bucket has a change. ``number`` counts those of one revision."""
-    return b"%b_%b" % (revision.to_bytes(8), number.to_bytes(8))
+    return PLACE.pack(revision, b"_", number)
 
 
 def _lease_column(lease: int) -> bytes | int:
@@ -87,13 +106,34 @@ class Keys:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._db = sqlite3.connect(path)
-        self._db.executescript(SCHEMA)
-        self._one_key = self._db.cursor()  # a new one for each key takes longer
+        self._connection = sqlite3.connect(path)
+        self._connection.executescript(SCHEMA)
+        self._one_key = self._connection.cursor()  # a new one for each key takes longer
+        # each with its number in its revision
+        self._waiting: dict[bytes, tuple[Stored, int]] = {}
+        self._waiting_size = 0
+        # 1 for the hash of each key so far; it tells most new keys without a query
+        self._hashes = bytearray(HASHES)
+
+    @property
+    def _db(self) -> sqlite3.Connection:
+        """The database, with all keys that were waiting."""
+        if self._waiting:
+            self._write_waiting()
+        return self._connection
+
+    def _write_waiting(self) -> None:
+        rows = [
+            _row(new.key, new.lease, place_of(new.changed, number), new.encode())
+            for new, number in self._waiting.values()
+        ]
+        self._connection.executemany(PUT, rows)
+        self._waiting.clear()
+        self._waiting_size = 0
 
     def close(self) -> None:
         """Delete the file."""
-        self._db.close()
+        self._connection.close()
         self._path.unlink(missing_ok=True)
 
     def load(self, elements: Iterable[tuple[bytes, bytes]]) -> None:
@@ -101,7 +141,8 @@ class Keys:
 
         def rows() -> Iterator[tuple[object, ...]]:
             for place, record in elements:
-                key, _, _, lease, version = parse(0, record)
+                key, _, _, version, _, lease = Stored.decode(record)
+                self._hashes[hash(key) % HASHES] = 1
                 yield _row(key, lease, place, record if version else b"")
 
         self._db.executemany(PUT, rows())
@@ -116,6 +157,11 @@ class Keys:
         return number
 
     def get(self, key: bytes) -> Stored | None:
+        if not self._hashes[hash(key) % HASHES]:
+            return None
+        if waiting := self._waiting.get(key):
+            stored, _ = waiting
+            return stored
         query = "SELECT record FROM keys WHERE key = ?"
         row = self._one_key.execute(query, (bytearray(key),)).fetchone()
         return Stored.decode(row[0]) if row else None
@@ -149,8 +195,12 @@ class Keys:
     def put(self, new: Stored, number: int) -> KeyValue:
         """Write a key as the change ``number`` of its revision."""
         key, _, changed, version, value, lease = new
-        place = place_of(changed, number)
-        self._one_key.execute(PUT, _row(key, lease, place, new.encode()))
+        self._hashes[hash(key) % HASHES] = 1
+        self._waiting.pop(key, None)  # the order is that of the last changes
+        self._waiting[key] = new, number
+        self._waiting_size += len(key) + len(value) + OVERHEAD
+        if self._waiting_size > MOST_WAITING:
+            self._write_waiting()
         return KeyValue(key, value, changed, lease, version)
 
     def delete(self, key: bytes, revision: int) -> KeyValue:

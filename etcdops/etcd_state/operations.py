@@ -4,62 +4,78 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from operator import eq, gt, lt, ne
-from typing import Any, NamedTuple
+from typing import Any
 
-from etcdops.etcd_files.protobuf import all_strings, read_fields
+from etcdops.etcd_files.schema import Message, declared, field
 from etcdops.etcd_state.keys import Stored
 
-RELATIONS = (eq, gt, lt, ne)
-# What a condition compares, each with the number of the field that has the other side
-TARGETS = (("version", 4), ("created", 5), ("changed", 6), ("value", 7), ("lease", 8))
+# of a condition, by their numbers
+RELATIONS = dict(enumerate((eq, gt, lt, ne)))
+TARGETS = dict(enumerate(("version", "created", "changed", "value", "lease")))
 
 
-class Get(NamedTuple):
-    key: bytes
-    end: bytes
-    revision: int
+@declared
+class Get(Message):
+    key: bytes = field(1)
+    end: bytes = field(2)
+    revision: int = field(4)
 
 
-class Put(NamedTuple):
-    key: bytes
-    value: bytes
-    lease: int
-    returns_old: int
-    keeps_value: int
-    keeps_lease: int
+@declared
+class Put(Message):
+    key: bytes = field(1)
+    value: bytes = field(2)
+    lease: int = field(3)
+    returns_old: int = field(4)
+    keeps_value: int = field(5)
+    keeps_lease: int = field(6)
 
 
-class Delete(NamedTuple):
-    key: bytes
-    end: bytes
-    returns_old: int
+@declared
+class Delete(Message):
+    key: bytes = field(1)
+    end: bytes = field(2)
+    returns_old: int = field(3)
 
 
-class Condition(NamedTuple):
-    """That the ``target`` of each key in a range has a ``relation`` to ``other``."""
+@declared
+class Condition(Message):
+    """That the ``target`` of each key in a range has a ``relation`` to the field of
+    that name."""
 
-    key: bytes
-    end: bytes
-    target: str
-    relation: int
-    other: int | bytes
-
-    def holds_for(self, key: Stored | None) -> bool:
-        if key is None and self.target == "value":
-            return False
-        own: Any = getattr(key or Stored(), self.target)
-        if self.target == "lease":
-            own = signed(own)
-        return bool(RELATIONS[self.relation](own, self.other))
+    relation: int = field(1)
+    target: int = field(2)
+    key: bytes = field(3)
+    version: int = field(4)
+    created: int = field(5)
+    changed: int = field(6)
+    value: bytes = field(7)
+    lease: int = field(8)
+    end: bytes = field(64)
 
 
-class Transaction(NamedTuple):
-    conditions: list[Condition]
-    then: list[Operation]
-    otherwise: list[Operation]
+@declared
+class RequestOp(Message):
+    get: Get = field(1, is_kind=True)
+    put: Put = field(2, is_kind=True)
+    delete: Delete = field(3, is_kind=True)
+    # not decoded yet: etcd allows more levels of transactions than the library does
+    txn: bytes = field(4, is_kind=True)
+
+
+@declared
+class Transaction(Message):
+    conditions: list[Condition] = field(1)
+    then: list[RequestOp] = field(2)
+    otherwise: list[RequestOp] = field(3)
 
 
 Operation = Get | Put | Delete | Transaction
+DECODERS: dict[str, Callable[[bytes], Operation]] = {
+    "put": Put.FromString,
+    "delete": Delete.FromString,
+    "txn": Transaction.FromString,
+}
 
 
 def signed(number: int) -> int:
@@ -67,59 +83,35 @@ def signed(number: int) -> int:
     return number - (1 << 64) if number >> 63 else number
 
 
-def decode_get(data: bytes) -> Get:
-    numbers, strings = read_fields(data)
-    return Get(strings[1], strings[2], signed(numbers[4]))
+def holds_for(condition: Condition, key: Stored | None) -> bool:
+    """etcd accepts unknown numbers, too: such a target is equal, and such a relation
+    holds."""
+    target = TARGETS.get(condition.target, "")
+    if key is None and target == "value":
+        return False
+    own: Any = getattr(key or Stored(), target, 0)
+    other: Any = getattr(condition, target, 0)
+    if target != "value":
+        own = signed(own)
+        other = signed(other)
+    relation = RELATIONS.get(condition.relation)
+    return not relation or bool(relation(own, other))
 
 
-def decode_put(data: bytes) -> Put:
-    numbers, strings = read_fields(data)
-    return Put(strings[1], strings[2], numbers[3], numbers[4], numbers[5], numbers[6])
-
-
-def decode_delete(data: bytes) -> Delete:
-    numbers, strings = read_fields(data)
-    return Delete(strings[1], strings[2], numbers[3])
-
-
-def decode_transaction(data: bytes) -> Transaction:
-    transaction = Transaction([], [], [])
-    for field, content in all_strings(data):
-        if field == 1:
-            transaction.conditions.append(_decode_condition(content))
-        else:
-            branch = transaction.then if field == 2 else transaction.otherwise
-            for kind, inner in all_strings(content):
-                branch.append(_IN_TRANSACTION[kind](inner))
-    return transaction
-
-
-def _decode_condition(data: bytes) -> Condition:
-    numbers, strings = read_fields(data)
-    target, field = TARGETS[numbers[2]]
-    other = strings[field] if target == "value" else signed(numbers[field])
-    return Condition(strings[3], strings[64], target, numbers[1], other)
-
-
-Decoder = Callable[[bytes], Operation]
-_IN_TRANSACTION: dict[int, Decoder] = {
-    1: decode_get,
-    2: decode_put,
-    3: decode_delete,
-    4: decode_transaction,
-}
-DECODERS: dict[str, Decoder] = {
-    "put": decode_put,
-    "delete": decode_delete,
-    "txn": decode_transaction,
-}
+def operations_in(branch: list[RequestOp]) -> Iterator[Operation]:
+    for step in branch:
+        kind = step.WhichOneof("kind")
+        if kind == "txn":
+            yield Transaction.FromString(step.txn)
+        elif kind:
+            yield getattr(step, kind)
 
 
 def parts_of(operation: Operation) -> Iterator[Condition | Get | Put | Delete]:
     """All that an operation has, also in the branches that are not taken."""
     if isinstance(operation, Transaction):
         yield from operation.conditions
-        for inner in (*operation.then, *operation.otherwise):
+        for inner in operations_in([*operation.then, *operation.otherwise]):
             yield from parts_of(inner)
     else:
         yield operation

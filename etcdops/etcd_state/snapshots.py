@@ -11,10 +11,9 @@ from pathlib import Path
 from etcdops.errors import DamagedData, OpsError
 from etcdops.etcd_files.bbolt import Database
 from etcdops.etcd_files.protobuf import message, read_fields
-from etcdops.etcd_files.read_keys import parse
 from etcdops.etcd_files.verify import compaction
 from etcdops.etcd_files.write_snapshot import write_snapshot
-from etcdops.etcd_state.keys import Keys, place_of
+from etcdops.etcd_state.keys import Keys, Stored, place_of
 from etcdops.etcd_state.state import Lease, State
 from etcdops.etcd_state.users import Bucket, Users
 
@@ -99,9 +98,9 @@ def has_keys_of(state: State, snapshot: Path) -> bool:
             if (place, record) == expected:
                 expected = next(own, None)
                 continue
-            change = parse(int.from_bytes(place[:8]), record)
+            change = Stored.decode(record)
             stored = state.keys.get(change.key)
-            if stored and stored.changed < change.changed:
+            if stored and stored.changed < int.from_bytes(place[:8]):
                 return False
             if change.version and not stored:
                 missing.add(change.key)

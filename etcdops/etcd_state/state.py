@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from itertools import chain
 
-from etcdops.errors import Refused
+from etcdops.errors import DamagedData, Refused
 from etcdops.etcd.key_format import KeyValue
-from etcdops.etcd_files.log_entries import KINDS, Request
+from etcdops.etcd_files.log_entries import KINDS, WITHOUT_LOG, Request
 from etcdops.etcd_files.protobuf import all_strings, read_fields
+from etcdops.etcd_files.schema import DecodeError
 from etcdops.etcd_state.keys import Keys, Stored
 from etcdops.etcd_state.operations import (
     DECODERS,
@@ -17,6 +19,8 @@ from etcdops.etcd_state.operations import (
     Operation,
     Put,
     Transaction,
+    holds_for,
+    operations_in,
     parts_of,
     signed,
 )
@@ -61,12 +65,19 @@ class State:
     def apply(self, request: Request) -> list[KeyValue]:
         """Do what etcd has done with a request, and return the changes of keys.
 
-        ``Refused`` if no known release writes such a request.
+        ``Refused`` if no known release writes such a request; ``DamagedData`` if it
+        cannot be read.
         """
         try:
             changes = self._apply(request)
         except Rejected:
             return []
+        except DecodeError:
+            raise DamagedData(
+                f"the log is damaged: a {request.kind} after revision {self.revision}"
+                " cannot be read",
+                hint=WITHOUT_LOG,
+            ) from None
         if changes:
             self.revision += 1
         return changes
@@ -106,7 +117,8 @@ class State:
             for part in parts_of(operation):
                 self._check_rights(request, part)
         # etcd decides everything before it changes anything
-        steps = self._steps(operation)
+        steps: list[Put | Delete] = []
+        self._add_steps(operation, steps)
         revision = self.revision + 1
         changes: list[KeyValue] = []
         for step in steps:
@@ -117,35 +129,40 @@ class State:
                 changes += [self.keys.delete(name, revision) for name in names]
         return changes
 
-    def _steps(self, operation: Operation) -> list[Put | Delete]:
-        """What an operation writes now. ``Rejected`` if any part of it fails."""
-        if isinstance(operation, Transaction):
-            holds = all(map(self._holds, operation.conditions))
-            branch = operation.then if holds else operation.otherwise
-            return [step for inner in branch for step in self._steps(inner)]
-        if isinstance(operation, Get):
-            revision = operation.revision
-            require(not revision or self.compacted <= revision <= self.revision)
-            return []
+    def _add_steps(self, operation: Operation, steps: list[Put | Delete]) -> None:
+        """Add what an operation writes now. ``Rejected`` if any part of it fails."""
         if isinstance(operation, Put):
             if operation.lease:
                 require(operation.lease in self.leases)
             if operation.keeps_value or operation.keeps_lease:
                 require(self.keys.get(operation.key))
-        return [operation]
+            steps.append(operation)
+        elif isinstance(operation, Transaction):
+            holds = all(map(self._holds, operation.conditions))
+            branch = operation.then if holds else operation.otherwise
+            for inner in operations_in(branch):
+                self._add_steps(inner, steps)
+        elif isinstance(operation, Delete):
+            steps.append(operation)
+        else:
+            revision = operation.revision
+            require(not revision or self.compacted <= revision <= self.revision)
 
     def _holds(self, condition: Condition) -> bool:
+        if not condition.end:
+            return holds_for(condition, self.keys.get(condition.key))
         keys = self.keys.in_range(condition.key, condition.end)
         first = next(keys, None)
-        return condition.holds_for(first) and all(map(condition.holds_for, keys))
+        return all(holds_for(condition, key) for key in chain([first], keys))
 
     def _new(self, put: Put, revision: int) -> Stored:
-        old = self.keys.get(put.key)
+        key = put.key
+        old = self.keys.get(key)
         if not old:
-            return Stored(put.key, revision, revision, 1, put.value, put.lease)
+            return Stored(key, revision, revision, 1, put.value, put.lease)
         value = old.value if put.keeps_value else put.value
         lease = old.lease if put.keeps_lease else put.lease
-        return Stored(put.key, old.created, revision, old.version + 1, value, lease)
+        return Stored(key, old.created, revision, old.version + 1, value, lease)
 
     def _check_rights(
         self, request: Request, part: Condition | Get | Put | Delete
@@ -202,5 +219,5 @@ def _needs_room(operation: Operation) -> bool:
     transactions of a transaction."""
     if isinstance(operation, Transaction):
         steps = (*operation.then, *operation.otherwise)
-        return any(isinstance(step, Put) for step in steps)
+        return any(step.WhichOneof("kind") == "put" for step in steps)
     return isinstance(operation, Put)

@@ -16,11 +16,12 @@ from operator import attrgetter
 
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.change_groups import GAP, Group
-from etcdops.kubernetes.keys import COMPACTION_KEY, NAMESPACES, container_keys
+from etcdops.kubernetes.keys import COMPACTION_KEY, NAMESPACES, REGISTRY, container_keys
 from etcdops.kubernetes.objects import Object, read_object, summary
 from etcdops.kubernetes.target import Target, target_of
 
 SERIES = 4  # from so many deletions in a row on, they count as one
+OF_KUBERNETES = (REGISTRY, COMPACTION_KEY)  # how its keys begin
 
 
 @dataclass(slots=True)
@@ -90,6 +91,9 @@ class Deletions:
             # An API server changes one key at a time, and `etcdctl del --prefix` many.
             is_request = len(transaction) == 1
             for change in transaction:
+                if not change.key.startswith(OF_KUBERNETES):
+                    yield change
+                    continue
                 one, is_new = self._follow(change)
                 if not one:
                     is_noise = change.key == COMPACTION_KEY

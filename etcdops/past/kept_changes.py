@@ -10,7 +10,6 @@ from __future__ import annotations
 import marshal
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import islice
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, sync_file
@@ -21,28 +20,46 @@ from etcdops.etcd.key_format import KeyValue
 from etcdops.output import MIB
 
 MAX_SIZE = 256 * MIB  # of a longer log nothing is kept
-BATCH = 16  # changes, of up to 1.5 MiB each
+# A batch ends after so many changes, or bytes.
+BATCH = 500
+BATCH_SIZE = MIB
 
 
 def noting(changes: Iterable[KeyValue], backups: Backups) -> Iterator[KeyValue]:
-    """Yield the ``changes``, and write them into the workspace as long as they fit."""
+    """Yield the ``changes``, and write them into the workspace as long as they fit.
+
+    It reads up to ``BATCH`` changes ahead.
+    """
     path = _noted(backups)
     path.unlink(missing_ok=True)  # of a replay that has failed
-    remaining = iter(changes)
+    batches = _in_batches(changes)
     if not backups.run.config.backup.age:
         with file_errors(path), create_private(path) as file:
-            while file.tell() < MAX_SIZE:
-                batch = []
-                for change in islice(remaining, BATCH):
-                    batch.append(tuple(change))
-                    yield change
-                if not batch:
-                    sync_file(file)  # a file that is cut off would look complete
-                    return
-                data = marshal.dumps(batch)
+            for batch in batches:
+                data = marshal.dumps(list(map(tuple, batch)))
                 file.write(len(data).to_bytes(8) + data)
+                yield from batch
+                if file.tell() > MAX_SIZE:
+                    break
+            else:
+                sync_file(file)  # a file that is cut off would look complete
+                return
         path.unlink()
-    yield from remaining
+    for batch in batches:
+        yield from batch
+
+
+def _in_batches(changes: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
+    batch = []
+    size = 0
+    for change in changes:
+        batch.append(change)
+        size += len(change.key) + len(change.value)
+        if len(batch) == BATCH or size > BATCH_SIZE:
+            yield batch
+            batch = []
+            size = 0
+    yield batch
 
 
 def keep(backups: Backups, cluster_id: str, oldest: int, newest: int) -> None:
@@ -64,16 +81,21 @@ def find(backups: Backups, cluster_id: str, revision: int) -> Path | None:
     return None
 
 
-def read(path: Path) -> Iterator[KeyValue]:
-    """The changes in a file, the oldest first."""
+def read(path: Path, prefix: bytes = b"") -> Iterator[KeyValue]:
+    """The changes in a file whose keys begin with ``prefix``, the oldest first."""
     with file_errors(path, "read"), path.open("rb") as file:
         while size := int.from_bytes(file.read(8)):
             try:
+                data = file.read(size)
+                if len(data) == size and prefix not in data:
+                    continue
                 # Whoever can write this file can also write the backups beside it.
-                batch = marshal.loads(file.read(size))  # noqa: S302
+                batch = marshal.loads(data)  # noqa: S302
             except (EOFError, ValueError, MemoryError):
                 raise DamagedData(f"{path}: is damaged", hint="delete it") from None
-            yield from map(KeyValue._make, batch)
+            for change in batch:
+                if change[0].startswith(prefix):
+                    yield KeyValue._make(change)
 
 
 def _noted(backups: Backups) -> Path:

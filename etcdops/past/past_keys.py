@@ -157,7 +157,7 @@ def _keys_at(
     chosen = location.chosen
     origin = "the log"
     if kept := location.kept_changes:
-        keys = collect(_up_to(kept_changes.read(kept), chosen.revision))
+        keys = collect(_up_to(kept_changes.read(kept, prefix), chosen.revision))
     elif snapshot := location.with_keys:
         is_stored = wanted.backup or snapshot.manifest in backups.manifests
         origin = snapshot.name if is_stored else "the running cluster"

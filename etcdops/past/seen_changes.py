@@ -203,26 +203,24 @@ def _in_log(
     end = last.info.revision if last and not history.ends_in_log else END
     oldest = (base and base.info.compact_revision) or 0
     after = max(after, oldest)
-    # by revision: that of the change which is looked at now, and the next one
-    requests: deque[tuple[int, Request]] = deque(maxlen=2)
+    # of the newest revisions: those that were read ahead, and the one before them
+    writers: deque[Writer] = deque(maxlen=kept_changes.BATCH + 1)
 
     @cache
     def writer(kind: str, client: str, member: int) -> Writer:
         return find_writer([Request(kind, client, member, b"")], members, run.config)
 
-    def writer_of(revision: int) -> Writer:
-        for written, request in requests:
-            if written == revision:
-                return writer(request.kind, request.client, request.member)
-        return UNKNOWN
-
     with replay_from(base, history, backups) as replay:
+
+        def writer_of(revision: int) -> Writer:
+            age = replay.state.revision - revision
+            return writers[-1 - age] if age < len(writers) else UNKNOWN
 
         def changes() -> Iterator[KeyValue]:
             if base:
                 yield from read_changes(base.path)
             for request, written in replay.writes(end):
-                requests.append((written[0].changed, request))
+                writers.append(writer(request.kind, request.client, request.member))
                 yield from written
 
         noted = kept_changes.noting(changes(), backups)

@@ -375,6 +375,13 @@ def test_the_list_waits_for_nothing_heavy(heavy: str) -> None:
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0
 
 
+def test_status_does_not_wait_for_the_library_of_protobuf() -> None:
+    code = (
+        "import sys, etcdops.status.status; sys.exit('google.protobuf' in sys.modules)"
+    )
+    assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0
+
+
 LIGHT = """
 import sys
 import etcdops.cli

@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+import io
 from itertools import pairwise
 
 import pytest
 
+from etcdops.errors import DamagedData
+from etcdops.etcd_files import log_entries, wal
+from etcdops.etcd_files.crc32c import crc32c
+from etcdops.etcd_files.log_entries import LogEntry, parse_request, read_entries
+from etcdops.etcd_files.protobuf import message
+from tests.unit.logs_on_hosts import committed, put
 from tests.unit.wal_files import CLIENTS, NAMES, read, requests, said
 
 
@@ -48,6 +55,39 @@ def test_which_member_took_a_request(name: str) -> None:
     members = {request.member for request in requests(name) if request.client}
     assert len(members) == 1
     assert members != {0}
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_reading_ahead_changes_nothing(name: str, monkeypatch) -> None:
+    entries = read(name)
+    monkeypatch.setattr(log_entries, "READ_AHEAD", 300)
+    assert read(name) == entries
+
+
+@pytest.mark.parametrize("kind", [wal.ENTRY, wal.STATE])
+def test_a_record_that_is_no_protobuf_leaves_a_gap(kind: int) -> None:
+    log = b""
+    checksum = 0
+    for type_, content in (*committed(1, 1), put(2), (kind, b"\xff"), *committed(4, 4)):
+        checksum = crc32c(checksum, content)
+        log += wal.encode_record(type_, content, checksum)
+    assert [entry.index for entry in read_entries(io.BytesIO(log))] == [1, 4]
+
+
+def test_an_entry_that_is_no_request() -> None:
+    with pytest.raises(DamagedData, match="entry 7 of the log is damaged"):
+        parse_request(LogEntry(7, 1, b"\x22\x7fshort"))
+
+
+@pytest.mark.parametrize(
+    ("fields", "kind"),
+    [
+        ([(1, 5), (2, b"PUT"), (3, b"/0/version"), (4, b"3.4.0")], "members"),
+        ([(77, b"new"), (100, message((1, 5)))], "77"),
+    ],
+)
+def test_requests_of_the_old_api_and_of_newer_releases(fields, kind: str) -> None:
+    assert parse_request(LogEntry(7, 1, message(*fields))).kind == kind
 
 
 def test_releases_are_covered() -> None:

@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.errors import Refused
+from etcdops.errors import DamagedData, Refused
 from etcdops.etcd_files.log_entries import Request
 from etcdops.etcd_files.protobuf import message
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.etcd_state import keys
 from etcdops.etcd_state import snapshots as states
 from etcdops.etcd_state.keys import Stored
 from etcdops.etcd_state.state import CORRUPT, DISARM, RAISE, Lease, State
@@ -41,6 +42,13 @@ def test_a_log_leads_to_what_etcd_holds(version, has_backup, tmp_path):
     ):
         assert whole(state) == whole(expected)
         assert states.has_keys_of(state, end)
+
+
+@pytest.mark.parametrize("size", [0, 1000])
+def test_it_does_not_matter_how_many_keys_wait(size, tmp_path, monkeypatch):
+    monkeypatch.setattr(keys, "MOST_WAITING", size)
+    with repeated(content(f"{VERSIONS[-1]}.wal"), None, tmp_path) as state:
+        assert states.has_keys_of(state, put(f"{VERSIONS[-1]}.end.db", tmp_path))
 
 
 def test_releases_are_covered():
@@ -122,6 +130,34 @@ def test_the_password_in_a_log_of_3_4_is_hashed(state):
 
     send(state, "user add", (1, b"anna"), (2, b"secret"))
     assert bcrypt.checkpw(b"secret", state.users.users[b"anna"].password)
+
+
+def test_as_many_levels_of_transactions_as_etcd_allows(state):
+    step = message((2, message((1, b"a"))))
+    for _ in range(126):
+        step = message((4, message((2, step))))
+    assert send(state, "txn", (2, step)) == 1
+
+
+@pytest.mark.parametrize(
+    ("relation", "target", "holds"), [(9, 0, True), (0, 9, True), (1, 9, False)]
+)
+def test_a_condition_with_an_unknown_number(state, relation, target, holds):
+    condition = message((1, relation), (2, target), (3, b"a"), (4, 5))
+    step = message((2, message((1, b"a"))))
+    assert send(state, "txn", (1, condition), (2, step)) == holds
+
+
+def test_a_request_that_cannot_be_read(state):
+    with pytest.raises(DamagedData, match="a txn after revision 1 cannot be read"):
+        send(state, "txn", (2, message((4, b"\xff"))))
+
+
+def test_a_key_of_a_snapshot_that_cannot_be_read(state, tmp_path):
+    damaged = snapshots.content("3.6.16").replace(b"\x0a\x06/after", b"\xff" * 8)
+    source = snapshots.put(tmp_path / "source.db", damaged)
+    with pytest.raises(DamagedData, match=r"source\.db: is damaged"):
+        states.load(state, source, 36)
 
 
 def test_a_request_of_a_newer_etcd_is_not_passed_over(state):

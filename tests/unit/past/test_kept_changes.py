@@ -49,6 +49,21 @@ def test_only_for_these_revisions_of_this_cluster_and_for_an_hour(run):
     assert not path.exists()
 
 
+@pytest.mark.parametrize(("limit", "value"), [("BATCH", 7), ("BATCH_SIZE", 20)])
+def test_the_keys_below_a_prefix_in_several_batches(run, monkeypatch, limit, value):
+    monkeypatch.setattr(kept_changes, limit, value)
+    keep(run)
+    assert list(kept_changes.read(find(run), b"/1")) == [CHANGES[1], *CHANGES[10:20]]
+    assert not list(kept_changes.read(find(run), b"\xff"))
+
+
+def test_large_values_are_not_read_far_ahead(run):
+    changes = iter([KeyValue(b"/a", bytes(kept_changes.BATCH_SIZE), 2)] * 3)
+    with open_backups(run) as backups:
+        next(kept_changes.noting(changes, backups))
+    assert len(list(changes)) == 2
+
+
 def test_not_of_a_long_log(run, monkeypatch):
     monkeypatch.setattr(kept_changes, "MAX_SIZE", 100)
     keep(run)
@@ -61,9 +76,10 @@ def test_not_beside_encrypted_backups(run, tmp_path):
     assert not find(run)
 
 
-def test_a_damaged_file(run):
+@pytest.mark.parametrize("prefix", [b"", b"/other"])
+def test_a_damaged_file(run, prefix):
     keep(run)
     path = find(run)
     path.write_bytes(path.read_bytes()[:-3])
     with pytest.raises(DamagedData):
-        list(kept_changes.read(path))
+        list(kept_changes.read(path, prefix))
