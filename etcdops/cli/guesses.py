@@ -13,7 +13,6 @@ from collections.abc import Collection, Iterable, Mapping
 
 from etcdops.etcd import flags
 
-# No task does these two jobs.
 NEW_PASSWORD = "inv client.renew NAME --password"  # noqa: S105 - a command
 OWN_CA = "inv rotate-ca --ca-cert=FILE --ca-key=FILE"
 # What does a job, and the words that people know for it. Words may be joined by any of

@@ -3,7 +3,6 @@ configuration."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
 from etcdops import atomic_file
@@ -62,7 +61,7 @@ def add(
     record = [file for file in files if known and file.path.name == application.RECORD]
 
     def write_files() -> None:
-        _write(run, [file for file in files if file not in record])
+        application.write(run.keystore, [file for file in files if file not in record])
         certificate.issue(keystore, wanted, now)
 
     pki = run.config.shown(run.config.pki.dir)
@@ -72,7 +71,7 @@ def add(
     steps = [
         Step(lines, write_files),
         users_and_roles.step(run, member, commands, password),
-        Step([], lambda: _write(run, record)),
+        Step([], lambda: application.write(run.keystore, record)),
     ]
     if wanted.prefix_warning:
         run.ui.warn(wanted.prefix_warning)
@@ -116,11 +115,6 @@ def _password(
         return application.make_password(), True
     # A run that was killed may have written the file, and not told etcd.
     return kept, known is not None and not known.kind.uses_gateway
-
-
-def _write(run: Run, files: Sequence[NewFile]) -> None:
-    with atomic_file.locked(run.keystore.folder):
-        atomic_file.write(files)
 
 
 def _read_request(name: str, folder: Path) -> bytes:

@@ -11,6 +11,7 @@ from typing import Annotated, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
 from etcdops.config.types import Name, PlainText
@@ -234,6 +235,11 @@ def read(keystore: Keystore, name: str) -> Application | None:
             ),
         )
     return application
+
+
+def write(keystore: Keystore, files: Sequence[NewFile]) -> None:
+    with atomic_file.locked(keystore.folder):
+        atomic_file.write(files)
 
 
 def read_all(keystore: Keystore) -> list[Application]:

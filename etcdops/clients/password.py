@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from etcdops import atomic_file
 from etcdops.clients import application, users_and_roles
 from etcdops.cluster import certificates
@@ -36,11 +38,7 @@ def renew_password(run: Run, name: str) -> None:
     folder = application.folder_of(run.keystore, name)
     contents = application.files(run.config, folder, client, password, access.on)
     files = atomic_file.outdated(contents)
-
-    def write() -> None:
-        with atomic_file.locked(run.keystore.folder):
-            atomic_file.write(files)
-
+    write = partial(application.write, run.keystore, files)
     shown = application.shown_folder(run.config, name)
     command = users_and_roles.new_password(client)
     steps = [
