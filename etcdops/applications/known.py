@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol, Self
+from typing import Protocol, Self, TypeVar
 
+from etcdops.cluster import health_gate
 from etcdops.errors import Reason, Refused
 from etcdops.etcd.key_format import KeyValue
 from etcdops.runs.effects import Effect
 from etcdops.runs.run import Run
 
 KeysByName = Mapping[str, KeyValue]
+T = TypeVar("T")
+POLL = 1.0  # seconds
 
 
 @dataclass(frozen=True)
@@ -34,3 +37,16 @@ class KnownApplication(Protocol):
     def wait(self, run: Run, seconds: float | None = None) -> Iterator[Recovered]:
         """Do you work again? It waits for so many ``seconds``, or else for as long as
         the application may need."""
+
+
+def wait_at_most(
+    run: Run,
+    look: Callable[[], T],
+    missing: Callable[[T], Sequence[Reason]],
+    seconds: float,
+) -> T:
+    """Call ``look`` until nothing is ``missing`` or the time is up, and return its last
+    result. An application that does not come is no failure of the task."""
+    return health_gate.wait_until(
+        run, look, missing, seconds=seconds, enough=lambda _: True, pause=lambda: POLL
+    )

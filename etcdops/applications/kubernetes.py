@@ -16,15 +16,14 @@ from cryptography import x509
 from etcdops.adopt.leave_kubeadm import command_for_kubeadm
 from etcdops.applications import api_server, own_keys
 from etcdops.applications.api_server import ApiServer
-from etcdops.applications.known import KeysByName, Recovered
-from etcdops.cluster import health_gate
+from etcdops.applications.known import KeysByName, Recovered, wait_at_most
 from etcdops.errors import Reason, Refused
+from etcdops.hosts.tls_stage import HTTP, HTTPS
 from etcdops.output import printable
 from etcdops.pki.ca_rollover import CaRollover
-from etcdops.runs.effects import Effect, OnClients
+from etcdops.runs.effects import Effect, KeyEdit, OnClients, Revoked
 from etcdops.runs.run import Run
 
-POLL = 1.0  # seconds
 LONGEST_WAIT = 180  # seconds: the kubelet waits longer each time that a pod has failed
 ITS_NAMESPACE = "namespaces/kube-system"
 NEW_FILES = (
@@ -70,10 +69,23 @@ class Kubernetes:
         match effect:
             case OnClients.OUTAGE:
                 yield Reason(f"{self} answers no request without etcd; pods go on")
+            case Revoked(name, prefix) if self.prefix.startswith(prefix):
+                yield Reason(f"{self} stops if it logs in as {name}")
+            case KeyEdit() if effect.touches(self.prefix):
+                yield Reason(
+                    f"{self} keeps its objects there, and none of its checks and"
+                    " finalizers sees this change",
+                    "kubectl changes them safely",
+                )
+            case OnClients.COMPACTION:
+                yield Reason(
+                    f"{self} still needs the last minutes of the history: lists that"
+                    " are under way may fail, and their clients begin again"
+                )
             case OnClients.CLOSED_PORT | OnClients.CLOSED_HTTP | OnClients.CLOSED_HTTPS:
                 yield Reason(
                     f"{self} stops unless --etcd-servers has the new endpoints",
-                    f"add {','.join(run.config.client_urls)} there first",
+                    f"add {','.join(_new_endpoints(run, effect))} there first",
                 )
             case OnClients.NEW_CA:
                 yield Reason(
@@ -106,14 +118,8 @@ class Kubernetes:
                 [Reason(f"the API server at {silent} is not ready")] if silent else []
             )
 
-        servers = health_gate.wait_until(
-            run,
-            ready,
-            missing,
-            seconds=LONGEST_WAIT if seconds is None else seconds,
-            enough=lambda _: True,
-            pause=lambda: POLL,
-        )
+        limit = LONGEST_WAIT if seconds is None else seconds
+        servers = wait_at_most(run, ready, missing, limit)
         for reason in missing(servers):
             look = Reason("Kubernetes: read the log of that API server, or restart it")
             yield Recovered(False, f"Kubernetes: {reason.message}", [look])
@@ -134,6 +140,14 @@ class Kubernetes:
                 "kubeadm takes etcd for its own again, so its next upgrade would fail",
                 command_for_kubeadm(run.config.client_urls),
             )
+
+
+def _new_endpoints(run: Run, effect: Effect) -> list[str]:
+    """If one run goes the whole way to TLS or back, config.yaml has the old scheme."""
+    if effect is OnClients.CLOSED_PORT:
+        return run.config.client_urls
+    scheme = HTTPS if effect is OnClients.CLOSED_HTTP else HTTP
+    return [member.for_clients.url(scheme) for member in run.config.members]
 
 
 def _written_after(revision: int, prefix: str, keys: KeysByName) -> list[str]:

@@ -13,7 +13,7 @@ from etcdops.applications.kubernetes import Kubernetes
 from etcdops.applications.patroni.patroni import Patroni
 from etcdops.errors import Reason, Refused
 from etcdops.hosts import connected_clients, refusals
-from etcdops.runs.effects import Effect, NewLogin, OnClients
+from etcdops.runs.effects import Effect, KeyEdit, NewLogin, OnClients
 from etcdops.runs.run import Run
 
 KNOWN: Sequence[type[KnownApplication]] = (Patroni, Kubernetes)
@@ -23,8 +23,6 @@ SHUTS_OUT: dict[Effect, str] = {
     OnClients.CLOSED_HTTPS: "that uses https",
     OnClients.NEW_CA: "that does not get the new CA and a new certificate in time",
 }
-# The tasks with these effects have no question of their own.
-NEEDS_QUESTION = {OnClients.RESTARTS, OnClients.CLOSED_PORT}
 
 
 @dataclass
@@ -48,8 +46,8 @@ class Watch:
         refusals.refuse(harm for harm in every if isinstance(harm, Refused))
         for warning in dict.fromkeys(map(str, every)):
             run.ui.warn(warning)
-        if sys.stdin.isatty() and any(map(harms.get, NEEDS_QUESTION)):
-            run.confirm("The members restart now", otherwise="no member was restarted")
+        if sys.stdin.isatty():
+            _ask(run, {effect for effect in new if harms[effect]})
 
     def _harm(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
         if who := SHUTS_OUT.get(effect):
@@ -60,7 +58,9 @@ class Watch:
 
     def report(self, run: Run) -> None:
         """Wait until the applications work again, and say whether they do."""
-        if run.dry_run or not all(map(_ends_with_task, self.announced)):
+        if run.dry_run or OnClients.OUTAGE in self.announced:
+            return
+        if not any(map(_interrupts, self.announced)):
             return
         applications = self.applications
         if applications is None:
@@ -71,12 +71,20 @@ class Watch:
         show_left(run, to_do)
 
 
-def _ends_with_task(effect: Effect) -> bool:
+def _ask(run: Run, harmful: set[Effect]) -> None:
+    """For the tasks that have no question of their own."""
+    if harmful & {OnClients.RESTARTS, OnClients.CLOSED_PORT}:
+        run.confirm("The members restart now", otherwise="no member was restarted")
+    if any(isinstance(one, KeyEdit) and not one.is_prefix for one in harmful):
+        run.confirm("This changes a key of that application")
+
+
+def _interrupts(effect: Effect) -> bool:
     """Whether there is something to wait for. After the others, the operator has yet to
-    start the cluster or to pass on a password, or no client was interrupted."""
-    return effect == NewLogin() or (
-        isinstance(effect, OnClients) and effect is not OnClients.OUTAGE
-    )
+    pass on a password, or no client was interrupted."""
+    if isinstance(effect, OnClients):
+        return effect is not OnClients.COMPACTION
+    return effect == NewLogin()
 
 
 def _in_cluster(run: Run) -> list[KnownApplication] | None:

@@ -209,6 +209,10 @@ class _Applications:
     watch: Watch | None = None
 
     def announce(self, run: Run, effects: set[Effect]) -> None:
+        from etcdops.applications.usual_keys import may_concern_application
+
+        if not any(map(may_concern_application, effects)):
+            return
         from etcdops.applications.watch import Watch
 
         self.watch = self.watch or Watch()

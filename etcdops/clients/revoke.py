@@ -20,7 +20,7 @@ from etcdops.hosts.resources import Reloaded
 from etcdops.pki import handshake, revocation
 from etcdops.pki.folder import REVOKED
 from etcdops.pki.keystore import Keystore
-from etcdops.runs.effects import OnClients
+from etcdops.runs.effects import Effect, OnClients, Revoked
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
@@ -72,7 +72,9 @@ def revoke(run: Run, name: str) -> None:
     if restarts:
         question += f"; {', '.join(restarts)} restart for that, one at a time"
     ask = partial(run.confirm, question)
-    effects = [OnClients.RESTARTS] if restarts else []
+    effects: list[Effect] = [OnClients.RESTARTS] if restarts else []
+    if client := application.read(keystore, name):
+        effects.append(Revoked(name, client.prefix))
     if carry_out(run, steps, ask, effects=effects) is None:
         return
     if not known_access.on:

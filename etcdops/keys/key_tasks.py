@@ -36,6 +36,7 @@ from etcdops.keys.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
 from etcdops.keys.key_client import KeyClient
 from etcdops.kubernetes.objects import BINARY, describe, read_object
 from etcdops.output import count, format_size, sign_of_life
+from etcdops.runs.effects import KeyEdit
 from etcdops.runs.run import Run
 
 # Errors of etcdctl or of our own SSH connection after which a write may have happened
@@ -232,7 +233,9 @@ def put(
         content = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
     name = _parse_name(key, in_hex)
     # an empty time is that of a script whose variable is not set
-    command = "put" if ttl is None else f"put --lease={_new_lease(run, ttl)}"
+    seconds = None if ttl is None else _seconds_of(ttl)
+    run.announce(KeyEdit(name))
+    command = "put" if seconds is None else f"put --lease={_new_lease(run, seconds)}"
     revision = _write(run, command, name, content)["header"]["revision"]
     text = f"{on_one_line(name, in_hex)} set at revision {revision}"
     run.emit({"key": key, "revision": revision}, lambda: run.ui.data(text))
@@ -253,11 +256,15 @@ def _is_whole_file(stream: BinaryIO) -> bool:
     return False
 
 
-def _new_lease(run: Run, ttl: str) -> str:
+def _seconds_of(ttl: str) -> float:
     time = duration(f"{ttl}s" if ttl.isdecimal() else ttl)
     if not time:
         raise UsageError(f"--ttl is a time such as 90s, 15m or 1h, not {ttl!r}")
-    words = ["lease", "grant", f"{time.total_seconds():.0f}", "--write-out=json"]
+    return time.total_seconds()
+
+
+def _new_lease(run: Run, seconds: float) -> str:
+    words = ["lease", "grant", f"{seconds:.0f}", "--write-out=json"]
     done = run_etcdctl(run, choose_host(run, CAN_COMMIT), words)
     if done.rc:
         raise OpsError(reason(done.stderr, done.rc), hint="inv status")
@@ -272,6 +279,7 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
             hint="inv etcdctl del --prefix ''",
         )
     name = _parse_name(key, in_hex)
+    run.announce(KeyEdit(name, is_prefix=prefix))
     flag = " --prefix" if prefix else ""
     if prefix or run.dry_run:
         answer = KeyClient(run).send(f"get --keys-only --limit=1{flag}", name)

@@ -12,6 +12,7 @@ class OnClients(Enum):
     INTERRUPTION = auto()  # a member comes, goes or changes, and the others serve
     RESTARTS = auto()  # of members, one at a time
     OUTAGE = auto()  # until somebody starts the cluster again
+    COMPACTION = auto()  # old revisions can no longer be read or watched
     CLOSED_PORT = auto()
     CLOSED_HTTP = auto()
     CLOSED_HTTPS = auto()
@@ -28,10 +29,31 @@ class NewLogin:
 
 
 @dataclass(frozen=True)
+class Revoked:
+    """The client of this name, whose keys begin so, loses its access for good."""
+
+    name: str
+    prefix: str
+
+
+@dataclass(frozen=True)
 class OldValues:
     """These keys get values of the past, while the cluster serves."""
 
     keys: frozenset[bytes] = field(repr=False)
 
 
-Effect = OnClients | NewLogin | OldValues
+@dataclass(frozen=True)
+class KeyEdit:
+    """The operator writes or deletes this key, or deletes all that begin so."""
+
+    key: bytes
+    is_prefix: bool = False
+
+    def touches(self, folder: str) -> bool:
+        start = folder.encode()
+        covers_it = self.is_prefix and start.startswith(self.key)
+        return covers_it or self.key.startswith(start)
+
+
+Effect = OnClients | NewLogin | Revoked | OldValues | KeyEdit

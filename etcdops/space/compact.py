@@ -10,6 +10,7 @@ from etcdops.errors import UsageError
 from etcdops.etcd import messages, quorum_and_leader, why_unhealthy
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.run_etcdctl import GRACE, EtcdctlFailed, run_client
+from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out
 from etcdops.ssh import Host
@@ -58,7 +59,8 @@ def compact(run: Run, keep: int) -> None:
         run.ui.result(f"compacted to revision {target}, of {revision}")
 
     change = f"etcdctl compact {target}, of {revision}"
-    carry_out(run, [Step.on([name], change, drop_history)], effects=())
+    step = Step.on([name], change, drop_history)
+    carry_out(run, [step], effects=[OnClients.COMPACTION])
 
 
 def _run_unless_compacted(run: Run, name: str, script: str, target: int) -> bool:

@@ -8,19 +8,25 @@ from dataclasses import dataclass, field
 from typing import Self
 
 from etcdops.applications import own_keys
-from etcdops.applications.known import KeysByName, Recovered
+from etcdops.applications.known import KeysByName, Recovered, wait_at_most
 from etcdops.applications.patroni import postgres
 from etcdops.applications.patroni.postgres import Postgres
-from etcdops.cluster import auth_state, health_gate
+from etcdops.cluster import auth_state
 from etcdops.errors import Reason, Refused
 from etcdops.etcd.etcdctl_output import parse_object
 from etcdops.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.hosts.script_report import Report
-from etcdops.runs.effects import Effect, NewLogin, OldValues, OnClients
+from etcdops.runs.effects import (
+    Effect,
+    KeyEdit,
+    NewLogin,
+    OldValues,
+    OnClients,
+    Revoked,
+)
 from etcdops.runs.run import Run
 
 DECIDING = ("config", "sync", "failover")  # keys without a lease that decide who leads
-POLL = 1.0  # seconds
 LONGEST_WAIT = 120  # seconds
 # Seconds by which the end of a lease must have moved. etcd tells whole seconds, and its
 # answer takes a while.
@@ -42,6 +48,8 @@ class Patroni:
         for cluster in self.clusters.values():
             if isinstance(effect, OldValues):
                 yield from _harm_of_old_values(cluster, effect)
+            elif isinstance(effect, KeyEdit):
+                yield from _harm_of_edit(cluster, effect)
             elif cluster.leader and not cluster.is_paused:
                 yield from _harm_to_primary(run, cluster, effect)
 
@@ -54,14 +62,9 @@ class Patroni:
         which may try for a third of the ttl."""
         ttl = max(cluster.ttl for cluster in self.clusters.values())
         locks = Locks(run, self.clusters)
-        return health_gate.wait_until(
-            run,
-            locks.look,
-            Locks.missing,
-            seconds=min(2 * ttl, LONGEST_WAIT) if seconds is None else seconds,
-            enough=lambda _: True,
-            pause=lambda: POLL,
-        )
+        if seconds is None:
+            seconds = min(2 * ttl, LONGEST_WAIT)
+        return wait_at_most(run, locks.look, Locks.missing, seconds)
 
 
 def _harm_to_primary(
@@ -80,6 +83,11 @@ def _harm_to_primary(
                     " steps that follow"
                 ),
                 kind="patroni-cut-off",
+            )
+        case Revoked(name, prefix) if cluster.folder.startswith(prefix):
+            yield Reason(
+                f"{cluster}: PostgreSQL takes no writes if Patroni logs in as {name}",
+                pause,
             )
         case OnClients.RESTARTS if _loses_login(run, cluster):
             yield Reason(
@@ -109,6 +117,15 @@ def _harm_of_old_values(cluster: Postgres, effect: OldValues) -> Iterator[Reason
             f"{cluster} runs, and an old {' or '.join(names)} can end a pause or"
             " promote the wrong node",
             "use a prefix without its keys",
+        )
+
+
+def _harm_of_edit(cluster: Postgres, edit: KeyEdit) -> Iterator[Reason]:
+    if cluster.nodes and edit.touches(cluster.folder):
+        yield Reason(
+            f"{cluster} runs, and a change of its keys can end a pause, stop its"
+            " primary or promote the wrong node",
+            "patronictl changes them safely",
         )
 
 

@@ -16,11 +16,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from etcdops.applications import own_keys
-from etcdops.applications.known import KeysByName, Recovered
+from etcdops.applications.known import KeysByName, Recovered, wait_at_most
 from etcdops.applications.patroni import postgres
-from etcdops.applications.patroni.patroni import POLL, Patroni
+from etcdops.applications.patroni.patroni import Patroni
 from etcdops.applications.patroni.postgres import Postgres
-from etcdops.cluster import health_gate
 from etcdops.errors import OpsError, Reason
 from etcdops.etcd.key_format import range_end, request, unchanged_since
 from etcdops.etcd_state.keys import Stored
@@ -124,13 +123,8 @@ def _wait_until_paused(run: Run, clusters: Mapping[str, Postgres]) -> None:
             and not all(node.get("pause") for node in cluster.nodes.values())
         ]
 
-    health_gate.wait_until(
-        run,
-        lambda: own_keys.below(run, clusters),
-        not_paused,
-        seconds=postgres.DEFAULT_TTL,
-        enough=lambda _: True,
-        pause=lambda: POLL,
+    wait_at_most(
+        run, lambda: own_keys.below(run, clusters), not_paused, postgres.DEFAULT_TTL
     )
 
 

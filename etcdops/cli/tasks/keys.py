@@ -71,6 +71,7 @@ def get(
         "key": "The key",
         "value": "The value; - reads it from standard input, and so does < FILE",
         "ttl": "Let etcd delete the key after this time, such as 15m or 1h",
+        "yes": FLAGS["yes"],
         "hex": HEX,
     },
 )
@@ -80,10 +81,12 @@ def put(
     value: str | None = None,
     hex: bool = False,
     ttl: str | None = None,
+    yes: bool = False,
 ) -> None:
     """Write a key: inv put /school/class/name helios."""
     from etcdops.keys.key_tasks import put
 
+    run.yes = yes  # not a flag of the task: it would take the lock of the cluster
     put(run, key, value, ttl, in_hex=hex)
 
 

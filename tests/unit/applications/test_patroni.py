@@ -14,7 +14,7 @@ from etcdops.errors import Refused
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_state import snapshots
 from etcdops.etcd_state.keys import Stored
-from etcdops.runs.effects import NewLogin, OldValues, OnClients
+from etcdops.runs.effects import NewLogin, OldValues, OnClients, Revoked
 
 DEMO = "/service/demo/"
 PRIMARY = {"role": "master", "state": "running", "xlog_location": 90, "timeline": 2}
@@ -190,6 +190,8 @@ def test_a_lock_counts_only_when_it_is_renewed(monkeypatch, seconds_left, leads)
         (OnClients.RESTARTS, PRIMARY | {"version": "4.1.5"}, ""),
         (OnClients.CLOSED_PORT, PRIMARY, "warning"),
         (OldValues(frozenset({b"/shop"})), PRIMARY, ""),
+        (Revoked("patroni", "/service/"), PRIMARY, "warning"),
+        (Revoked("shop", "/shop/"), PRIMARY, ""),
         (OnClients.OUTAGE, PRIMARY, "warning"),
         (OnClients.INTERRUPTION, PRIMARY, ""),
     ],

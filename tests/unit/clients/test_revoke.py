@@ -23,6 +23,7 @@ from etcdops.hosts import backup_units, revision_times
 from etcdops.hosts.resources import Change, File, Reloaded, Resource
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
+from etcdops.runs.effects import OnClients, Revoked
 from etcdops.ssh import Clock
 from tests.unit.build import NAMES, config, fresh
 from tests.unit.keystore import make_ca
@@ -90,12 +91,14 @@ def planned(
         names=NAMES,
         dry_run=True,
         record_plan=lambda planned, document: lines.extend(planned),
-        announce=lambda *effects: announced.extend("once" for _ in effects),
+        announce=lambda *effects: announced.extend(effects),
         confirm=pytest.fail,
     )
     revoke.revoke(run, name)
     restarted = [line.split()[0] for line in lines if "systemctl restart" in line]
-    assert announced == ["once"] * bool(restarted)
+    assert announced.count(OnClients.RESTARTS) == bool(restarted)
+    revoked = [effect.name for effect in announced if isinstance(effect, Revoked)]
+    assert revoked == ([] if name == "prometheus" else [name])
     return restarted
 
 
