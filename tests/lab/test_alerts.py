@@ -14,6 +14,7 @@ from etcdops.pki.folder import PkiFolder
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab.alarms import QUOTA, fill
 from tests.lab.conftest import NewProject
+from tests.lab.leaking_client import leaked_watchers
 from tests.lab.prometheus import Prometheus, start_exporter
 from tests.lab.releases import archives
 
@@ -54,9 +55,9 @@ def test_each_fault_causes_its_alert_and_no_other(
     rules = folder / "rules.yml"
     # Nobody waits for 5 minutes. Longer times stay, because those alerts look back over
     # minutes themselves.
-    rules.write_text(
-        re.sub(r"for: ([15])m$", r"for: \1s", rules.read_text(), flags=re.MULTILINE)
-    )
+    text = re.sub(r"for: ([15])m$", r"for: \1s", rules.read_text(), flags=re.MULTILINE)
+    # This one only reads a present value.
+    rules.write_text(re.sub(r"(?s)(EtcdWatchersMany.*?for:) 15m", r"\1 5s", text))
     first, second, third = NAMES
     with Prometheus(folder, tmp_path / "data", interval="1s") as prometheus:
 
@@ -101,6 +102,10 @@ def test_each_fault_causes_its_alert_and_no_other(
         nearly_expired(new, hosts, first)
         expect(("EtcdCertificateExpires", first))
         hosts.sh(first, "mv /etc/etcd/ssl/client.old /etc/etcd/ssl/client.pem")
+        expect()
+
+        with leaked_watchers(new, second):
+            expect(("EtcdWatchersMany", second))
         expect()
 
         fill(hosts, "key$n")

@@ -3,8 +3,6 @@ PostgreSQL on top."""
 
 from __future__ import annotations
 
-import base64
-import json
 import re
 import shlex
 import shutil
@@ -23,6 +21,7 @@ from tests.lab import kubernetes_cluster
 from tests.lab.conftest import NewProject
 from tests.lab.findings import findings, states
 from tests.lab.gateway import Gateway
+from tests.lab.leaking_client import leaked_watchers
 from tests.lab.members import address
 
 pytestmark = pytest.mark.slow
@@ -123,24 +122,12 @@ def test_a_copy_for_staging_does_not_open_production(
 def test_doctor_names_the_client_that_leaks_watchers(
     cluster: Project, hosts: Hosts
 ) -> None:
-    key = base64.b64encode(b"/leak").decode()
-    body = json.dumps({"create_request": {"key": key}}).encode()
-    pki = cluster.folder / "pki"
     assert not findings(cluster.inv("doctor", "--json"), "watchers")
-    (cluster.folder / "watches").write_bytes(body * 12_000)
-    files = f"--cacert {pki}/ca.pem --cert {pki}/client.pem --key {pki}/client-key.pem"
-    url = f"https://{address('etcd02')}:2379/v3/watch"
-    words = f"curl -sm 120 --noproxy * --http2 {files} --data-binary @watches {url}"
-    with subprocess.Popen(
-        words.split(), cwd=cluster.folder, stdout=subprocess.DEVNULL
-    ) as leak:
-        try:
-            hosts.eventually(
-                lambda: findings(cluster.inv("doctor", "--json"), "watchers"), 90
-            )
-            [(member, words)] = findings(cluster.inv("doctor", "--json"), "watchers")
-        finally:
-            leak.kill()
+    with leaked_watchers(cluster, "etcd02"):
+        hosts.eventually(
+            lambda: findings(cluster.inv("doctor", "--json"), "watchers"), 90
+        )
+        [(member, words)] = findings(cluster.inv("doctor", "--json"), "watchers")
     with socket.create_connection((address("etcd02"), 2379), timeout=5) as connection:
         assert member == "etcd02" and connection.getsockname()[0] in words
 
