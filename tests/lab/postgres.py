@@ -163,17 +163,33 @@ class Postgres:
             timeout=900,
         )
 
-    def start(self) -> None:
-        """Start Patroni with the section as it is, first where the primary is to be,
-        then the client."""
-        self.copy_certificates()
+    def configure(self, section: str = "") -> None:
+        """Tell Patroni how to reach etcd: by this ``section``, else by the one that
+        client.add has written, as it is."""
+        if not section:
+            section = (self.folder / "patroni.yaml").read_text()
+            self.copy_certificates()
         for name in self.names:
-            text = (self.folder / "patroni.yaml").read_text() + CONFIG
-            text = text.replace("NAME", name).replace("ADDRESS", address(name))
-            self.hosts.put(name, "/etc/patroni/config.yml", text, 0o600)
+            rest = CONFIG.replace("NAME", name).replace("ADDRESS", address(name))
+            self.hosts.put(name, "/etc/patroni/config.yml", section + rest, 0o600)
+            self.hosts.sh(name, "chown -R postgres /etc/patroni")
+
+    def reconnect(self, section: str = "") -> None:
+        """Patroni reads the way to etcd only at its start. While it is paused, it
+        leaves PostgreSQL running when it stops."""
+        self.patronictl("pause")
+        self.configure(section)
+        self.restart_patroni()
+        self.hosts.eventually(self.leads)
+        self.patronictl("resume")
+
+    def start(self, section: str = "") -> None:
+        """Start Patroni, first where the primary is to be, then the client."""
+        self.configure(section)
+        for name in self.names:
             self.hosts.sh(
                 name,
-                "mkdir -p /var/lib/postgresql/15; chown -R postgres /etc/patroni"
+                "mkdir -p /var/lib/postgresql/15; chown -R postgres"
                 " /var/lib/postgresql/15; systemd-run --quiet --unit=test-patroni"
                 " --property=KillMode=process --property=TimeoutStopSec=10"
                 " --uid=postgres patroni /etc/patroni/config.yml",

@@ -3,17 +3,28 @@ cluster below it changes."""
 
 from __future__ import annotations
 
+import re
+import shutil
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
-from tests.hosts import BARE, VERSION, Hosts, Project
+from tests.hosts import BARE, OLD, VERSION, Hosts, Project
+from tests.lab import guide, under_patroni
+from tests.lab.addresses import CHANGE, new_address
+from tests.lab.adoption import skeleton
+from tests.lab.alarms import QUOTA, fill
 from tests.lab.application import DENIED, shop
 from tests.lab.conftest import NewProject
 from tests.lab.members import address
+from tests.lab.outages import lose_a_disk
 from tests.lab.postgres import Postgres
 from tests.lab.releases import archives
+from tests.lab.restores import killed
+from tests.lab.under_patroni import has_run
+from tests.process import Done
 
 LONG = 400  # seconds for two restarts of every member, on a machine that is busy
 
@@ -83,17 +94,79 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
     assert asked.code == 3 and "patronictl pause demo" in asked.stdout
     assert DENIED in shop(new, hosts, "get --prefix /service/")
     assert postgres.never_failed()
+    has_run(new, under_patroni.ROLLING)
+
+
+def goes_on(postgres: Postgres, task: str, since: int) -> Done:
+    """Run a task, during which the primary must take every write, and keep it."""
+    done = postgres.project.start(*task.split()).end(LONG).ok()
+    print(f"{task}: {done.seconds:.0f} s", done.stderr, done.stdout, sep="\n")
+    postgres.has_lost_nothing(since)
+    return done
+
+
+def is_awaited(postgres: Postgres, task: str, since: int) -> Done:
+    """Like ``goes_on``, for a task that must end by saying that Patroni works."""
+    done = goes_on(postgres, task, since)
+    assert f"{postgres.primary} is the primary, and holds its lock\n" in done.stdout
+    return done
+
+
+@pytest.fixture
+def by_hand(project: NewProject, hosts: Hosts) -> Iterator[Project]:
+    """A cluster with plain http that was built without etcdops, and two hosts more."""
+    with hosts.more(5):
+        hosts.each(BARE, ["etcd04", "etcd05"])
+        new = project(release=archives(hosts, OLD, VERSION))
+        skeleton(new)
+        guide.build(hosts, VERSION, tls=False)
+        yield new
+        hosts.each(guide.CLEAN)
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(2400)
+def test_from_a_cluster_by_hand_to_tls_and_back(by_hand: Project) -> None:
+    """Patroni also uses the URLs that the members advertise, which change on the
+    way."""
+    plain = f"etcd3: {{hosts: '{','.join(f'{at}:2379' for at in guide.ALL)}'}}"
+    postgres = Postgres(by_hand, "etcd04", "etcd05")
+    postgres.install()
+    postgres.start(plain)
+    since = time.time_ns()
+    goes_on(postgres, f"adopt {guide.ALL[0]}", since)
+    is_awaited(postgres, "deploy", since)
+
+    done = is_awaited(postgres, "enable-tls", since)
+    assert "inv client.add NAME" in done.stdout
+    by_hand.inv("client.add", "patroni").ok()
+    postgres.reconnect()
+    is_awaited(postgres, printed(done, "enable-tls") + " --yes", since)
+
+    is_awaited(postgres, f"downgrade {OLD} --yes", since)
+
+    done = is_awaited(postgres, "disable-tls --yes", since)
+    postgres.reconnect(plain)
+    is_awaited(postgres, printed(done, "disable-tls") + " --yes", since)
+    has_run(by_hand, under_patroni.TAKEOVER)
+
+
+def printed(done: Done, task: str) -> str:
+    """The ``task`` with the flags with which a run has advised it last."""
+    return str(re.findall(rf"inv ({task}(?: --[\w-]+)*)", done.stdout)[-1])
 
 
 @pytest.fixture
 def postgres(
-    project: NewProject, hosts: Hosts, request: pytest.FixtureRequest
+    project: NewProject, hosts: Hosts, request: pytest.FixtureRequest, tmp_path: Path
 ) -> Iterator[Postgres]:
     """With authentication, and with a backup from before the last switchover. The
     replica lags, and its name is the leader's in that backup."""
     with hosts.more(5):
         hosts.each(BARE, ["etcd04", "etcd05"])
-        new = project()
+        # it may learn the key of a host at a new address
+        known_hosts = shutil.copy(hosts.folder / "lab/known_hosts", tmp_path)
+        new = project(ssh={"known_hosts": known_hosts, "host_keys": "accept-new"})
         (new.folder / "early").mkdir()
         early = f"backup {new.folder}/early/"
         for task in ("deploy", early, "client.add patroni", "auth-enable --yes"):
@@ -159,6 +232,57 @@ def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None
     assert postgres.type_what_is_left(done.stderr) == ["resume"]
     assert not postgres.is_paused
     postgres.has_lost_nothing(since)
+    has_run(new, under_patroni.GOING_BACK)
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(2400)
+@pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
+def test_repairs_cost_no_write(postgres: Postgres, hosts: Hosts) -> None:
+    """Authentication is on, up to the last tasks."""
+    new = postgres.project
+    since = time.time_ns()
+    for task in ("put /service/demo/leader etcd04", "del /service/demo/leader"):
+        asked = new.terminal(*task.split(), answers={"Go on? [yes/no]": "no"})
+        assert asked.code == 3 and "patronictl" in asked.stdout
+    assert "patronictl" in new.inv("del", "/", "--prefix").failed(3).stderr
+    # Patroni does not know this key.
+    assert "patronictl" in goes_on(postgres, "put /service/demo/note 1", since).stderr
+    assert "patronictl" not in goes_on(postgres, "del /shop/1", since).stderr
+    goes_on(postgres, "restore-keys /shop/ --yes", since)
+    assert new.inv("get", "/shop/1").ok().stdout == "good"
+    assert "compacted to" in goes_on(postgres, "compact --keep=0", since).stdout
+
+    killed(new, "latest", "new data coming")
+    done = is_awaited(postgres, "restore-undo --yes", since)
+    assert postgres.type_what_is_left(done.stderr) == ["resume"]
+    assert not postgres.is_paused
+
+    new.inv("config", "cluster.settings.quota-backend-bytes", str(QUOTA)).ok()
+    is_awaited(postgres, "deploy", since)
+    new.inv("client.add", "shop", "--prefix=/shop/").ok()
+    assert "patronictl pause" in new.inv("client.revoke", "patroni").failed(3).stderr
+    done = goes_on(postgres, "client.revoke shop --yes", since)
+    assert "patronictl" not in done.stderr
+    is_awaited(postgres, printed(done, "restart"), since)
+    is_awaited(postgres, "reboot", since)
+    lose_a_disk(new)
+    is_awaited(postgres, "replace-member etcd02 --yes", since)
+    old, moved = address("etcd02"), new_address("etcd02")
+    hosts.sh("etcd02", CHANGE.format(old=old, new=moved))
+    try:
+        done = is_awaited(postgres, f"move-member etcd02 {moved}", since)
+        assert "inv client.add patroni writes the new ones" in done.stderr
+        new.inv("client.add", "patroni").ok()
+        postgres.reconnect()
+        is_awaited(postgres, "auth-disable --yes", since)
+        for task in ("upkeep", "space"):
+            fill(hosts, "/same", size=1_000_000)
+            assert "NOSPACE" in new.inv("alarms").stdout
+            is_awaited(postgres, task, since)
+    finally:
+        hosts.sh("etcd02", CHANGE.format(old=moved, new=old))
+    has_run(new, under_patroni.REPAIRS)
 
 
 @pytest.mark.third_party
@@ -189,6 +313,7 @@ def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) ->
     print(done.stderr, done.stdout)
     assert postgres.type_what_is_left(done.stderr) == ["show-config", "resume"]
     postgres.has_lost_nothing(since)
+    has_run(new, under_patroni.DISASTER)
 
 
 @pytest.mark.third_party

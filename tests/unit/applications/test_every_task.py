@@ -1,0 +1,17 @@
+"""No task that changes something stays without a test under a real Patroni."""
+
+from __future__ import annotations
+
+from etcdops.cli.task import CHANGING
+from etcdops.cli.tasks import ns
+from tests.lab.under_patroni import LEFT_OUT, TESTED
+
+
+def test_a_changing_task_is_tested_under_patroni_or_left_out_with_a_reason() -> None:
+    changing = [
+        name
+        for name in ns.task_names
+        if CHANGING & {argument.name for argument in ns[name].get_arguments()}
+    ]
+    left_out = " ".join(LEFT_OUT.values()).split()
+    assert sorted([*TESTED, *left_out]) == sorted(changing)
