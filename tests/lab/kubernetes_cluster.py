@@ -12,6 +12,7 @@ import io
 import json
 import shutil
 import subprocess
+import sys
 import tarfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -20,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from etcdops.lab.machine import Machine
+from etcdops.paths import ROOT
 from tests.hosts import NAMES, PLACE, VERSION, Hosts, Project, mirrors
 from tests.lab import guide
 from tests.lab.adoption import skeleton
@@ -129,15 +131,11 @@ def _nspawn_settings(name: str) -> Path:
 
 def _download() -> Path:
     """The folder with the programs of Kubernetes."""
-    if not (PROGRAMS / "bin/kubelet").exists():
-        assert shutil.which("micromamba"), "needs micromamba, to download Kubernetes"
-        parts = ("server", "node", "client")
-        packages = [f"kubernetes-{part}={RELEASE}" for part in parts]
-        create = ["micromamba", "create", "--yes", "--channel=conda-forge"]
-        with mirrors():
-            subprocess.run(
-                [*create, "-p", PROGRAMS, *packages], check=True, timeout=600
-            )
+    packages = [f"kubernetes-{part}=={RELEASE}" for part in ("server", "node", "client")]
+    install = [sys.executable, "-m", "dev.conda_forge", str(PROGRAMS), *packages]
+    with mirrors():
+        if not PROGRAMS.exists():
+            subprocess.run(install, cwd=ROOT, check=True, timeout=600)
     return PROGRAMS / "bin"
 
 
