@@ -7,13 +7,14 @@ work, also of those on hosts that etcdops cannot reach.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Self
 
 from cryptography import x509
 
-from etcdops.adopt.leave_kubeadm import command_for_kubeadm
+from etcdops.adopt.leave_kubeadm import USUAL_PKI, command_for_kubeadm
 from etcdops.applications import api_server, own_keys
 from etcdops.applications.api_server import ApiServer
 from etcdops.applications.known import KeysByName, Recovered, wait_at_most
@@ -26,6 +27,8 @@ from etcdops.runs.run import Run
 
 LONGEST_WAIT = 180  # seconds: the kubelet waits longer each time that a pod has failed
 ITS_NAMESPACE = "namespaces/kube-system"
+# It comes into a command for the shell, so only a plain path counts.
+CERTIFICATES_DIR = re.compile(r"^certificatesDir: ([\w/.-]+)$", re.MULTILINE)
 NEW_FILES = (
     "inv client.add kubernetes; copy its three files as its kubeadm.yaml says, and"
     " restart each API server"
@@ -35,11 +38,13 @@ NEW_FILES = (
 @dataclass(frozen=True)
 class Kubernetes:
     """``prefix``: such as /registry/. ``servers``: the addresses of the API servers.
-    ``kubeadm_has_etcd``: its configuration says that it runs etcd itself."""
+    ``kubeadm_has_etcd``: its configuration says that it runs etcd itself.
+    ``pki``: the certificatesDir of that configuration."""
 
     prefix: str
     servers: Collection[str]
     kubeadm_has_etcd: bool = False
+    pki: str = USUAL_PKI
     any_will_do: bool = False  # the servers are those of a snapshot, and may be gone
 
     @classmethod
@@ -49,8 +54,10 @@ class Kubernetes:
             return None
         prefix = min(marks, key=len).removesuffix(ITS_NAMESPACE)
         config = keys.get(f"{prefix}configmaps/kube-system/kubeadm-config")
-        has_etcd = config is not None and b"\netcd:\n  local:" in config.value
-        return cls(prefix, _written_after(0, prefix, keys), has_etcd)
+        text = config.value.decode(errors="replace") if config else ""
+        has_etcd = "\netcd:\n  local:" in text
+        pki = next(iter(CERTIFICATES_DIR.findall(text)), USUAL_PKI)
+        return cls(prefix, _written_after(0, prefix, keys), has_etcd, pki)
 
     @classmethod
     def after_restore_of(cls, restored: KeysByName, present: KeysByName) -> Self | None:
@@ -138,7 +145,7 @@ class Kubernetes:
         if self.kubeadm_has_etcd and not in_pods:
             yield Reason(
                 "kubeadm takes etcd for its own again, so its next upgrade would fail",
-                command_for_kubeadm(run.config.client_urls),
+                command_for_kubeadm(run.config.client_urls, self.pki),
             )
 
 

@@ -29,7 +29,7 @@ DESCRIBES = re.compile(
 )
 OF_KUBERNETES = ("masterleases/", "namespaces/kube-system")
 # Patroni may use any namespace, and a cluster that is only for it has few keys. So this
-# looks at the first keys of all, and at those below $NAMESPACES, one on each line.
+# looks at the first keys of all, and at those below $1, one on each line.
 FIND_SCOPES = r"""
 names() { client --command-timeout=5s get --keys-only --limit=2000 "$@" </dev/null; }
 listed=$(names --from-key '') || exit

@@ -12,6 +12,7 @@ from etcdops.output import Reporter
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
+from tests.unit import snapshots
 
 NOW = datetime.now(UTC)
 YEAR = timedelta(days=365)
@@ -32,6 +33,20 @@ def test_a_restore_waits_for_the_servers_of_today():
     assert Kubernetes.after_restore_of(keys(a=1), keys(b=1)).servers == ["b"]
     assert Kubernetes.after_restore_of(keys(a=1), {}).servers == ["a"]
     assert Kubernetes.after_restore_of({}, keys(b=1)) is None
+
+
+@pytest.mark.parametrize(
+    ("folder", "expected"), [("/srv/pki", "/srv/pki"), ("/a';b", "/etc/kubernetes/pki")]
+)
+def test_the_command_for_kubeadm_names_its_folder(tmp_path, folder, expected):
+    text = f"apiServer: {{}}\ncertificatesDir: {folder}\netcd:\n  local: {{}}\n"
+    config = KeyValue(b"", text.encode(), 1)
+    restored = keys(a=1) | {"/k8s/configmaps/kube-system/kubeadm-config": config}
+    run = Run(tmp_path, Reporter())
+    run.config = snapshots.config(tmp_path)
+    known = Kubernetes.after_restore_of(restored, keys(b=1))
+    _, for_kubeadm = known.left_to_do(run, in_pods=False)
+    assert f'"caFile": "{expected}/etcd/ca.crt"' in for_kubeadm.hint
 
 
 @pytest.mark.parametrize(("written", "works"), [(9, False), (10, True)])
