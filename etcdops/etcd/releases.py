@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 # The releases that we know; for a new one, record its flags, too (flags.py).
+# 3.8 will have neither max-snapshots nor v2-deprecation, and will write no *.snap,
+# on which files/raft-snapshot.sh and the raise_index of files/restore.sh depend.
 NEWEST = {"3.4": "3.4.23", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
 SUPPORTED_MINORS = tuple(NEWEST)
 
@@ -14,8 +16,12 @@ _MACHINES = {"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "
 
 
 def parse_version(version: str) -> tuple[int, ...]:
-    """A version as numbers that compare: 3.5.30 is newer than 3.5.9."""
-    return tuple(int(part) for part in version.split("."))
+    """A version as numbers that compare: 3.5.30 is newer than 3.5.9.
+
+    A member may run a pre-release; 3.8.0-alpha.0 counts as 3.8.0.
+    """
+    release, _, _ = version.partition("-")
+    return tuple(int(part) for part in release.split("."))
 
 
 def minor(version: str) -> str:

@@ -192,6 +192,11 @@ MEMBERS: dict[str, tuple[RunningMember, str]] = {
         running(view=view(status=status(version="3.3.10"))),
         "runs etcd 3.3.10",
     ),
+    "too new": (running(view=view(status=status(version="3.8.0"))), "runs etcd 3.8.0"),
+    "an alpha": (
+        running(view=view(status=status(version="3.8.0-alpha.0"))),
+        "runs etcd 3.8.0-alpha.0",
+    ),
     "force-new-cluster": (
         running(force_new_cluster="true"),
         "was started with force-new-cluster",

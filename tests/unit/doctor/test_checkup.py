@@ -186,6 +186,7 @@ def test_p99_of_a_histogram(buckets: Any, value: float | None) -> None:
         ("3.7.2", ["3.7.3", "3.7.3"]),
         ("3.7.3", []),
         ("3.8.0", []),
+        ("3.8.0-alpha.0", []),
     ],
 )
 def test_known_bugs_of_a_release_name_the_fixed_one(
