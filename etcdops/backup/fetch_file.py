@@ -38,7 +38,7 @@ def fetch_file(
     path: Path,
     advance: Callable[[int], object] = lambda done: None,
 ) -> dict[str, str]:
-    """Run a script that sends a file, and write that to the new file ``path``.
+    """Run a script that sends a file, and write that to ``path`` in a workspace.
 
     ``advance`` is told how many bytes have arrived. Returns what the script reports;
     ``HostError`` with its last lines if it failed.
@@ -57,6 +57,7 @@ def fetch_file(
             file.write(chunk)
         advance(file.tell())
 
+    path.unlink(missing_ok=True)  # a run may need the same file again
     with file_errors(path), create_private(path) as file:
         syncing = in_background(sync)
         try:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import chain
 from pathlib import Path
@@ -40,12 +40,17 @@ class Snapshot:
 @dataclass
 class Backups:
     """The backups in ``store``. ``work`` is a private folder for the snapshots that a
-    run uses. ``id_`` is the id of this cluster, if known."""
+    run uses. ``id_`` is the id of this cluster, if known.
+
+    ``searched``: by the id of a cluster, the newest snapshot whose changes were looked
+    at. It serves again, because a new one means to copy the whole database.
+    """
 
     run: Run
     store: Store
     work: Path
     id_: str = ""
+    searched: dict[str, Snapshot] = field(default_factory=dict)
 
     @cached_property
     def manifests(self) -> list[Manifest]:

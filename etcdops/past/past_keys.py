@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
 
@@ -115,35 +116,44 @@ def read_backup(
     id_: str,
     source: Stored | Wanted | None,
     prefix: bytes,
-    is_needed: Callable[[bytes], bool] = lambda key: True,
 ) -> tuple[str, dict[bytes, KeyValue], str]:
     """The keys in a backup or at a moment; for None, in the latest backup.
 
     Returns the name of the backup, its keys, and how to take them from elsewhere.
 
-    ``id_`` is the id of this cluster, if known. ``is_needed`` chooses among the keys
-    that begin with ``prefix``.
+    ``id_`` is the id of this cluster, if known.
     """
+    with find.open_backups(run, id_) as backups:
+        return read_from(backups, source, prefix)
+
+
+def read_from(
+    backups: find.Backups,
+    source: Stored | Wanted | None,
+    prefix: bytes,
+    is_needed: Callable[[bytes], bool] = lambda key: True,
+) -> tuple[str, dict[bytes, KeyValue], str]:
+    """``read_backup`` with backups that are open. ``is_needed`` chooses among the keys
+    that begin with ``prefix``."""
 
     def collect(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
         below = (change for change in changes if change.key.startswith(prefix))
         return newest(change for change in below if is_needed(change.key))
 
-    with find.open_backups(run, id_) as backups:
-        if isinstance(source, Wanted):
-            return *_keys_at(backups, source, prefix, collect), ELSEWHERE
-        if not source and not backups.manifests:
-            raise OpsError(
-                f"{backups.store.where}: there is no backup",
-                hint=(
-                    f"inv snapshot.changes {as_argument(prefix)} names the command that"
-                    " takes the keys from the cluster's own history"
-                ),
-            )
-        snapshot = backups.find_for_restore(source or Latest())
-        keys = collect(read_changes(snapshot.path))
-        word = source.word if source else snapshot.name
-        return snapshot.name, keys, _before_backup(snapshot, word, prefix)
+    if isinstance(source, Wanted):
+        return *_keys_at(backups, source, prefix, collect), ELSEWHERE
+    if not source and not backups.manifests:
+        raise OpsError(
+            f"{backups.store.where}: there is no backup",
+            hint=(
+                f"inv snapshot.changes {as_argument(prefix)} names the command that"
+                " takes the keys from the cluster's own history"
+            ),
+        )
+    snapshot = backups.find_for_restore(source or Latest())
+    keys = collect(read_changes(snapshot.path))
+    word = source.word if source else snapshot.name
+    return snapshot.name, keys, _before_backup(snapshot, word, prefix)
 
 
 def _keys_at(
@@ -156,7 +166,11 @@ def _keys_at(
     location = find_moment(backups, wanted)
     chosen = location.chosen
     origin = "the log"
-    if kept := location.kept_changes:
+    kept = location.kept_changes
+    searched = location.history and backups.searched.get(location.history.cluster_id)
+    if searched and searched.info.revision >= chosen.revision:
+        location = replace(location, named=searched)
+    if kept:
         keys = collect(_up_to(kept_changes.read(kept, prefix), chosen.revision))
     elif snapshot := location.with_keys:
         is_stored = wanted.backup or snapshot.manifest in backups.manifests

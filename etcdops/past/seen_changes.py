@@ -128,7 +128,7 @@ def _in_history(
     sources: Sources, history: History, since: Wanted | None, keys: KeyFilter
 ) -> Seen:
     backups = sources.backups
-    last = sources.snapshot_after(history, history.revision)
+    last = _last_snapshot(sources, history)
     begin = (last.info.compact_revision or 0) if last else history.revision
     after = since.revision_before(history.known) if since else begin
     if history.ends_in_log or not last:
@@ -150,6 +150,14 @@ def _in_history(
         backups.run.ui.warn(f"{trouble}; this is all that {last.name} has")
     seen = _in_snapshot(backups, last, history.known, after, keys)
     return replace(seen, is_current=bool(history.running))
+
+
+def _last_snapshot(sources: Sources, history: History) -> Snapshot | None:
+    searched = sources.backups.searched
+    id_ = history.cluster_id
+    if last := searched.get(id_) or sources.snapshot_after(history, history.revision):
+        searched[id_] = last
+    return last
 
 
 def _bases_for(history: History, after: int, before: int) -> list[Manifest | None]:

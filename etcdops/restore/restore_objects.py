@@ -17,7 +17,7 @@ from etcdops.kubernetes.target import Target
 from etcdops.kubernetes.way_back import Relations
 from etcdops.output import count
 from etcdops.past.changes import time_of_change
-from etcdops.past.past_keys import read_backup
+from etcdops.past.past_keys import read_from
 from etcdops.past.seen_changes import KeyFilter, Seen, seen_until_now
 from etcdops.past.wanted_moment import AtRevision, AtTime, parse_wanted
 from etcdops.restore import write_objects
@@ -56,9 +56,9 @@ def restore_objects(
     stored = None if which is None else parse_stored(which, raw=raw)
     moment = parse_wanted(run, stored, at, revision) or stored
     client = KeyClient(run)
-    cluster_id = client.cluster_id()
-    moment = moment or _before_deletion(run, cluster_id, target)
-    source, keys, _ = read_backup(run, cluster_id, moment, REGISTRY, target.may_concern)
+    with find.open_backups(run, client.cluster_id()) as backups:
+        moment = moment or _before_deletion(backups, target)
+        source, keys, _ = read_from(backups, moment, REGISTRY, target.may_concern)
     old = Relations(read_objects(keys.values()))
     root = target.choose(old.objects.values())
     if not root:
@@ -95,10 +95,11 @@ def restore_objects(
         run.ui.result(f"{root} is back: {count(len(written), 'object')} restored")
 
 
-def _before_deletion(run: Run, cluster_id: str, target: Target) -> AtRevision:
+def _before_deletion(backups: find.Backups, target: Target) -> AtRevision:
     """The revision before the request that has deleted the ``target`` last."""
+    run = backups.run
     run.ui.step(f"Find the deletion of {target}")
-    for seen in _ever_further_back(run, cluster_id):
+    for seen in _ever_further_back(backups):
         matching = [
             one for one in seen.deletions if any(map(target.matches, one.objects))
         ]
@@ -114,18 +115,14 @@ def _before_deletion(run: Run, cluster_id: str, target: Target) -> AtRevision:
     raise OpsError(message, hint=NAME_THE_MOMENT)
 
 
-def _ever_further_back(run: Run, cluster_id: str) -> Iterator[Seen]:
+def _ever_further_back(backups: find.Backups) -> Iterator[Seen]:
     """The changes in etcd's own history, then those of each span of ``LOOK_BACK``."""
-
-    def look(since: AtTime | None) -> Seen:
-        with find.open_backups(run, cluster_id) as backups:
-            return seen_until_now(backups, since, KeyFilter(REGISTRY))
-
-    yield (seen := look(None))
+    keys = KeyFilter(REGISTRY)
+    yield (seen := seen_until_now(backups, None, keys))
     for span in LOOK_BACK:
-        since = AtTime(run.now() - span)
+        since = AtTime(backups.run.now() - span)
         if since.revision_before(seen.known) < seen.after:
-            yield (seen := look(since))
+            yield (seen := seen_until_now(backups, since, keys))
         if since.revision_before(seen.known) < seen.after:
             return  # nothing older is known
 

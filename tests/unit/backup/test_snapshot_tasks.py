@@ -412,6 +412,15 @@ def test_a_backup_in_use_stays_when_another_run_deletes_it(
         assert chosen.path.read_bytes() == WHOLE
 
 
+def test_a_run_can_fetch_a_backup_twice(run: Run, tmp_path: Path) -> None:
+    old = store(run, 30)
+    elsewhere = FolderStore(run.config.resolve("store").rename(tmp_path / "elsewhere"))
+    with workspace(tmp_path / "work") as work:
+        same = Backups(run, elsewhere, work)
+        for _ in range(2):
+            assert same.find(parse_stored(old.name)).path.read_bytes() == WHOLE
+
+
 def test_verify_takes_a_name_or_a_file(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -94,6 +94,7 @@ def test_a_namespace_comes_back_and_nothing_else(cluster: Cluster, capsys: Any) 
     assert all(cluster.keys[key].value == before[key].value for key in cluster.written)
     said = capsys.readouterr()
     assert "    1 Secret: shop/till-key\n" in said.err
+    assert said.err.count("Take a snapshot") == 1
     assert said.out == "Namespace shop is back: 19 objects restored\n"
     cluster.restore("shop")
     assert capsys.readouterr().out == "nothing to do\n"
