@@ -62,12 +62,17 @@ SECONDS = 240  # for kubeadm, and for Kubernetes to be ready
 
 @dataclass(frozen=True)
 class Kubernetes:
-    """A cluster on the hosts ``names``, and the ``project`` that has adopted its
-    etcd."""
+    """A cluster with its control plane on the hosts ``names``, and the ``project``
+    that has adopted its etcd."""
 
     hosts: Hosts
     names: Sequence[str]
     project: Project
+    workers: Sequence[str] = ()
+
+    @property
+    def nodes(self) -> list[str]:
+        return [*self.names, *self.workers]
 
     def kubectl(self, words: str, name: str = NAMES[0]) -> str:
         """Through the API server of the host ``name``."""
@@ -96,28 +101,50 @@ class Kubernetes:
 
 
 @contextmanager
-def adopted(project: Project, names: Sequence[str] = NAMES[:1]) -> Iterator[Kubernetes]:
+def adopted(
+    project: Project, names: Sequence[str] = NAMES[:1], workers: Sequence[str] = ()
+) -> Iterator[Kubernetes]:
     """A new cluster with these control plane hosts, after `inv adopt`. In the end,
     new hosts take their place."""
     hosts = project.hosts
-    cluster = Kubernetes(hosts, names, project)
+    cluster = Kubernetes(hosts, names, project, workers)
     try:
-        images = _images(hosts)
-        for name in names:
-            _install(hosts, name, images)
-        hosts.each(f"set -e; {START}", names)
+        _install(hosts, cluster.nodes)
         _kubeadm(hosts, names[0], "init --upload-certs", "init.yaml")
         for name in names[1:]:
             _kubeadm(hosts, name, "join", "join.yaml")
+        for name in workers:
+            _kubeadm(hosts, name, "join", "worker.yaml")
         cluster.wait_until_ready()
         skeleton(project)
         project.inv("adopt", ADDRESS[names[0]]).ok()
         yield cluster
     finally:
-        for name in names:
-            Machine(NAMES.index(name) + 1, PLACE).remove()
-            _nspawn_settings(name).unlink(missing_ok=True)
-        hosts.lab.up(len(NAMES))
+        _replace(hosts, cluster.nodes)
+
+
+def install_anew(hosts: Hosts, name: str) -> None:
+    """A new host in the place of this one, with only the programs of Kubernetes."""
+    _replace(hosts, [name])
+    _install(hosts, [name])
+    hosts.sh(name, "rm -r /etc/kubernetes")
+
+
+def run_to_end(hosts: Hosts, name: str, command: str) -> None:
+    """For kubeadm, which may take longer than ``Hosts.sh`` waits."""
+    hosts.sh(name, f"systemd-run --unit=kubeadm --remain-after-exit {command}")
+    state = "systemctl show kubeadm --property=SubState --value"
+    hosts.eventually(lambda: hosts.sh(name, state) != "running", SECONDS)
+    log = "journalctl --unit=kubeadm --unit=kubelet --lines=60"
+    assert hosts.sh(name, state) == "exited", hosts.sh(name, log)
+    hosts.sh(name, "systemctl stop kubeadm")
+
+
+def _replace(hosts: Hosts, names: Sequence[str]) -> None:
+    for name in names:
+        Machine(NAMES.index(name) + 1, PLACE).remove()
+        _nspawn_settings(name).unlink(missing_ok=True)
+    hosts.lab.up(len(NAMES))
 
 
 def _kubectl(name: str) -> str:
@@ -131,7 +158,9 @@ def _nspawn_settings(name: str) -> Path:
 
 def _download() -> Path:
     """The folder with the programs of Kubernetes."""
-    packages = [f"kubernetes-{part}=={RELEASE}" for part in ("server", "node", "client")]
+    packages = [
+        f"kubernetes-{part}=={RELEASE}" for part in ("server", "node", "client")
+    ]
     install = [sys.executable, "-m", "dev.conda_forge", str(PROGRAMS), *packages]
     with mirrors():
         if not PROGRAMS.exists():
@@ -139,7 +168,14 @@ def _download() -> Path:
     return PROGRAMS / "bin"
 
 
-def _install(hosts: Hosts, name: str, images: Sequence[bytes]) -> None:
+def _install(hosts: Hosts, names: Sequence[str]) -> None:
+    images = _images(hosts)
+    for name in names:
+        _copy_files(hosts, name, images)
+    hosts.each(f"set -e; {START}", names)
+
+
+def _copy_files(hosts: Hosts, name: str, images: Sequence[bytes]) -> None:
     _nspawn_settings(name).write_text(NSPAWN)
     hosts.lab.off(name)
     hosts.lab.on(name)
@@ -155,7 +191,6 @@ def _install(hosts: Hosts, name: str, images: Sequence[bytes]) -> None:
 
 
 def _kubeadm(hosts: Hosts, name: str, words: str, template: str) -> None:
-    """It may take longer than ``Hosts.sh`` waits."""
     config = (FILES / template).read_text()
     values = {
         "ADDRESS": ADDRESS[name],
@@ -166,12 +201,7 @@ def _kubeadm(hosts: Hosts, name: str, words: str, template: str) -> None:
     for word, value in values.items():
         config = config.replace(f"${word}", value)
     hosts.put(name, CONFIG, config, 0o600)
-    start = "systemd-run --unit=kubeadm --remain-after-exit"
-    hosts.sh(name, f"{start} kubeadm {words} --config={CONFIG}")
-    state = "systemctl show kubeadm --property=SubState --value"
-    hosts.eventually(lambda: hosts.sh(name, state) != "running", SECONDS)
-    log = "journalctl --unit=kubeadm --unit=kubelet --lines=60"
-    assert hosts.sh(name, state) == "exited", hosts.sh(name, log)
+    run_to_end(hosts, name, f"kubeadm {words} --config={CONFIG}")
 
 
 def _images(hosts: Hosts) -> list[bytes]:

@@ -112,7 +112,7 @@ def serves(cluster: Kubernetes, namespace: str) -> bool:
     by the status that was restored."""
     pods = cluster.get(f"pods --namespace={namespace}")["items"]
     claims = cluster.get(f"persistentvolumeclaims --namespace={namespace}")["items"]
-    listed = cluster.hosts.each("ctr --namespace=k8s.io tasks list", cluster.names)
+    listed = cluster.hosts.each("ctr --namespace=k8s.io tasks list", cluster.nodes)
     tasks = [line.split() for text in listed.values() for line in text.splitlines()]
     running = {f"containerd://{task[0]}" for task in tasks if task[-1] == "RUNNING"}
     containers = [

@@ -8,18 +8,21 @@ import shlex
 import signal
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from etcdops.paths import ROOT
 from tests.hosts import NAMES, VERSION, Hosts, Project
-from tests.lab import kubernetes_cluster
-from tests.lab.adoption import reread, taken_over
+from tests.lab import guide, kubernetes_cluster
+from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.conftest import NewProject
-from tests.lab.kubernetes_cluster import ADMIN, Kubernetes
+from tests.lab.kubernetes_cluster import ADMIN, BUSYBOX, CONFIG, Kubernetes
 from tests.lab.kubernetes_objects import (
     DEFINITION,
     contents,
     define_widgets,
+    document,
     open_shop,
     serves,
     wait_for_garbage_collector,
@@ -27,7 +30,7 @@ from tests.lab.kubernetes_objects import (
 
 pytestmark = [pytest.mark.third_party, pytest.mark.timeout(900)]
 
-FIRST = NAMES[0]
+FIRST, SECOND, THIRD = NAMES
 STAY_SECONDS = 120
 # As a power cut may leave it
 DAMAGE_DATABASE = """
@@ -36,6 +39,8 @@ kill -STOP $etcd
 dd if=/dev/urandom of=/var/lib/etcd/member/snap/db bs=4096 count=64 conv=notrunc
 kill -KILL $etcd
 """
+# What the manual says to keep beside the backup
+KEPT = f"/etc/kubernetes/pki /etc/kubernetes/encryption {CONFIG}"
 
 
 @pytest.fixture
@@ -47,6 +52,13 @@ def one_host(project: NewProject) -> Iterator[Kubernetes]:
 @pytest.fixture
 def three_hosts(project: NewProject) -> Iterator[Kubernetes]:
     with kubernetes_cluster.adopted(project(), NAMES) as cluster:
+        yield with_shop_kinds(cluster)
+
+
+@pytest.fixture
+def with_worker(project: NewProject) -> Iterator[Kubernetes]:
+    with kubernetes_cluster.adopted(project(), workers=[SECOND]) as cluster:
+        cluster.kubectl(f"cordon {FIRST}")
         yield with_shop_kinds(cluster)
 
 
@@ -75,6 +87,39 @@ def delete_namespace(cluster: Kubernetes, namespace: str) -> None:
     cluster.hosts.eventually(lambda: not cluster.kubectl(ask), 180)
 
 
+def knows_objects(cluster: Kubernetes) -> None:
+    """`get` and `snapshot.sizes` say of the shop what the API server says."""
+    ours = cluster.project
+    shop = contents(cluster, "shop")
+    uid = {name: fields[0] for name, fields in shop.items()}
+    described = {
+        "configmaps/shop/setting-0": (
+            f"ConfigMap shop/setting-0, uid {uid['ConfigMap setting-0']},"
+            " owned by Widget till"
+        ),
+        "secrets/shop/till-key": "Secret shop/till-key, encrypted at rest",
+    }
+    for key, words in described.items():
+        assert words in ours.terminal("get", f"/registry/{key}", answers={}).ok().lines
+    custom = ours.inv("get", "/registry/example.com/widgets/shop/till").ok()
+    assert f"Widget shop/till, uid {uid['Widget till']}" in custom.stderr
+    assert custom.json()["metadata"]["uid"] == uid["Widget till"]
+
+    ours.inv("backup").ok()
+
+    def keys_by(what: str) -> dict[str, int]:
+        sizes = ours.inv("snapshot.sizes", f"--by={what}", "--json").ok().json()
+        return {row[what]: row["keys"] for row in sizes["sizes"]}
+
+    by_kind = keys_by("kind")
+    for kind in ("configmaps", "secrets", "services", "nodes", DEFINITION):
+        assert by_kind[kind] == len(cluster.get(f"{kind} --all-namespaces")["items"])
+    by_namespace = keys_by("namespace")
+    namespaces = {one["metadata"]["name"] for one in cluster.get("namespaces")["items"]}
+    assert set(by_namespace) == {"", *namespaces}
+    assert by_namespace["shop"] > len(shop)  # pods and events come on top
+
+
 def test_what_kubectl_has_deleted_comes_back_and_stays(
     one_host: Kubernetes, hosts: Hosts
 ) -> None:
@@ -89,9 +134,10 @@ def test_what_kubectl_has_deleted_comes_back_and_stays(
     blog = contents(cluster, "blog")
     ours.inv("compact", "--keep=0").ok()
 
-    printed, _ = ways_back(ours, "--since=1h")
     by_itself = ours.inv("restore-keys", "--namespace=shop", "--dry-run").ok()
     assert "Repeat the log since" in by_itself.stderr
+    assert by_itself.stderr.count("Take a snapshot") == 1
+    printed, _ = ways_back(ours, "--since=1h")
     assert ours.inv(*printed, "--dry-run").ok().lines == by_itself.lines
     restore(ours, *printed)
     restored = time.monotonic()
@@ -158,6 +204,21 @@ def test_a_definition_comes_back_and_an_emergency_needs_nothing_else(
     cluster.wait_until_ready()
     hosts.eventually(lambda: serves(cluster, "shop"), 120)
     assert contents(cluster, "shop") == shop
+    knows_objects(cluster)
+
+
+def join_again_after_damage(cluster: Kubernetes) -> None:
+    """What the manual says for one damaged member of three."""
+    hosts = cluster.hosts
+    ours = cluster.project
+    hosts.sh(THIRD, DAMAGE_DATABASE)
+    hosts.eventually(lambda: "invalid database" in ours.inv("status").stderr)
+    kubernetes_cluster.run_to_end(hosts, THIRD, "kubeadm reset --force")
+    assert THIRD not in ours.inv("etcdctl", "member", "list").ok().stdout
+    cluster.kubectl(f"delete node {THIRD}")
+    kubernetes_cluster.run_to_end(hosts, THIRD, f"kubeadm join --config={CONFIG}")
+    cluster.wait_until_ready()
+    ours.inv("status").ok()
 
 
 def test_a_namespace_comes_back_on_three_hosts_and_etcd_leaves_the_pods(
@@ -172,6 +233,9 @@ def test_a_namespace_comes_back_on_three_hosts_and_etcd_leaves_the_pods(
     assert [contents(cluster, "shop", name) for name in NAMES] == on_all
     hosts.eventually(lambda: serves(cluster, "shop"))
 
+    join_again_after_damage(cluster)
+    assert [contents(cluster, "shop", name) for name in NAMES] == on_all
+
     moved = ours.inv("deploy", "--from-kubeadm").ok()
     taken_over(ours, hosts, VERSION)
     cluster.wait_until_ready()
@@ -184,3 +248,62 @@ def test_a_namespace_comes_back_on_three_hosts_and_etcd_leaves_the_pods(
     images = hosts.sh(FIRST, listing)
     assert "/kube-apiserver:" in images
     assert "/etcd:" not in images  # kubeadm no longer takes it for its own
+
+
+def steps_in_manual(heading: str, values: dict[str, str]) -> list[tuple[str, str]]:
+    """The commands of a section, each with its comment, which says where to type it."""
+    page = (ROOT / "docs/kubernetes.md").read_text()
+    section = page.partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    for word, value in values.items():
+        section = section.replace(word, value)
+    return re.findall(r"^    (.+?)(?: +# (.*))?$", section, re.MULTILINE)
+
+
+def test_a_lost_control_plane_comes_back_as_the_manual_says(
+    with_worker: Kubernetes, hosts: Hosts, tmp_path: Path
+) -> None:
+    cluster = with_worker
+    open_shop(cluster, "shop")
+    shop = contents(cluster, "shop")
+    tasks = "ctr --namespace=k8s.io tasks list | grep RUNNING | cut -d ' ' -f 1"
+    containers = set(hosts.sh(SECOND, tasks).split())
+    token = cluster.kubectl("--namespace=shop create token default")
+    cluster.project.inv("backup").ok()
+    (backup,) = cluster.project.folder.glob("backups/*.db")
+    hosts.sh(FIRST, f"tar -cf /root/kept.tar {KEPT}")
+    kept = (guide.root(hosts, FIRST) / "root/kept.tar").read_bytes()
+
+    kubernetes_cluster.install_anew(hosts, FIRST)
+    (guide.root(hosts, FIRST) / "root/kept.tar").write_bytes(kept)
+    hosts.sh(FIRST, "tar -xf /root/kept.tar")
+    (tmp_path / "new").mkdir()
+    ours = Project(hosts, tmp_path / "new")
+    skeleton(ours)
+    values = {
+        "CONFIG": CONFIG,
+        "10.0.0.11": guide.ADDRESS[FIRST],
+        "BACKUP": f"{backup} --yes",
+    }
+    for command, where in steps_in_manual("A lost control plane", values):
+        if where == "on the workers":
+            hosts.sh(SECOND, command)
+        elif where == "on the new host":
+            kubernetes_cluster.run_to_end(hosts, FIRST, command)
+        else:
+            done = ours.start(*shlex.split(command)[1:]).end(300)
+            print(f"{command}: {done.seconds:.0f} s\n{done.stderr}{done.stdout}")
+            done.ok()
+
+    assert contents(cluster, "shop") == shop
+    # the token is older than the host, and is the only way to log in here
+    as_pod = f"--kubeconfig=/dev/null --token={token} auth whoami"
+    trust = "--certificate-authority=/etc/kubernetes/pki/ca.crt"
+    assert "serviceaccount:shop:default" in cluster.kubectl(f"{trust} {as_pod}")
+    for node in cluster.nodes:  # its kubelet works
+        spec = {"nodeName": node, "containers": [{"name": "new", "image": BUSYBOX}]}
+        cluster.create(document("Pod", node, "default", spec=spec))
+    running = "pods --field-selector=status.phase=Running"
+    hosts.eventually(lambda: len(cluster.get(running)["items"]) == 2, 120)
+    hosts.eventually(lambda: serves(cluster, "shop"))
+    assert containers < set(hosts.sh(SECOND, tasks).split())  # they have gone on
+    ours.inv("status").ok()
