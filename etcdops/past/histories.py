@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from etcdops.backup import moment
-from etcdops.backup.log.file_names import End, StoredFile, stretches_of
+from etcdops.backup.log.file_names import End, StoredFile, is_stopped, stretches_of
 from etcdops.backup.log.reach import Span, spans_of
 from etcdops.backup.manifest import Manifest, by_age
 from etcdops.backup.missing_writes import Reached
@@ -22,8 +22,6 @@ from etcdops.etcd.cluster_health import RAISED
 from etcdops.etcd.etcdctl_output import View
 from etcdops.hosts.revision_times import PERIOD
 from etcdops.past.member_logs import FOREVER, LOGS, TIMES, MemberLog
-
-HostLog = tuple[str, MemberLog]  # with the name of its host
 
 
 @dataclass
@@ -39,7 +37,7 @@ class History:
 
     cluster_id: str
     backups: list[Manifest]
-    logs: list[HostLog]
+    logs: list[tuple[str, MemberLog]]  # each with the name of its host
     running: dict[str, View]
     stored: list[StoredFile] = field(default_factory=list)
     fell_behind: datetime | None = None
@@ -213,6 +211,8 @@ def histories_of(
     ]
     histories.sort(key=_by_recency, reverse=True)
     for history in histories:
+        if is_stopped(history.stored):
+            _keep_apart(history)
         if loss and history.cluster_id == f"{loss.cluster_id:x}":
             _leave_out_lost(history, loss)
     return [one for one in histories if one.running or one.backups or one.logs]
@@ -222,6 +222,17 @@ def _by_recency(history: History) -> tuple[datetime, int, int]:
     """A host that has missed a restore still has the old history."""
     members = len(history.running) or sum(not log.aside for _, log in history.logs)
     return history.ended, history.revision if history.running else 0, members
+
+
+def _keep_apart(history: History) -> None:
+    """The hosts and the store have other writes under the same numbers. What the hosts
+    have counts until it is replaced."""
+    if history.running or not all(log.aside for _, log in history.logs):
+        history.stored = []
+        return
+    end = max(file.end.time for file in history.stored)
+    history.logs = []
+    history.backups = [backup for backup in history.backups if backup.taken <= end]
 
 
 def _leave_out_lost(history: History, loss: Reached) -> None:
@@ -249,7 +260,7 @@ def add_times(history: History, views: Mapping[str, View], now: datetime) -> Non
         for id_, text in TIMES.of(view)
         if id_ == history.cluster_id
     ]
-    known = moment.recorded_by_members(records)
+    known = [] if is_stopped(history.stored) else moment.recorded_by_members(records)
     if history.running:
         known = [record for record in known if record.revision <= history.revision]
         known.append(Moment(now, history.revision))

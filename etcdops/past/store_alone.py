@@ -7,7 +7,13 @@ from typing import Any
 
 from etcdops.backup import moment
 from etcdops.backup.find import Backups, Snapshot
-from etcdops.backup.log.file_names import FOLDER, End, files_in, stretches_of
+from etcdops.backup.log.file_names import (
+    FOLDER,
+    End,
+    files_in,
+    is_stopped,
+    stretches_of,
+)
 from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stored import Backup
@@ -31,6 +37,30 @@ def stored_history(backups: Backups, id_: str) -> History:
 
 def is_after(end: End, backup: Manifest) -> bool:
     return (end.revision, end.time) > (backup.revision, backup.taken)
+
+
+def before_old_disks(backups: Backups) -> Manifest | None:
+    """If the cluster has lost writes that the stored log has: the last backup from
+    which that log leads on. Later backups have other writes."""
+    own = [backup for backup in backups.own if backup.purpose == "backup"]
+    if not own:
+        return None
+    history = stored_history(backups, own[0].cluster_id)
+    stretches = stretches_of(history.stored, history.backups)
+    if not stretches or not stretches[-1].bases:
+        return None
+    end = stretches[-1].end
+    is_later = own[0].taken > end.time
+    # also if no follower has run since then
+    has_less = is_later and own[0].revision < end.revision
+    if not (is_stopped(history.stored) or has_less):
+        return None
+    if is_later:
+        backups.run.ui.warn(
+            f"{own[0].name} is newer, but the cluster had lost writes before it; to go"
+            " on without those, name it instead of latest"
+        )
+    return stretches[-1].bases[-1]
 
 
 def warn_of_unused_log(backups: Backups, latest: Manifest) -> None:
@@ -70,8 +100,8 @@ def describe_end(history: History, end: End, revision: int) -> str:
     """``revision`` is where the log has led, which may be a moment after ``end``."""
     written = moment.time_of(revision, history.known) or end.time
     return (
-        f"the stored log has all writes until {show(end.time)}; the last one is of"
-        f" about {show(written)}"
+        f"the stored log has all writes until about {show(end.time)}; the last one is"
+        f" of about {show(written)}"
     )
 
 

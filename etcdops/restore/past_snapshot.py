@@ -151,7 +151,9 @@ def snapshot_of_logs(backups: Backups) -> Snapshot | None:
 def latest_in_store(backups: Backups) -> Snapshot:
     """The cluster at the end of the log that the store has after the latest backup;
     that backup if there is none."""
-    snapshot = _with_stored_log(backups, backups.find(Latest()))
+    base = store_alone.before_old_disks(backups)
+    latest = backups.find(Backup(base.name) if base else Latest())
+    snapshot = _with_stored_log(backups, latest)
     assert snapshot.manifest
     warn_of_doubts(backups.run, backups.manifests, snapshot.manifest, backups.id_)
     return snapshot
@@ -168,21 +170,16 @@ def _with_stored_log(backups: Backups, latest: Snapshot) -> Snapshot:
     end = history.stored_end
     if not end or not store_alone.is_after(end, manifest):
         return latest
-    # A later backup with fewer writes is of old disks that have come back.
-    bases = [backup for backup in history.bases if backup.taken <= end.time]
-    base = latest
-    if bases and manifest not in bases:
-        base = backups.find(Backup(bases[-1].name))
     path = backups.work / "end-of-stored-log.db"
-    with replay_from(base, history, backups) as replay:
+    with replay_from(latest, history, backups) as replay:
         store_alone.go_to_end(replay, end)
         revision = replay.state.revision
         snapshots.save(replay.state, path)
         keys = replay.state.keys.count()
     run.ui.line(store_alone.describe_end(history, end, revision))
     run.ui.warn(UNCONFIRMED)
-    name = f"{base.name} with the log up to revision {revision}"
-    return _described(name, path, keys, base.manifest, end.time)
+    name = f"{latest.name} with the log up to revision {revision}"
+    return _described(name, path, keys, manifest, end.time)
 
 
 def _go_to_end(run: Run, replay: Replay, sources: Sources, history: History) -> None:

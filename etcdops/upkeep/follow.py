@@ -33,7 +33,7 @@ LONGEST_PAUSE = 60.0
 
 
 def follow(run: Run) -> None:
-    """No error ends it: hosts and stores come back, and nobody may be there to start it
+    """No error of a host or of the store ends it: nobody may be there to start it
     again. It begins anew when config.yaml changes, and ends if that turns it off."""
     if not run.config.backup.continuous:
         raise UsageError(
@@ -63,7 +63,7 @@ def store_log_once(run: Run) -> None:
 
 def _how_far(newest: StoredFile) -> str:
     end = newest.end
-    return f"the store has all up to revision {end.revision} at {show(end.time)}"
+    return f"the store has the writes up to revision {end.revision} ({show(end.time)})"
 
 
 def _warn_without_age(run: Run) -> None:

@@ -124,6 +124,11 @@ class Clients:
         """``cluster`` is one that a restore has begun."""
         self._origins[cluster] = origin
 
+    def knows(self, cluster: str) -> bool:
+        """Whether it is the first cluster, or one that a finished restore has begun."""
+        first = [write.cluster for write in self.writes[:1]]
+        return cluster in (*first, *self._origins)
+
     def lost(self) -> dict[str, list[str]]:
         """For each member of config.yaml what is wrong with its keys: lost ones, and
         ones that a restore took back."""

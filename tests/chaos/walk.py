@@ -77,9 +77,15 @@ class Walk:
 
     @property
     def backups(self) -> list[str]:
-        """Their names, newest first."""
+        """Their names, newest first. The follower may also have made one of a restore
+        that was then undone."""
         backups = self.inv("snapshot.list", "--json").ok().json()["backups"]
-        return [backup["name"] for backup in backups if backup["purpose"] == "backup"]
+        return [
+            backup["name"]
+            for backup in backups
+            if backup["purpose"] == "backup"
+            and self.clients.knows(str(int(backup["cluster_id"], 16)))
+        ]
 
     def inv(self, *words: str) -> Done:
         """./inv to its end; config.yaml may be another afterwards."""

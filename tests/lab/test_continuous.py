@@ -7,14 +7,17 @@ import json
 import re
 import shlex
 import signal
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.hosts import NAMES, OLD, PATCH, Hosts, Project
+from tests.hosts import NAMES, OLD, PATCH, Hosts, Project, members
 from tests.lab import kept
+from tests.lab.authentication import WORD
 from tests.lab.conftest import NewProject
 from tests.lab.follower import CONTINUOUS, Follower, stored_files
+from tests.lab.members import address
 from tests.lab.releases import archives
 from tests.lab.writer import Writer
 from tests.stores.conftest import (  # noqa: F401
@@ -29,6 +32,7 @@ from tests.stores.conftest import (  # noqa: F401
 )
 
 DATA = "/var/lib/etcd/default.etcd"
+SFTP_FOLDER = "/var/tmp/store"
 COPY = "/var/tmp/copy"
 # 70 MB, so that the log begins another file; each record is larger than one read
 FILL_A_FILE = """put /large <<END >/dev/null
@@ -191,9 +195,10 @@ def test_a_long_pause_a_gap_and_a_damaged_piece(
     upkeep()
     assert spans() == 1
     assert len(stored_files(store)) > 5
-    second = cluster.inv("backup", "--json").ok().json()["name"]
+    cluster.inv("snapshot.schedule").ok()
     kept.fill(cluster, "a")
-    upkeep()
+    upkeep()  # which also collects the backup of a host
+    second = cluster.inv("snapshot.list", "--json").ok().json()["backups"][0]["name"]
     drill = cluster.inv("snapshot.verify", "latest", "--drill", "--json").ok().json()
     assert drill["drill"]["log"]["same_keys_as"] == second
     assert drill["drill"]["log"]["revision"] == kept.revision(cluster)
@@ -233,7 +238,7 @@ def test_old_disks_come_back_and_the_cluster_gets_other_ids(
         hosts.each(f"rm -rf {COPY}; cp -a {DATA} {COPY}")
         cluster.inv("start").ok()
         kept.fill(cluster, "lost")
-        follower.catches_up()
+        lost_at = follower.catches_up()
         before = everything(cluster)
 
         # It must not see the cluster while that is behind, which is easy to tell.
@@ -248,8 +253,14 @@ def test_old_disks_come_back_and_the_cluster_gets_other_ids(
         hosts.eventually(
             lambda: notices.exists() and "has lost writes" in notices.read_text(), 120
         )
-        cluster.inv(*hinted(follower.process.complaints, "restore latest")[:2], "--yes")
+        later = cluster.inv("backup", "--json").ok().json()["name"]
+        cluster.inv("status").failed(5, "has lost writes that the store has")
+        at = f"--at={lost_at:%Y-%m-%dT%H:%M:%SZ}"
+        assert "a0" not in cluster.inv("get", kept.PREFIX, "--prefix", at).stdout
+        done = cluster.inv("restore", "latest", "--yes").ok()
+        assert f"{later} is newer" in done.stderr
         assert everything(cluster) == before
+        assert "lost0" in cluster.inv("get", kept.PREFIX, "--prefix", at).ok().stdout
 
         hosts.each("systemctl stop etcd", NAMES[1:])
         hosts.each(f"rm -rf {DATA}", NAMES[1:])
@@ -302,3 +313,46 @@ def test_an_upgrade_and_other_settings(project: NewProject, hosts: Hosts) -> Non
     cluster.inv(*hinted(done.stderr, "config backup")).ok()
     cluster.inv("restore", "latest", "--yes").ok()
     assert everything(cluster) == last
+
+
+@pytest.fixture
+def sftp_folder(hosts: Hosts) -> Iterator[Path]:
+    """etcd03 serves SFTP. Gives the store's folder there, as this machine sees it."""
+    config = "/etc/ssh/sshd_config"
+    internal = "-e '/^Subsystem/d' -e '1i Subsystem sftp internal-sftp'"
+    hosts.sh("etcd03", f"sed -i.old {internal} {config}; systemctl restart ssh")
+    yield Path(f"/proc/{hosts.pid('etcd03')}/root{SFTP_FOLDER}")
+    hosts.sh("etcd03", f"rm -rf {SFTP_FOLDER}; mv {config}.old {config}")
+    hosts.sh("etcd03", "systemctl restart ssh")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_one_member_of_3_4_with_a_password_and_sftp(
+    project: NewProject, hosts: Hosts, sftp_folder: Path, tmp_path: Path
+) -> None:
+    sftp = {"host": address("etcd03"), "path": SFTP_FOLDER}
+    cluster = project(
+        version="3.4.23",
+        tls=False,
+        members=members("etcd01"),
+        auth={"user": "root"},
+        backup={"continuous": CONTINUOUS, "sftp": sftp, "compress": True},
+    )
+    cluster.env = {WORD: "a-password"}
+    cluster.inv("deploy").ok()
+    cluster.inv("auth-enable", "--yes").ok()
+    with Follower(cluster, sftp_folder) as follower:
+        follower.says("writes passwords into its log")
+        assert stored_files(sftp_folder) == []
+        cluster.config["backup"]["age"] = age(tmp_path).model_dump()
+        cluster.write()
+        follower.catches_up()
+        cluster.inv("put", "/before", "1").ok()
+        hosts.sh("etcd01", "systemctl kill --signal=KILL etcd; systemctl restart etcd")
+        hosts.eventually(lambda: cluster.inv("put", "/after", "2").code == 0)
+        follower.catches_up()
+    hosts.bare()
+    cluster.inv("restore", "latest", "--yes").ok()
+    assert cluster.inv("get", "/after").ok().stdout == "2"
+    assert "Error" in cluster.etcdctl("etcd01", "get /after 2>&1; true")

@@ -41,7 +41,7 @@ def log(place: Place, tmp_path: Path, request: pytest.FixtureRequest) -> Log:
     backup = {"continuous": {"keep": "7d"}}
     if "age" in request.node.callspec.id:
         backup["age"] = age(tmp_path).model_dump()
-    place.folder.mkdir(exist_ok=True)
+    (place.folder / "log").mkdir(parents=True)
     log = Log(place, config(tmp_path, **backup))
     for numbers in PIECES:
         add_piece(log.config, place.store, piece(*numbers))

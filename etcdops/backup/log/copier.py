@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 from etcdops.backup import create
-from etcdops.backup.log.file_names import End, StoredFile, entry_of
+from etcdops.backup.log.file_names import STOP, End, StoredFile, entry_of, is_stopped
 from etcdops.backup.log.host_log import HostLog, Look
 from etcdops.backup.log.pieces import LogPiece
 from etcdops.backup.log.stored_log import add_piece, log_files
@@ -26,6 +26,7 @@ from etcdops.runs.run import Run
 from etcdops.runs.typed_times import show
 
 BACKUP_PAUSE = 600.0  # seconds between two backups that a gap has caused
+GAP_PATIENCE = 30.0  # seconds for a silent member that may have what the others lack
 NO_AGE = "set backup.age.recipients: docs/stores.md#encryption"
 
 
@@ -42,7 +43,7 @@ class Copier:
         self._tail: LogTail | None = None
         self._unsent: LogPiece | None = None
         self._ends: dict[str, End] = {}  # by cluster id
-        self._stopped: dict[str, OtherWrites] = {}  # by cluster id
+        self._stopped: set[str] = set()  # ids of clusters that have lost stored writes
         self._next_backup = 0.0
 
     def copy(self) -> list[StoredFile]:
@@ -73,17 +74,24 @@ class Copier:
                 self.look = self._tail.log.look()
                 return self._tail.next_piece(self.look)
             self._give_up_member()
-        while True:  # each turn goes on from a later backup
+        until = time.monotonic() + GAP_PATIENCE
+        while True:  # each turn waits for a member, or goes on from a later backup
             errors: list[OpsError] = []
             for name in list(self._names):
                 try:
                     return self._search(name)
                 except HostError as error:
+                    if error.host != name:  # of the store
+                        raise
                     errors.append(error)
                     self._give_up_member()
-            if not self.look or not any(isinstance(one, Gap) for one in errors):
+            gaps = [error for error in errors if isinstance(error, Gap)]
+            if not self.look or not gaps:
                 raise HostsFailed(errors, hint="inv status")
-            self._go_on_after_gap(self.look, errors)
+            if gaps == errors or time.monotonic() >= until:
+                self._go_on_after_gap(self.look, errors)
+            else:
+                time.sleep(GAP_PATIENCE / 6)
 
     def _give_up_member(self) -> None:
         self.close()
@@ -92,25 +100,29 @@ class Copier:
     def _search(self, name: str) -> LogPiece:
         """Find the end of the stored log in the log of a member, and read on."""
         log = HostLog(self._run.fleet[name])
-        try:
+        with ExitStack() as on_error:
+            on_error.callback(log.close)
             look = log.look()
-            self._refuse_to_store(look)
-            tail = LogTail(log, look.cluster_id, self._end_of(look))
+            self._refuse_passwords(look)
+            end = self._end_of(look)
+            if look.cluster_id in self._stopped:
+                raise OtherWrites(end, name)
+            tail = LogTail(log, look.cluster_id, end)
             # again, because the store may have got more from another run since then
             self.look = log.look()
-            piece = tail.next_piece(self.look)
-        except BaseException as error:
-            log.close()
-            if isinstance(error, OtherWrites):
-                self._stopped[look.cluster_id] = error
-            raise
+            try:
+                piece = tail.next_piece(self.look)
+            except OtherWrites:
+                stop = StoredFile(look.cluster_id, end.entry + 1, end, STOP)
+                self._store.put(stop.path, b"")
+                self._stopped.add(look.cluster_id)
+                raise
+            on_error.pop_all()
         self._run.ui.line(f"the log comes from {name}")
         self._tail = tail
         return piece
 
-    def _refuse_to_store(self, look: Look) -> None:
-        if stopped := self._stopped.get(look.cluster_id):
-            raise stopped.with_traceback(None)
+    def _refuse_passwords(self, look: Look) -> None:
         if minor(look.status.version) == "3.4" and not self._run.config.backup.age:
             raise Refused(
                 "etcd 3.4 writes passwords into its log, so that is stored only if it"
@@ -120,21 +132,16 @@ class Copier:
             )
 
     def _end_of(self, look: Look) -> End:
-        """Where the stored log of this cluster ends; without one, its last backup."""
+        """Where the stored log of this cluster ends; without one, at a new backup."""
         id_ = look.cluster_id
         if id_ not in self._ends:
             files = log_files(self._run.config, self._store)
-            ends = [file.end for file in files if file.cluster_id == id_]
-            ends = ends or self._ends_of_backups(id_) or [self._first_backup(look)]
+            own = [file for file in files if file.cluster_id == id_]
+            ends = [file.end for file in own] or [self._first_backup(look)]
             self._ends[id_] = max(ends)
+            if is_stopped(own):
+                self._stopped.add(id_)
         return self._ends[id_]
-
-    def _ends_of_backups(self, id_: str) -> list[End]:
-        return [
-            _end_of_backup(backup)
-            for backup in self._store.manifests()
-            if backup.cluster_id == id_ and entry_of(backup) >= 0
-        ]
 
     def _first_backup(self, look: Look) -> End:
         """Not of an empty cluster on new hosts: that would become the latest."""
@@ -155,7 +162,11 @@ class Copier:
     def _go_on_after_gap(self, look: Look, errors: list[OpsError]) -> None:
         id_ = look.cluster_id
         end = self._ends[id_]
-        later = [one for one in self._ends_of_backups(id_) if one.entry > end.entry]
+        later = [
+            _end_of_backup(backup)
+            for backup in self._store.manifests()
+            if backup.cluster_id == id_ and entry_of(backup) > end.entry
+        ]
         if not later and time.monotonic() < self._next_backup:
             raise HostsFailed(errors, hint="inv backup lets the log begin again")
         if not later:

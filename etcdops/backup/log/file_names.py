@@ -21,11 +21,14 @@ from etcdops.etcd_files.log_entries import LogEntry
 
 FOLDER = "log"
 BUNDLE = "tar"
+# An empty file at the end of a log that the cluster has lost: old disks have come back,
+# and the same entries and revisions stand for other writes there.
+STOP = "stop"
 NO_MARK = "00000000"
 NAME = re.compile(
     r"(?P<cluster>[0-9a-f]{1,16})-(?P<first>[0-9]{1,20})-(?P<last>[0-9]{1,20})"
     r"-(?P<time>[0-9]{8}T[0-9]{6}Z)-r(?P<revision>[0-9]{1,20})-(?P<mark>[0-9a-f]{8})"
-    r"\.(?P<kind>gz|gz\.age|tar)"
+    r"\.(?P<kind>gz|gz\.age|tar|stop)"
 )
 
 
@@ -96,6 +99,11 @@ def files_in(listing: Mapping[str, int]) -> list[StoredFile]:
     return sorted(filter(None, map(StoredFile.parse, listing, listing.values())))
 
 
+def is_stopped(files: Iterable[StoredFile]) -> bool:
+    """Whether the cluster has lost writes that are in these files of its log."""
+    return any(file.kind == STOP for file in files)
+
+
 def unfinished_in(listing: Iterable[str], before: datetime) -> Iterator[str]:
     """The paths of files that a killed run has begun, whose time is ``before`` this."""
     for name in listing:
@@ -132,7 +140,7 @@ class Stretch:
 
 
 def entry_of(backup: Manifest) -> int:
-    """-1 if it is not known, as for a backup that a host has made by itself."""
+    """-1 if it is not known, as for a backup of an earlier release."""
     return -1 if backup.entry is None or backup.purpose != "backup" else backup.entry
 
 
@@ -144,23 +152,25 @@ def stretches_of(
     stretches = []
     for id_, same_id in groupby(sorted(files), key=attrgetter("cluster_id")):
         own = [backup for backup in backups if backup.cluster_id == id_]
-        for chain, last in _without_gaps(same_id) if own else ():
-            first = chain[0].first
-            bases = [one for one in own if first - 1 <= entry_of(one) <= last]
+        for chain in _without_gaps(same_id) if own else ():
+            end = max(file.end for file in chain)
+            bases = [
+                backup
+                for backup in own
+                if chain[0].first - 1 <= entry_of(backup) <= end.entry
+                and backup.taken <= end.time
+            ]
             stretches.append(Stretch(chain, bases))
     return sorted(stretches, key=attrgetter("end.time", "first"))
 
 
-def _without_gaps(
-    files: Iterable[StoredFile],
-) -> Iterator[tuple[list[StoredFile], int]]:
-    """Each row of files, with its last entry."""
+def _without_gaps(files: Iterable[StoredFile]) -> Iterator[list[StoredFile]]:
     chain: list[StoredFile] = []
     last = 0
     for file in files:
         if chain and file.first > last + 1:
-            yield chain, last
+            yield chain
             chain = []
         chain.append(file)
         last = max(last, file.end.entry)
-    yield chain, last
+    yield chain

@@ -8,7 +8,14 @@ from datetime import datetime, timedelta
 from itertools import pairwise
 from typing import Any
 
-from etcdops.backup.log.file_names import StoredFile, Stretch, stretches_of
+from etcdops.backup.latest import CLOCK_SKEW
+from etcdops.backup.log.file_names import (
+    End,
+    StoredFile,
+    Stretch,
+    is_stopped,
+    stretches_of,
+)
 from etcdops.backup.log.retention import newest_base
 from etcdops.backup.manifest import Manifest
 from etcdops.config.settings import ContinuousSection
@@ -27,6 +34,15 @@ FOLLOW = (
 def patience(settings: ContinuousSection) -> timedelta:
     """How old the end of the log may become before somebody is told."""
     return 3 * settings.every + timedelta(seconds=30)
+
+
+def lost_writes(end: End, member: str) -> Reason:
+    return Reason(
+        f"the cluster has lost writes that the store has, up to revision {end.revision}"
+        f" at {show(end.time)}: old disks may have come back; no more log is stored",
+        "inv restore latest brings those writes back; to go on without them: inv"
+        f" restore {member}",
+    )
 
 
 def was_followed(stretch: Stretch, settings: ContinuousSection) -> bool:
@@ -76,7 +92,15 @@ class Reach:
             yield Reason("the store has no log of this cluster yet", FOLLOW)
             return
         age = self.now - newest.end.time
-        if age > patience(settings):
+        if is_stopped(newest.files):
+            yield lost_writes(newest.end, self.backups[0].member)
+        elif age < -CLOCK_SKEW:
+            yield Reason(
+                f"the log in the store is dated {format_duration(-age)} ahead, so it is"
+                " not known whether it still grows",
+                "inv doctor compares the clocks",
+            )
+        elif age > patience(settings):
             ago = format_duration(age)
             yield Reason(f"the log in the store ends {ago} ago", FOLLOW)
         if not newest_base(newest, self.backups):

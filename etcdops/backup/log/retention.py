@@ -14,6 +14,7 @@ from etcdops.etcd.releases import minor
 # restore, and for how much longer than ``keep`` the log stays.
 LONGEST_LOG = 256_000_000  # bytes in the store
 LONGEST_TIME = timedelta(hours=20)  # so that each daily backup counts
+OLDEST_BASE = timedelta(hours=30)  # the daily backup of upkeep may be some hours late
 
 
 @dataclass(frozen=True)
@@ -77,12 +78,19 @@ def newest_base(stretch: Stretch, backups: Sequence[Manifest]) -> Manifest | Non
 def why_backup_is_due(
     stretch: Stretch, backups: Sequence[Manifest], version: str
 ) -> str:
-    """``stretch`` is the one that still grows, and ``version`` that of etcd now."""
+    """``stretch`` is the one that still grows, and ``version`` that of etcd now.
+
+    ``backups``: of the cluster, under all ids.
+    """
     base = newest_base(stretch, backups)
     if not base:
         return "no backup leads into the newest part of the stored log"
+    newer = [one for one in backups if base.taken < one.taken <= stretch.end.time]
+    if any(backup.cluster_id != base.cluster_id for backup in newer):
+        return "the latest backup is that of a restore which was undone"
     if minor(base.etcd_version) != minor(version):
         return f"the newest backup is of etcd {base.etcd_version}"
-    if stretch.size_between(entry_of(base), stretch.end.entry) >= LONGEST_LOG:
+    size = stretch.size_between(entry_of(base), stretch.end.entry)
+    if size >= LONGEST_LOG or stretch.end.time - base.taken > OLDEST_BASE:
         return "the log since the newest backup is long"
     return ""

@@ -10,12 +10,12 @@ from datetime import timedelta
 from etcdops.backup.log.file_names import NO_MARK, End, mark_of
 from etcdops.backup.log.host_log import HostLog, Look
 from etcdops.backup.log.pieces import LogPiece
+from etcdops.backup.log.reach import lost_writes
 from etcdops.backup.moment import Moment
 from etcdops.errors import HostError, OpsError
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.log_entries import EntryReader, LogEntry
 from etcdops.output import MIB
-from etcdops.runs.typed_times import show
 
 # Bytes that are read at once. A file has 64 MB from the start, most of them zeros.
 WINDOW = MIB
@@ -35,15 +35,8 @@ class OtherWrites(OpsError):
     """The cluster has lost entries that the store has."""
 
     def __init__(self, end: End, member: str) -> None:
-        super().__init__(
-            f"the cluster has lost writes that the store has, up to revision"
-            f" {end.revision} at {show(end.time)}: old disks may have come back; no"
-            " more log is stored",
-            hint=(
-                "inv restore latest brings those writes back; to go on without them:"
-                f" inv restore {member}"
-            ),
-        )
+        reason = lost_writes(end, member)
+        super().__init__(reason.message, hint=reason.hint)
 
 
 class LogTail:

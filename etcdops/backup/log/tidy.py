@@ -1,4 +1,5 @@
-"""What the stored log needs now and then: bundles, a backup, and an end."""
+"""Looks after the stored log now and then: it gets bundles and a new backup, and old
+files are deleted."""
 
 from __future__ import annotations
 
@@ -10,7 +11,7 @@ from etcdops.backup.log.file_names import FOLDER, files_in, stretches_of, unfini
 from etcdops.backup.log.host_log import Look
 from etcdops.backup.log.retention import why_backup_is_due
 from etcdops.backup.log.stored_log import log_files
-from etcdops.backup.of_this_cluster import own_backups
+from etcdops.backup.of_this_cluster import has_our_address, of_our_name, own_backups
 from etcdops.backup.prune import prune_log
 from etcdops.backup.stores.choose import open_store
 from etcdops.cluster.ask_members import ask_members
@@ -22,13 +23,15 @@ ABANDONED = timedelta(days=1)
 def tidy(run: Run, look: Look) -> None:
     """``look`` is what a member has said for the newest piece."""
     with open_store(run.config) as store:
-        own = own_backups(run, store.manifests(), look.cluster_id, certain=True)
+        named = of_our_name(run, store.manifests())
+        own = own_backups(run, named, look.cluster_id, certain=True)
+        here = [one for one in named if one in own or has_our_address(run, one)]
         listing = store.files(FOLDER)
         stretches = stretches_of(files_in(listing), own)
         growing = [one for one in stretches if one.cluster_id == look.cluster_id]
         why = "the store has no backup of this cluster any more"
         if growing:
-            why = why_backup_is_due(growing[-1], own, look.status.version)
+            why = why_backup_is_due(growing[-1], here, look.status.version)
         if why:
             run.ui.line(f"a backup is due: {why}")
             create.backup_without_pruning(run, ask_members(run))

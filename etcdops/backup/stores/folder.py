@@ -77,7 +77,8 @@ class FolderStore(Store):
         path = self._folder / name
         part = self._folder / own_part(name)
         with file_errors(path):
-            # not the store itself, which is missing if its disk is not mounted
+            if not path.parent.is_dir() and not any(self._folder.glob("*.json")):
+                raise OpsError(f"{self.where}: has no backup", hint="mount its disk")
             path.parent.mkdir(mode=0o700, exist_ok=True)
             try:
                 with create_private(part) as stream:

@@ -141,6 +141,7 @@ def test_the_store_goes_on_where_the_hosts_end(fake_hosts, tmp_path, term, last)
     write(fake_hosts["etcd01"], [put(1), put(2), put(3, term), commit(3)])
     settings = config(tmp_path, continuous={"keep": "7d"})
     store = FolderStore(tmp_path)
+    (tmp_path / "log").mkdir()
     entries = [LogEntry(n, 1, read_fields(put(n)[1])[1][4]) for n in range(2, 6)]
     file = add_piece(settings, store, replace(piece(2, 5), entries=entries))
     stored = StoredLog(settings, store, [file], set())

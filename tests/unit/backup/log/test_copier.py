@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import json
+import time
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from etcdops.backup.log import copier as copier_module
 from etcdops.backup.log import tail
 from etcdops.backup.log.copier import Copier
-from etcdops.backup.log.stored_log import StoredLog, log_files
+from etcdops.backup.log.file_names import End, is_stopped
+from etcdops.backup.log.pieces import LogPiece
+from etcdops.backup.log.stored_log import StoredLog, add_piece, log_files
 from etcdops.backup.log.tail import OtherWrites
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stores.folder import FolderStore
@@ -33,7 +38,7 @@ case "$*" in *" get "*) cat /run/read ;; *) cat /run/status ;; esac 2>/dev/null 
 
 @dataclass
 class Cluster:
-    """Members with made-up logs, and a store whose backup has their first entry."""
+    """Members with made-up logs, and a store whose log begins after entry 1."""
 
     hosts: FakeHosts
     folder: Path
@@ -91,7 +96,9 @@ def cluster(
     store = FolderStore(tmp_path / "store")
     cluster = Cluster(fake_hosts, tmp_path, store, fake_hosts.run(config))
     cluster.back_up(1)
+    add_piece(config, store, LogPiece("c1", End(1, NOW, 1), []))
     monkeypatch.setattr(tail, "PAUSE", 0)
+    monkeypatch.setattr(copier_module, "GAP_PATIENCE", 0)
     monkeypatch.setattr(copier_module, "ask_members", lambda run: {})
     monkeypatch.setattr(
         copier_module.create,
@@ -180,6 +187,21 @@ def test_without_the_next_entry_it_goes_on_from_a_backup(cluster: Cluster) -> No
     assert len(cluster.gaps) == 1
 
 
+def test_a_silent_member_may_have_what_the_others_lack(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(copier_module, "GAP_PATIENCE", 600)
+    answers = partial(cluster.member, 2, committed(1, 8), 8)
+    monkeypatch.setattr(
+        copier_module,
+        "time",
+        SimpleNamespace(monotonic=time.monotonic, sleep=lambda seconds: answers()),
+    )
+    cluster.member(1, [snapshot(6), *committed(7, 8)], 8)
+    cluster.copier().copy()
+    assert cluster.stored() == of_term_1(2, 8)
+
+
 def test_it_catches_up_in_pieces_across_files(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -212,7 +234,8 @@ def test_a_piece_waits_for_the_store(cluster: Cluster) -> None:
     copier.copy()
     cluster.member(1, [*committed(1, 2), put(3)], 3)
     away = (cluster.folder / "store").rename(cluster.folder / "away")
-    with pytest.raises(OpsError):
+    (cluster.folder / "store").mkdir()  # its disk was mounted there
+    with pytest.raises(OpsError, match="has no backup"):
         copier.copy()
     away.rename(cluster.folder / "store")
     cluster.member(1, [*committed(1, 2), put(3), put(4)], 4)
@@ -236,9 +259,10 @@ def test_old_disks_come_back(cluster: Cluster, applied: int, is_same_run: bool) 
     records = [put(1), put(2), put(3, 2), commit(3), put(4, 2), commit(4)]
     cluster.member(1, records, applied, term=2)
     copier = copier if is_same_run else cluster.copier()
-    for _ in range(2):
+    for one in (copier, copier, cluster.copier()):
         with pytest.raises(OtherWrites, match="up to revision 3"):
-            copier.copy()
+            one.copy()
+    assert is_stopped(cluster.log().files)
     assert cluster.stored() == of_term_1(2, 3)
 
 

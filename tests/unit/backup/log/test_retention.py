@@ -93,3 +93,16 @@ def test_when_the_log_needs_a_backup(entry, size, version, words) -> None:
     why = why_backup_is_due(stretch, backups, version)
     assert words in why
     assert bool(why) == bool(words)
+
+
+def test_a_quiet_log_gets_backups_too_or_none_of_it_could_be_deleted() -> None:
+    backups = [backup_at(0, 31)]
+    (stretch,) = stretches_of(hourly(31), backups)
+    assert why_backup_is_due(stretch, backups, "3.6.16")
+
+
+def test_the_backup_of_a_restore_that_was_undone_does_not_stay_the_latest() -> None:
+    backups = [backup_at(0, 10), base(3, 1, cluster_id="c2")]
+    (stretch,) = stretches_of(hourly(10), backups)
+    assert "undone" in why_backup_is_due(stretch, backups, "3.6.16")
+    assert not why_backup_is_due(stretch, [*backups, base(95, 0.5)], "3.6.16")
