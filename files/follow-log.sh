@@ -17,6 +17,9 @@ look() {
     ask status endpoint status
     # rounded up, so that nothing in that revision was written later
     report time $(($(date +%s) + 1))
+    # A restore may have put another folder in its place while etcdctl has waited.
+    # shellcheck disable=SC2154 # member.sh sets it
+    cd -- "$member_wal" 2>/dev/null || give_up 'its log is not there'
 }
 
 find_entry() { # ENTRY

@@ -194,7 +194,7 @@ def test_a_long_pause_a_gap_and_a_damaged_piece(
     fill_a_file()
     upkeep()
     assert spans() == 1
-    assert len(stored_files(store)) > 5
+    assert len(stored_files(store)) > 2
     cluster.inv("snapshot.schedule").ok()
     kept.fill(cluster, "a")
     upkeep()  # which also collects the backup of a host

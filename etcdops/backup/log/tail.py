@@ -118,6 +118,8 @@ class LogTail:
         content, is_complete = self.log.read(self._file, self._offset, WINDOW)
         if len(content) == WINDOW and (size := wal.size_of_first(content)) > WINDOW:
             content, is_complete = self.log.read(self._file, self._offset, size)
+        if self._offset == 0:
+            self._require_own(content)
         records = head + content
         _, *read = wal.records(io.BytesIO(records))
         if not read and is_complete:
@@ -131,6 +133,12 @@ class LogTail:
         _, _, self._crc, end = read[-1]
         self._offset += end - len(head)
         return records[:end]
+
+    def _require_own(self, beginning: bytes) -> None:
+        """The entries of the cluster before a restore have the same numbers."""
+        id_ = wal.read_beginning(io.BytesIO(beginning)).cluster_id
+        if id_ and f"{id_:x}" != self._cluster_id:
+            raise HostError("its log is that of another cluster", host=self.log.name)
 
     def _first_file(self) -> int:
         for entry in (self.end.entry, self.end.entry + 1):

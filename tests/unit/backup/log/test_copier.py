@@ -26,7 +26,15 @@ from etcdops.etcd_files import wal
 from etcdops.runs.run import Run
 from tests.unit import build
 from tests.unit.fake_host import FakeHosts
-from tests.unit.logs_on_hosts import CLUSTER, commit, committed, put, snapshot, write
+from tests.unit.logs_on_hosts import (
+    CLUSTER,
+    WAL,
+    commit,
+    committed,
+    put,
+    snapshot,
+    write,
+)
 from tests.unit.snapshots import NOW, make, no_progress
 
 DAMAGED = (wal.DAMAGED, put(3)[1])
@@ -264,6 +272,20 @@ def test_old_disks_come_back(cluster: Cluster, applied: int, is_same_run: bool) 
             one.copy()
     assert is_stopped(cluster.log().files)
     assert cluster.stored() == of_term_1(2, 3)
+
+
+def test_the_log_from_before_a_restore_is_never_taken(cluster: Cluster) -> None:
+    cluster.member(1, committed(1, 2), 2)
+    host = cluster.hosts["etcd01"]
+    write(host, [put(1), put(2, 7), put(3, 7), commit(3)], cluster=0xC0)
+    with pytest.raises(HostsFailed):
+        cluster.copier().copy()
+    # The data is swapped while etcdctl waits for etcd.
+    write(host, committed(1, 2), folder=f"{WAL}.new")
+    swap = f"[ ! -d {WAL}.new ] || {{ mv {WAL} {WAL}.old; mv {WAL}.new {WAL}; }}"
+    host.program("etcdctl", f"{swap}\n{ETCDCTL}")
+    cluster.copier().copy()
+    assert cluster.stored() == [(2, 1)]
 
 
 def test_the_log_of_3_4_is_stored_only_with_age(cluster: Cluster) -> None:
