@@ -275,13 +275,14 @@ def test_old_disks_come_back(cluster: Cluster, applied: int, is_same_run: bool) 
 
 
 def test_the_log_from_before_a_restore_is_never_taken(cluster: Cluster) -> None:
-    cluster.member(1, committed(1, 2), 2)
     host = cluster.hosts["etcd01"]
-    write(host, [put(1), put(2, 7), put(3, 7), commit(3)], cluster=0xC0)
-    with pytest.raises(HostsFailed):
-        cluster.copier().copy()
-    # The data is swapped while etcdctl waits for etcd.
     write(host, committed(1, 2), folder=f"{WAL}.new")
+    old = [put(1), put(2, 7), put(3, 7), commit(3)]
+    cluster.member(1, old, 2, file=(0, 0, WAL, 0xC0))
+    with pytest.raises(HostsFailed) as failed:
+        cluster.copier().copy()
+    assert "of another cluster" in failed.value.reasons[0].message
+    # The data is swapped while etcdctl waits for etcd.
     swap = f"[ ! -d {WAL}.new ] || {{ mv {WAL} {WAL}.old; mv {WAL}.new {WAL}; }}"
     host.program("etcdctl", f"{swap}\n{ETCDCTL}")
     cluster.copier().copy()
