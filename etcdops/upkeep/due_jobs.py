@@ -44,7 +44,7 @@ from etcdops.restore import set_aside
 from etcdops.runs.run import Run
 from etcdops.space.defrag import databases, defrag
 from etcdops.space.space import STILL_FULL, space
-from etcdops.upkeep.follow import store_log_once
+from etcdops.upkeep.follower.follow import store_log_once
 from etcdops.upkeep.schedule import Units, needs_follower
 
 # until space is made again, if the keys themselves fill the quota

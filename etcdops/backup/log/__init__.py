@@ -1,2 +1,2 @@
-"""The cluster's log in the store (``backup.continuous``): how it comes there, how far
-it reaches, and when it is deleted."""
+"""The log in the store (``backup.continuous``): its files, how far they reach, and when
+they are deleted. upkeep/follower/ brings it there."""

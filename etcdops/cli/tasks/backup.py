@@ -41,6 +41,6 @@ def backup(
             hint="inv backup --follow",
         )
     else:
-        from etcdops.upkeep import follow as follower
+        from etcdops.upkeep.follower import follow as follower
 
         follower.follow(run)

@@ -10,9 +10,9 @@ import pytest
 from etcdops.backup.log.reach import Reach
 from etcdops.errors import OpsError, UsageError
 from etcdops.runs.run import Run
-from etcdops.upkeep import follow
 from etcdops.upkeep.due_jobs import follower_due, log_due
-from etcdops.upkeep.follow import Notices
+from etcdops.upkeep.follower import follow
+from etcdops.upkeep.follower.follow import Notices
 from tests.unit import build
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import base, file

@@ -12,10 +12,8 @@ from contextlib import ExitStack, suppress
 
 from etcdops.backup import create
 from etcdops.backup.log.file_names import STOP, End, StoredFile, entry_of, is_stopped
-from etcdops.backup.log.host_log import HostLog, Look
 from etcdops.backup.log.pieces import LogPiece
 from etcdops.backup.log.stored_log import add_piece, log_files
-from etcdops.backup.log.tail import Gap, LogTail, OtherWrites
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.stores.store import Store
@@ -24,6 +22,8 @@ from etcdops.errors import HostError, HostsFailed, OpsError, Refused
 from etcdops.etcd.releases import minor
 from etcdops.runs.run import Run
 from etcdops.runs.typed_times import show
+from etcdops.upkeep.follower.host_log import HostLog, Look
+from etcdops.upkeep.follower.tail import Gap, LogTail, OtherWrites
 
 BACKUP_PAUSE = 600.0  # seconds between two backups that a gap has caused
 GAP_PATIENCE = 30.0  # seconds for a silent member that may have what the others lack

@@ -9,11 +9,8 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from datetime import timedelta
 
-from etcdops.backup.log.copier import NO_AGE, Copier
 from etcdops.backup.log.file_names import StoredFile
-from etcdops.backup.log.host_log import Look
 from etcdops.backup.log.reach import patience
-from etcdops.backup.log.tidy import tidy
 from etcdops.backup.stores.choose import open_store
 from etcdops.config.load import load_config
 from etcdops.config.settings import ContinuousSection
@@ -22,6 +19,9 @@ from etcdops.output import MIB, error_lines, format_duration, sign_of_life
 from etcdops.runs.run import Run
 from etcdops.runs.typed_times import show
 from etcdops.ssh.background import in_background
+from etcdops.upkeep.follower.copier import NO_AGE, Copier
+from etcdops.upkeep.follower.host_log import Look
+from etcdops.upkeep.follower.tidy import tidy
 from etcdops.upkeep.notify import notify, title
 
 TIDY_EVERY = 3600.0  # seconds

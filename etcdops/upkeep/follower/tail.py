@@ -8,7 +8,6 @@ from dataclasses import replace
 from datetime import timedelta
 
 from etcdops.backup.log.file_names import NO_MARK, End, mark_of
-from etcdops.backup.log.host_log import HostLog, Look
 from etcdops.backup.log.pieces import LogPiece
 from etcdops.backup.log.reach import lost_writes
 from etcdops.backup.moment import Moment
@@ -16,6 +15,7 @@ from etcdops.errors import HostError, OpsError
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.log_entries import EntryReader, LogEntry
 from etcdops.output import MIB
+from etcdops.upkeep.follower.host_log import HostLog, Look
 
 # Bytes that are read at once. A file has 64 MB from the start, most of them zeros.
 WINDOW = MIB

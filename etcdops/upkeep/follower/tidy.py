@@ -8,7 +8,6 @@ from datetime import timedelta
 from etcdops.backup import create
 from etcdops.backup.log.bundles import bundle_pieces
 from etcdops.backup.log.file_names import FOLDER, files_in, stretches_of, unfinished_in
-from etcdops.backup.log.host_log import Look
 from etcdops.backup.log.retention import why_backup_is_due
 from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.of_this_cluster import has_our_address, of_our_name, own_backups
@@ -16,6 +15,7 @@ from etcdops.backup.prune import prune_log
 from etcdops.backup.stores.choose import open_store
 from etcdops.cluster.ask_members import ask_members
 from etcdops.runs.run import Run
+from etcdops.upkeep.follower.host_log import Look
 
 ABANDONED = timedelta(days=1)
 

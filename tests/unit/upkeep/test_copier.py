@@ -11,19 +11,19 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.backup.log import copier as copier_module
-from etcdops.backup.log import tail
-from etcdops.backup.log.copier import Copier
 from etcdops.backup.log.file_names import End, is_stopped
 from etcdops.backup.log.pieces import LogPiece
 from etcdops.backup.log.stored_log import StoredLog, add_piece, log_files
-from etcdops.backup.log.tail import OtherWrites
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stores.folder import FolderStore
 from etcdops.config.settings import BackupSection
 from etcdops.errors import HostsFailed, OpsError, Refused
 from etcdops.etcd_files import wal
 from etcdops.runs.run import Run
+from etcdops.upkeep.follower import copier as copier_module
+from etcdops.upkeep.follower import tail
+from etcdops.upkeep.follower.copier import Copier
+from etcdops.upkeep.follower.tail import OtherWrites
 from tests.unit import build
 from tests.unit.fake_host import FakeHosts
 from tests.unit.logs_on_hosts import (

@@ -1,0 +1,1 @@
+"""Fetches the log from the members, and puts it into the store."""
