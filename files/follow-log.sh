@@ -1,6 +1,6 @@
 # Answers questions about the member's log, one on each line of standard input, until
-# that ends. An empty line ends each answer. etcdops/upkeep/follower/host_log.py asks them.
-# client.sh and wal-files.sh come before this.
+# that ends. An empty line ends each answer. etcdops/upkeep/follower/host_log.py asks
+# them. client.sh and wal-files.sh come before this.
 trap '[ $? = 0 ] || echo failed' EXIT
 
 ask() { # KEY WORD...: reports what etcdctl prints last, which comes after its warnings

@@ -13,7 +13,6 @@ from typing import Any
 
 import pyrage
 import pytest
-from etcdops.backup.verify import verify
 
 from etcdops.backup import create
 from etcdops.backup.fetch_file import MIN_FREE
@@ -23,6 +22,7 @@ from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.folder import FolderStore
 from etcdops.errors import DamagedData, OpsError
 from etcdops.etcd_files.verify import RecordedMember
+from etcdops.past.verify_backup import verify
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
