@@ -489,9 +489,9 @@ def test_database_that_is_mostly_empty_then_full(
             findings(patient.inv("doctor", "--json"), "database", "warning"),
         ][1][2:]
     )
-    lines = [
-        line for line in patient.inv("doctor").failed(5).lines if " database " in line
-    ]
+    shown = patient.inv("doctor").failed(5).lines
+    lines = [line for line in shown if line.split()[1:2] == ["database"]]
+    assert lines
     assert all(
         "MiB of it unused; inv defrag gives it back" in line for line in lines
     ), lines

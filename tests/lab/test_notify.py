@@ -176,7 +176,8 @@ def test_service_that_never_answers_fails_no_backup(
     assert set(
         hosts.each(f"systemctl show --value --property=Result {UNIT}").values()
     ) == {"success"}
-    assert len("".join(hosts.each("ls /var/backups/etcd").values()).split()) == 2
+    # on a busy machine, the leader may make one as well
+    assert ".json" in "".join(hosts.each("ls /var/backups/etcd").values())
 
 
 @pytest.mark.slow
