@@ -175,8 +175,8 @@ def _hours(value: object) -> object:
 
 def _period(value: object) -> object:
     time = duration(value)
-    if not time:
-        raise ValueError("write seconds, minutes or hours, such as 10s")
+    if not time or time > timedelta(days=1):
+        raise ValueError("write a time from 1s to 24h, such as 10s")
     return time
 
 

@@ -54,7 +54,12 @@ def list_(run: Run) -> None:
         "back_to": back_to and back_to.isoformat(),
         "stored_log": reach.document,
     }
-    run.emit(document, lambda: run.ui.line(describe_begin(back_to)))
+
+    def show_begin() -> None:
+        if back_to or not reach.document:
+            run.ui.line(describe_begin(back_to))
+
+    run.emit(document, show_begin)
 
 
 def _back_to(

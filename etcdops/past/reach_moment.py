@@ -23,6 +23,7 @@ from etcdops.past.histories import History
 from etcdops.past.member_logs import FOREVER
 from etcdops.past.replay import END, OTHERS, replay_from
 from etcdops.past.sources import Sources
+from etcdops.past.store_alone import warn_of_unused_log
 from etcdops.past.wanted_moment import AtRevision, AtTime, Chosen, Wanted
 
 T = TypeVar("T")
@@ -113,6 +114,8 @@ def find_moment(backups: Backups, wanted: Wanted) -> Location:
     if isinstance(wanted, AtTime):
         sources.read_times_around(wanted.time)
     history = history_with(wanted, sources.histories)
+    if history and history.bases and not history.running:
+        warn_of_unused_log(backups, history.bases[0])
     if not history or not (history.running or history.has_log or _has(history, wanted)):
         raise Refused(
             f"{backups.store.where}: no backup is from after that moment, and no host"

@@ -63,11 +63,14 @@ def before_old_disks(backups: Backups) -> Manifest | None:
     return stretches[-1].bases[-1]
 
 
-def warn_of_unused_log(backups: Backups, latest: Manifest) -> None:
-    """After a disaster, config.yaml may have been written anew, without the key."""
+def warn_of_unused_log(backups: Backups, base: Manifest) -> None:
+    """Warn if the store has a log after ``base`` and config.yaml does not know of it:
+    after a disaster, that may have been written anew."""
+    if backups.run.config.backup.continuous:
+        return
     with suppress(OpsError):  # the store need not allow a look into this folder
         for file in reversed(files_in(backups.store.files(FOLDER))):
-            if file.cluster_id == latest.cluster_id and is_after(file.end, latest):
+            if file.cluster_id == base.cluster_id and is_after(file.end, base):
                 backups.run.ui.warn(
                     f"the store has a log up to {show(file.end.time)}; to use it: inv"
                     " config backup.continuous.keep 7d"
@@ -100,8 +103,8 @@ def describe_end(history: History, end: End, revision: int) -> str:
     """``revision`` is where the log has led, which may be a moment after ``end``."""
     written = moment.time_of(revision, history.known) or end.time
     return (
-        f"the stored log has all writes until about {show(end.time)}; the last one is"
-        f" of about {show(written)}"
+        f"the stored log has all writes until about {show(end.time)}; the last one"
+        f" was made by {show(written)}"
     )
 
 

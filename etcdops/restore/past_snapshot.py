@@ -163,9 +163,7 @@ def _with_stored_log(backups: Backups, latest: Snapshot) -> Snapshot:
     run = backups.run
     manifest = latest.manifest
     assert manifest  # it is from the store
-    if not run.config.backup.continuous:
-        store_alone.warn_of_unused_log(backups, manifest)
-        return latest
+    store_alone.warn_of_unused_log(backups, manifest)
     history = store_alone.stored_history(backups, manifest.cluster_id)
     end = history.stored_end
     if not end or not store_alone.is_after(end, manifest):

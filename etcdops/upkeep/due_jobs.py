@@ -235,10 +235,10 @@ def log_due(state: UpkeepState) -> str:
         return ""
     newest = state.reach.newest(state.cluster_id)
     applied = max((status.applied for status in state.statuses.values()), default=0)
-    if reason := next(state.reach.reasons(settings, state.cluster_id), None):
-        return reason.message
-    is_behind = newest and newest.end.entry < applied
-    return "the cluster has logged more than the store has" if is_behind else ""
+    is_behind = not newest or newest.end.entry < applied
+    if is_behind or any(state.reach.reasons(settings, state.cluster_id)):
+        return "the newest part of the log is to be stored"
+    return ""
 
 
 def follower_due(state: UpkeepState) -> str:

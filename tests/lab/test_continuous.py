@@ -309,6 +309,8 @@ def test_an_upgrade_and_other_settings(project: NewProject, hosts: Hosts) -> Non
         config.write_text("".join(f"{key}: {sections[key]}\n" for key in sections))
         assert "no log is stored" in follower.process.end().ok().stdout
     hosts.bare()
+    at_revision = cluster.inv("restore", "--revision=2", "--dry-run")
+    assert "the store has a log up to" in at_revision.stderr
     done = cluster.inv("restore", "latest", "--dry-run").ok()
     cluster.inv(*hinted(done.stderr, "config backup")).ok()
     cluster.inv("restore", "latest", "--yes").ok()

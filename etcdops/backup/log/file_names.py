@@ -147,10 +147,14 @@ def entry_of(backup: Manifest) -> int:
 def stretches_of(
     files: Iterable[StoredFile], backups: Iterable[Manifest]
 ) -> list[Stretch]:
-    """Those of the cluster that has these ``backups``, the oldest first."""
+    """Those of the cluster that has these ``backups``, the oldest first.
+
+    An empty file is a gap.
+    """
     backups = sorted(backups, key=lambda backup: (entry_of(backup), backup.taken))
+    files = sorted(file for file in files if file.size or file.kind == STOP)
     stretches = []
-    for id_, same_id in groupby(sorted(files), key=attrgetter("cluster_id")):
+    for id_, same_id in groupby(files, key=attrgetter("cluster_id")):
         own = [backup for backup in backups if backup.cluster_id == id_]
         for chain in _without_gaps(same_id) if own else ():
             end = max(file.end for file in chain)

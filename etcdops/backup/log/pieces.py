@@ -52,6 +52,8 @@ class LogPiece:
 
 def unpack(name: str, packed: bytes) -> tuple[list[Moment], list[LogEntry]]:
     """The times and entries of the piece ``name``."""
+    if not packed:
+        raise OpsError(f"{name}: is empty")
     try:
         line, _, records = gzip.decompress(packed).partition(b"\n")
         head = json.loads(line)

@@ -26,8 +26,8 @@ from etcdops.runs.typed_times import show
 Span = tuple[datetime, datetime]
 GAPS_SHOWN = 3
 FOLLOW = (
-    "inv upkeep.schedule starts the service that stores it; inv backup --follow shows"
-    " what is in its way"
+    "inv backup --follow stores it, or says why not; inv upkeep.schedule makes a"
+    " service of that"
 )
 
 
@@ -89,7 +89,8 @@ class Reach:
         """Why more than seconds would be lost if all hosts were lost now."""
         newest = self.newest(cluster_id)
         if not newest:
-            yield Reason("the store has no log of this cluster yet", FOLLOW)
+            since = ", only from before a restore" if self.stretches else ""
+            yield Reason(f"the store has no log of this cluster yet{since}", FOLLOW)
             return
         age = self.now - newest.end.time
         if is_stopped(newest.files):
@@ -113,7 +114,7 @@ class Reach:
     def __str__(self) -> str:
         spans = spans_of(self.stretches)
         if not spans:
-            return "the store has no log to go back with"
+            return "the store has no log; only the hosts have one"
         begin = spans[0][0]
         end = spans[-1][1]
         age = format_duration(max(self.now - end, timedelta()))

@@ -38,7 +38,7 @@ def backup(
     elif file or new_store or run.json:
         raise UsageError(
             "--follow takes neither a file, nor --new-store or --json",
-            hint="inv backup --follow",
+            hint="leave that out",
         )
     else:
         from etcdops.upkeep.follower import follow as follower

@@ -29,7 +29,7 @@ TIDY_SIZE = 64 * MIB  # or after so many bytes
 TIDY_AGAIN = 300.0  # seconds after it has failed
 SUCCESS_EVERY = 60.0  # seconds between two notices that all is well
 # seconds until the next try after an error, and between two looks at config.yaml
-LONGEST_PAUSE = 60.0
+LONGEST_PAUSE = 10.0
 
 
 def follow(run: Run) -> None:
@@ -162,7 +162,7 @@ class Notices:
         if self._printed != "":
             self._printed = ""
             self._next_success = 0.0
-            self._run.ui.result(state)
+            self._run.ui.result(f"{state}, and gets the next ones")
         # Under the URL of upkeep, this would hide that upkeep has failed.
         has_own_url = "{job}" in self._run.config.notify.url
         if has_own_url and self._last_good >= self._next_success:

@@ -66,6 +66,12 @@ def test_from_when_to_when(files, backups, spans) -> None:
     assert ("but not from" in str(reach)) == (len(spans) > 1)
 
 
+def test_an_empty_file_is_a_gap() -> None:
+    files = [file(11, 20, 3), file(21, 30, 2, size=0), file(31, 40, 0)]
+    (reason,) = Reach.of(files, [base(10, 5)], NOW).reasons(SETTINGS, ID)
+    assert "a file is missing" in reason.message
+
+
 def test_the_log_of_another_cluster_does_not_count() -> None:
     other = file(11, 20, 0, cluster_id="c2")
     assert Reach.of([other], [base(10, 1)], NOW).stretches == []
