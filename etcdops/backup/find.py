@@ -14,6 +14,8 @@ from pathlib import Path
 from etcdops.atomic_file import read_chunks
 from etcdops.backup import backups_on_hosts, unpack
 from etcdops.backup.latest import latest_backup, warn_of_doubts
+from etcdops.backup.log.file_names import StoredFile
+from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.manifest import FILE_NAME, Manifest, NoManifest, manifest_path
 from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.stored import Backup, Latest, LocalFile, Stored
@@ -55,6 +57,10 @@ class Backups:
     @cached_property
     def manifests(self) -> list[Manifest]:
         return self.store.manifests()
+
+    @cached_property
+    def log_files(self) -> list[StoredFile]:
+        return log_files(self.run.config, self.store)
 
     @cached_property
     def on_hosts(self) -> dict[str, list[Manifest]]:

@@ -61,12 +61,9 @@ class History:
     def stored_end(self) -> End | None:
         return max((file.end for file in self.stored), default=None)
 
-    def has_log_from(self, time: datetime) -> bool:
-        """Whether a log may lead on from a backup of this time."""
-        stretches = stretches_of(self.stored, self.backups)
-        return any(log.since <= time for _, log in self.logs) or any(
-            begin <= time <= end for begin, end in spans_of(stretches)
-        )
+    @property
+    def stored_spans(self) -> list[Span]:
+        return spans_of(stretches_of(self.stored, self.backups))
 
     @property
     def revision(self) -> int:
@@ -109,6 +106,16 @@ class History:
         made = [backup for backup in self.backups if backup.purpose == "backup"]
         return sorted(made, key=moment.by_revision)
 
+    @property
+    def bases_with_log(self) -> list[Manifest]:
+        """Those ``bases`` whose time a log covers."""
+        spans = [*self.stored_spans, *((log.since, FOREVER) for _, log in self.logs)]
+        return [
+            backup
+            for backup in self.bases
+            if any(begin <= backup.taken <= end for begin, end in spans)
+        ]
+
     def first_after(self, revision: int) -> Manifest | None:
         """The first backup that has this revision in its history, or else the first
         that has reached it."""
@@ -142,7 +149,7 @@ class History:
         for backup in self.backups:
             if backup.since:
                 yield backup.since, backup.taken
-        yield from spans_of(stretches_of(self.stored, self.backups))
+        yield from self.stored_spans
         bases = [backup.taken for backup in self.bases]
         bases += [taken for taken in scheduled if taken >= (self.fell_behind or taken)]
         for host, log in self.logs:

@@ -168,9 +168,7 @@ def _bases_for(history: History, after: int, before: int) -> list[Manifest | Non
     """
     earlier = [backup for backup in history.bases if backup.revision <= after]
     later = [
-        backup
-        for backup in history.bases
-        if after < backup.revision < before and history.has_log_from(backup.taken)
+        backup for backup in history.bases_with_log if after < backup.revision < before
     ]
     return [earlier[-1] if earlier else None, *later]
 

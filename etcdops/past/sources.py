@@ -10,7 +10,6 @@ from itertools import chain
 from etcdops.answers import Answers
 from etcdops.backup import create, missing_writes
 from etcdops.backup.find import Backups, Snapshot
-from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.of_this_cluster import of_our_name, own_backups
 from etcdops.backup.stored import Backup
@@ -47,7 +46,7 @@ class Sources:
                 " you name it"
             )
         loss = missing_writes.known_loss(run.config)
-        histories = histories_of(views, own, loss, log_files(run.config, backups.store))
+        histories = histories_of(views, own, loss, backups.log_files)
         for history in histories:
             add_times(history, views, run.now())
         return cls(backups, histories)

@@ -14,7 +14,6 @@ from etcdops.backup.log.file_names import (
     is_stopped,
     stretches_of,
 )
-from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stored import Backup
 from etcdops.errors import OpsError, Refused
@@ -25,13 +24,12 @@ from etcdops.runs.typed_times import show
 
 def stored_history(backups: Backups, id_: str) -> History:
     """That of the cluster with this id."""
-    files = log_files(backups.run.config, backups.store)
     return History(
         id_,
         [backup for backup in reversed(backups.manifests) if backup.cluster_id == id_],
         logs=[],
         running={},
-        stored=[file for file in files if file.cluster_id == id_],
+        stored=[file for file in backups.log_files if file.cluster_id == id_],
     )
 
 
