@@ -132,19 +132,14 @@ def snapshot_of_logs(backups: Backups) -> Snapshot | None:
     history = next(iter(sources.histories), None)
     if not history or not history.logs:
         return None
+    written = max(log.written for _, log in history.logs)
     for base in sources.bases(history, [*reversed(history.bases), None]):
+        source = (base and base.manifest) or _manifest_of(run, history)
         with replay_from(base, history, backups) as replay:
             _go_to_end(run, replay, sources, history)
-            revision = replay.state.revision
-            path = backups.work / "end-of-logs.db"
-            snapshots.save(replay.state, path)
-            keys = replay.state.keys.count()
-        name = f"{replay.origin} with the log up to revision {revision}"
-        written = max(log.written for _, log in history.logs)
-        source = (base and base.manifest) or _manifest_of(run, history)
-        times = moment.as_lines(one for one in history.known if one.time < FOREVER)
-        source = source.model_copy(update={"times": times})
-        return _described(name, path, keys, source, written)
+            times = moment.as_lines(one for one in history.known if one.time < FOREVER)
+            source = source.model_copy(update={"times": times})
+            return _saved(replay, backups.work / "end-of-logs.db", source, written)
     return None
 
 
@@ -171,13 +166,17 @@ def _with_stored_log(backups: Backups, latest: Snapshot) -> Snapshot:
     path = backups.work / "end-of-stored-log.db"
     with replay_from(latest, history, backups) as replay:
         store_alone.go_to_end(replay, end)
-        revision = replay.state.revision
-        snapshots.save(replay.state, path)
-        keys = replay.state.keys.count()
-    run.ui.line(store_alone.describe_end(history, end, revision))
-    run.ui.warn(UNCONFIRMED)
-    name = f"{latest.name} with the log up to revision {revision}"
-    return _described(name, path, keys, manifest, end.time)
+        run.ui.line(store_alone.describe_end(history, end, replay.state.revision))
+        run.ui.warn(UNCONFIRMED)
+        return _saved(replay, path, manifest, end.time)
+
+
+def _saved(replay: Replay, path: Path, source: Manifest, taken: datetime) -> Snapshot:
+    """Write the cluster as ``replay`` has it now to ``path``."""
+    state = replay.state
+    snapshots.save(state, path)
+    name = f"{replay.origin} with the log up to revision {state.revision}"
+    return _described(name, path, state.keys.count(), source, taken)
 
 
 def _go_to_end(run: Run, replay: Replay, sources: Sources, history: History) -> None:
@@ -193,10 +192,11 @@ def _go_to_end(run: Run, replay: Replay, sources: Sources, history: History) -> 
     revision = replay.state.revision
     if trouble := replay.chain.trouble:
         run.ui.warn(f"writes after revision {revision} may be lost: {trouble}")
-    if history.known and history.known[-1].revision > revision:
+    last = next(reversed(history.known), None)
+    if last and last.revision > revision:
         run.ui.warn(
             f"the logs only lead to revision {revision}, and the cluster had reached"
-            f" {history.known[-1].revision}"
+            f" {last.revision}"
         )
     if not is_confirmed:
         run.ui.warn(UNCONFIRMED)

@@ -14,7 +14,7 @@ from etcdops.atomic_file import CHUNK, create_private, file_errors, read_chunks
 from etcdops.backup.fetch_file import require_room
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stores.encrypted import EncryptedStore
-from etcdops.backup.stores.store import Store, sha256
+from etcdops.backup.stores.store import Store, stored_as
 from etcdops.backup.unpack import UNREADABLE
 from etcdops.config.settings import BackupSection
 from etcdops.errors import DamagedData
@@ -44,12 +44,8 @@ class CompressedStore(EncryptedStore):
                 gzip.GzipFile(f"{manifest.name}.db", "wb", LEVEL, file) as stream,
             ):
                 stream.writelines(read_chunks(source))
-            update = {
-                "compressed": True,
-                "stored_size": packed.stat().st_size,
-                "stored_sha256": sha256(read_chunks(packed)),
-            }
-            return super().add(packed, manifest.model_copy(update=update), progress)
+            manifest = stored_as(packed, manifest, compressed=True)
+            return super().add(packed, manifest, progress)
         finally:
             packed.unlink(missing_ok=True)
 

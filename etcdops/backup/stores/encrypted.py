@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from etcdops.atomic_file import create_private, file_errors, read_chunks
+from etcdops.atomic_file import create_private, file_errors
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stores.age_keys import AgeKeys, load_pyrage, not_decrypted
-from etcdops.backup.stores.store import Store, sha256
+from etcdops.backup.stores.store import Store, stored_as
 from etcdops.config.settings import AgeSection
 from etcdops.output import Progress
 
@@ -61,12 +61,8 @@ class EncryptedStore(Store):
                     pyrage.encrypt_file(str(source), str(target), self._keys.recipients)
                 except pyrage.EncryptError as error:  # also for a full disk
                     raise OSError(str(error)) from None
-            update = {
-                "encrypted": True,
-                "stored_size": target.stat().st_size,
-                "stored_sha256": sha256(read_chunks(target)),
-            }
-            return self._store.add(target, manifest.model_copy(update=update), progress)
+            manifest = stored_as(target, manifest, encrypted=True)
+            return self._store.add(target, manifest, progress)
         finally:
             target.unlink(missing_ok=True)
 

@@ -14,7 +14,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from etcdops.atomic_file import create_private, file_errors
+from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup.manifest import FILE_NAME, MAX_SIZE, Manifest, by_age
 from etcdops.errors import DamagedData, HostError, OpsError
 from etcdops.output import Progress
@@ -165,3 +165,13 @@ def part_of(path: Path) -> Path:
 def own_part(name: str) -> str:
     """The name of a file until ``put`` has written it. Two runs may write the same."""
     return f"{name}.{secrets.token_hex(4)}.part"
+
+
+def stored_as(path: Path, manifest: Manifest, **how: bool) -> Manifest:
+    """``manifest`` for the file ``path``, which was made of its snapshot. ``how`` is
+    such as ``compressed=True``."""
+    size = path.stat().st_size
+    digest = sha256(read_chunks(path))
+    return manifest.model_copy(
+        update={"stored_size": size, "stored_sha256": digest, **how}
+    )
