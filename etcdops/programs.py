@@ -17,6 +17,7 @@ HELPERS = {
     "client",
     "common",
     "data-folder",
+    "find-log-file",
     "leave-kubeadm",
     "member",
     "next-start",
@@ -132,8 +133,8 @@ DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS
 SNAPSHOT = _for_member("client", "report-member", "snapshot")
 SAVE_STOPPED_MEMBER = _for_member("temporary-etcd", "save-stopped-member")
 DRILL = _for_member("temporary-etcd", "drill")
-SEND_LOG_FILE = _program("send-log-file")
-FOLLOW_LOG = _for_member("client", "wal-files", "follow-log")
+SEND_LOG_FILE = _program("find-log-file", "send-log-file")
+FOLLOW_LOG = _for_member("client", "wal-files", "find-log-file", "follow-log")
 WAL_SINCE = _for_member("wal-files", "wal-since")
 
 # Changes

@@ -1,6 +1,6 @@
 # Answers questions about the member's log, one on each line of standard input, until
 # that ends. An empty line ends each answer. etcdops/upkeep/follower/host_log.py asks
-# them. client.sh and wal-files.sh come before this.
+# them. client.sh, wal-files.sh and find-log-file.sh come before this.
 trap '[ $? = 0 ] || echo failed' EXIT
 
 ask() { # KEY WORD...: reports what etcdctl prints last, which comes after its warnings
@@ -30,19 +30,10 @@ find_entry() { # ENTRY
     report file "$number"
 }
 
-find_file() { # NUMBER: sets $file
-    number=$(printf %016x "$1")
-    for file in "$number"-*.wal ../old-wal/"$number"-*.wal; do
-        [ ! -e "$file" ] || return 0
-    done
-    return 1
-}
-
 read_file() { # NUMBER OFFSET SIZE
-    # Asked first: etcd begins the next file only when this one is complete.
-    ! find_file $(($1 + 1)) || report goes_on yes
-    find_file "$1" || give_up "its log has no file $1 any more"
+    open_file "$1"
     printf 'bytes\t'
+    # shellcheck disable=SC2154 # open_file sets it
     tail -c "+$(($2 + 1))" -- "$file" 2>/dev/null | head -c "$3" |
         nice -n 19 gzip -1 | base64 -w0
     echo

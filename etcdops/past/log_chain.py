@@ -172,16 +172,17 @@ class LogChain:
         None if the host has failed."""
         require_room(self.work, FILE_SIZE)
         path.unlink(missing_ok=True)
-
-        def fetch(host: Host) -> bool:
-            words = log.folder, f"{number:016x}", f"{number + 1:016x}"
-            script = partial(host.run, programs.SEND_LOG_FILE, *words)
-            return "goes_on" in fetch_file(host, script, path)
-
+        fetch = partial(fetch_log_file, log=log, number=number, path=path)
         answers = self.run.fleet.try_all(fetch, [name])
         raise_local(answers.errors.values())
         self.errors += answers.errors.values()
         return answers.get(name)
+
+
+def fetch_log_file(host: Host, log: MemberLog, number: int, path: Path) -> bool:
+    """Copy a file of ``log`` to ``path``. Returns whether another one follows it."""
+    send = partial(host.run, programs.SEND_LOG_FILE, log.folder, str(number))
+    return "goes_on" in fetch_file(host, send, path)
 
 
 def _has_more(stream: BinaryIO) -> bool:

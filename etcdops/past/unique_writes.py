@@ -13,9 +13,9 @@ from functools import partial
 from itertools import takewhile
 from pathlib import Path
 
-from etcdops import paths, programs
+from etcdops import paths
 from etcdops.backup import missing_writes
-from etcdops.backup.fetch_file import fetch_file, require_room
+from etcdops.backup.fetch_file import require_room
 from etcdops.backup.workspace import workspace
 from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import HostsFailed, OpsError, Reason, Refused, cause, raise_local
@@ -24,7 +24,7 @@ from etcdops.etcd.why_unhealthy import is_no_member
 from etcdops.etcd_files.log_entries import EntryReader, LogEntry, parse_request
 from etcdops.output import count
 from etcdops.past.histories import History
-from etcdops.past.log_chain import FILE_SIZE, LogChain
+from etcdops.past.log_chain import FILE_SIZE, LogChain, fetch_log_file
 from etcdops.past.member_logs import LOGS, MemberLog
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
@@ -143,9 +143,7 @@ def _newest_writes(host: Host, log: MemberLog, work: Path) -> Writes:
     for file in reversed(log.files[-FILES:]):
         require_room(work, FILE_SIZE)
         path = work / "own.wal"
-        numbers = f"{file.number:016x}", f"{file.number + 1:016x}"
-        send = partial(host.run, programs.SEND_LOG_FILE, log.folder, *numbers)
-        fetch_file(host, send, path)
+        fetch_log_file(host, log, file.number, path)
         with path.open("rb") as stream:
             path.unlink()
             if writes := _writes_in(EntryReader().committed_in(stream)):
