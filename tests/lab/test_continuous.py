@@ -170,6 +170,59 @@ def test_members_the_store_and_the_follower_fail(
 
 @pytest.mark.fault
 @pytest.mark.timeout(600)
+def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """A follower that starts asks etcd01 first, so each fault is in that log."""
+    settings = {
+        "election-timeout": 4000,  # so long a leader that is cut off takes writes
+        "snapshot-count": 10,
+        "snapshot-catchup-entries": 30,
+    }
+    cluster = deployed(project, cluster={"settings": settings})
+    cluster.inv("move-leader", "etcd01").ok()
+    with Follower(cluster) as follower:
+        follower.catches_up()
+
+    try:
+        for name in NAMES[1:]:
+            hosts.firewall(name, f"ip saddr {address('etcd01')} drop")
+        cluster.etcdctl("etcd01", "put /never-committed 1 --command-timeout=2s; true")
+        hosts.sh("etcd01", f"grep -q /never-committed {DATA}/member/wal/*.wal")
+        put = "put /committed 1 --command-timeout=2s; true"
+        hosts.eventually(lambda: cluster.etcdctl("etcd02", put) == "OK", 120)
+    finally:
+        for name in NAMES[1:]:
+            hosts.firewall(name, "")
+    hosts.eventually(lambda: cluster.inv("health").code == 0, 120)
+    with Follower(cluster) as follower:
+        early = follower.catches_up()
+        assert "the log comes from etcd01" in follower.process.complaints
+    then = everything(cluster)
+    assert list(kept.keys(cluster)) == ["/committed"]
+
+    hosts.sh("etcd01", "systemctl stop etcd")
+    for mark in range(15):
+        kept.fill(cluster, f"missed{mark}", name="etcd02")
+    hosts.sh("etcd01", "systemctl start etcd")
+    hosts.eventually(lambda: cluster.inv("health").code == 0, 120)
+    hosts.sh("etcd01", "journalctl -u etcd | grep -q 'applied incoming Raft snapshot'")
+    with Follower(cluster) as follower:
+        follower.catches_up()
+        assert "the log comes from etcd02" in follower.process.complaints
+    assert len(cluster.inv("snapshot.list", "--json").ok().json()["stored_log"]) == 1
+
+    cluster.inv("compact", "--keep=0").ok()
+    cluster.inv("backup").ok()
+    pruned = cluster.inv("snapshot.prune", "--keep=1").ok()
+    assert "kept: the stored log leads on from it" in pruned.stdout
+    hosts.bare()
+    cluster.inv("restore", f"--at={early:%Y-%m-%dT%H:%M:%SZ}", "--yes").ok()
+    assert everything(cluster) == then
+
+
+@pytest.mark.fault
+@pytest.mark.timeout(600)
 def test_a_long_pause_a_gap_and_a_damaged_piece(
     project: NewProject, hosts: Hosts
 ) -> None:
