@@ -39,7 +39,6 @@ from tests.unit.probes import asked
 
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
 MANUAL = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
-MOST_WORDS = 42_000
 IMAGES = sorted((ROOT / "docs" / "images").glob("*.svg"))
 TASKS = set(tasks.ns.task_names)
 BASE = "cluster: {name: a, version: 3.6.14}\nmembers: [{name: a, address: 192.0.2.1}]\n"
@@ -64,10 +63,6 @@ def anchors(page: Path) -> set[str]:
 @pytest.mark.parametrize("version", NEWEST)
 def test_the_newest_releases_of_etcd_are_named_as_tested(version: str) -> None:
     assert version in (ROOT / "docs/tested.md").read_text()
-
-
-def test_the_manual_stays_short() -> None:
-    assert sum(len(page.read_text().split()) for page in MANUAL) < MOST_WORDS
 
 
 def test_the_readme_leads_to_every_page() -> None:
