@@ -142,7 +142,8 @@ class Launcher:
     """The program launcher.py, which runs ./inv without loading it again for each
     run."""
 
-    def __init__(self) -> None:
+    def __init__(self, tests: Path = Path(__file__).parent) -> None:
+        """``tests``: this folder of the checkout whose code is to run."""
         self._requests, theirs = socket.socketpair(
             socket.AF_UNIX, socket.SOCK_SEQPACKET
         )
@@ -150,7 +151,7 @@ class Launcher:
             self._program = subprocess.Popen(
                 [
                     sys.executable,
-                    Path(__file__).with_name("launcher.py"),
+                    tests / "launcher.py",
                     str(theirs.fileno()),
                 ],
                 env={"PATH": os.environ["PATH"], "LANG": "C.UTF-8"},

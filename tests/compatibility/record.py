@@ -14,6 +14,8 @@ import socket
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -46,8 +48,9 @@ DOCUMENTS = (
 )
 
 
-def main(name: str) -> None:
-    """Deploy, use and record a cluster."""
+@contextmanager
+def hosts_of_desk() -> Iterator[Hosts]:
+    """Bare hosts. Meanwhile this machine is called desk, and ``FOLDER`` is empty."""
     ctypes.CDLL(None).unshare(CLONE_NEWUTS)
     socket.sethostname("desk")
     with tempfile.TemporaryDirectory() as folder, real(Path(folder)) as hosts:
@@ -57,6 +60,12 @@ def main(name: str) -> None:
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", FOLDER.parent], check=True)
         FOLDER.mkdir()
         hosts.bare()
+        yield hosts
+
+
+def main(name: str) -> None:
+    """Deploy, use and record a cluster."""
+    with hosts_of_desk() as hosts:
         project = used(hosts)
         hosts.each("systemctl stop etcdops-backup.timer etcd")
         keep(hosts, project, HERE / f"stored-{name}")
@@ -86,15 +95,15 @@ def used(hosts: Hosts) -> Project:
     return project
 
 
-def config() -> str:
+def config(*names: str) -> str:
     """config.yaml as a person writes it, with certificates that last, for the samples
     must not run out."""
     lines = "\n".join(
         f"  - {{name: {member['name']}, address: {member['address']}}}"
-        for member in members()
+        for member in members(*names)
     )
     return f"""\
-# One cluster of three hosts.
+# The cluster of the samples.
 cluster:
   name: prod
   version: {VERSION}

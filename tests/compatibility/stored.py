@@ -3,21 +3,26 @@ archives of tar."""
 
 from __future__ import annotations
 
+import json
 import lzma
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 from tests.hosts import NAMES, Hosts, Project
 
 HERE = Path(__file__).resolve().parent
+SAMPLES = HERE / "samples"
 # What deploy, snapshot.schedule and etcd leave on a host. The programs of etcd are not
 # in it, for their size.
 ON_HOSTS = (
     "/etc/etcd /etc/systemd/system/etcd* /etc/systemd/system/*.wants/etcd*"
     " /opt/etcd/current /usr/local/bin /usr/local/lib/etcdops /var/lib/etcd"
-    " /var/backups/etcd"
+    " /var/lib/etcdops /var/backups/etcd"
 )
 # The account and the programs as 353b953 made them: a later release must take what it
 # finds. $1 is the version.
@@ -33,17 +38,36 @@ rm archive
 """
 
 
+def each_sample(kind: str) -> pytest.MarkDecorator:
+    """Runs a test with each ``sample`` of this kind."""
+    folders = sorted(SAMPLES.glob(f"{kind}-*"))
+    assert folders, kind
+    commits = [folder.name.partition("-")[2] for folder in folders]
+    return pytest.mark.parametrize("sample", folders, ids=commits)
+
+
+def moments_of(sample: Path) -> dict[str, Any]:
+    """By name, each with ``time``, ``cluster_id``, ``revision`` and ``keys``."""
+    return dict(json.loads((sample / "moments.json").read_text()))
+
+
 def keep(hosts: Hosts, project: Project, folder: Path) -> None:
     """Write what is in the project and on its hosts, where etcd must not run, into
     ``folder``."""
     folder.mkdir(exist_ok=True)
-    for name in NAMES:  # the log of etcd is 64 MB, and nearly all of it zeros
-        tar = run(
-            hosts,
-            name,
-            f"tar --sparse --hole-detection=raw --absolute-names -cf - {ON_HOSTS}",
-        )
-        (folder / f"{name}.tar.xz").write_bytes(lzma.compress(tar))
+    for name in NAMES:
+        keep_host(hosts, name, folder)
+    keep_project(project, folder)
+
+
+def keep_host(hosts: Hosts, name: str, folder: Path, paths: str = ON_HOSTS) -> None:
+    # the log of etcd is 64 MB, and nearly all of it zeros
+    options = "--sparse --hole-detection=raw --absolute-names --ignore-failed-read"
+    tar = run(hosts, name, f"tar {options} -cf - {paths}")
+    (folder / f"{name}.tar.xz").write_bytes(lzma.compress(tar))
+
+
+def keep_project(project: Project, folder: Path) -> None:
     own = sorted(
         {path.name for path in project.folder.iterdir()} - beside(project).keys()
     )
@@ -76,11 +100,16 @@ def put_hosts(stored: Path, project: Project) -> None:
 
     def put(name: str) -> None:
         run(project.hosts, name, RELEASE, version(project), stdin=archive)
-        tar = lzma.decompress((stored / f"{name}.tar.xz").read_bytes())
-        run(project.hosts, name, "tar --absolute-names -xpf -", stdin=tar)
+        put_host(stored, project.hosts, name)
 
-    with ThreadPoolExecutor(len(NAMES)) as pool:
-        list(pool.map(put, NAMES))
+    names = [name for name in NAMES if (stored / f"{name}.tar.xz").exists()]
+    with ThreadPoolExecutor(len(names)) as pool:
+        list(pool.map(put, names))
+
+
+def put_host(stored: Path, hosts: Hosts, name: str) -> None:
+    tar = lzma.decompress((stored / f"{name}.tar.xz").read_bytes())
+    run(hosts, name, "tar --absolute-names -xpf -", stdin=tar)
 
 
 def furnish(project: Project) -> None:

@@ -8,14 +8,14 @@ FILES = ("ca.pem", "client.pem", "client-key.pem")
 DENIED = "permission denied"
 
 
-def shop(project: Project, hosts: Hosts, command: str) -> str:
+def shop(project: Project, hosts: Hosts, command: str, host: str = "etcd02") -> str:
     """What etcdctl says to the application on its host, with the environment that was
     written for it."""
     folder = project.folder / "pki/clients/shop"
     for name in (*FILES, "etcd.env"):
-        hosts.put("etcd02", f"/etc/shop/{name}", (folder / name).read_text(), 0o600)
+        hosts.put(host, f"/etc/shop/{name}", (folder / name).read_text(), 0o600)
     return hosts.sh(
-        "etcd02",
+        host,
         f"set -a; . /etc/shop/etcd.env; /usr/local/bin/etcdctl {command} 2>&1 | tail"
         " -n 1",
     )

@@ -10,6 +10,7 @@ from typing import Self
 
 from etcdops.backup.log.file_names import StoredFile, files_in
 from tests.hosts import Project
+from tests.launcher import CLOCK
 
 CONTINUOUS = {"keep": "7d", "every": "1s"}
 
@@ -46,7 +47,8 @@ class Follower:
         """Wait until the store has all that is acknowledged now. Returns a time at
         which the cluster had that."""
         # the time of a piece is rounded up, and comes after the question
-        asked = datetime.fromtimestamp(time.time() + 2, UTC)
+        ahead = float(self.project.env.get(CLOCK, 0))
+        asked = datetime.fromtimestamp(time.time() + ahead + 2, UTC)
 
         def later() -> list[datetime]:
             assert self.process.runs, self.process.end()

@@ -1,0 +1,115 @@
+"""What later releases have stored is read by the tasks of today, without any host.
+
+tests/compatibility/README.md describes the samples. The expected keys are those that
+etcdctl has read from the running cluster.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import socket
+import subprocess
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.compatibility.stored import each_sample, moments_of, put_project
+
+Inv = Callable[..., subprocess.CompletedProcess[str]]
+
+
+@dataclass
+class Desk:
+    """The folder of a sample, after all hosts were lost."""
+
+    folder: Path
+    run: Inv
+
+    def inv(self, *words: str, code: int = 0) -> Any:
+        done = self.run(*words, "--json", config=self.folder / "config.yaml")
+        assert done.returncode == code, done
+        return json.loads(done.stdout)
+
+    def keys_at(self, time: str) -> dict[str, str]:
+        pairs = self.inv("get", "/", "--prefix", f"--at={time}")
+        return {pair["key"]: pair["value"] for pair in pairs}
+
+
+@pytest.fixture
+def desk(sample: Path, inv: Inv, tmp_path: Path) -> Iterator[Desk]:
+    folder = tmp_path / "desk"
+    folder.mkdir()
+    put_project(sample, folder)
+    config = folder / "config.yaml"
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        way = f"ssh: 127.0.0.1, port: {refusing.getsockname()[1]}, address:"
+        text = re.sub("  key: id_ed25519.*\n", "", config.read_text())
+        config.write_text(text.replace("address:", way))
+        yield Desk(folder, inv)
+
+
+@each_sample("store")
+def test_each_moment_of_both_histories_comes_back(desk: Desk, sample: Path) -> None:
+    moments = moments_of(sample)
+    read = {name: desk.keys_at(moment["time"]) for name, moment in moments.items()}
+    assert read == {name: moment["keys"] for name, moment in moments.items()}
+
+
+@each_sample("store")
+def test_the_whole_store_is_listed_and_verified(desk: Desk, sample: Path) -> None:
+    listing = desk.inv("snapshot.list")
+    names = {path.stem for path in desk.folder.glob("backups/*.json")}
+    assert listing["damaged"] == []
+    assert {backup["name"] for backup in listing["backups"] if backup["own"]} == names
+    for backup in listing["backups"]:
+        assert desk.inv("snapshot.verify", backup["name"])["sha256"] == backup["sha256"]
+    for name, moment in moments_of(sample).items():
+        time = moment["time"].replace("Z", "+00:00")
+        spans = listing["stored_log"]
+        assert any(span["from"] <= time <= span["to"] for span in spans), name
+
+
+@each_sample("store")
+def test_the_latest_is_of_the_second_history(desk: Desk, sample: Path) -> None:
+    moments = moments_of(sample)
+    latest = desk.inv("snapshot.verify", "latest")["manifest"]
+    assert latest["cluster_id"] == moments["last"]["cluster_id"]
+    document = desk.inv("snapshot.changes", f"--since={moments['restored']['time']}")
+    assert document["revision"] == moments["last"]["revision"]
+    newest = document["changes"][0]
+    assert (newest["change"], newest["prefix"]) == ("deleted", "/shop/c")
+
+
+@each_sample("applications")
+def test_applications_are_known(desk: Desk) -> None:
+    clients = desk.inv("client.list", code=4)["clients"]
+    assert [(one["name"], one["prefix"], one["renew"]) for one in clients] == [
+        ("patroni", "/service/", ""),
+        ("shop", "/shop/", ""),
+    ]
+
+
+@each_sample("records")
+def test_the_times_in_a_manifest_are_read(desk: Desk, sample: Path) -> None:
+    moment = moments_of(sample)["backed up"]
+    assert desk.keys_at(moment["time"]) == moment["keys"]
+
+
+@each_sample("records")
+def test_the_last_upkeep_is_known(desk: Desk) -> None:
+    record = json.loads((desk.folder / ".etcdops/upkeep-prod.json").read_text())
+    ended = desk.inv("status", code=4)["upkeep"]["ended"]
+    assert ended == record["ended"].replace("Z", "+00:00")
+
+
+@each_sample("missing_writes")
+def test_the_backup_with_the_missing_writes_is_kept(desk: Desk) -> None:
+    older, _ = sorted(desk.folder.glob("backups/*.json"))
+    done = desk.run("snapshot.prune", "--keep=1", config=desk.folder / "config.yaml")
+    assert f"{older.stem}  kept: it has writes that the cluster has lost" in done.stdout
+    assert older.exists()

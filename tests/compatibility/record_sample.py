@@ -1,0 +1,253 @@
+"""Record what a release stores: python -m tests.compatibility.record_sample KIND COMMIT
+
+Run it as root, from the top folder. The code of COMMIT works on real hosts, and what it
+leaves behind goes to samples/KIND-COMMIT/. README.md says what each kind has.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Any
+
+import pyrage
+
+from etcdops.paths import ROOT
+from tests.compatibility.record import FOLDER, config, hosts_of_desk
+from tests.compatibility.stored import (
+    ON_HOSTS,
+    SAMPLES,
+    furnish,
+    keep_host,
+    keep_project,
+)
+from tests.hosts import Project
+from tests.lab import kept, podman
+from tests.lab.application import FILES
+from tests.lab.follower import Follower
+from tests.lab.members import address
+from tests.launcher import CLOCK
+from tests.process import Launcher
+
+HOST = "etcd01"
+DATA = "/var/lib/etcd/default.etcd"
+HOUR = 3600  # seconds
+# Only the pieces of an hour that is over go into a bundle.
+SHIFTED_DATE = """#!/bin/sh
+case " $* " in *" -d "*) exec /usr/bin/date "$@" ;; esac
+exec /usr/bin/date -d '{ahead} seconds' "$@"
+"""
+# 1.5 MB that xz packs into nearly nothing
+LARGE_PUT = "put /large <<END\n$(head -c 1500000 /dev/zero | tr '\\0' x)\nEND"
+
+
+def store(project: Project, sample: Path) -> None:
+    """Two histories with their logs. The second forks from the middle of the first."""
+    moments: dict[str, Any] = {}
+    settings = FOLDER / "config.yaml"
+    store = FOLDER / "backups"
+    # five minutes after a full hour
+    begin = 300 - int(time.time()) % HOUR - 4 * HOUR
+
+    def note(name: str, follower: Follower, *commands: str) -> None:
+        for command in commands:
+            project.etcdctl(HOST, command)
+        moments[name] = live_state(project, f"{follower.catches_up():%FT%TZ}")
+
+    def has_bundles(number: int) -> None:
+        project.hosts.eventually(lambda: len([*store.glob("log/*.tar")]) == number)
+
+    shift_clocks(project, begin)
+    project.inv("deploy").ok()
+    project.etcdctl(HOST, "put /shop/name helios")
+    append(settings, "  continuous: {keep: 7d, every: 1s}")
+    with Follower(project) as follower:
+        follower.catches_up()
+        note("plain", follower, "put /shop/a 1", "put /shop/b 2")
+
+    key = pyrage.x25519.Identity.generate()
+    (FOLDER / "age.txt").write_text(f"{key}\n")
+    append(settings, f"  age: {{recipients: [{key.to_public()}], identity: age.txt}}")
+    append(settings, "  compress: true")
+    with Follower(project) as follower:
+        lease = project.etcdctl(HOST, "lease grant 30000").split()[1]
+        kept.fill(project, "first", count=5)
+        note("encrypted", follower, f"put /shop/lock me --lease={lease}", "del /shop/a")
+
+    shift_clocks(project, begin + HOUR)
+    with Follower(project) as follower:
+        has_bundles(1)
+        project.etcdctl(HOST, "put /shop/b 3")
+        project.inv("compact", "--keep=0").ok()
+        project.inv("backup").ok()
+        note("fork", follower, "put /shop/name selene", "user add anna:a-password")
+        note("abandoned", follower, "del --prefix /kept/", "put /shop/abandoned yes")
+
+    project.inv("restore", f"--at={moments['fork']['time']}", "--yes").ok()
+    with Follower(project) as follower:
+        follower.catches_up()
+        note("restored", follower, "put /shop/c 4", "del /shop/b")
+
+    shift_clocks(project, begin + 2 * HOUR)
+    with Follower(project) as follower:
+        has_bundles(2)
+        project.etcdctl(HOST, "put /shop/c 5")
+        project.inv("compact", "--keep=0").ok()
+        project.inv("backup").ok()
+        kept.fill(project, "second", count=5)
+        note("last", follower, "put /shop/name eos", "del /shop/c")
+    write_moments(sample, moments)
+
+
+def applications(project: Project, sample: Path) -> None:
+    """One that is known by its certificate, and one with a password."""
+    project.inv("deploy").ok()
+    project.inv("auth-enable", "--yes").ok()
+    project.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
+    project.inv("client.add", "patroni").ok()
+    stop_and_keep(project, sample)
+
+
+def records(project: Project, sample: Path) -> None:
+    """A revoked certificate, recorded times, and the record of upkeep."""
+    project.inv("deploy").ok()
+    project.inv("client.add", "shop", "--prefix=/shop/", "--for=env").ok()
+    for name in (*FILES, "etcd.env"):
+        text = (FOLDER / "pki/clients/shop" / name).read_text()
+        project.hosts.put(HOST, f"/etc/shop/{name}", text, 0o600)
+    project.inv("client.revoke", "shop", "--yes").ok()
+    project.inv("snapshot.schedule").ok()
+    moments = {"backed up": recorded_put(project, "helios")}
+    recorded_put(project, "selene")
+    project.inv("backup").ok()
+    project.inv("upkeep").ok()
+    moments["on the host"] = recorded_put(project, "eos")
+    recorded_put(project, "nyx")
+    write_moments(sample, moments)
+    stop_and_keep(project, sample, "/etc/shop")
+
+
+def kept_log(project: Project, sample: Path) -> None:
+    """A value that only a file of the log has, which etcd itself has deleted."""
+    for name, value in (("max-wals", "1"), ("snapshot-count", "10")):
+        project.inv("config", f"cluster.settings.{name}", value).ok()
+    project.inv("deploy").ok()
+    project.inv("backup").ok()
+    write_moments(sample, {"compacted": recorded_put(project, "helios")})
+    recorded_put(project, "selene")
+    for command in [LARGE_PUT] * 44 + ["put /large small"] * 25:
+        project.etcdctl(HOST, command)
+    project.inv("compact", "--keep=0").ok()
+    project.etcdctl(HOST, "defrag")
+    only_kept = f"find {DATA}/member/old-wal -name '*.wal' -links 1"
+    project.hosts.eventually(lambda: project.hosts.sh(HOST, only_kept), 120)
+    recorded_put(project, "eos")
+    stop_and_keep(project, sample)
+
+
+def missing_writes(project: Project, sample: Path) -> None:
+    """An old disk has come back, and new writes hide that from all but the record."""
+    stop = "systemctl stop etcd"
+    start = "systemctl start etcd"
+    project.inv("deploy").ok()
+    project.hosts.sh(HOST, f"{stop}; cp -a {DATA} /root/old; {start}")
+    project.inv("put", "/shop/name", "helios").ok()
+    project.inv("backup").ok()
+    old_disk = f"rm -rf {DATA} /var/lib/etcdops/times*; mv /root/old {DATA}"
+    project.hosts.sh(HOST, f"{stop}; {old_disk}; {start}")
+    project.inv("status").failed(5, "writes are missing")
+    kept.fill(project, "later")
+    project.inv("backup").ok()
+    stop_and_keep(project, sample)
+
+
+def container(project: Project, sample: Path) -> None:
+    """An adopted etcd that Podman runs, with scheduled backups."""
+    hosts = project.hosts
+    settings = FOLDER / "config.yaml"
+    settings.write_text(re.sub(r"(?s)\A.*?\n(?=ssh:)", "", settings.read_text()))
+    adopt = ("adopt", address(podman.HOST))
+    with (
+        tempfile.TemporaryDirectory() as work,
+        podman.host_with_podman(hosts, Path(work)),
+    ):
+        hosts.sh(podman.HOST, podman.START)
+        hosts.eventually(lambda: project.inv(*adopt, "--dry-run").code == 0)
+        project.inv(*adopt).ok()
+        project.inv("put", "/shop/name", "helios").ok()
+        project.inv("snapshot.schedule").ok()
+        hosts.sh(podman.HOST, "kill $(pidof etcd)")
+        hosts.eventually(lambda: not hosts.sh(podman.HOST, "pidof etcd", check=False))
+        keep_host(hosts, podman.HOST, sample, f"{ON_HOSTS} /opt/data")
+
+
+def append(path: Path, line: str) -> None:
+    path.write_text(f"{path.read_text()}{line}\n")
+
+
+def shift_clocks(project: Project, ahead: int) -> None:
+    project.env[CLOCK] = str(ahead)
+    project.hosts.put(HOST, "/usr/local/sbin/date", SHIFTED_DATE.format(ahead=ahead))
+
+
+def live_state(project: Project, when: str) -> dict[str, Any]:
+    """What etcdctl reads from the running cluster."""
+    return {
+        "time": when,
+        "cluster_id": f"{kept.cluster_id(project):x}",
+        "revision": kept.revision(project),
+        "keys": kept.keys(project),
+    }
+
+
+def recorded_put(project: Project, value: str) -> dict[str, Any]:
+    """Write a key, let the host record the time, and wait until that time is over."""
+    hosts = project.hosts
+    project.etcdctl(HOST, f"put /shop/name {value}")
+    hosts.sh(HOST, "systemctl reset-failed; systemctl start etcdops-times.service")
+    when, _ = hosts.sh(HOST, "tail -n 1 /var/lib/etcdops/times").split()
+    hosts.eventually(lambda: hosts.sh(HOST, "date -u +%FT%TZ") > when)
+    return live_state(project, when)
+
+
+def write_moments(sample: Path, moments: dict[str, Any]) -> None:
+    (sample / "moments.json").write_text(json.dumps(moments, indent=1) + "\n")
+
+
+def stop_and_keep(project: Project, sample: Path, more: str = "") -> None:
+    project.hosts.sh(HOST, "systemctl stop 'etcdops-*' etcd")
+    keep_host(project.hosts, HOST, sample, f"{ON_HOSTS} {more}")
+
+
+KINDS = {
+    record.__name__: record
+    for record in (store, applications, records, kept_log, missing_writes, container)
+}
+
+
+def main(kind: str, commit: str) -> None:
+    record = KINDS[kind]
+    code = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
+    sample = SAMPLES / f"{kind}-{commit}"
+    sample.mkdir(parents=True, exist_ok=True)
+    with hosts_of_desk() as hosts:
+        checkout = FOLDER.with_name("etcdops")
+        checkout.mkdir()
+        subprocess.run(["tar", "-xC", checkout], input=code, check=True)
+        hosts.launcher.close()
+        hosts.launcher = Launcher(checkout / "tests")
+        project = Project(hosts, FOLDER)
+        project.env["SUDO_USER"] = "alice"
+        (FOLDER / "config.yaml").write_text(config(HOST))
+        furnish(project)
+        record(project, sample)
+        keep_project(project, sample)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
