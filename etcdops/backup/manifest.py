@@ -80,6 +80,8 @@ class Manifest(BaseModel):
     tool_version: str
     compressed: bool = False
     encrypted: bool = False
+    # the public keys of age for which it is encrypted; earlier releases noted none
+    recipients: tuple[str, ...] = ()
     stored_size: int = Field(ge=0)
     stored_sha256: HexDigest
 
@@ -144,8 +146,10 @@ class Manifest(BaseModel):
             return cls.load(stream.read(MAX_SIZE), path)
 
     def dump(self) -> bytes:
-        # without compression, the file stays as it was before there was any
-        left_out = set() if self.compressed else {"compressed"}
+        # where these are not used, the file stays as it was before they came
+        left_out = {
+            key for key in ("compressed", "recipients") if not getattr(self, key)
+        }
         values = self.model_dump(mode="json", exclude=left_out)
         return json.dumps(values, indent=2).encode() + b"\n"
 

@@ -11,7 +11,7 @@ import contextlib
 import hashlib
 import shlex
 import stat
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
@@ -28,6 +28,10 @@ PIECE = 32 << 10  # bytes: as many as paramiko reads with one request
 AHEAD = 256 * PIECE  # bytes that are requested at once
 FULL = 2 << 20  # bytes: a disk with less free space has caused the failure
 SLOWEST_DISK = 10 << 20  # bytes a second, to limit the time for sha256sum
+
+
+class NoPermission(HostError):
+    """The login may not do this with this file."""
 
 
 @dataclass(frozen=True)
@@ -121,6 +125,39 @@ class Sftp:
             for start in range(0, size, AHEAD):
                 yield from self._read(file, start, min(start + AHEAD, size))
 
+    def read_together(self, sizes: Mapping[str, int]) -> dict[str, bytes]:
+        """Read small files in three round trips, however many they are.
+
+        Those that do not arrive with their size are left out.
+        """
+        with self._doing(next(iter(sizes), "")):
+            opened = self._ask_all(
+                (sftp.CMD_OPEN, path, sftp.SFTP_FLAG_READ, SFTPAttributes())
+                for path in sizes
+            )
+            handles = {
+                path: message.get_binary()
+                for path, (kind, message) in zip(sizes, opened, strict=True)
+                if kind == sftp.CMD_HANDLE
+            }
+            places = [
+                (path, offset)
+                for path in handles
+                for offset in range(0, sizes[path], PIECE)
+            ]
+            answers = self._ask_all(
+                (sftp.CMD_READ, handles[path], sftp.int64(offset), PIECE)
+                for path, offset in places
+            )
+            self._ask_all((sftp.CMD_CLOSE, handle) for handle in handles.values())
+        contents = dict.fromkeys(handles, b"")
+        for (path, _), (kind, message) in zip(places, answers, strict=True):
+            if kind == sftp.CMD_DATA:
+                contents[path] += message.get_string()
+        return {
+            path: data for path, data in contents.items() if len(data) == sizes[path]
+        }
+
     def write(self, path: str, chunks: Iterable[bytes]) -> None:
         """Write ``chunks`` to a new file with mode 0600, and wait until it is on the
         disk if the server supports that.
@@ -137,9 +174,7 @@ class Sftp:
                     file.write(chunk)
                 size += len(chunk)
             with self._doing(path), closing(file):
-                # paramiko ignores the errors of the last requests
-                if file.stat().st_size != size:
-                    raise OSError("Failure")
+                file.flush()
                 try:
                     self._client._request(
                         sftp.CMD_EXTENDED, "fsync@openssh.com", file.handle
@@ -148,6 +183,11 @@ class Sftp:
                 except OSError as error:
                     if error.errno is not None or "support" not in str(error).lower():
                         raise
+            # paramiko ignores the errors of the last requests. A server that keeps its
+            # files in a bucket knows the size only of those that are closed.
+            with self._doing(path):
+                if self.size(path) != size:
+                    raise OSError("Failure")
         except BaseException:
             with contextlib.suppress(Exception):
                 file.close()
@@ -183,6 +223,16 @@ class Sftp:
         with self._doing(new):
             self._client.rename(old, new)
 
+    def replace(self, old: str, new: str) -> None:
+        """Rename ``old`` to ``new``, which exists. Not all servers can; ``old`` is
+        deleted then."""
+        try:
+            with self._doing(new):
+                self._client.posix_rename(old, new)
+        except OpsError:
+            self.remove(old)
+            raise
+
     def remove(self, path: str) -> None:
         """Delete ``path`` if it exists."""
         with self._doing(path), contextlib.suppress(FileNotFoundError):
@@ -193,26 +243,36 @@ class Sftp:
             return bool(self._client.stat(path))
         return False
 
+    def size(self, path: str) -> int | None:
+        """In bytes; None if there is no such file."""
+        with self._doing(path), contextlib.suppress(FileNotFoundError):
+            return int(self._client.stat(path).st_size)
+        return None
+
+    def _ask_all(
+        self, requests: Iterable[tuple[object, ...]]
+    ) -> list[tuple[int, Message]]:
+        """Send all requests, and then wait for the kind and the content of each
+        answer."""
+        answers = _Answers()
+        numbers = [self._client._async_request(answers, *one) for one in requests]
+        while len(answers) < len(numbers):
+            self._client._read_response()
+        return [answers[number] for number in numbers]
+
     def _read(self, file: SFTPFile, start: int, end: int) -> Iterator[bytes]:
         """Read pieces that are all requested at once.
 
         (After paramiko's ``prefetch``, Ctrl-C prints a traceback.)
         """
-        client = self._client
-        answers = _Answers()
         offsets = range(start, end, PIECE)
-        requests = [
-            client._async_request(
-                answers, sftp.CMD_READ, file.handle, sftp.int64(offset), PIECE
-            )
+        answers = self._ask_all(
+            (sftp.CMD_READ, file.handle, sftp.int64(offset), PIECE)
             for offset in offsets
-        ]
-        while len(answers) < len(requests):
-            client._read_response()
-        for offset, request in zip(offsets, requests, strict=True):
-            kind, message = answers[request]
+        )
+        for offset, (kind, message) in zip(offsets, answers, strict=True):
             if kind == sftp.CMD_STATUS:
-                client._convert_status(message)
+                self._client._convert_status(message)
             piece = message.get_string()
             yield piece
             missing = min(PIECE, end - offset) - len(piece)
@@ -250,7 +310,7 @@ class Sftp:
                 hint="somebody may have deleted it; run the same command again",
             ) from None
         except PermissionError:
-            raise HostError(
+            raise NoPermission(
                 f"{path}: {self._link.user} has no permission",
                 hint="check the owner of the folder there",
             ) from None

@@ -21,6 +21,7 @@ from unittest import mock
 import pyrage
 import pytest
 from botocore.loaders import JSONFileLoader
+from botocore.retries.standard import ExponentialBackoff
 
 from etcdops.backup.stores.compressed import CompressedStore
 from etcdops.backup.stores.encrypted import EncryptedStore
@@ -31,6 +32,7 @@ from etcdops.backup.stores.store import Store
 from etcdops.config.settings import AgeSection, BackupSection, S3Section, SftpSection
 from etcdops.ssh.sftp import Sftp
 from tests.ssh.conftest import Ground, Sshd, free_port, ground  # noqa: F401
+from tests.stores.faulty_s3 import FaultyS3, faulty_s3
 
 KEY, SECRET = "AKIDEXAMPLE000000000", "a-secret-of-the-tests"
 BUCKET = "backups"
@@ -136,6 +138,14 @@ def s3(tmp_path: Path, credentials: None) -> Iterator[S3Server]:
     server.start()
     yield server
     server.kill()
+
+
+@pytest.fixture
+def faulty(s3: S3Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultyS3]:
+    """A server before ``s3``. In this process, boto3 tries again without a pause."""
+    monkeypatch.setattr(ExponentialBackoff, "delay_amount", lambda *_: 0)
+    with faulty_s3(s3.port) as server:
+        yield server
 
 
 @dataclass

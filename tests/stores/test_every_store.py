@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import errno
 import signal
 import stat
 from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING
+from unittest.mock import patch
 
 import pytest
 
-from etcdops.errors import OpsError
+from etcdops.errors import HostError, OpsError
 from tests.unit.snapshots import NOW, make, no_progress
 
 if TYPE_CHECKING:
@@ -49,7 +51,13 @@ def test_add_list_and_fetch(place: Place, tmp_path: Path) -> None:
     assert added == listed
     changed = set()
     if listed.compressed or listed.encrypted:
-        changed = {"compressed", "encrypted", "stored_size", "stored_sha256"}
+        changed = {
+            "compressed",
+            "encrypted",
+            "recipients",
+            "stored_size",
+            "stored_sha256",
+        }
     assert listed.model_dump(exclude=changed) == manifest.model_dump(exclude=changed)
     assert names(place) == {f"{manifest.name}.json", listed.file}
     assert (place.folder / listed.file).stat().st_size == listed.stored_size
@@ -176,3 +184,13 @@ def test_plain_files_in_a_folder(place: Place, tmp_path: Path) -> None:
     store.delete("log/a.gz")
     store.delete("log/a.gz")
     assert store.files("log") == {"b.gz": 3}
+    store.put("log/b.gz", b"abcd")  # as after a crash that has cut the first one short
+    assert store.files("log") == {"b.gz": 4}
+
+
+@pytest.mark.parametrize("place", ["folder"], indirect=True)
+def test_a_share_that_fails_is_no_damage(place: Place, tmp_path: Path) -> None:
+    place.store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
+    stale = OSError(errno.ESTALE, "Stale file handle")
+    with patch.object(Path, "open", side_effect=stale), pytest.raises(HostError):
+        place.store.manifests()

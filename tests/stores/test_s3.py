@@ -14,15 +14,18 @@ import pytest
 from botocore.exceptions import ClientError
 
 from etcdops.backup.stores.s3 import S3Store
+from etcdops.backup.stores.s3_errors import refusal
+from etcdops.backup.stores.store import NoAccess
 from etcdops.config.settings import S3Section
 from etcdops.errors import HostError, OpsError, UsageError
 from tests.ssh.conftest import free_port
 from tests.stores.conftest import KEY, SECRET
+from tests.stores.faulty_s3 import faulty_s3
 from tests.stores.without_checksums import (
     BACKBLAZE,
     CLOUDFLARE,
-    Answer,
-    refuse_checksums,
+    Refusal,
+    only_md5,
 )
 from tests.unit.snapshots import make, no_progress
 
@@ -45,12 +48,12 @@ def refused(work: Callable[[], object], kind: type[OpsError]) -> OpsError:
     [
         (
             {"AWS_ACCESS_KEY_ID": "somebody"},
-            OpsError,
+            NoAccess,
             "refuses the credentials: InvalidAccessKeyId",
         ),
         (
             {"AWS_SECRET_ACCESS_KEY": "a guess"},
-            OpsError,
+            NoAccess,
             "refuses the credentials: SignatureDoesNotMatch",
         ),
         ({"AWS_ACCESS_KEY_ID": ""}, UsageError, "there are no credentials"),
@@ -149,7 +152,7 @@ def test_a_failed_upload_leaves_no_parts(
     assert (
         "SlowDown"
         in refused(
-            lambda: store.add(tmp_path / "source", manifest, no_progress), OpsError
+            lambda: store.add(tmp_path / "source", manifest, no_progress), HostError
         ).message
     )
     assert "Uploads" not in store._client.list_multipart_uploads(Bucket="backups")
@@ -201,15 +204,13 @@ def test_a_snapshot_with_the_expected_etag_is_not_read_back(
     "answer", [BACKBLAZE, CLOUDFLARE], ids=["Backblaze B2", "Cloudflare R2"]
 )
 def test_server_that_wants_md5_and_refuses_other_checksums(
-    s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: Answer
+    s3: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: Refusal
 ) -> None:
     manifest = make(tmp_path / "source", 20_000_000)
-    with refuse_checksums(s3.port, answer) as (port, refused_headers):
-        store = S3Store(
-            S3Section(bucket="backups", endpoint=f"http://127.0.0.1:{port}")
-        )
+    with faulty_s3(s3.port) as server:
+        server.faults = [only_md5(answer)]
+        store = S3Store(server.section())
         store.add(tmp_path / "source", manifest, no_progress)
-        assert refused_headers == []
         assert store.manifests() == [manifest]
         store.fetch(manifest, tmp_path / "target", no_progress)
         assert (tmp_path / "target").read_bytes() == (tmp_path / "source").read_bytes()
@@ -281,11 +282,8 @@ def test_address_of_amazon_follows_from_bucket_and_region(credentials: None) -> 
         ("404", "inv snapshot.list shows the backups"),
     ],
 )
-def test_the_way_out_is_not_in_the_servers_log(
-    credentials: None, code: str, hint: str
-) -> None:
-    store = S3Store(S3Section(bucket="backups", region="eu-west-1"))
-    assert store._refusal({"Code": code}).hint == hint
+def test_the_way_out_is_not_in_the_servers_log(code: str, hint: str) -> None:
+    assert refusal("s3://backups", {"Error": {"Code": code}}).hint == hint
 
 
 def test_boto3_prints_nothing(s3: S3Server) -> None:

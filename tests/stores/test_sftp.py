@@ -10,8 +10,10 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from unittest.mock import Mock
 
 import pytest
+from paramiko import SFTPFile
 
 from etcdops.backup.stores.sftp import SftpStore
 from etcdops.config.settings import SftpSection
@@ -336,3 +338,28 @@ def test_invalid_address(ground: Ground) -> None:
     assert (
         "is not a valid address for SSH" in refused(store.manifests, UsageError).message
     )
+
+
+def test_server_that_knows_a_size_only_after_closing(
+    ground: Ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As SFTPGo with a bucket behind it."""
+    store = store_on(ground, ground.sshd(SUBSYSTEM))
+    monkeypatch.setattr(SFTPFile, "stat", Mock(side_effect=FileNotFoundError))
+    store.put("log/a.gz", b"abc")
+    assert store.files("log") == {"a.gz": 3}
+
+
+def test_manifests_are_read_together(
+    ground: Ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = store_on(ground, ground.sshd(SUBSYSTEM))
+    source = tmp_path / "source"
+    times = ("2026-12-20T14:31:02Z 81240",) * 4000  # more than one request reads
+    backups = [
+        store.add(source, make(source, 10, revision=number, times=times), no_progress)
+        for number in (3, 2, 1)
+    ]
+    monkeypatch.delattr(SftpStore, "read")
+    assert store.manifests() == backups
+    assert store.prefetch({"gone.json": 5, backups[0].document: 5}) == {}

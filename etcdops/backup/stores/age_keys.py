@@ -30,6 +30,7 @@ class AgeKeys:
             load_pyrage().x25519.Recipient.from_str(key)
             for key in (section.recipients if section else ())
         ]
+        self.public_keys = tuple(sorted({str(key) for key in self.recipients}))
         self._identity = (
             resolve(section.identity) if section and section.identity else None
         )

@@ -5,7 +5,7 @@ Manifests are not encrypted, so listing and pruning need no key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors
@@ -29,6 +29,7 @@ class EncryptedStore(Store):
     ) -> None:
         """``UsageError`` if pyrage is not installed."""
         super().__init__(store.where)
+        self.archived = store.archived
         self._store = store
         self._keys = AgeKeys(section, resolve)
 
@@ -37,6 +38,9 @@ class EncryptedStore(Store):
 
     def read(self, name: str) -> Iterator[bytes]:
         return self._store.read(name)
+
+    def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
+        return self._store.prefetch(files)
 
     def put(self, name: str, content: bytes) -> None:
         """As it is: the log encrypts each of its pieces by itself."""
@@ -61,7 +65,9 @@ class EncryptedStore(Store):
                     pyrage.encrypt_file(str(source), str(target), self._keys.recipients)
                 except pyrage.EncryptError as error:  # also for a full disk
                     raise OSError(str(error)) from None
-            manifest = stored_as(target, manifest, encrypted=True)
+            manifest = stored_as(
+                target, manifest, encrypted=True, recipients=self._keys.public_keys
+            )
             return self._store.add(target, manifest, progress)
         finally:
             target.unlink(missing_ok=True)

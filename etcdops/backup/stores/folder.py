@@ -6,14 +6,22 @@ import errno
 import os
 import shutil
 import sys
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Container, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from etcdops import atomic_file
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup.manifest import FILE_NAME, Manifest
-from etcdops.backup.stores.store import Store, checked, own_part, part_of, sha256
+from etcdops.backup.stores.store import (
+    DeletionRefused,
+    NoAccess,
+    Store,
+    checked,
+    own_part,
+    part_of,
+    sha256,
+)
 from etcdops.backup.workspace import LOCK_TIMEOUT
 from etcdops.errors import OpsError
 from etcdops.output import Progress
@@ -25,6 +33,20 @@ NO_HARD_LINKS = (
     errno.ENOTSUP,
     errno.ENOSYS,
     errno.EXDEV,
+)
+# A share has lost its server, or this machine is short of something.
+PASSING = (
+    errno.EAGAIN,
+    errno.ECONNABORTED,
+    errno.ECONNRESET,
+    errno.EHOSTDOWN,
+    errno.EHOSTUNREACH,
+    errno.EMFILE,
+    errno.ENFILE,
+    errno.ENOMEM,
+    errno.ENOTCONN,
+    errno.ESTALE,
+    errno.ETIMEDOUT,
 )
 
 
@@ -71,7 +93,9 @@ class FolderStore(Store):
         return files
 
     def read(self, name: str) -> Iterator[bytes]:
-        return read_chunks(self._folder / name)
+        path = self._folder / name
+        with _errors_as(NoAccess, PASSING):
+            yield from read_chunks(path)
 
     def put(self, name: str, content: bytes) -> None:
         path = self._folder / name
@@ -89,8 +113,10 @@ class FolderStore(Store):
                 part.unlink(missing_ok=True)
 
     def delete(self, name: str) -> None:
-        with file_errors(self._folder / name, "removed"):
-            (self._folder / name).unlink(missing_ok=True)
+        path = self._folder / name
+        refusals = (errno.EACCES, errno.EPERM)
+        with _errors_as(DeletionRefused, refusals), file_errors(path, "removed"):
+            path.unlink(missing_ok=True)
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         atomic_file.secret_folder(self._folder)
@@ -174,6 +200,17 @@ class FolderStore(Store):
                     if manifest.document == whole.name:
                         (self._folder / manifest.file).unlink(missing_ok=True)
             part.unlink(missing_ok=True)
+
+
+@contextmanager
+def _errors_as(kind: type[OpsError], numbers: Container[int]) -> Iterator[None]:
+    """Give the errors of ``file_errors`` another class if they have these numbers."""
+    try:
+        yield
+    except OpsError as error:
+        if getattr(error.__context__, "errno", 0) not in numbers:
+            raise
+        raise kind(error.message, hint=error.hint) from None
 
 
 def _link(source: Path, target: Path) -> bool:

@@ -5,19 +5,35 @@ from __future__ import annotations
 import base64
 import hashlib
 import io
-import re
-from collections.abc import Callable, Iterable, Iterator
+import shlex
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, BinaryIO
 
 from etcdops.atomic_file import CHUNK, file_errors, read_chunks
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.stores.store import Store, checked, sha256
+from etcdops.backup.stores.s3_errors import (
+    OF_CREDENTIALS,
+    NoSuchObject,
+    not_s3,
+    one_line,
+    translated_errors,
+)
+from etcdops.backup.stores.store import (
+    AT_ONCE,
+    Archived,
+    DeletionRefused,
+    Store,
+    checked,
+    sha256,
+)
 from etcdops.config.settings import S3Section
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.extras import extra_missing
 from etcdops.output import Progress
+from etcdops.ssh.background import in_background
 
 # bytes: boto3 sends a file in such parts, or in larger ones if there were more than
 # 10,000
@@ -26,58 +42,10 @@ PARTS_AT_ONCE = 3  # in memory; boto3 would take 10
 CONNECT_TIMEOUT = 10  # seconds
 READ_TIMEOUT = 60  # seconds without a byte
 ATTEMPTS = 3  # for each request, with growing pauses between them
-
-CREDENTIALS = (
-    "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or write them into"
-    " ~/.aws/credentials (AWS_PROFILE)"
-)
-# For answers that refuse a request: the codes, which differ between servers, the error,
-# and what to do
-REFUSALS = (
-    (
-        "NoSuchBucket",
-        UsageError,
-        "there is no such bucket",
-        "create it, or correct backup.s3.bucket in config.yaml",
-    ),
-    (
-        "InvalidAccessKeyId|SignatureDoesNotMatch|XAdminUserNotFound|(Expired|Invalid)Token",
-        OpsError,
-        "the server refuses the credentials: {code}",
-        CREDENTIALS,
-    ),
-    (
-        "AccessDenied|AllAccessDisabled|403|Forbidden",
-        OpsError,
-        "the credentials do not allow this: {code}",
-        "they need ListBucket on the bucket, GetObject, PutObject, DeleteObject and"
-        " AbortMultipartUpload in it",
-    ),
-    (
-        "PermanentRedirect|AuthorizationHeaderMalformed|IllegalLocationConstraintException|301",
-        UsageError,
-        "the bucket is in another region",
-        "set backup.s3.region",
-    ),
-    (
-        "NoSuchKey|404",
-        OpsError,
-        "the object does not exist",
-        "inv snapshot.list shows the backups",
-    ),
-    (
-        "BadDigest",
-        OpsError,
-        "the data was damaged on its way",
-        "run the same command again",
-    ),
-    (
-        "RequestTimeTooSkewed",
-        OpsError,
-        "the clocks of this machine and of the server differ too much",
-        "check the clock of this machine",
-    ),
-)
+# Objects of these classes must be ordered hours before they can be read.
+COLD = ("GLACIER", "DEEP_ARCHIVE")
+# Each listing has one of these. boto3 takes the web page of a proxy for an empty one.
+OF_A_LISTING = {"Name", "IsTruncated", "KeyCount", "Contents"}
 
 
 class S3Store(Store):
@@ -95,35 +63,57 @@ class S3Store(Store):
         super().__init__(f"s3://{section.bucket}/{section.prefix}".rstrip("/"))
         self._bucket = section.bucket
         self._prefix = f"{section.prefix}/" if section.prefix else ""
+        self._section = section
         self._client = _client(section)
 
     def files(self, folder: str = "") -> dict[str, int]:
-        files: dict[str, int] = {}
-        prefix = f"{self._prefix}{folder}/" if folder else self._prefix
-        with self._translated_errors():
-            pages = self._client.get_paginator("list_objects_v2")
-            for page in pages.paginate(
-                Bucket=self._bucket, Prefix=prefix, Delimiter="/"
-            ):
-                for entry in page.get("Contents", []):
-                    files[entry["Key"].removeprefix(prefix)] = entry["Size"]
-        return files
+        start = f"{folder}/" if folder else ""
+        objects = self._list(start)
+        if any(map(_is_archived, objects.values())):
+            # Not every server knows this option, so it is sent only where it matters.
+            with suppress(OpsError):
+                objects = self._list(start, OptionalObjectAttributes=["RestoreStatus"])
+        for path, entry in objects.items():
+            if _is_archived(entry):
+                self.archived[path] = self._restore_command(path)
+            else:
+                self.archived.pop(path, None)
+        return {path.removeprefix(start): one["Size"] for path, one in objects.items()}
 
     def read(self, name: str) -> Iterator[bytes]:
-        key = self._prefix + name
-        with self._translated_errors():
-            body = self._client.get_object(Bucket=self._bucket, Key=key)["Body"]
-            with body:
-                yield from body.iter_chunks(CHUNK)
+        try:
+            with translated_errors(f"{self.where}/{name}"):
+                body = self._client.get_object(**self._object(name))["Body"]
+                with body:
+                    yield from body.iter_chunks(CHUNK)
+        except Archived as error:
+            error.hint = self._restore_command(name)
+            raise
+
+    def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
+        reads = {
+            name: in_background(partial(b"".join, self.read(name))) for name in files
+        }
+        return {
+            name: one.result() for name, one in reads.items() if not one.exception()
+        }
 
     def put(self, name: str, content: bytes) -> None:
-        key = self._prefix + name
-        with self._translated_errors():  # the server compares the MD5 of the request
-            self._client.put_object(Bucket=self._bucket, Key=key, Body=content)
+        with self._writing(name, len(content)):  # the server compares the MD5
+            self._client.put_object(**self._object(name), Body=content)
 
     def delete(self, name: str) -> None:
-        with self._translated_errors():
-            self._client.delete_object(Bucket=self._bucket, Key=self._prefix + name)
+        try:
+            # Google answers 404 where Amazon says that it is done.
+            with suppress(NoSuchObject), translated_errors(self.where):
+                self._client.delete_object(**self._object(name))
+        except (HostError, UsageError):
+            raise
+        except OpsError as error:
+            raise DeletionRefused(
+                f"a deletion was refused: {error}",
+                hint="allow s3:DeleteObject, or see docs/stores.md#locked-buckets",
+            ) from None
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         etag = expected_etag(
@@ -177,12 +167,13 @@ class S3Store(Store):
         key = self._prefix + name
         config = TransferConfig()
         config.max_in_memory_upload_chunks = PARTS_AT_ONCE
-        with self._translated_errors():
+        size = stream.seek(0, io.SEEK_END)
+        stream.seek(0)
+        with self._writing(name, size):
             self._client.upload_fileobj(
                 stream, self._bucket, key, Callback=advance, Config=config
             )
-            head = self._client.head_object(Bucket=self._bucket, Key=key)
-        if head["ETag"].strip('"') == etag:
+        if self._head(name)["ETag"].strip('"') == etag:
             return
         if sha256(self.read(name)) != expected:
             raise OpsError(
@@ -191,52 +182,62 @@ class S3Store(Store):
             )
 
     @contextmanager
-    def _translated_errors(self) -> Iterator[None]:
-        from botocore.exceptions import BotoCoreError, ClientError
+    def _writing(self, name: str, size: int) -> Iterator[None]:
+        """A refusal does not count if the object is there with this ``size``.
 
+        After a lost answer boto3 sends it again, which a bucket with locks refuses.
+        """
         try:
-            yield
-        except ClientError as error:
-            raise self._refusal(error.response.get("Error", {})) from None
-        except BotoCoreError as error:
-            raise self._failure(error) from None
+            with translated_errors(self.where):
+                yield
+        except (HostError, UsageError):
+            raise
+        except OpsError:
+            with suppress(OpsError):
+                if self._head(name)["ContentLength"] == size:
+                    return
+            raise
 
-    def _refusal(self, answer: dict[str, Any]) -> OpsError:
-        """The error for an answer that refuses the request."""
-        code = str(answer.get("Code", ""))
-        for codes, kind, what, hint in REFUSALS:
-            if re.fullmatch(codes, code):
-                return kind(f"{self.where}: {what.format(code=code)}", hint=hint)
-        text = _one_line(answer.get("Message", ""))
-        return OpsError(
-            f"{self.where}: the server says {code}: {text}", hint="see the server's log"
-        )
+    def _head(self, name: str) -> Any:
+        with translated_errors(self.where):
+            return self._client.head_object(**self._object(name))
 
-    def _failure(self, error: Exception) -> OpsError:
-        """The error for a request that was not sent, or not answered."""
-        from botocore import exceptions as of
+    def _list(self, start: str, **options: object) -> dict[str, Any]:
+        """What the server says of each object in a folder such as 'log/', by path."""
+        objects = {}
+        with translated_errors(self.where):
+            pages = self._client.get_paginator("list_objects_v2").paginate(
+                Bucket=self._bucket,
+                Prefix=self._prefix + start,
+                Delimiter="/",
+                **options,
+            )
+            for page in pages:
+                if OF_A_LISTING.isdisjoint(page):
+                    raise not_s3(self.where)
+                for entry in page.get("Contents", []):
+                    objects[entry["Key"].removeprefix(self._prefix)] = entry
+        return objects
 
-        text = _one_line(error)
-        if isinstance(error, of.NoCredentialsError | of.PartialCredentialsError):
-            return UsageError(
-                f"{self.where}: there are no credentials: {text}", hint=CREDENTIALS
-            )
-        if isinstance(error, of.SSLError):
-            return HostError(
-                f"{self.where}: no trusted TLS connection: {text}",
-                hint="set AWS_CA_BUNDLE to a file with the server's CA",
-            )
-        if isinstance(
-            error, of.ConnectionError | of.HTTPClientError | of.IncompleteReadError
-        ):
-            return HostError(
-                f"{self.where}: {text}",
-                hint="check that the server runs, and backup.s3.endpoint",
-            )
-        return UsageError(
-            f"{self.where}: {text}",
-            hint="see backup.s3 in config.yaml, and ~/.aws/config",
-        )
+    def _object(self, name: str) -> dict[str, str]:
+        return {"Bucket": self._bucket, "Key": self._prefix + name}
+
+    def _restore_command(self, name: str) -> str:
+        options = {
+            "bucket": self._bucket,
+            "key": self._prefix + name,
+            "restore-request": "Days=7",
+            "region": self._section.region,
+            "endpoint-url": self._section.endpoint,
+        }
+        words = [f"--{option}={value}" for option, value in options.items() if value]
+        return f"aws s3api restore-object {shlex.join(words)}"
+
+
+def _is_archived(entry: Mapping[str, Any]) -> bool:
+    """An object keeps its class while a restored copy of it can be read."""
+    is_restored = "RestoreExpiryDate" in entry.get("RestoreStatus", {})
+    return entry.get("StorageClass") in COLD and not is_restored
 
 
 def expected_etag(parts: Iterable[bytes]) -> str:
@@ -262,6 +263,7 @@ def _client(section: S3Section) -> Any:
         s3={"addressing_style": "path"} if section.endpoint else {},
         connect_timeout=CONNECT_TIMEOUT,
         read_timeout=READ_TIMEOUT,
+        max_pool_connections=AT_ONCE,
         retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
         # Many servers refuse the checksums that boto3 would send after the data.
         request_checksum_calculation="when_required",
@@ -281,10 +283,14 @@ def _client(section: S3Section) -> Any:
             region_name=region,
             config=config,
         )
-    except (BotoCoreError, ValueError) as error:
+    except (BotoCoreError, *OF_CREDENTIALS) as error:
         hint = "see ~/.aws/config and AWS_PROFILE"
+        if isinstance(error, OSError):
+            hint = (
+                "give credential_process in ~/.aws/config the whole path of its program"
+            )
         raise UsageError(
-            f"s3://{section.bucket}: {_one_line(error)}", hint=hint
+            f"s3://{section.bucket}: {one_line(error)}", hint=hint
         ) from None
     # A bucket with Object Lock wants a checksum, and MD5 is the one that all servers
     # know. Only Amazon's directory buckets do not, and get none.
@@ -302,7 +308,3 @@ def _add_md5(params: dict[str, Any], context: dict[str, Any], **_: object) -> No
     digest = hashlib.md5(body.read(), usedforsecurity=False).digest()
     body.seek(start)
     params["headers"]["Content-MD5"] = base64.b64encode(digest).decode()
-
-
-def _one_line(text: object) -> str:
-    return " ".join(str(text).split())

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
 from etcdops.atomic_file import read_chunks
 from etcdops.backup.manifest import FILE_NAME, Manifest
-from etcdops.backup.stores.store import Store, checked, own_part, sha256
+from etcdops.backup.stores.store import (
+    DeletionRefused,
+    Store,
+    checked,
+    own_part,
+    sha256,
+)
 from etcdops.config.settings import SftpSection, SshSection
 from etcdops.errors import HostError, OpsError
 from etcdops.output import Progress
@@ -47,20 +53,38 @@ class SftpStore(Store):
         with self._open() as sftp:
             yield from sftp.chunks(self._path(name))
 
+    def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
+        sizes = {self._path(name): size for name, size in files.items()}
+        with self._open() as sftp:
+            contents = sftp.read_together(sizes)
+        return {
+            name: content
+            for name in files
+            if (content := contents.get(self._path(name)))
+        }
+
     def put(self, name: str, content: bytes) -> None:
         path = self._path(name)
         part = own_part(path)
         with self._open() as sftp:
+            if sftp.size(path) == len(content):
+                return
             sftp.make_folder(str(PurePosixPath(path).parent))
             sftp.write(part, [content])
-            if sftp.exists(path):  # another run has written the same
-                sftp.remove(part)
+            if sftp.exists(path):
+                sftp.replace(part, path)
             else:
                 sftp.rename(part, path)
 
     def delete(self, name: str) -> None:
-        with self._open() as sftp:
-            sftp.remove(self._path(name))
+        from etcdops.ssh.sftp import NoPermission
+
+        try:
+            with self._open() as sftp:
+                sftp.remove(self._path(name))
+        except NoPermission as error:
+            message = f"a deletion was refused: {error}"
+            raise DeletionRefused(message, hint=error.hint) from None
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         with self._open() as sftp:

@@ -11,28 +11,46 @@ from __future__ import annotations
 import hashlib
 import secrets
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup.manifest import FILE_NAME, MAX_SIZE, Manifest, by_age
-from etcdops.errors import DamagedData, HostError, OpsError
+from etcdops.errors import DamagedData, HostError, OpsError, UsageError
 from etcdops.output import Progress
 
 LISTINGS = 3  # how often a store is read that changes all the time
+AT_ONCE = 32  # manifests that are read together, because each takes a round trip
+
+
+class NoAccess(HostError):
+    """The store does not let this machine in, which says nothing about its files."""
+
+    exit_code = 1
+
+
+class Archived(OpsError):
+    """A file is in cold storage, such as Glacier, and has to be ordered first."""
+
+
+class DeletionRefused(OpsError):
+    """The store works, but keeps a file: it is locked, or the login may not delete."""
 
 
 class Store(ABC):
     """Keeps backups.
 
-    Errors are an ``OpsError`` that names ``where``. An unfinished backup is never
-    listed.
+    Errors are an ``OpsError`` that names ``where``. A ``HostError`` may pass, and never
+    means that a file is damaged or missing. An unfinished backup is never listed.
     """
 
     def __init__(self, where: str) -> None:
         self.where = where  # for people: a folder, s3://bucket/prefix, sftp://host/path
         # what the last call of ``manifests`` left out, each with the reason
         self.damaged: list[str] = []
+        # the paths that ``files`` has found in cold storage, each with the command that
+        # makes it readable
+        self.archived: dict[str, str] = {}
 
     @abstractmethod
     def files(self, folder: str = "") -> dict[str, int]:
@@ -42,9 +60,18 @@ class Store(ABC):
     def read(self, name: str) -> Iterator[bytes]:
         """The content of a file, such as 'NAME.db' or 'log/NAME.gz', in pieces."""
 
+    def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
+        """The content of small ``files``, whose sizes are given, if this store reads
+        them faster together. Those that fail are left out: ``read`` says why."""
+        return {}
+
     @abstractmethod
     def put(self, name: str, content: bytes) -> None:
-        """Write a small file into a folder of the store, whole or not at all."""
+        """Write a small file into a folder of the store, whole or not at all.
+
+        Where the store refuses to overwrite, a file of this name and size counts as
+        written: the answer to an earlier try may have been lost.
+        """
 
     @abstractmethod
     def delete(self, name: str) -> None:
@@ -79,27 +106,46 @@ class Store(ABC):
     def _manifests(self, files: Mapping[str, int]) -> list[Manifest]:
         manifests: list[Manifest] = []
         self.damaged = []
+        documents = []
         for name in sorted(files):
             parts = FILE_NAME.fullmatch(name)
             if parts and parts["kind"] == "json":
-                try:
-                    manifests.append(self._manifest(name, files))
-                except HostError:
-                    raise  # the server failed, which says nothing about the file
-                except OpsError as error:
-                    self.damaged.append(error.message)
+                documents.append(name)
             elif parts and f"{parts['name']}.json" not in files:
                 what = (
                     "has no manifest, so it is not a complete backup: its run goes on"
                     " or was killed, or it was lost"
                 )
                 self.damaged.append(f"{name}: {what}")
+        for name, content in self._prefetched(documents, files):
+            try:
+                manifests.append(self._manifest(name, content, files))
+            except (HostError, UsageError):
+                raise  # the server failed, which says nothing about the file
+            except OpsError as error:
+                self.damaged.append(error.message)
+        self.damaged.sort()
         return sorted(manifests, key=by_age, reverse=True)
 
-    def _manifest(self, name: str, files: Mapping[str, int]) -> Manifest:
+    def _prefetched(
+        self, names: Sequence[str], sizes: Mapping[str, int]
+    ) -> Iterator[tuple[str, bytes]]:
+        """Each of ``names`` with its content; with b'' if that is still to be read."""
+        for start in range(0, len(names), AT_ONCE):
+            batch = names[start : start + AT_ONCE]
+            small = {name: sizes[name] for name in batch if sizes[name] <= MAX_SIZE}
+            contents = self.prefetch(small)
+            for name in batch:
+                yield name, contents.get(name, b"")
+
+    def _manifest(
+        self, name: str, content: bytes, files: Mapping[str, int]
+    ) -> Manifest:
         if files[name] > MAX_SIZE:
             raise OpsError(f"{name}: is too large for a manifest")
-        manifest = Manifest.load(b"".join(self.read(name)), name)
+        if len(content) != files[name]:
+            content = b"".join(self.read(name))
+        manifest = Manifest.load(content, name)
         if manifest.document != name or manifest.file not in files:
             raise OpsError(f"{name}: is not beside its snapshot, {manifest.file}")
         if files[manifest.file] != manifest.stored_size:
@@ -167,7 +213,7 @@ def own_part(name: str) -> str:
     return f"{name}.{secrets.token_hex(4)}.part"
 
 
-def stored_as(path: Path, manifest: Manifest, **how: bool) -> Manifest:
+def stored_as(path: Path, manifest: Manifest, **how: object) -> Manifest:
     """``manifest`` for the file ``path``, which was made of its snapshot. ``how`` is
     such as ``compressed=True``."""
     size = path.stat().st_size

@@ -1,0 +1,168 @@
+"""An S3 server that fails for a while, locks its objects, or archives them."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import threading
+from pathlib import Path
+
+import pytest
+
+from etcdops.backup.manifest import Manifest
+from etcdops.backup.stores.encrypted import EncryptedStore
+from etcdops.backup.stores.s3 import S3Store
+from etcdops.backup.stores.store import AT_ONCE, Archived, DeletionRefused, Store
+from etcdops.errors import HostError, OpsError
+from tests.stores.conftest import KEY, SECRET, S3Server
+from tests.stores.faulty_s3 import (
+    DENIED,
+    LOCKED,
+    PASSING,
+    Answer,
+    FaultyS3,
+    Glacier,
+    Request,
+    error,
+    locks,
+    lost_answer,
+    only,
+)
+from tests.unit.snapshots import make, no_progress
+
+
+@pytest.fixture
+def store(faulty: FaultyS3) -> Store:
+    """Inside another one, as tasks get it."""
+    return EncryptedStore(S3Store(faulty.section()), None, Path)
+
+
+@pytest.fixture
+def backup(store: Store, tmp_path: Path) -> Manifest:
+    return store.add(tmp_path / "source", make(tmp_path / "source", 100), no_progress)
+
+
+def test_a_passing_error_is_no_damage(
+    store: Store, backup: Manifest, faulty: FaultyS3, tmp_path: Path
+) -> None:
+    for name, fault in PASSING.items():
+        faulty.faults = [only("GET .+", fault)]
+        with pytest.raises(HostError):
+            store.manifests()
+        assert store.damaged == [], name
+        with pytest.raises(HostError):
+            store.fetch(backup, tmp_path / "target", no_progress)
+        faulty.faults = [only("GET .+", fault, times=1)]
+        assert store.manifests() == [backup], name
+
+
+def test_a_failed_listing_is_no_empty_store(store: Store, faulty: FaultyS3) -> None:
+    page = Answer(200, b"<html><body>Please log in</body></html>")
+    for fault in (*PASSING.values(), lambda request: page):
+        faulty.faults = [fault]
+        with pytest.raises(HostError):
+            store.files()
+
+
+def test_a_forbidden_manifest_is_named(
+    store: Store, backup: Manifest, faulty: FaultyS3
+) -> None:
+    faulty.faults = [only("GET .+", DENIED)]
+    assert store.manifests() == []
+    assert [backup.document in line for line in store.damaged] == [True]
+
+
+def test_manifests_are_read_together(
+    store: Store, s3: S3Server, faulty: FaultyS3, tmp_path: Path
+) -> None:
+    for revision in range(2 * AT_ONCE):
+        manifest = make(tmp_path / "source", 10, revision=revision)
+        (tmp_path / "source").rename(s3.bucket / manifest.file)
+        (s3.bucket / manifest.document).write_bytes(manifest.dump())
+    together = threading.Barrier(AT_ONCE, timeout=30)
+
+    def wait_for_the_others(request: Request) -> None:
+        together.wait()
+
+    faulty.faults = [only("GET .+", wait_for_the_others)]
+    assert len(store.manifests()) == 2 * AT_ONCE
+    assert set(faulty.requests.values()) == {1}
+
+
+def test_a_lost_answer_of_a_bucket_that_refuses_to_overwrite(
+    store: Store, s3: S3Server, faulty: FaultyS3, tmp_path: Path
+) -> None:
+    faulty.faults = [
+        locks(lambda key: (s3.bucket / key).exists()),
+        only("PUT .+", lost_answer),
+    ]
+    backup = store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
+    assert store.manifests() == [backup]
+    store.put("log/a.gz", b"abc")
+    with pytest.raises(OpsError, match="is locked"):
+        store.put("log/a.gz", b"other")
+    faulty.faults = [only("PUT .+", DENIED)]
+    with pytest.raises(OpsError, match="AccessDenied"):
+        store.put("log/b.gz", b"abc")
+    assert store.files("log") == {"a.gz": 3}
+
+
+def test_deletions(store: Store, faulty: FaultyS3) -> None:
+    faulty.faults = [error(404, "NoSuchKey")]
+    store.delete("log/gone.gz")
+    for fault in (DENIED, LOCKED):
+        faulty.faults = [fault]
+        with pytest.raises(DeletionRefused, match="a deletion was refused"):
+            store.delete("log/a.gz")
+    faulty.faults = [PASSING["SlowDown"]]
+    with pytest.raises(HostError):
+        store.delete("log/a.gz")
+
+
+def test_archived_files_are_known_from_the_listing(
+    store: Store, backup: Manifest, faulty: FaultyS3, tmp_path: Path
+) -> None:
+    store.put("log/a.tar", b"abc")
+    glacier = Glacier({backup.file, "log/a.tar"})
+    faulty.faults = [glacier]
+    assert store.manifests() == [backup]
+    assert store.files("log") == {"a.tar": 3}
+    assert store.archived.keys() == glacier.keys
+    with pytest.raises(Archived, match=backup.file) as caught:
+        store.fetch(backup, tmp_path / "target", no_progress)
+    assert shlex.split(caught.value.hint) == [
+        *("aws", "s3api", "restore-object", "--bucket=backups"),
+        f"--key={backup.file}",
+        "--restore-request=Days=7",
+        f"--endpoint-url={faulty.section().endpoint}",
+    ]
+    glacier.restored.add(backup.file)
+    store.manifests()
+    assert store.archived.keys() == {"log/a.tar"}
+
+
+def test_expired_credentials(s3: S3Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("AWS_CREDENTIAL_EXPIRATION", "2020-01-01T00:00:00Z")
+    with pytest.raises(HostError, match=r"the credentials cannot be used: .*expired"):
+        S3Store(s3.section()).manifests()
+
+
+def test_a_credential_process_that_fails(
+    s3: S3Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "aws"))
+    good = {"Version": 1, "AccessKeyId": KEY, "SecretAccessKey": SECRET}
+    expired = {**good, "Expiration": "2020-01-01T00:00:00Z"}
+
+    def listed_with(command: str) -> dict[str, int]:
+        (tmp_path / "aws").write_text(f"[default]\ncredential_process = {command}\n")
+        return S3Store(s3.section()).files()
+
+    for command in ("no-such-one", "false", "echo no", f"echo '{json.dumps(expired)}'"):
+        with pytest.raises(OpsError) as caught:
+            listed_with(command)
+        assert "~/.aws/config" in caught.value.hint
+        assert SECRET not in caught.value.message
+    assert listed_with(f"echo '{json.dumps(good)}'") == {}
