@@ -35,6 +35,10 @@ said=$(client member list 2>&1) || fail "it cannot tell who the members are: $(r
 members=$(printf '%s\n' "$said" | grep '^[0-9a-f]*, ' | sed 's/, /|/g' | sort)
 own=$(printf '%s\n' "$members" | grep "^$me|") || fail 'it is not in the list of members'
 member=$(part 3 "$own")
+# etcd gives this peer URL to a member that is restored without flags.
+if [ "$(part 4 "$own")" = http://localhost:2380 ] && grep -qs '^ETCD_INITIAL_CLUSTER=.*,' /etc/etcd/etcd.conf; then
+    fail 'this member is a cluster of its own, probably after a restore by hand; inv status'
+fi
 [ "${own##*|}" = false ] || pass 'it is a learner'
 voters=$(printf '%s\n' "$members" | grep -x '[^|]*|started|.*|false') || fail 'no member has started'
 now=$(date +%s)

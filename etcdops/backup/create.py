@@ -29,6 +29,7 @@ from etcdops.errors import (
 from etcdops.etcd import api_v2, cluster_health, quorum_and_leader
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views, quorum
+from etcdops.etcd.separate_clusters import find_split
 from etcdops.output import format_size
 from etcdops.runs.run import Run
 
@@ -44,6 +45,7 @@ def backup(run: Run, file: str = "", *, new_store: bool = False) -> None:
     began = time.monotonic()
     run.announce_look()
     views = ask_members(run, also=missing_writes.PROBES)
+    _require_one_cluster(views)
     # before the new backup replaces the last one, which may be all that shows it
     if missing := missing_writes.find(run, views):
         run.ui.warn(missing.reason.text)
@@ -160,15 +162,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
 
     If a member fails, the next one is asked.
     """
-    # for example after a recovery without some of them
-    if clusters := cluster_health.different_clusters(views):
-        raise Unhealthy(
-            f"no backup: the members run in different clusters ({clusters})",
-            hint=(
-                "inv status says which members are in the older cluster, and what ends"
-                " that; see docs/restore.md#when-old-hosts-come-back"
-            ),
-        )
+    _require_one_cluster(views)
     names = (
         _undamaged_members(run, views)
         if quorum_and_leader.is_corrupt(views)
@@ -196,6 +190,12 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
             if name != names[-1]:
                 run.ui.warn(f"{error}; trying the next member")
     raise HostsFailed(failed, hint="no backup was made; inv status")
+
+
+def _require_one_cluster(views: Views) -> None:
+    """A backup of one of several clusters would lack the writes of the others."""
+    if split := find_split(views):
+        raise Unhealthy(f"no backup: {split}", hint=split.reason.hint)
 
 
 def _recorded_times(run: Run, cluster_id: str, names: Sequence[str]) -> list[str]:

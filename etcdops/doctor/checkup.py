@@ -407,6 +407,8 @@ def with_store(run: Run, state: Checkup) -> Checkup:
 def with_newest_backup(run: Run, state: Checkup) -> Checkup:
     """Add what the backup store has, and whether the cluster has lost writes that are
     there."""
+    if refusals.split.of_hosts(state.hosts):  # their revisions cannot be compared
+        return state
     state = with_store(run, state)
     stored = [*state.stored.values()]
     backups = [

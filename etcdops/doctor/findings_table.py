@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from etcdops.doctor.checkup import Checkup
+from etcdops.doctor.rules.members import one_cluster
 from etcdops.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
 from etcdops.errors import NeedsCare, Unhealthy, reason_lines
 from etcdops.hosts import task_table
@@ -103,6 +104,8 @@ def apply(rules: Mapping[str, Rule], cluster: Checkup) -> list[RuleResult]:
 
     If two rules have the same finding, only the first result shows it.
     """
+    if any(one_cluster(cluster)):  # the other rules would name wrong causes
+        rules = {"data": one_cluster}
     seen: set[Finding] = set()
     results = []
     for name, rule in rules.items():

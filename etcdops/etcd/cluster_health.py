@@ -18,6 +18,7 @@ from etcdops.etcd.quorum_and_leader import (
     statuses_of,
 )
 from etcdops.etcd.releases import NEWEST, minor
+from etcdops.etcd.separate_clusters import find_split
 from etcdops.etcd.why_unhealthy import OLDER, unhealthy_members
 
 LAG_LIMIT = 1000  # Raft entries that a follower may be behind
@@ -50,6 +51,9 @@ def check_health(names: Collection[str], views: Views) -> ClusterHealth:
 
     A host that did not answer makes the cluster unhealthy.
     """
+    split = find_split(views)
+    if split and not any(view.error == OLDER for view in views.values()):
+        return ClusterHealth((split.reason,))
     reasons = [
         *unhealthy_members(views),
         *without_one_leader(views),

@@ -113,6 +113,11 @@ class ClusterMember:
         return self.started and not self.learner
 
     @property
+    def has_default_peer_url(self) -> bool:
+        """Whether nobody has told etcd its peer URL, as in a restore without flags."""
+        return self.peer_urls == ("http://localhost:2380",)
+
+    @property
     def peer_addresses(self) -> tuple[str, ...]:
         """Where the others reach it, without the scheme, which `inv enable-tls`
         changes."""

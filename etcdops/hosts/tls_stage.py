@@ -152,6 +152,8 @@ def corrected_peer_urls(facts: HostFacts) -> tuple[int, tuple[str, ...]] | None:
     if not facts.is_running or stage is None or status is None:
         return None
     for member in facts.view.members or ():
+        if member.has_default_peer_url:
+            continue
         right = tuple(
             urlsplit(url)._replace(scheme=stage.peers).geturl()
             for url in member.peer_urls

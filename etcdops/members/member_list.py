@@ -141,6 +141,8 @@ def look(run: Run, changed: str) -> Survey:
     others = facts.without([changed])
     refusals.refuse_other_members(run.config, others)
     refusals.refuse_hosts(facts, refusals.host.interrupted_restore)
+    if refusals.split.of_hosts(others):
+        refusals.refuse(refusals.split.separate_clusters(facts))
     views = views_of(others)
     survey = Survey(facts, listed(views))
     if not survey.members:

@@ -13,6 +13,7 @@ from etcdops.etcd.etcdctl_output import EndpointStatus
 from etcdops.etcd.quorum_and_leader import leader_last, quorum, statuses_of
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd.runtime import KubeadmPods
+from etcdops.etcd.separate_clusters import Split
 from etcdops.hosts import refusals, task_table
 from etcdops.hosts.facts import HostFacts, read_facts, views_of
 from etcdops.runs.run import Run
@@ -60,6 +61,11 @@ class OldCluster:
         """The ids of the clusters that the members run in: more than one if some missed
         a restore."""
         return {status.cluster_id for status in self.statuses.values()}
+
+    @property
+    def split(self) -> Split | None:
+        """The separate clusters that its hosts have become."""
+        return refusals.split.of_hosts(self.facts)
 
     @property
     def recorded_id(self) -> str:
@@ -176,6 +182,8 @@ def way_without_lost_hosts(config: Config, old: OldCluster) -> str:
     If they are a quorum of the cluster, they would serve the old data when they are
     back. So then nobody is told to leave them out, unless the others have no data.
     """
+    for split in refusals.split.separate_clusters(old.facts):
+        return f"{split}; {split.hint}"
     if old.with_quorum:
         removals = (f"inv remove-member {name}" for name in old.facts.errors)
         return (

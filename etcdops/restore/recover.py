@@ -115,6 +115,9 @@ def _show(run: Run, hosts: OldCluster) -> None:
         )
     for name, failure in hosts.damaged.items():
         run.ui.line(f"{name}: its data is damaged ({failure}), and will be set aside")
+    if hosts.split:
+        run.ui.line(f"{hosts.split}; the data of each is saved")
+        return
     run.ui.line(
         f"survivors with data: {', '.join(hosts.survivors) or 'none'}; needed for a"
         f" quorum: {quorum(len(run.names))}"
@@ -132,6 +135,13 @@ class Recovery:
     from_logs: Snapshot | None = None  # if there is no survivor
     began: float = 0.0  # when the user had agreed
     _handover: Handover = field(init=False)  # when the data is known
+
+    @property
+    def sources(self) -> Sequence[str]:
+        """The survivors whose data may be taken. The logs of separate clusters cannot
+        be compared."""
+        split = self.hosts.split
+        return sorted(split.largest.names) if split else self.hosts.survivors
 
     def read_logs(self) -> None:
         """Without a survivor no log changes any more, so the user can see the result
@@ -154,7 +164,7 @@ class Recovery:
         damaged = [f"the data of {name}" for name in hosts.damaged]
         lost = [*hosts.given_up(run.config), *damaged]
         make = f"Give up {', '.join(lost)} and make" if lost else "Make"
-        source = f"the data of {', '.join(hosts.survivors)}"
+        source = f"the data of {', '.join(self.sources)}"
         warn_of_v2_keys(run)
         run.confirm(
             f"{make} a new cluster {run.config.cluster.name} from"
@@ -172,8 +182,11 @@ class Recovery:
             f"{name}  systemctl stop etcd; save its data"
             for name in self.hosts.survivors
         ]
+        data = "the newest saved data"
+        if self.hosts.split:
+            data = f"the data of {', '.join(self.sources)}"
         started = [
-            f"{name}  put the newest saved data in place, set up etcd, and start it"
+            f"{name}  put {data} in place, set up etcd, and start it"
             for name in self.part.names
         ]
         return [
@@ -206,6 +219,12 @@ class Recovery:
         """Save what the survivors hold, and what the logs of damaged members add."""
         hosts = self.hosts
         backups = self.backups
+        if hosts.split:
+            others = [name for name in hosts.survivors if name not in self.sources]
+            for name in others:
+                _save_stopped(self.part, [name], backups)
+            _, kept = _save_stopped(self.part, self.sources, backups)
+            return kept
         snapshot = self.from_logs
         if not snapshot:
             saved = save_survivors(self.part, hosts.survivors, backups)
@@ -414,7 +433,9 @@ report last "$(stat -c %s -- "$last")" >&2
 
 def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
     """The cluster has its quorum, or will have it once the hosts that have data are
-    started."""
+    started. Separate clusters have none together."""
+    if hosts.split:
+        return
     if hosts.with_quorum:
         has = Refused(
             f"{', '.join(hosts.with_quorum)} can commit: the cluster has its quorum",
@@ -493,6 +514,18 @@ def save_survivors(
 
     Returns the newest.
     """
+    name, snapshot = _save_stopped(run, names, backups, runtime)
+    run.ui.line(
+        f"{name} has the newest data; only writes that no survivor has are lost"
+    )
+    return snapshot
+
+
+def _save_stopped(
+    run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = OWN
+) -> tuple[str, Snapshot]:
+    """Stop and save members of one cluster. Returns the one that has come furthest,
+    with its snapshot."""
     work = backups.work
     run.ui.step(f"Stop {', '.join(names)}, and save the data")
     run.fleet.all(lambda host: on_host.step(host, "halt", paths.RECOVERY), names)
@@ -546,10 +579,7 @@ def save_survivors(
         {name: snapshot.info.revision for name, snapshot in snapshots.items()},
         with_short_log,
     )
-    run.ui.line(
-        f"{furthest} has the newest data; only writes that no survivor has are lost"
-    )
-    return snapshots[furthest]
+    return furthest, snapshots[furthest]
 
 
 def newest_survivor(

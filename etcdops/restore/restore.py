@@ -11,15 +11,17 @@ from itertools import chain, filterfalse
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.applications.patroni import restore as patroni
-from etcdops.backup import create, find
+from etcdops.backup import create, find, missing_writes
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.latest import describe_age
 from etcdops.backup.manifest import by_age
 from etcdops.backup.stored import Backup, Latest, LocalFile
 from etcdops.cluster import auth_state, certificates, host_changes
+from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.etcd.restore_state import NO_RESTORE
 from etcdops.etcd.runtime import KubeadmPods
+from etcdops.etcd.separate_clusters import parts_of
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.etcd_state.snapshots import users_in
 from etcdops.hosts import connected_clients, desired, refusals
@@ -344,16 +346,12 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
     """Save a snapshot of each cluster that runs; without a quorum, what its furthest
     member gives."""
     run = backups.run
-    for id_ in sorted(old.cluster_ids):
-        views = Answers(
-            {
-                name: old.facts[name].view
-                for name, status in old.statuses.items()
-                if status.cluster_id == id_
-            }
-        )
-        path = backups.work / f"{id_:x}.db"
-        run.ui.step("Take a last snapshot of the cluster as it is")
+    parts = parts_of(views_of(old.facts))
+    for part in parts:
+        views = Answers({name: old.facts[name].view for name in part.names})
+        path = backups.work / "last-snapshot.db"
+        what = part if len(parts) > 1 else "the cluster as it is"
+        run.ui.step(f"Take a last snapshot of {what}")
         try:
             manifest = create.snapshot_as_it_is(run, views, path)
             backups.add_rescue(path, manifest)
@@ -485,6 +483,8 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         keys = f", {count(manifest.keys, 'key')}" if manifest.keys is not None else ""
         age = describe_age(run.now() - manifest.taken)
         head += f"{keys}, {age}, from {manifest.member}, etcd {manifest.etcd_version}"
+    elif info.raw:
+        head += "; it has no manifest, so its cluster is unknown"
     else:
         head += "; it has no manifest: its SHA-256 is right, but its cluster is unknown"
     if info.raw:
@@ -512,6 +512,9 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
                 f" snapshot; {way} brings them back"
             )
         return
+    if old.split:
+        run.ui.line(f"{old.split}; the data of each is saved, and then replaced")
+        return
     members = {
         address for member in run.config.members for address in member.own_addresses
     }
@@ -530,9 +533,16 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         and int(manifest.cluster_id, 16) not in old.cluster_ids
     )
     # a restore has raised them, so they do not count writes
-    if is_of_other or newer >= on_host.BUMP:
+    if is_of_other or newer >= on_host.BUMP or _has_gone_back(run):
         lost = "; everything that is not in this snapshot will be lost"
     run.ui.line(f"the running cluster: revision {old.revision}, {connected}{lost}")
+
+
+def _has_gone_back(run: Run) -> bool:
+    """Whether old data has come back. The cluster has then used the same revisions
+    again, for other writes than a backup has."""
+    views = ask_members(run, also=missing_writes.PROBES)
+    return missing_writes.find(run, views) is not None
 
 
 def _undo_changes(old: OldCluster) -> Iterator[str]:
@@ -560,7 +570,11 @@ def _changes(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
         f"{member}  not in the new cluster: its old etcd must never start again"
         for member in old.given_up(run.config)
     ]
-    if old.statuses:
+    if old.split:
+        for part in old.split.parts:
+            names = " and ".join(sorted(part.names))
+            lines.append(f"here  save a last snapshot of {names}")
+    elif old.statuses:
         lines.append(f"here  {SAVE_LAST}")
     for name, changes in swap.changes.items():
         fact = old.facts[name]

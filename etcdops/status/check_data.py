@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 from etcdops.cluster import compare_data
+from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.compare_data import MemberData, compare
 from etcdops.errors import Unhealthy
+from etcdops.etcd.separate_clusters import find_split
 from etcdops.runs.run import Run
 
 
 def check_data(run: Run) -> None:
     """Show whether all members hold the same data; ``Unhealthy`` names those that do
     not."""
+    # separate clusters have the same data up to the revision at which they have parted
+    if split := find_split(ask_members(run)):
+        raise Unhealthy(str(split), hint=split.reason.hint)
     revision, answers = compare_data.collect(run)
     result = compare(answers, revision)
     rows = []

@@ -9,8 +9,10 @@ from etcdops.cluster import health_gate
 from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import Reason, Unhealthy, join_reasons
 from etcdops.etcd import runtime
+from etcdops.etcd.cluster_health import member_list_differences
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views
+from etcdops.etcd.separate_clusters import find_split
 from etcdops.etcd.why_unhealthy import why_unhealthy
 from etcdops.hosts import task_table
 from etcdops.runs.run import Run
@@ -19,19 +21,24 @@ YES_NO = {True: "yes", False: "no"}
 
 
 def health(run: Run) -> None:
-    """Show whether each member has a quorum."""
-    views = ask_members(run, queries="health")
+    """Show whether each member has a quorum, in one cluster."""
+    views = ask_members(run, queries="health members")
+    if any(member_list_differences(views)):
+        views = ask_members(run)
+    split = find_split(views)
     rows = []
     cells = []
-    reasons = []
+    reasons = [split.reason] if split else []
     for member in run.config.members:
         view = views.get(member.name, View())
         error = view.error
-        if not view.healthy and (reason := why_unhealthy(member.name, views)):
+        if split and view.status:
+            error = f"in one of {len(split.parts)} separate clusters"
+        elif not view.healthy and (reason := why_unhealthy(member.name, views)):
             reason = with_fitting_advice(reason, views)
             reasons.append(reason)
             error = reason.text
-        healthy = bool(view.healthy)
+        healthy = bool(view.healthy) and not split
         rows.append(
             {
                 "member": member.name,

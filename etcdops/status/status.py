@@ -23,11 +23,10 @@ from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.schedule_status import ScheduleStatus
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Member
-from etcdops.errors import OpsError, Reason, UsageError, reason_lines
+from etcdops.errors import OpsError, Reason, Unhealthy, UsageError, reason_lines
 from etcdops.etcd import quota_and_defrag, restore_state
 from etcdops.etcd.cluster_health import (
     check_health,
-    different_clusters,
     has_missed_election,
     unfinished_downgrade,
 )
@@ -39,9 +38,10 @@ from etcdops.etcd.quorum_and_leader import (
     is_without_quorum,
     statuses_of,
 )
+from etcdops.etcd.separate_clusters import find_split
 from etcdops.etcd.why_unhealthy import OLDER, is_no_member, why_unhealthy
 from etcdops.hosts import refusals, tls_stage
-from etcdops.hosts.facts import read_facts
+from etcdops.hosts.facts import Facts, read_facts
 from etcdops.hosts.next_start import NEXT_START
 from etcdops.hosts.probe import Probe
 from etcdops.hosts.script_report import Report
@@ -88,15 +88,25 @@ def status(run: Run) -> None:
     config = run.config
     looking = stored_log.start_to_look(config)
     views = ask_members(run, also=PROBES)
-    if different_clusters(views):
-        views = _with_older_clusters(run, views)
-    _mark_given_up(views)
+    facts = run.fleet.try_all(read_facts) if find_split(views) else {}
+    views = _with_older_clusters(views, facts)
+    split = [
+        Reason(refusal.message, refusal.hint)
+        for refusal in refusals.split.separate_clusters(facts)
+    ]
+    if not split:
+        _mark_given_up(views)
     newest_index = max(
         (status.index for status in statuses_of(views).values()), default=0
     )
     now = run.now()
     rows = [_status_row(member, views, newest_index, now) for member in config.members]
-    reasons = [with_fitting_advice(one, views) for one in _reasons(run, views, rows)]
+    reasons = [
+        with_fitting_advice(reason, views)
+        for reason in split or _reasons(run, views, rows)
+    ]
+    if split:
+        rows = [row | {"healthy": False, "lag": 0, "errors": []} for row in rows]
     backup = schedule_status.summarize(views)
     own = LastBackup.read(config)
     stored = cache(lambda: _stored_backups(run, views))
@@ -152,6 +162,8 @@ def status(run: Run) -> None:
                 run.ui.result(str(note))
 
     run.emit(document, show)
+    if split:
+        raise Unhealthy(str(split[0]))
     for line in reason_lines(quota.nearly_full(views)):
         run.ui.warn(line)
     if is_without_quorum(views):
@@ -219,6 +231,8 @@ def headline(
     2 h ago'."""
     if document["healthy"]:
         state = "is healthy"
+    elif split := find_split(views):
+        state = f"is split into {len(split.parts)} clusters"
     elif any(NOSPACE in view.alarms for view in views.values()):
         state = "refuses all writes, because its quota is full"
     elif has_quorum(views):
@@ -241,16 +255,15 @@ def headline(
     return f"{document['cluster']} {state}: {', '.join([*parts, backup])}"
 
 
-def _with_older_clusters(run: Run, views: Views) -> Views:
+def _with_older_clusters(views: Views, facts: Facts) -> Views:
     """Mark the members that still run in the cluster from before a restore."""
-    facts = run.fleet.try_all(read_facts)
     older = refusals.member_list.hosts_of_older_cluster(facts)
     marked = {
         name: replace(views[name], healthy=False, error=OLDER, members=None)
         for name in older
         if name in views  # it may answer only now
     }
-    return Answers({**views, **views.errors, **marked})
+    return Answers({**views, **views.errors, **marked}) if marked else views
 
 
 def backup_line(backup: ScheduleStatus) -> str:

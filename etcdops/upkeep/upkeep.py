@@ -88,6 +88,8 @@ def _plan(run: Run, state: UpkeepState) -> None:
             hint="inv deploy makes a new one; inv restore latest brings back a lost"
             " one",
         )
+    for split in refusals.split.separate_clusters(state.hosts):
+        raise Unhealthy(split.message, hint=split.hint)
     lines = []
     for job in JOBS:
         try:

@@ -524,9 +524,7 @@ def test_three_of_five_hosts_are_lost_and_come_back(
         settled_on(ours, "etcd01")
         assert kept.cluster_id(ours, "etcd01") == old
         ours.inv("status").failed(5, "the members are in different clusters")
-        ours.inv("backup").failed(
-            5, "no backup: the members run in different clusters", f"etcd01: {old:x}"
-        )
+        ours.inv("backup").failed(5, "no backup: the hosts are separate clusters")
         for task in ("restart", "recover", "deploy"):
             ours.inv(task).failed(
                 3,

@@ -92,6 +92,11 @@ def membership(cluster: Checkup) -> FindingsAndSummary:
         )
 
 
+def one_cluster(cluster: Checkup) -> FindingsAndSummary:
+    """Hosts that have become separate clusters."""
+    yield from findings(refusals.split.separate_clusters(cluster.hosts))
+
+
 def transport(cluster: Checkup) -> FindingsAndSummary:
     """An unfinished change between plain http and TLS."""
     for fact in cluster.hosts.values():

@@ -21,15 +21,21 @@ from etcdops.hosts.refusals import (  # noqa: F401
     next_start,
     release,
     settings,
+    split,
     tls,
     trusted_cas,
 )
 
 
 def refuse(reasons: Iterable[Refused]) -> None:
-    """Raise one ``Refused`` that holds all ``reasons``, if there are any."""
-    if given := tuple(reasons):
-        raise Refused("nothing was changed", reasons=given, kind="summary")
+    """Raise one ``Refused`` that holds all ``reasons``, if there are any.
+
+    If the hosts are separate clusters, the other reasons only follow from that.
+    """
+    given = tuple(reasons)
+    cause = [reason for reason in given if reason.kind == "separate-clusters"]
+    if given:
+        raise Refused("nothing was changed", reasons=cause or given, kind="summary")
 
 
 def refuse_hosts(
@@ -159,6 +165,7 @@ def for_moved_member(
     """What forbids to give ``member`` the new address of its host, which still has all
     its data."""
     own = facts[member.name]
+    yield from split.separate_clusters(facts)
     yield from host.unsuitable_host(config, own)
     yield from host.has_not_moved(config, old, member, own)
     yield from next_start.unsafe_restart(facts, [member.name], deployed=[member.name])

@@ -32,6 +32,7 @@ from etcdops.hosts.refusals.member_list import (
     way_to_new_addresses,
 )
 from etcdops.hosts.refusals.next_start import way_to_other_folder
+from etcdops.hosts.refusals.split import separate_clusters
 
 
 def data_of_other_cluster(config: Config, facts: Facts) -> Iterator[Refused]:
@@ -124,8 +125,8 @@ def still_in_older_cluster(facts: Facts) -> Iterator[Refused]:
 def members_in_different_clusters(facts: Facts) -> Iterator[Refused]:
     """The members run in different clusters, for example because some were down during
     `inv recover`."""
-    if older := [*still_in_older_cluster(facts)]:
-        yield from older
+    if known := [*still_in_older_cluster(facts)] or [*separate_clusters(facts)]:
+        yield from known
     elif shown := different_clusters(views_of(facts)):
         hint = (
             "decide which one to keep; on the other hosts: systemctl disable --now"

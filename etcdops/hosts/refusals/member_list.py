@@ -102,14 +102,17 @@ def members_differ_from_config(config: Config, facts: Facts) -> Iterator[Refused
 
 def _is_at_other_address(config: Config, name: str, listed: ClusterMember) -> Refused:
     member = config.member(name)
+    hint = (
+        "put the old one back into config.yaml; or, to change it in the cluster:"
+        f" inv move-member {name} --address={member.address}"
+    )
+    if listed.has_default_peer_url:
+        hint = f"it was probably restored by hand: inv restore {name} corrects that"
     return Refused(
         f"its address is {', '.join(listed.peer_urls)} in the running cluster, but"
         f" {member.for_peers} in config.yaml",
         host=name,
-        hint=(
-            "put the old one back into config.yaml; or, to change it in the cluster:"
-            f" inv move-member {name} --address={member.address}"
-        ),
+        hint=hint,
         kind="other-address",
     )
 
@@ -244,6 +247,7 @@ def members_at_other_addresses(config: Config, facts: Facts) -> Iterator[Refused
             for fact in facts.values()
             for listed in known_members(fact)
             if listed.name == member.name and listed.peer_addresses
+            if not _runs_on(own, listed)
         ]
         others = [addresses for addresses in known if not addresses & right]
         if others and 2 * len(others) >= len(known):
@@ -259,3 +263,10 @@ def members_at_other_addresses(config: Config, facts: Facts) -> Iterator[Refused
                 ),
                 kind="other-address",
             )
+
+
+def _runs_on(facts: HostFacts | None, listed: ClusterMember) -> bool:
+    """Whether this host runs that member, whatever its peer URL says: a restore by hand
+    leaves http://localhost:2380 there."""
+    status = facts.view.status if facts else None
+    return status is not None and status.member_id == listed.id

@@ -103,7 +103,7 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
         ["etcd01: x", "etcd02: x", "etcd03: x", "no leader"],
     ),
     "two leaders": (
-        views(etcd03=says("etcd03", leader="etcd03")),
+        views(etcd03=says("etcd03", leader="etcd03", term=3)),
         ["the members do not agree who leads"],
     ),
     "one knows of no leader": (
@@ -112,7 +112,10 @@ JUDGED: dict[str, tuple[Views, list[str]]] = {
     ),
     "two clusters": (
         views(etcd03=says("etcd03", cluster_id=0xBAD)),
-        ["the members are in different clusters"],
+        [
+            "the hosts are separate clusters, each with its own writes (etcd01 and"
+            " etcd02 at revision 41, etcd03 at revision 41); inv status"
+        ],
     ),
     "a little behind": (
         views(etcd03=says("etcd03", index=5000 - LAG_LIMIT, applied=5000 - LAG_LIMIT)),

@@ -872,9 +872,11 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
         ),
         [
-            "the members run in different clusters (etcd01: c1, etcd02: bad, etcd03:"
-            " c1); decide which one to keep; on the other hosts: systemctl disable"
-            " --now etcd; then see docs/restore.md#when-old-hosts-come-back"
+            "the hosts are separate clusters, each with its own writes (etcd01 and"
+            " etcd03 at revision 41, etcd02 at revision 41), probably after a restore"
+            " by hand; inv restore etcd01 saves the data of each, and makes one cluster"
+            " with that of etcd01; to keep other data:"
+            " docs/restore.md#separate-clusters"
         ],
     ),
     # membership

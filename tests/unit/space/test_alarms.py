@@ -169,7 +169,9 @@ def test_recover_is_refused_if_members_run_in_different_clusters() -> None:
     facts = three(
         serving,
         serving(
-            "etcd02", view=view("etcd02", status=status("etcd02", cluster_id=0xBAD))
+            "etcd02",
+            view=view("etcd02", status=status("etcd02", cluster_id=0xBAD)),
+            conf={"ETCD_INITIAL_CLUSTER_TOKEN": "another"},
         ),
     )
     (finding,) = recover.quorum_not_lost(
@@ -435,7 +437,7 @@ def test_restore_needs_a_last_snapshot_unless_data_differs(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
 ) -> None:
-    path = tmp_path / "c1.db"
+    path = tmp_path / "last-snapshot.db"
 
     def fails(*known: Any, **words: Any) -> None:
         path.touch()

@@ -15,12 +15,11 @@ from etcdops.etcd import quota_and_defrag
 from etcdops.etcd.etcdctl_output import View
 from etcdops.pki import ca_rollover
 from etcdops.pki.ca import CA
-from etcdops.runs.run import Run
 from etcdops.status import status
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, silent, view
 from tests.unit.fake_host import FakeHosts
-from tests.unit.fleet import FakeFleet, Fleet, ended, run_of
+from tests.unit.fleet import Fleet, ended, run_of
 from tests.unit.probes import answer_lines, asked
 
 NOW = datetime.now(UTC)
@@ -178,8 +177,6 @@ def test_the_answer_comes_first(
 def test_a_host_that_answers_only_the_second_question_stays_silent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Run, "fleet", FakeFleet())
-    monkeypatch.setattr(status, "read_facts", lambda host: None)
     monkeypatch.setattr(
         status.refusals.member_list,
         "hosts_of_older_cluster",
@@ -187,7 +184,7 @@ def test_a_host_that_answers_only_the_second_question_stays_silent(
     )
     silent_host = HostError("no route to host")
     views = Answers({"etcd01": view(), "etcd02": view(), "etcd03": silent_host})
-    marked = status._with_older_clusters(Run(Path("config.yaml")), views)
+    marked = status._with_older_clusters(views, {})
     assert [marked[name].error for name in marked] == ["", status.OLDER]
     assert marked.errors == {"etcd03": silent_host}
 

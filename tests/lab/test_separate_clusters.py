@@ -1,0 +1,97 @@
+"""The hosts have become separate clusters: that is the one finding, and no write of any
+of them is lost on the way out."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import pytest
+
+from tests.hosts import NAMES, Project, members
+from tests.lab.advice import follow
+from tests.lab.by_hand import force_new_cluster, restore_without_flags
+from tests.lab.conftest import NewProject
+
+pytestmark = pytest.mark.slow
+
+SEPARATE = "the hosts are separate clusters"
+
+
+def write_to_each(project: Project, names: Sequence[str] = NAMES) -> None:
+    """etcd02 gets most writes."""
+    for name in (*names, "etcd02"):
+        project.etcdctl(name, f"put /own only-on-{name}")
+
+
+def saved(project: Project) -> set[str]:
+    """The members whose own write is in a snapshot in the store."""
+    data = b"".join(path.read_bytes() for path in project.folder.rglob("*-rescue.db"))
+    return {name for name in NAMES if f"only-on-{name}".encode() in data}
+
+
+def test_restored_by_hand_on_every_host(project: NewProject) -> None:
+    new = project()
+    new.inv("deploy").ok()
+    new.inv("snapshot.schedule").ok()
+    restore_without_flags(new)
+    write_to_each(new)
+    revisions = "etcd01 at revision 2, etcd02 at revision 3, etcd03 at revision 2"
+    for task in ("health", "backup", "upkeep", "status", "members", "check-data"):
+        print(new.inv(task).failed(5, SEPARATE, revisions))
+    assert not [*new.folder.rglob("*.db")]
+    journal = new.hosts.sh(
+        "etcd01",
+        "systemctl start etcdops-backup || journalctl --sync;"
+        " journalctl -t backup -t sh -t etcdops-backup -n 20",
+    )
+    assert "a cluster of its own" in journal
+    for task in ("doctor", "check"):
+        (finding,) = new.inv(task, "--json").json()["findings"]
+        assert revisions in finding["found"]
+    for task in ("deploy", "restart", "disable-tls", "add-member etcd02"):
+        new.inv(*task.split(), "--yes").failed(3, "inv restore etcd02")
+        assert [*new.refusal_kinds()] == ["separate-clusters"]
+    assert follow(new) == ["restore etcd02"]
+    assert new.etcdctl("etcd03", "get /own --print-value-only") == "only-on-etcd02"
+    assert saved(new) == {*NAMES}
+    listed = new.inv("snapshot.list").ok()
+    print(listed)
+    assert listed.stdout.count("-rescue") == 3
+
+
+@pytest.mark.parametrize(
+    ("happen", "names", "task", "value"),
+    [
+        (restore_without_flags, NAMES, "recover", "only-on-etcd02"),
+        (restore_without_flags, NAMES[:2], "restore latest", "backed-up"),
+        (force_new_cluster, NAMES, "recover", "only-on-etcd02"),
+    ],
+    ids=["recover", "latest", "forced"],
+)
+def test_other_ways_to_one_cluster(
+    project: NewProject,
+    happen: Callable[[Project, Sequence[str]], None],
+    names: Sequence[str],
+    task: str,
+    value: str,
+) -> None:
+    new = project()
+    new.inv("deploy").ok()
+    new.inv("put", "/own", "backed-up").ok()
+    new.inv("backup").ok()
+    happen(new, names)
+    write_to_each(new, names)
+    new.inv("health").failed(5, SEPARATE)
+    print(new.as_planned(*task.split(), "--yes"))
+    assert new.etcdctl("etcd03", "get /own --print-value-only") == value
+    assert saved(new) == {*names}
+    assert len([*new.folder.rglob("*-rescue.db")]) == 3
+    new.inv("status").ok()
+
+
+def test_the_only_member_is_restored_by_hand(project: NewProject) -> None:
+    new = project(members=members("etcd01"))
+    new.inv("deploy").ok()
+    restore_without_flags(new, ["etcd01"])
+    assert follow(new, "deploy") == ["restore etcd01"]
+    new.inv("deploy").ok()
