@@ -25,6 +25,7 @@ from etcdops.output import Reporter, sign_of_life
 from etcdops.runs.effects import Effect
 from etcdops.runs.interrupts import Interrupts
 from etcdops.runs.operation import Operation
+from etcdops.runs.upkeep_record import forget_followed_advice
 from etcdops.ssh import Clock, Fleet
 
 if TYPE_CHECKING:
@@ -241,6 +242,9 @@ class Run:
         try:
             with self.interrupts:
                 yield
+            if self._loaded:
+                with suppress(OpsError):  # not everybody may write beside config.yaml
+                    forget_followed_advice(self._loaded, task)
         except BaseException as caught:
             error = caught
             raise

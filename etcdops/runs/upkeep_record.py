@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from typing import ClassVar
 
 from pydantic import AwareDatetime
 
+from etcdops.config.settings import Config
 from etcdops.errors import Reason
 from etcdops.output import format_duration
 from etcdops.runs.local_record import LocalRecord
@@ -49,3 +51,15 @@ class LastRun(LocalRecord):
                 f"upkeep has not run by itself for {age}",
                 "inv upkeep.schedule repairs its timer",
             )
+
+
+def forget_followed_advice(config: Config, task: str) -> None:
+    """``task`` has succeeded, so stop repeating the advice to run it: whoever follows
+    that again might restore twice. The next upkeep reports what is still wrong."""
+    last = LastRun.read(config)
+    if not last or task == "upkeep":
+        return
+    advice = re.compile(rf"(inv|etcdops) (-f .+? )?{re.escape(task)}(?![\w-]|\.\w)")
+    left = {job: text for job, text in last.failed.items() if not advice.search(text)}
+    if left != last.failed:
+        last.model_copy(update={"failed": left}).write(config)
