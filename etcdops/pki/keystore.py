@@ -16,6 +16,7 @@ from etcdops.pki import revocation
 from etcdops.pki.ca import BACKDATE, CA, LeafRequest, Pair
 from etcdops.pki.folder import (
     CLIENT_CA,
+    CLIENTS,
     MEMBERS,
     OLD,
     PEER_CA,
@@ -224,6 +225,10 @@ class Keystore(PkiFolder):
                 pair = leaf.ca.issue(
                     leaf.request, self.settings.key, self.settings.leaf_lifetime, now
                 )
+                if leaf.stem.startswith(f"{CLIENTS}/"):
+                    # Before it exists: whenever the run is killed, it can be revoked.
+                    serials = revocation.serials_of(pair.certificate_pem)
+                    revocation.note_serials(folder, serials)
                 files += self.pair(leaf.stem, pair.certificate_pem, pair.key_pem)
         return self._write(files, _actions(leaves))
 

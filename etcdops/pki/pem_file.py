@@ -50,6 +50,12 @@ _KINDS = (
         "mv {file} {file}.old; openssl pkcs7 -print_certs -in {file}.old -out {file}",
     ),
     (
+        rb".*BEGIN OPENSSH PRIVATE",
+        "it is a private key in OpenSSH's format",
+        "cp -p {file} {file}.old; chmod 600 {file}; "
+        "ssh-keygen -p -m PKCS8 -N '' -f {file}",
+    ),
+    (
         rb".*BEGIN TRUSTED",
         "it is a TRUSTED CERTIFICATE",
         "mv {file} {file}.old; openssl x509 -in {file}.old -out {file}",

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
@@ -239,3 +240,19 @@ def test_answers_of_a_ca_whose_key_is_elsewhere(tmp_path: Path) -> None:
     )
     assert (folder / "server.pem").read_bytes() == answers[server] + CERT
     assert (folder / "server-key.pem").exists()
+
+
+@pytest.mark.sshd
+def test_a_key_in_the_format_of_openssh_is_named(tmp_path: Path) -> None:
+    key = serialization.load_der_private_key(KEY_DER, None).private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.OpenSSH,
+        serialization.NoEncryption(),
+    )
+    store = Keystore(tmp_path, PkiSection())
+    (tmp_path / "ca.pem").write_bytes(CERT)
+    (tmp_path / "ca-key.pem").write_bytes(key)
+    with pytest.raises(UsageError, match="OpenSSH's format") as caught:
+        plan_ca(store, NOW)
+    _follow(caught.value)
+    assert plan_ca(store, NOW)[0].action == "keep"

@@ -157,3 +157,26 @@ def test_nobody_is_let_in_again(
     assert ["names revoked certificates" in str(reason) for reason in reasons] == [
         True
     ] * refused
+
+
+def test_a_killed_renewal_leaves_no_certificate_that_is_not_noted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = Keystore(tmp_path, PkiSection())
+    make_ca(store, NOW)
+    shop = Application(name="shop", prefix="/shop/")
+    certificate.issue(store, shop, NOW)
+    rename = Path.replace
+
+    def rename_and_die(path: Path, target: Path) -> None:
+        rename(path, target)
+        if target.name == "client.pem":
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(Path, "replace", rename_and_die)
+    later = NOW + timedelta(days=1)
+    with pytest.raises(KeyboardInterrupt):
+        certificate.issue(replace(store, since=later), shop, later)
+    folder = folder_of(store, "shop")
+    (folder / "client.pem").unlink()  # somebody has moved it to the application
+    assert len(revocation.serials_in(folder)) == 2
