@@ -3,6 +3,7 @@ the user names, else the first that works."""
 
 from __future__ import annotations
 
+import platform
 import shutil
 
 from etcdops.errors import Refused, UsageError
@@ -65,6 +66,11 @@ def _candidates(name: str) -> list[Engine]:
 
 
 def _how_to_install() -> str:
+    if (platform.system(), platform.machine()) == ("Darwin", "x86_64"):
+        return (
+            "Podman 6 does not run on a Mac with an Intel processor; install Docker:"
+            " https://docs.docker.com/desktop/"
+        )
     for manager, command in INSTALL.items():
         if shutil.which(manager, path=ENVIRONMENT["PATH"]):
             return command

@@ -46,6 +46,9 @@ _FLAGS = (
     "--security-opt=apparmor=unconfined",
     "--security-opt=label=disable",
     "--cap-add=SYS_PTRACE",  # lets root see which process has a port
+    # Where the kernel audits, sshd and pam_loginuid end each session without these.
+    "--cap-add=AUDIT_WRITE",
+    "--cap-add=AUDIT_CONTROL",
     # For a reboot, see set-up.sh. The limit ends the tries of a host that cannot boot.
     "--restart=on-failure:99",
 )

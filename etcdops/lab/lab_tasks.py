@@ -8,6 +8,7 @@ import re
 import shlex
 from collections.abc import Sequence
 from contextlib import closing
+from datetime import UTC, datetime
 
 from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
@@ -175,4 +176,19 @@ def _write_config(run: Run, hosts: Sequence[LabHost]) -> None:
     version, archive = archives.newest(run.ui.line)
     run.ui.line(f"etcd {version}")
     text = config_text(hosts, version, archive)
-    atomic_file.write([NewFile(CONFIG, text.encode(), 0o644)])
+    _replace_config(run, text.encode())
+
+
+def _replace_config(run: Run, content: bytes) -> None:
+    """Write config.yaml. One that somebody has changed is kept beside it."""
+    original = CONFIG.with_name(".config.yaml.original")
+    ours = {content, original.read_bytes()} if original.exists() else {content}
+    if CONFIG.exists() and CONFIG.read_bytes() not in ours:
+        kept = CONFIG.with_name(
+            f"config.yaml.before-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
+        )
+        atomic_file.move(CONFIG, kept)
+        run.ui.warn(
+            f"the new hosts get a new {CONFIG}; the changed one is kept as {kept.name}"
+        )
+    atomic_file.write([NewFile(path, content, 0o644) for path in (CONFIG, original)])

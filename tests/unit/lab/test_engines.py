@@ -135,8 +135,9 @@ def test_the_lab_of_an_engine_that_was_removed_is_forgotten(computer: Computer) 
     ],
 )
 def test_without_any_it_says_what_to_install(
-    computer: Computer, manager: str, hint: str
+    computer: Computer, manager: str, hint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("platform.machine", lambda: "arm64")
     computer.install(manager)
     with pytest.raises(Refused, match="needs Podman or Docker") as caught:
         choose_engine()
@@ -190,3 +191,14 @@ def test_image_and_hosts_get_this_machine_s_processor(computer: Computer) -> Non
     _, build, create = map(str.split, calls.read_text().splitlines())
     assert {"build", "--platform=linux/arm64", "--build-arg=RELEASE=trixie"} < {*build}
     assert {"create", "--platform=linux/arm64"} < {*create}
+
+
+def test_an_intel_mac_needs_docker(
+    computer: Computer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("platform.system", lambda: "Darwin")
+    monkeypatch.setattr("platform.machine", lambda: "x86_64")
+    computer.install("brew")
+    with pytest.raises(Refused) as caught:
+        choose_engine()
+    assert "install Docker" in caught.value.hint

@@ -31,3 +31,18 @@ def test_new_hosts_have_no_upkeep_yet(
     monkeypatch.setattr(lab_tasks, "load_config", lambda path: config)
     lab_tasks._up(Run(tmp_path / "config.yaml"), lab, 3)
     assert bool(LastRun.read(config)) == bool(old_hosts)
+
+
+def test_a_changed_config_is_kept_and_named(
+    tmp_path: Path, monkeypatch: Any, capsys: pytest.CaptureFixture[str]
+) -> None:
+    config = tmp_path / "config.yaml"
+    monkeypatch.setattr(lab_tasks, "CONFIG", config)
+    for content in (b"three hosts", b"five hosts"):
+        lab_tasks._replace_config(Run(config), content)
+    assert not capsys.readouterr().err
+    config.write_text("mine")
+    lab_tasks._replace_config(Run(config), b"three hosts")
+    (kept,) = tmp_path.glob("config.yaml.before-*")
+    assert (kept.read_text(), config.read_text()) == ("mine", "three hosts")
+    assert kept.name in capsys.readouterr().err
