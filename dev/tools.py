@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 LOCK = ROOT / "requirements.lock"
 EXTRAS_LOCK = ROOT / "requirements-extras.lock"
+WITHOUT_AGE_LOCK = ROOT / "requirements-without-age.lock"
 # The machines of users, as uv names them. Each must find a wheel of every package: few
 # can compile one.
 PLATFORMS = (
@@ -60,7 +61,7 @@ def lock(run: Run, upgrade: bool) -> None:
         *(["--upgrade"] if upgrade else []),
         "pyproject.toml",
     ]
-    run.ui.step(f"Lock {LOCK.name}, {EXTRAS_LOCK.name} and {DEV_LOCK.name}")
+    run.ui.step("Write the lock files")
     call([*compile_, "-o", LOCK.name])
     # With the constraints (-c), the tests use the same versions as a user.
     call([*compile_, "--all-extras", "-c", LOCK.name, "-o", EXTRAS_LOCK.name])
@@ -76,7 +77,9 @@ def lock(run: Run, upgrade: bool) -> None:
             DEV_LOCK.name,
         ]
     )
-    run.ui.step(f"Look for wheels of {LOCK.name}")
+    extras = ["--extra=s3", "--extra=verify", "--no-annotate"]
+    call([*compile_, *extras, "-c", EXTRAS_LOCK.name, "-o", WITHOUT_AGE_LOCK.name])
+    run.ui.step(f"Look for wheels of {WITHOUT_AGE_LOCK.name}")
     wheels = [
         *UV,
         "compile",
@@ -86,7 +89,7 @@ def lock(run: Run, upgrade: bool) -> None:
         # It has no wheel for musl. Without a compiler, it installs as pure Python.
         "--no-binary=google-crc32c",
         "--python-version=3.11",
-        LOCK.name,
+        WITHOUT_AGE_LOCK.name,
     ]
     for platform in PLATFORMS:
         call([*wheels, f"--python-platform={platform}", "-o", os.devnull])

@@ -30,7 +30,9 @@ def extra_missing(extra: str, message: str) -> UsageError:
 
 def _command(extra: str) -> list[str]:
     if not paths.IS_INSTALLED:
-        lock = str(paths.ROOT / "requirements-extras.lock")
+        # pyrage has no wheel for musl, and must not keep the other extras from there
+        which = "extras" if extra == "age" else "without-age"
+        lock = str(paths.ROOT / f"requirements-{which}.lock")
         return [*_pip_install(), "--no-deps", "--require-hashes", "-r", lock]
     environment = Path(sys.prefix)
     if (environment / "pipx_metadata.json").exists():

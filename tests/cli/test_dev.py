@@ -167,8 +167,15 @@ def test_every_lock_is_written_and_those_after_the_first_agree_with_it(
     run: Run, tools: Tools, upgrade: bool
 ) -> None:
     dev.lock(run, upgrade)
-    first, second, third = [call for call in tools.calls if "--universal" in call]
-    for call in (first, second, third):
+    first, second, third, fourth = [
+        call for call in tools.calls if "--universal" in call
+    ]
+    assert fourth[-3:] == [
+        "requirements-extras.lock",
+        "-o",
+        "requirements-without-age.lock",
+    ]
+    for call in (first, second, third, fourth):
         assert call[2:5] == ["uv", "pip", "compile"]
         assert {
             "--universal",
