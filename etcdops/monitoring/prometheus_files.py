@@ -32,6 +32,7 @@ COPIES = (
     (f"{PROMETHEUS}.pem", "client.pem", 0o644),
     (f"{PROMETHEUS}-key.pem", "client-key.pem", 0o600),
 )
+RENEWAL_DATE = re.compile(rb"(?<=expr: vector\(time\(\)\) > )\d+")  # in rules.yml
 TEMPLATES = (
     README,
     "prometheus.yml",
@@ -50,14 +51,7 @@ def write_monitoring(run: Run, folder: str) -> None:
     copies: list[NewFile] = []
     renew_from = None
     if needs_certificate(config):
-        _take_over(path, run.keystore)
-        certificate.issue(run.keystore, CLIENT, run.now())
-        source = application.folder_of(run.keystore, PROMETHEUS)
-        copies = [
-            NewFile(path / name, (source / original).read_bytes(), mode)
-            for name, original, mode in COPIES
-        ]
-        renew_from = renewal.renew_from(inspect((source / "client.pem").read_bytes()))
+        copies, renew_from = _issue(run, path)
     texts = files(config, renew_from)
     _refuse_other_folder(path, texts[README])
     atomic_file.secret_folder(path)
@@ -70,6 +64,32 @@ def write_monitoring(run: Run, folder: str) -> None:
         run.ui.result(f"done: {path / README} says where each file goes")
     else:
         run.ui.result(f"nothing to do: {path} is up to date")
+
+
+def renew_certificate(run: Run) -> None:
+    """Renew the certificate in the usual folder, and the date in the alert that reminds
+    of it. The other files stay as they are: people tune their rules."""
+    path = run.config.resolve(DEFAULT)
+    new, renew_from = _issue(run, path)
+    rules = path / "rules.yml"
+    with atomic_file.locked(path):
+        if rules.exists():
+            seconds = b"%d" % renew_from.timestamp()
+            text = RENEWAL_DATE.sub(seconds, rules.read_bytes())
+            new.append(NewFile(rules, text, 0o644))
+        atomic_file.write(atomic_file.outdated(new))
+
+
+def _issue(run: Run, folder: Path) -> tuple[list[NewFile], datetime]:
+    """The files of a good certificate for ``folder``, and when to renew it."""
+    _take_over(folder, run.keystore)
+    certificate.issue(run.keystore, CLIENT, run.now())
+    source = application.folder_of(run.keystore, PROMETHEUS)
+    copies = [
+        NewFile(folder / name, (source / original).read_bytes(), mode)
+        for name, original, mode in COPIES
+    ]
+    return copies, renewal.renew_from(inspect((source / "client.pem").read_bytes()))
 
 
 def _take_over(folder: Path, keystore: Keystore) -> None:

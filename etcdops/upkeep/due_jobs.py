@@ -34,7 +34,7 @@ from etcdops.etcd.quorum_and_leader import cluster_id_of, is_corrupt
 from etcdops.etcd.quota_and_defrag import NEARLY_FULL, too_full
 from etcdops.hosts import desired, task_table
 from etcdops.hosts.resources import diff
-from etcdops.monitoring.prometheus_files import expires_soon, write_monitoring
+from etcdops.monitoring.prometheus_files import expires_soon, renew_certificate
 from etcdops.output import count, format_duration
 from etcdops.past.member_logs import LOGS
 from etcdops.past.verify_backup import verify
@@ -341,7 +341,7 @@ JOBS = (
     Job(
         "prometheus",
         prometheus_due,
-        lambda run, state: write_monitoring(run, ""),
+        lambda run, state: renew_certificate(run),
         COPY_PROMETHEUS,
     ),
     Job("space", space_due, lambda run, state: space(run)),

@@ -22,6 +22,7 @@ from etcdops.monitoring.prometheus_files import (
     expires_soon,
     files,
     needs_certificate,
+    renew_certificate,
     targets,
     write_monitoring,
 )
@@ -29,6 +30,7 @@ from etcdops.pki import revocation
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.read_certificate import inspect
+from etcdops.pki.renewal import renew_from
 from etcdops.ssh import Clock
 from tests.unit.build import config
 
@@ -236,3 +238,20 @@ def test_files_of_others_are_not_replaced(tmp_path: Path) -> None:
     (other / "prometheus.yml").rename(other / ".prometheus.yml.new")
     assert write(str(other)) == "done"
     assert not (other / "ca.pem").exists()
+
+
+def test_upkeep_renews_the_certificate_and_leaves_tuned_rules(tmp_path: Path) -> None:
+    write = Written(tmp_path)
+    write.ca()
+    write()
+    rules = write.folder / "rules.yml"
+    rules.write_text(f"# tuned\n{rules.read_text()}")
+    later = datetime.now(UTC) + timedelta(days=360)
+    keystore = Keystore(write.pki, write.config.pki)
+    renew_certificate(
+        SimpleNamespace(config=write.config, keystore=keystore, now=lambda: later)
+    )
+    renewed = inspect((write.folder / "prometheus.pem").read_bytes())
+    assert renewed.days_left(later) > 300
+    expected = files(write.config, renew_from(renewed))["rules.yml"]
+    assert rules.read_bytes() == b"# tuned\n" + expected
