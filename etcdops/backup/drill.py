@@ -6,6 +6,7 @@ from __future__ import annotations
 import contextlib
 import os
 import platform
+import re
 import shutil
 import signal
 import subprocess
@@ -32,6 +33,7 @@ from etcdops.etcd.releases import architecture
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.runs.run import Run
 
+NO_ROOM = re.compile("no space left on device|disk quota exceeded", re.IGNORECASE)
 TIMEOUT = 1800  # seconds for the whole drill, with the transfer of the snapshot
 STOP_TIMEOUT = 10  # seconds
 
@@ -180,6 +182,11 @@ def _run_here(folder: Path, snapshot: Path, work: Path, arguments: list[str]) ->
             ) from None
         finally:
             _stop(process)
+    if process.returncode != 0 and NO_ROOM.search(errors):
+        raise OpsError(
+            f"the drill has no room for a copy of the backup in {work.parent}",
+            hint="free space on that disk, then try again; the backup is not to blame",
+        )
     if process.returncode != 0:
         raise OpsError(
             errors.strip() or f"the drill ended with exit code {process.returncode}",

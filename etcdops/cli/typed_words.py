@@ -54,7 +54,8 @@ def _join_times(words: Sequence[str]) -> list[str]:
         word = rest.pop(0)
         flag, _, value = word.partition("=")
         time = value if flag in TIME_FLAGS else ""
-        if joined and joined[-1] in (*TIME_FLAGS, "restore"):
+        is_of_restore = "restore" in joined and not word.startswith("-")
+        if is_of_restore or (joined and joined[-1] in TIME_FLAGS):
             time = word
         more = _words_of_time(time, rest) if time else 0
         joined.append(" ".join([word, *rest[:more]]))

@@ -303,6 +303,9 @@ def test_a_word_with_a_dash_that_has_no_place(
         "get --at 'yesterday 2:31 pm' name",
         "snapshot.changes --since 35 2026-12-26.db",
         "restore 'Dec 26 04:49:05' --dry-run",
+        "restore 'yesterday 9:31'",
+        "restore --yes --dry-run 'yesterday 9:31'",
+        "restore --revision 35 latest",
     ],
 )
 def test_a_time_needs_no_quotes(quoted: str) -> None:

@@ -10,9 +10,10 @@ def upkeep(run: Run) -> None:
     """Do what is due: certificates, backups, database space.
 
     Renews certificates that expire soon, makes or collects backups and tests one
-    now and then, deletes old ones, and defragments. Does nothing else, restarts no
-    member, and asks nothing. Safe at any time. inv upkeep.schedule lets it run by
-    itself.
+    now and then, stores the log of continuous backups, deletes old backups and old
+    data as config.yaml says, compacts a full database, and defragments. Restarts
+    no member, and asks nothing. Safe at any time. inv upkeep.schedule lets it run
+    by itself.
     """
     from etcdops.upkeep.upkeep import upkeep
 

@@ -239,3 +239,15 @@ def test_a_stopped_drill_leaves_no_process_and_no_file(
     with pytest.raises(seen):
         here(fakes, 300)
     nothing_left(fakes)
+
+
+@pytest.mark.linux
+def test_a_full_disk_is_not_blamed_on_the_backup(tmp_path: Path) -> None:
+    etcdutl = tmp_path / "etcdutl"
+    etcdutl.write_text(
+        "#!/bin/sh\necho 'Error: write db: no space left on device'\nexit 1"
+    )
+    etcdutl.chmod(0o755)
+    with pytest.raises(OpsError, match="has no room") as caught:
+        drill._run_here(tmp_path, tmp_path / "good.db", tmp_path, ["5", "1"])
+    assert "another backup" not in caught.value.hint
