@@ -27,4 +27,11 @@ def restore_without_flags(project: Project, names: Sequence[str] = NAMES) -> Non
 
 def force_new_cluster(project: Project, names: Sequence[str] = NAMES) -> None:
     project.hosts.each("systemctl stop etcd", names)
-    project.hosts.each(FORCE, names)
+    # One that hears from another that it was removed ends, so they must not talk yet.
+    for name in names:
+        project.hosts.firewall(name, "tcp dport 2380 reject with tcp reset")
+    try:
+        project.hosts.each(FORCE, names)
+    finally:
+        for name in names:
+            project.hosts.firewall(name, "")

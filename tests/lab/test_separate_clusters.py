@@ -37,12 +37,12 @@ def test_restored_by_hand_on_every_host(project: NewProject) -> None:
     write_to_each(new)
     revisions = "etcd01 at revision 2, etcd02 at revision 3, etcd03 at revision 2"
     for task in ("health", "backup", "upkeep", "status", "members", "check-data"):
-        print(new.inv(task).failed(5, SEPARATE, revisions))
+        new.inv(task).failed(5, SEPARATE, revisions)
     assert not [*new.folder.rglob("*.db")]
     journal = new.hosts.sh(
         "etcd01",
         "systemctl start etcdops-backup || journalctl --sync;"
-        " journalctl -t backup -t sh -t etcdops-backup -n 20",
+        " journalctl -t backup -t sh -t etcdops-backup -n 20; systemctl reset-failed",
     )
     assert "a cluster of its own" in journal
     for task in ("doctor", "check"):
@@ -82,7 +82,7 @@ def test_other_ways_to_one_cluster(
     happen(new, names)
     write_to_each(new, names)
     new.inv("health").failed(5, SEPARATE)
-    print(new.as_planned(*task.split(), "--yes"))
+    new.as_planned(*task.split(), "--yes")
     assert new.etcdctl("etcd03", "get /own --print-value-only") == value
     assert saved(new) == {*names}
     assert len([*new.folder.rglob("*-rescue.db")]) == 3

@@ -44,7 +44,7 @@ def test_the_code_passes(argv: list[str]) -> None:
         pytest.fail(f"{' '.join(argv)}\n{done.stdout}", pytrace=False)
 
 
-@pytest.mark.parametrize("name", ["requirements.lock", "requirements-dev.lock"])
+@pytest.mark.parametrize("name", sorted(path.name for path in ROOT.glob("*.lock")))
 def test_a_lock_names_no_registry(name: str) -> None:
     text = (ROOT / name).read_text()
     assert "://" not in text
