@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shlex
 import stat
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -24,7 +23,6 @@ from etcdops.config import yaml_edit
 from etcdops.config.load import (
     ConfigError,
     parse_config,
-    similar_keys,
 )
 from etcdops.config.settings import Config, Member
 from etcdops.config.yaml_reader import new_reader
@@ -140,11 +138,7 @@ def change_as_typed(
     config: Config, key: str, typed: str, *, only_check: bool = False
 ) -> None:
     """Set the value of a key to what somebody has typed, unless ``only_check``."""
-    try:
-        edit = _edit_as_typed(config, whole_key(key), typed)
-    except UsageError as error:
-        error.hint = other_key(config, whole_key(key), typed) or error.hint
-        raise
+    edit = _edit_as_typed(config, whole_key(key), typed)
     if not only_check:
         edit.write()
 
@@ -153,14 +147,6 @@ def whole_key(key: str) -> str:
     """A setting of etcd needs no section: snapshot-count is
     cluster.settings.snapshot-count."""
     return f"cluster.settings.{key}" if is_setting(key) else key
-
-
-def other_key(config: Config, key: str, *value: str) -> str:
-    """A hint with the keys that somebody may have meant; '' if there are none."""
-    meant = similar_keys(config, key)
-    if len(meant) == 1:
-        return shlex.join(["inv", "config", meant[0], *value])
-    return f"did you mean {' or '.join(meant)}?" if meant else ""
 
 
 def _edit_as_typed(config: Config, key: str, typed: str) -> Edit:

@@ -313,19 +313,6 @@ def _section(location: Location) -> type[Section]:
     return section
 
 
-def similar_keys(config: Config, typed: str) -> list[str]:
-    """At most three keys that have all words of ``typed``: for ``quota``
-    cluster.settings.quota-backend-bytes. None if ``typed`` is a key itself."""
-    keys = all_keys(config)
-    words = re.findall(r"[a-z]+", typed.lower())
-    if typed in keys or not words:
-        return []
-    similar = [key for key in keys if all(word in key for word in words)]
-    # in a wrong section, as in etcd.snapshot-count
-    ending = f".{typed.rpartition('.')[2]}"
-    return (similar or [key for key in keys if key.endswith(ending)])[:3]
-
-
 def all_keys(config: Config) -> list[str]:
     """Every key of config.yaml, with the settings that its etcd release has."""
     settings = flags.known(config.cluster.version) or ()

@@ -7,10 +7,12 @@ import shlex
 from datetime import timedelta
 from typing import Any
 
-from etcdops.config.edit_config import as_written, change_as_typed, other_key, whole_key
+from etcdops.config.edit_config import as_written, change_as_typed, whole_key
 from etcdops.config.load import all_keys
+from etcdops.config.search import search
 from etcdops.config.settings import Config
 from etcdops.errors import UsageError
+from etcdops.etcd.flags import is_setting
 
 # what brings a changed setting to the hosts, or to the timer on this machine
 TASKS_AFTER = {
@@ -37,18 +39,35 @@ SECONDS = {"d": 86400, "h": 3600, "m": 60, "s": 1}
 SECRET = ("notify.url", "notify.command")
 
 
+class UnknownSetting(UsageError):
+    """``suggestions``: for each setting that may be meant, the command with the user's
+    ``value``, and what the setting is."""
+
+    def __init__(self, config: Config, key: str, *value: str) -> None:
+        self.suggestions = [
+            (shlex.join(["inv", "config", setting.key, *value]), setting.summary)
+            for setting in search(config, key)
+        ]
+        hint = "did you mean:" if self.suggestions else "docs/config.md lists them"
+        super().__init__(f"{key}: there is no such setting", hint=hint)
+
+
+def _is_known(config: Config, key: str) -> bool:
+    """Whether ``key`` is a setting or a section."""
+    is_listed = any(f"{known}.".startswith(f"{key}.") for known in all_keys(config))
+    # the keys in these mappings are in no list of ours
+    return is_listed or key.startswith(("cluster.unit.", "release.sha256."))
+
+
 def read(config: Config, key: str) -> str:
     """The value of ``key``, or its default; '' if it has neither."""
-    key = whole_key(key)
-    is_listed = any(f"{known}.".startswith(f"{key}.") for known in all_keys(config))
-    # the keys of the unit are those of systemd, and in no list of ours
-    if not is_listed and ("=" in key or not key.startswith("cluster.unit.")):
-        name, equals, value = key.partition("=")
+    name, equals, value = key.partition("=")
+    if equals:
         with_space = shlex.join(["inv", "config", name, value])
-        hint = with_space if equals else other_key(config, key)
-        raise UsageError(
-            f"{key}: there is no such setting", hint=hint or "docs/config.md lists them"
-        )
+        raise UsageError(f"{key}: there is no such setting", hint=with_space)
+    key = whole_key(key)
+    if not _is_known(config, key):
+        raise UnknownSetting(config, key)
     return _value(config, key)
 
 
@@ -59,7 +78,15 @@ def change(config: Config, key: str, typed: str, *, dry_run: bool) -> str:
         raise UsageError(f"unknown word '{key}'", hint=hint)
     whole = whole_key(key)
     old = _value(config, whole)
-    change_as_typed(config, key, typed, only_check=dry_run)
+    try:
+        change_as_typed(config, key, typed, only_check=dry_run)
+    except UsageError:
+        # For a flag of another release of etcd, the error says more than a search.
+        if _is_known(config, whole) or is_setting(
+            whole.removeprefix("cluster.settings.")
+        ):
+            raise
+        raise UnknownSetting(config, key, typed) from None
     if old and any(f"{secret}.".startswith(f"{whole}.") for secret in SECRET):
         old = "not shown, it may have a secret"
     tasks = (task for start, task in TASKS_AFTER.items() if whole.startswith(start))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 from etcdops import program_name
-from etcdops.cli.task import FLAGS, Run, task
+from etcdops.cli.task import FLAGS, Run, end, task
 
 
 @task(
@@ -53,8 +53,24 @@ def config(run: Run, key: str, value: str | None = None, dry_run: bool = False) 
     """Change a setting in config.yaml: inv config backup.dir /mnt/etcd.
 
     The rest of the file stays as it is, with its comments. No host is touched. Without
-    a value, it shows the present one. The settings are explained in docs/config.md.
+    a value, it shows the present one. Any other word searches the settings:
+
+        inv config retention
+
+    All of them are explained in docs/config.md.
     """
+    from etcdops.config.one_setting import UnknownSetting
+
+    try:
+        _show_or_change(run, key, value, dry_run)
+    except UnknownSetting as error:
+        run.ui.error(error)
+        for command, summary in error.suggestions:
+            run.ui.line(f"{command}  # {summary}")
+        end(error.exit_code)
+
+
+def _show_or_change(run: Run, key: str, value: str | None, dry_run: bool) -> None:
     from etcdops.config import one_setting
 
     if value is None:

@@ -744,23 +744,6 @@ def test_the_answer_names_the_tasks_that_use_a_new_setting(
 
 
 @pytest.mark.parametrize(
-    ("typed", "meant"),
-    [
-        ("quota", "cluster.settings.quota-backend-bytes"),
-        ("tls.min-version", "cluster.settings.tls-min-version"),
-        ("ssh_user", "ssh.user"),
-        ("etcd.snapshot-count", "cluster.settings.snapshot-count"),
-    ],
-)
-def test_a_part_of_a_key_is_answered_with_the_whole(
-    tmp_path: Path, typed: str, meant: str
-) -> None:
-    with pytest.raises(UsageError) as error:
-        edit_config.change_as_typed(written(tmp_path, MEMBERS), typed, "1")
-    assert f"inv config {meant} 1" == error.value.hint
-
-
-@pytest.mark.parametrize(
     ("key", "typed", "why"),
     [
         ("backup.keep.last", "many", "keep.last: must be a whole number"),

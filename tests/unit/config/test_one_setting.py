@@ -72,7 +72,6 @@ def test_an_old_secret_is_not_shown(config: Config, key: str, new: str) -> None:
 @pytest.mark.parametrize(
     ("key", "hint"),
     [
-        ("quota", "inv config cluster.settings.quota-backend-bytes"),
         ("backup.dir=/mnt", "inv config backup.dir /mnt"),
         ("xyzzy", "docs/config.md lists them"),
     ],
@@ -83,3 +82,32 @@ def test_an_unknown_key_is_not_shown_as_unset(
     with pytest.raises(UsageError) as caught:
         one_setting.read(config, key)
     assert caught.value.hint == hint
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("backup.retention", "backup.keep.last"),
+        ("backup.encrypt", "backup.age.recipients"),
+        ("notify.webhook", "notify.url"),
+        ("notify.mail", "notify.command"),
+        ("pki.days", "pki.leaf_lifetime"),
+        ("cert.expiry", "pki.leaf_lifetime"),
+        ("keep", "backup.keep.last"),
+        ("bastion", "ssh.gateway"),
+        ("backup.drectory", "backup.dir"),
+        ("quota", "cluster.settings.quota-backend-bytes"),
+        ("tls.min-version", "cluster.settings.tls-min-version"),
+        ("ssh_user", "ssh.user"),
+        ("etcd.snapshot-count", "cluster.settings.snapshot-count"),
+    ],
+)
+def test_the_meant_key_is_among_the_first_two(
+    config: Config, typed: str, meant: str
+) -> None:
+    with pytest.raises(one_setting.UnknownSetting) as caught:
+        one_setting.change(config, typed, "a b", dry_run=False)
+    assert f"inv config {meant} 'a b'" in dict(caught.value.suggestions[:2])
+    with pytest.raises(one_setting.UnknownSetting) as caught:
+        one_setting.read(config, typed)
+    assert f"inv config {meant}" in dict(caught.value.suggestions[:2])
