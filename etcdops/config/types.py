@@ -445,11 +445,18 @@ Prefix = Annotated[str, AfterValidator(_prefix)]
 ListenAddress = Annotated[str, AfterValidator(_listen_address)]
 Port = Annotated[int, Field(ge=1024, le=65535)]  # etcd has no right to open a lower one
 Endpoint = Annotated[str, AfterValidator(_endpoint)]
+NOTICE_URL = (
+    r"https?://(\[[0-9A-Fa-f:]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?"
+    r"([/?]([A-Za-z0-9._~:/?@!$&()*+,;=%-]|\{job\})*)?"
+)
+NOTICE_URL_RULE = (
+    "write an http or https URL without user and '#'; only {job} is replaced"
+)
 NoticeUrl = Annotated[
     str,
     _matches(
-        r"|https?://(\[[0-9A-Fa-f:]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?([/?]([A-Za-z0-9._~:/?@!$&()*+,;=%-]|\{job\})*)?",
-        "write an http or https URL without user and '#'; only {job} is replaced",
+        rf"|{NOTICE_URL}|env:[A-Za-z_][A-Za-z0-9_]*|file:(?!//)[^\x00-\x1f]+",
+        f"{NOTICE_URL_RULE}; or say where the URL is: env:VARIABLE or file:PATH",
     ),
 ]
 FilledHost = Annotated[HostName, FILLED]

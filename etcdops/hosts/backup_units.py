@@ -12,6 +12,7 @@ import shlex
 from datetime import UTC, datetime, timedelta
 
 from etcdops import __version__, paths, programs
+from etcdops.config.notify_url import with_real_url
 from etcdops.config.settings import Config
 from etcdops.hosts import revision_times
 from etcdops.hosts.facts import HostFacts
@@ -76,7 +77,8 @@ def notices(config: Config, facts: HostFacts) -> list[File]:
     """What tells others how the backups go, if config.yaml says whom."""
     if not config.notify:
         return []
-    values = {**config.notify.urls("backup"), "command": config.notify.command}
+    notify = with_real_url(config)
+    values = {**notify.urls("backup"), "command": notify.command}
     lines = [f"{name}={shlex.quote(value)}" for name, value in values.items()]
     script = programs.NOTIFY.after("\n".join(lines)).text
     group = owner(facts).partition(":")[0]

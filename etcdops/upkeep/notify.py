@@ -10,6 +10,8 @@ import urllib.error
 import urllib.request
 from typing import Literal
 
+from etcdops.config.notify_url import with_real_url
+from etcdops.errors import OpsError
 from etcdops.output import printable
 from etcdops.runs.run import Run
 from etcdops.ssh.background import in_background
@@ -37,7 +39,7 @@ def notify(
     """
     settings = run.config.notify
     body = printable(text)[-LONGEST:].encode()
-    if url := settings.urls(job)[event]:
+    if url := _url(run, event, job):
         # The timeout of a request counts from the last byte, and does not count while a
         # name is looked up.
         calling = in_background(lambda: _call(url, body))
@@ -60,6 +62,19 @@ def notify(
             run.ui.warn(f"notify.command was stopped after {COMMAND_TIMEOUT:.0f} s")
         except subprocess.CalledProcessError as error:
             run.ui.warn(f"notify.command ended with exit code {error.returncode}")
+
+
+def _url(run: Run, event: str, job: Literal["upkeep", "log"]) -> str:
+    """The URL to call, '' if there is none."""
+    try:
+        settings = with_real_url(run.config)
+    except OpsError as error:
+        run.ui.warn(f"{error.message}; {error.hint}")
+        return ""
+    # Under the URL of upkeep, this would hide that upkeep has failed.
+    if (job, event) == ("log", "success") and "{job}" not in settings.url:
+        return ""
+    return settings.urls(job)[event]
 
 
 def _call(url: str, body: bytes) -> str:

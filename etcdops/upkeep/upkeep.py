@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from etcdops.backup import missing_writes, schedule_status
 from etcdops.backup.missing_writes import known_loss
 from etcdops.backup.record_metrics import record
+from etcdops.config.notify_url import with_real_url
 from etcdops.errors import (
     Locked,
     LockLost,
@@ -59,6 +60,7 @@ def upkeep(run: Run) -> None:
         state = read_state(run)
         _plan(run, state)
         state.hosts.raise_errors()
+        with_real_url(run.config)  # so upkeep.schedule learns if its timer lacks it
         return
     try:
         _wait_for_lock(run)

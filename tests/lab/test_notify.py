@@ -113,9 +113,15 @@ def break_backups(hosts: Hosts) -> None:
 
 
 def test_members_tell_how_their_backups_end(
-    notifying: Project, hosts: Hosts, listener: Listener
+    notifying: Project, hosts: Hosts, listener: Listener, tmp_path: Path
 ) -> None:
     add_program(hosts, "curl")
+    url = notifying.config["notify"]["url"]
+    notifying.config["notify"]["url"] = f"file:{tmp_path}/url"
+    notifying.write()
+    for words in (["snapshot.schedule"], ["upkeep", "--dry-run"]):
+        assert "error: notify.url: the file" in notifying.inv(*words).stderr
+    (tmp_path / "url").write_text(f"{url}\n")
     assert "warning" not in notifying.inv("snapshot.schedule").ok().stderr
 
     assert set(hosts.each(RUN).values()) == {"success"}

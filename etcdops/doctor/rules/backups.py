@@ -6,8 +6,10 @@ from datetime import timedelta
 
 from etcdops import paths
 from etcdops.backup import last_backup, schedule_status
+from etcdops.config.notify_url import with_real_url
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
+from etcdops.errors import OpsError
 from etcdops.etcd import api_v2
 from etcdops.etcd.quorum_and_leader import cluster_id_of
 from etcdops.hosts import backup_units
@@ -34,6 +36,12 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
             " what is wrong",
             "warning",
         )
+    has_url = True
+    try:
+        with_real_url(cluster.config)
+    except OpsError as unreadable:
+        has_url = False
+        yield Finding("warning", unreadable.message, "", unreadable.hint)
     script = backup_units.program()
     for name, fact in cluster.hosts.items():
         if script.why(fact) == "changed":
@@ -44,8 +52,13 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
                 name,
                 "inv snapshot.schedule installs the current one",
             )
-        elif paths.BACKUP in fact.paths and any(
-            notice.why(fact) for notice in backup_units.notices(cluster.config, fact)
+        elif (
+            paths.BACKUP in fact.paths
+            and has_url
+            and any(
+                notice.why(fact)
+                for notice in backup_units.notices(cluster.config, fact)
+            )
         ):
             yield Finding(
                 "warning",

@@ -163,9 +163,7 @@ class Notices:
             self._printed = ""
             self._next_success = 0.0
             self._run.ui.result(f"{state}, and gets the next ones")
-        # Under the URL of upkeep, this would hide that upkeep has failed.
-        has_own_url = "{job}" in self._run.config.notify.url
-        if has_own_url and self._last_good >= self._next_success:
+        if self._last_good >= self._next_success:
             self._next_success = self._last_good + SUCCESS_EVERY
             in_background(lambda: notify(self._run, "success", state, job="log"))
 

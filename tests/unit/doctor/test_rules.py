@@ -1453,6 +1453,19 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             " config.yaml yet; inv snapshot.schedule"
         ],
     ),
+    "a URL for notices that is missing": (
+        "backup",
+        cluster(
+            healthy(
+                "etcd02",
+                paths={**CURRENT, paths.BACKUP: path(mode=0o755, sha256=SCRIPT)},
+            ),
+            config=USUAL.model_copy(update={"notify": NotifySection(url="env:UNSET")}),
+        ),
+        [
+            "warning -: notify.url: the variable UNSET has no value; docs/upkeep.md#notices"
+        ],
+    ),
     "upkeep that failed, and stopped": (
         "upkeep",
         cluster(

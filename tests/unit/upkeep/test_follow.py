@@ -29,15 +29,8 @@ def test_it_has_to_be_turned_on(tmp_path: Path) -> None:
     assert refused.value.hint == "inv config backup.continuous.keep 7d"
 
 
-@pytest.mark.parametrize(
-    ("url", "events"),
-    [
-        ("https://example.net/{job}", ["success", "fail", "success"]),
-        ("https://example.net/upkeep", ["fail"]),
-    ],
-)
 def test_a_failure_is_told_once_when_it_has_lasted(
-    url, events, tmp_path, monkeypatch, capsys
+    tmp_path, monkeypatch, capsys
 ) -> None:
     told = []
     now = [100.0]
@@ -47,7 +40,7 @@ def test_a_failure_is_told_once_when_it_has_lasted(
     )
     monkeypatch.setattr(follow.time, "monotonic", lambda: now[0])
     run = Run(tmp_path / "config.yaml")
-    run.config = look({"notify": {"url": url}}).config
+    run.config = look({"notify": {"url": "https://example.net/{job}"}}).config
     notices = Notices(run, timedelta(seconds=60))
     notices.stored(file(1, 2, 0), None)
     notices.stored(file(3, 4, 0), None)
@@ -56,7 +49,7 @@ def test_a_failure_is_told_once_when_it_has_lasted(
         notices.failed(OpsError("the store is away"))
         assert ("fail" in told) is is_told
     notices.stored(file(5, 6, 0), None)
-    assert told == events
+    assert told == ["success", "fail", "success"]
     assert capsys.readouterr().err.count("the store is away") == 1
 
 

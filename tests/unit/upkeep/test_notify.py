@@ -30,13 +30,13 @@ TEXT = 'it\'s "full": $(touch ran) `id`\nGröße\udcff\x1b 100 %'
 SHOWN = 'it\'s "full": $(touch ran) `id`\nGröße\\xff\\x1b 100 %'
 
 
-def tell(event: Any, **section: str) -> list[str]:
+def tell(event: Any, job: Any = "upkeep", **section: str) -> list[str]:
     """Send a notice; returns the warnings."""
     warnings: list[str] = []
     run: Any = run_of(Fleet(ended("")))
     run.config = config().model_copy(update={"notify": NotifySection(**section)})
     run.ui.warn = warnings.append
-    notify.notify(run, event, TEXT)
+    notify.notify(run, event, TEXT, job=job)
     return warnings
 
 
@@ -135,3 +135,38 @@ def test_service_that_fails_is_a_warning(
     assert tell("fail", url=f"{URL}/{service}") == [
         f"notify.url was not reached: {problem}"
     ]
+
+
+@pytest.fixture
+def called(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The URLs that would have been called."""
+    urls: list[str] = []
+    monkeypatch.setattr(notify, "_call", lambda url, body: urls.append(url))
+    return urls
+
+
+@pytest.mark.parametrize("in_file", [True, False])
+def test_a_url_outside_of_the_configuration(
+    in_file, called, tmp_path, monkeypatch
+) -> None:
+    def store(text: str) -> None:
+        (tmp_path / "url").write_text(text)
+        monkeypatch.setenv("URL_OF_TEST", text)
+
+    where = f"file:{tmp_path}/url" if in_file else "env:URL_OF_TEST"
+    (missing,) = tell("fail", url=where, command=f"cat >{tmp_path}/mail")
+    assert where.partition(":")[2] in missing
+    assert (tmp_path / "mail").read_text() == SHOWN
+    store(f'{URL}"')
+    (invalid,) = tell("fail", url=where)
+    assert "no valid URL" in invalid
+    assert "SECRET" not in invalid
+    store(f"{URL}/{{job}}\r\n")
+    assert tell("fail", url=where) == []
+    assert called == [f"{URL}/upkeep/fail"]
+
+
+def test_the_log_reports_success_only_to_a_url_of_its_own(called) -> None:
+    tell("success", "log", url=URL)
+    tell("success", "log", url=f"{URL}/{{job}}")
+    assert called == [f"{URL}/log"]
