@@ -39,7 +39,7 @@ def lock(run: Run, upgrade: bool = False) -> None:
 
 @task(
     help={
-        "what": "deploy, backup, past or follow [deploy]",
+        "what": "deploy, backup, file, past or follow [deploy]",
         "rounds": "How often each is measured [5]",
     }
 )

@@ -123,7 +123,7 @@ class Backups:
         if on_host := self._from_host(name.removesuffix(".db")):
             return on_host
         if Path(name).is_dir():
-            raise _is_a_folder(name, Path(name))
+            raise folder_error(name, Path(name))
         raise UsageError(
             f"there is no file {name} here and no such backup in {self.store.where}",
             hint="inv snapshot.list",
@@ -218,11 +218,11 @@ def _existing(file: LocalFile) -> Path:
             ),
         )
     if file.path.is_dir():
-        raise _is_a_folder(file.word, file.path)
+        raise folder_error(file.word, file.path)
     return file.path.absolute()
 
 
-def _is_a_folder(word: str, folder: Path) -> UsageError:
+def folder_error(word: str, folder: Path) -> UsageError:
     """The error for a folder in the place of a file. It names a snapshot in there."""
     snapshots = [
         path

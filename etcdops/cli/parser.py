@@ -39,7 +39,7 @@ TEXT = ("prefix", str)
 # Tasks that do something else without a value: an empty one is typed by scripts whose
 # variable is not set.
 TAKE_NOTHING_EMPTY = {"upgrade"}
-# With these flags, restore-keys needs no prefix.
+# With these flags, restore-keys needs no prefix, and get no key.
 INSTEAD_OF_PREFIX = {"--namespace", "--object"}
 _invoke_handle = ParseMachine.handle
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from etcdops.errors import DamagedData
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.bbolt import Database
-from etcdops.etcd_files.protobuf import read_varint
+from etcdops.etcd_files.protobuf import message, read_fields, read_varint
 from etcdops.etcd_files.verify import compaction
 
 # bytes that the database needs for each revision besides the key and its value
@@ -43,10 +43,32 @@ def read_changes(path: Path) -> Iterator[KeyValue]:
             try:
                 yield parse(number, data)
             except ValueError as error:
-                raise DamagedData(
-                    f"{path}: is damaged: in revision {number}, {error}",
-                    hint=DamagedData.HINT,
-                ) from None
+                raise _damaged(path, number, error) from None
+
+
+def read_key(path: Path, key: bytes, up_to: int) -> tuple[KeyValue | None, int]:
+    """The last change of one key ``up_to`` a revision, and its create_revision."""
+    start = message((1, key))
+    number = 0
+    record = b""
+    with Database(path) as db:
+        for revision, data in db.bucket(b"key"):
+            if data.startswith(start) and int.from_bytes(revision[:8]) <= up_to:
+                number = int.from_bytes(revision[:8])
+                record = data
+    if not record:
+        return None, 0
+    numbers, _ = read_fields(record)
+    try:
+        return parse(number, record), numbers[2]
+    except ValueError as error:
+        raise _damaged(path, number, error) from None
+
+
+def _damaged(path: Path, revision: int, error: ValueError) -> DamagedData:
+    return DamagedData(
+        f"{path}: is damaged: in revision {revision}, {error}", hint=DamagedData.HINT
+    )
 
 
 def parse(revision: int, data: bytes) -> KeyValue:

@@ -125,7 +125,7 @@ def _check_end(db: Database, size: int) -> None:
 def _read_sha256(path: Path, size: int) -> tuple[str, bool]:
     """The SHA-256 of the file, and whether its last 32 bytes are that of the others."""
     digest = hashlib.sha256()
-    left = size - SHA256_SIZE
+    left = max(size - SHA256_SIZE, 0)
     with file_errors(path, "read"), path.open("rb") as stream:
         while chunk := stream.read(min(CHUNK, left)):
             digest.update(chunk)

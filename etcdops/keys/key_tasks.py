@@ -50,8 +50,7 @@ def keys(
 ) -> None:
     """List the keys that begin with ``prefix``, from the first one that follows
     ``after``."""
-    if limit < 0:
-        raise UsageError("--limit must be a number of keys, or 0 for all")
+    refuse_negative_limit(limit)
     first, end = _key_range(parse_key(prefix, in_hex), parse_key(after, in_hex))
     listed: list[str] = []
     shown = total = 0
@@ -66,10 +65,20 @@ def keys(
     if run.json:
         run.ui.json({"keys": listed, "count": total})
     elif total > shown:
-        go_on = _go_on_after(names[-1], prefix, in_hex=in_hex)
-        run.ui.warn(
-            f"{total - shown} more; --limit=0 shows all, {go_on} shows the next ones"
-        )
+        warn_of_more(run, total - shown, names[-1], prefix, in_hex=in_hex)
+
+
+def refuse_negative_limit(limit: int) -> None:
+    if limit < 0:
+        raise UsageError("--limit must be a number of keys, or 0 for all")
+
+
+def warn_of_more(
+    run: Run, more: int, last: bytes, prefix: str, *, in_hex: bool
+) -> None:
+    """Say that ``more`` keys follow after the ``last`` one that was listed."""
+    go_on = _go_on_after(last, prefix, in_hex=in_hex)
+    run.ui.warn(f"{more} more; --limit=0 shows all, {go_on} shows the next ones")
 
 
 def count_keys(run: Run, prefix: str, *, in_hex: bool = False) -> None:
@@ -110,8 +119,8 @@ def get(run: Run, key: str, revision: int = 0, *, in_hex: bool = False) -> None:
 
     Byte for byte, but on a terminal control characters as text.
     """
-    name = _parse_name(key, in_hex)
-    _refuse_negative(revision)
+    name = parse_name(key, in_hex)
+    refuse_negative(revision)
     entries = KeyClient(run).send(f"get --rev={revision}", name).get("kvs", ())
     if not entries:
         raise OpsError(f"there is no key {on_one_line(name, in_hex)}", hint="inv keys")
@@ -140,15 +149,19 @@ def show_value(
     if sys.stdout.isatty():
         run.ui.data(os.fsdecode(value).removesuffix("\n"), keep_line_breaks=True)
     else:
-        with sign_of_life.paused():
-            sys.stdout.buffer.write(value)
-            sys.stdout.flush()
+        write_bytes(value)
+
+
+def write_bytes(data: bytes) -> None:
+    with sign_of_life.paused():
+        sys.stdout.buffer.write(data)
+        sys.stdout.flush()
 
 
 def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -> None:
     """Print the keys that begin with ``prefix``, with their values."""
     first, end = _key_range(parse_key(prefix, in_hex))
-    _refuse_negative(revision)
+    refuse_negative(revision)
     show_all(run, KeyClient(run).read(first, end, revision), in_hex=in_hex)
 
 
@@ -198,7 +211,7 @@ def may_be_binary(fields: Mapping[str, Any]) -> bool:
     return bool(escape) and not fields.get("text")
 
 
-def _refuse_negative(revision: int) -> None:
+def refuse_negative(revision: int) -> None:
     """etcd would answer with the present value, as if nothing had changed."""
     if revision < 0:
         raise UsageError(
@@ -206,7 +219,7 @@ def _refuse_negative(revision: int) -> None:
         )
 
 
-def _parse_name(key: str, in_hex: bool) -> bytes:
+def parse_name(key: str, in_hex: bool) -> bytes:
     """The name of one key: etcd has none without a name."""
     if not key:
         raise UsageError("the key is empty", hint="inv keys lists the keys")
@@ -231,7 +244,7 @@ def put(
         value = "-"
     with sign_of_life.paused():  # the value may be typed
         content = sys.stdin.buffer.read() if value == "-" else os.fsencode(value)
-    name = _parse_name(key, in_hex)
+    name = parse_name(key, in_hex)
     # an empty time is that of a script whose variable is not set
     seconds = None if ttl is None else _seconds_of(ttl)
     run.announce(KeyEdit(name))
@@ -278,7 +291,7 @@ def delete(run: Run, key: str, *, prefix: bool = False, in_hex: bool = False) ->
             "the prefix is empty, and every key begins so",
             hint="inv etcdctl del --prefix ''",
         )
-    name = _parse_name(key, in_hex)
+    name = parse_name(key, in_hex)
     run.announce(KeyEdit(name, is_prefix=prefix))
     flag = " --prefix" if prefix else ""
     if prefix or run.dry_run:

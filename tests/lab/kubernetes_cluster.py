@@ -156,7 +156,7 @@ def _nspawn_settings(name: str) -> Path:
     return Path(f"/run/systemd/nspawn/{name}.nspawn")
 
 
-def _download() -> Path:
+def download() -> Path:
     """The folder with the programs of Kubernetes."""
     packages = [
         f"kubernetes-{part}=={RELEASE}" for part in ("server", "node", "client")
@@ -184,7 +184,7 @@ def _copy_files(hosts: Hosts, name: str, images: Sequence[bytes]) -> None:
         for part in {"usr", "etc"} & {path.name for path in folder.iterdir()}:
             subprocess.run(["cp", "-R", folder / part, root], check=True, timeout=60)
     for program in ("kubeadm", "kubectl", "kubelet"):
-        shutil.copy(_download() / program, root / "usr/bin")
+        shutil.copy(download() / program, root / "usr/bin")
     (root / "root/images").mkdir()
     for number, image in enumerate(images):
         (root / f"root/images/{number}.tar").write_bytes(image)
@@ -213,7 +213,7 @@ def _images(hosts: Hosts) -> list[bytes]:
             if entry.mode & 0o100 and (file := archive.extractfile(entry))
         }
     kubernetes = {
-        f"usr/local/bin/{program}": (_download() / program).read_bytes()
+        f"usr/local/bin/{program}": (download() / program).read_bytes()
         for program in CONTROL_PLANE
     }
     for pattern in LIBRARIES:

@@ -3,8 +3,21 @@
 from __future__ import annotations
 
 from etcdops.cli.task import FLAGS, Run, end, task
+from etcdops.errors import UsageError
 
 HEX = "Read and print keys in hexadecimal; with --json also values."
+NEEDS_SNAPSHOT = "needs --snapshot=FILE or --snapshot=latest"
+FROM_SNAPSHOT = {
+    "snapshot": "Read a file, a backup by its name, or latest [the cluster]",
+    "encryption_config": "With --snapshot: the API server's file with its keys",
+}
+
+
+def _refuse_flags(why: str, **flags: object) -> None:
+    """``UsageError`` if one of these flags was given."""
+    for name, value in flags.items():
+        if value or value == "":
+            raise UsageError(f"--{name.replace('_', '-')} {why}")
 
 
 @task(
@@ -14,6 +27,9 @@ HEX = "Read and print keys in hexadecimal; with --json also values."
         "limit": "How many keys to list; 0 lists all [100]",
         "after": "Begin after this key, to get the next page",
         "count": "Print only how many there are.",
+        **FROM_SNAPSHOT,
+        "revision": "With --snapshot: as they were right after this revision",
+        "namespace": "With --snapshot: list Kubernetes' objects in this namespace",
         "hex": HEX,
     },
 )
@@ -24,8 +40,31 @@ def keys(
     after: str = "",
     count: bool = False,
     hex: bool = False,
+    snapshot: str | None = None,
+    revision: int = 0,
+    namespace: str | None = None,
+    encryption_config: str | None = None,
 ) -> None:
-    """List the names of keys."""
+    """List the names of keys.
+
+    A snapshot file needs no cluster and no config.yaml:
+
+        inv keys --snapshot=FILE --namespace=shop
+    """
+    if snapshot is not None:
+        from etcdops.snapshot_keys import snapshot_reader, snapshot_tasks
+
+        source = snapshot_reader.Source(snapshot, revision, encryption_config)
+        snapshot_tasks.keys(
+            run, source, prefix, limit, after, namespace, only_count=count, in_hex=hex
+        )
+        return
+    _refuse_flags(
+        NEEDS_SNAPSHOT,
+        revision=revision,
+        namespace=namespace,
+        encryption_config=encryption_config,
+    )
     from etcdops.keys.key_tasks import count_keys, keys
 
     if count:
@@ -41,18 +80,52 @@ def keys(
         "prefix": "Print all keys that begin with KEY, and their values.",
         "revision": "As it was right after this revision [now]",
         "at": "As it was at this time: 14:31, or 10m for ten minutes ago",
+        **FROM_SNAPSHOT,
+        "object": "With --snapshot, in the place of KEY: print YAML of KIND/NAME",
+        "namespace": "The namespace of --object",
         "hex": HEX,
     },
 )
 def get(
     run: Run,
-    key: str,
+    key: str,  # None with --namespace or --object: see cli/parser.py
     prefix: bool = False,
     revision: int = 0,
     hex: bool = False,
     at: str | None = None,
+    snapshot: str | None = None,
+    namespace: str | None = None,
+    object: str | None = None,
+    encryption_config: str | None = None,
 ) -> None:
-    """Print the value of a key: inv get /school/class/name."""
+    """Print the value of a key: inv get /school/class/name.
+
+    A snapshot file needs no cluster and no config.yaml. This prints an object of
+    Kubernetes for kubectl apply:
+
+        inv get --snapshot=FILE --namespace=shop --object=secret/db
+    """
+    if snapshot is not None:
+        from etcdops.snapshot_keys import snapshot_reader, snapshot_tasks
+
+        _refuse_flags("does not work with --snapshot; use --revision", at=at)
+        source = snapshot_reader.Source(snapshot, revision, encryption_config)
+        if object is not None:
+            _refuse_flags(
+                "does not work with --object", key=key, prefix=prefix, hex=hex
+            )
+            snapshot_tasks.get_object(run, source, namespace or "", object)
+            return
+        _refuse_flags("needs --object=KIND/NAME, and no key", namespace=namespace)
+        read = snapshot_tasks.get_all if prefix else snapshot_tasks.get
+        read(run, source, key, in_hex=hex)
+        return
+    _refuse_flags(
+        NEEDS_SNAPSHOT,
+        object=object,
+        namespace=namespace,
+        encryption_config=encryption_config,
+    )
     if at is not None:
         from etcdops.past.past_keys import get_at
 

@@ -1,0 +1,82 @@
+"""What does it cost to read one key out of a snapshot of 1 GiB?
+
+    ./inv dev.bench --what=file      # or: python bench/file.py ROUNDS
+
+It needs no lab. The goal is 1.5 times the time of snapshot.verify, and 150 MiB.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import statistics
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+sys.path.insert(0, str(ROOT))
+
+from etcdops.etcd_files.protobuf import message  # noqa: E402
+from etcdops.etcd_files.write_snapshot import write_snapshot  # noqa: E402
+
+OBJECTS = 524_288  # two in each page of 4 KiB
+FOLDER = "/registry/example.com/widgets/shop/"
+COMMANDS = (
+    "snapshot.verify",
+    f"get {FOLDER}w7",
+    "get --namespace=shop --object=widget/w7",
+)
+
+
+def revisions() -> Iterator[tuple[bytes, bytes]]:
+    for number in range(2, OBJECTS + 2):
+        widget = {
+            "apiVersion": "example.com/v1",
+            "kind": "Widget",
+            "metadata": {"name": f"w{number}", "uid": str(number)},
+            "spec": "x" * 1700,
+        }
+        key = f"{FOLDER}w{number}".encode()
+        value = json.dumps(widget).encode()
+        record = message((1, key), (2, number), (3, number), (4, 1), (5, value))
+        yield struct.pack(">QcQ", number, b"_", 0), record
+
+
+def measure(command: str, folder: str) -> tuple[float, float, float]:
+    """Seconds on the clock, seconds of the processor, and MiB of memory."""
+    argv = [str(ROOT / "inv"), *command.split(), "--snapshot=large.db"]
+    began = time.monotonic()
+    process = subprocess.Popen(argv, cwd=folder, stdout=subprocess.DEVNULL)
+    _, status, used = os.wait4(process.pid, 0)
+    if status:
+        raise SystemExit(f"{command} has failed")
+    seconds = time.monotonic() - began
+    return seconds, used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
+
+
+def main(rounds: int) -> None:
+    os.environ.pop("ETCDOPS_CONFIG", None)
+    with tempfile.TemporaryDirectory() as folder:
+        shutil.copy(ROOT / "config.yaml", folder)  # for snapshot.verify
+        file = Path(folder, "large.db")
+        write_snapshot(file, {b"key": revisions(), b"meta": (), b"members": ()})
+        print(f"{file.stat().st_size >> 20} MiB")
+        baseline = 0.0
+        for command in COMMANDS:
+            runs = [measure(command, folder) for _ in range(rounds)]
+            seconds, processor, memory = map(statistics.median, zip(*runs, strict=True))
+            baseline = baseline or seconds
+            print(
+                f"{seconds:5.1f} s  {seconds / baseline:.2f} times  processor"
+                f" {processor:4.1f} s  {memory:3.0f} MiB  {command}"
+            )
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]))

@@ -1,0 +1,1 @@
+"""`keys` and `get` with --snapshot: they read a file or a backup, not the cluster."""
