@@ -22,6 +22,7 @@ CACHE = cache.CACHE / "postgres"
 NEWER = "patroni==4.1.5 --hash=sha256:7aad8c1539e6c51c269a8005169dd54ddc7668437b7900fa6099d7894e224c84 --hash=sha256:9233df8cef01ac62e92cf6e564afe80ada284d87d2b4393874d807dde753cd05"
 LOCAL = "/usr/local/lib/python3.11/dist-packages"
 PSQL = "/usr/lib/postgresql/15/bin/psql -U postgres -h 127.0.0.1 -qAtc"
+PATRONICTL = "patronictl -c /etc/patroni/config.yml"
 CONFIG = """
 scope: demo
 name: NAME
@@ -142,6 +143,17 @@ class Postgres:
                 name, f"mkdir -p {LOCAL} && tar -xf - -C {LOCAL}", stdin=files.stdout
             )
 
+    def start_patroni(self, name: str) -> None:
+        state = "systemctl show test-patroni --property=LoadState --value"
+        self.hosts.eventually(lambda: self.hosts.sh(name, state) == "not-found")
+        self.hosts.sh(
+            name,
+            "mkdir -p /var/lib/postgresql/15; chown -R postgres /var/lib/postgresql/15;"
+            " systemd-run --quiet --collect --unit=test-patroni"
+            " --property=KillMode=process --property=TimeoutStopSec=10"
+            " --uid=postgres patroni /etc/patroni/config.yml",
+        )
+
     def restart_patroni(self) -> None:
         self.hosts.each("systemctl restart test-patroni", self.names)
 
@@ -187,13 +199,7 @@ class Postgres:
         """Start Patroni, first where the primary is to be, then the client."""
         self.configure(section)
         for name in self.names:
-            self.hosts.sh(
-                name,
-                "mkdir -p /var/lib/postgresql/15; chown -R postgres"
-                " /var/lib/postgresql/15; systemd-run --quiet --unit=test-patroni"
-                " --property=KillMode=process --property=TimeoutStopSec=10"
-                " --uid=postgres patroni /etc/patroni/config.yml",
-            )
+            self.start_patroni(name)
             self.hosts.eventually(
                 self.can_fail_over if name != self.primary else self.leads, 120
             )
@@ -204,14 +210,18 @@ class Postgres:
                 name, "systemd-run --quiet --unit=test-writer python3 /root/writer.py"
             )
 
-    def sql(self, query: str) -> str:
-        return self.hosts.sh(self.primary, f"{PSQL} '{query}'", check=False)
+    @property
+    def replica(self) -> str:
+        (other,) = {*self.names} - {self.primary}
+        return other
+
+    def sql(self, query: str, name: str = "") -> str:
+        return self.hosts.sh(name or self.primary, f"{PSQL} '{query}'", check=False)
 
     def switch_over(self) -> None:
         """Make the replica the primary, and wait until the other node follows it."""
-        (replica,) = {*self.names} - {self.primary}
-        self.type(f"patronictl switchover --force --candidate={replica}")
-        self.primary = replica
+        self.type(f"{PATRONICTL} switchover --force --candidate={self.replica}")
+        self.primary = self.replica
         self.hosts.eventually(lambda: self.leads() and self.can_fail_over(), 90)
 
     def let_replica_lag(self) -> None:
@@ -221,15 +231,14 @@ class Postgres:
 
     def type(self, command: str) -> str:
         """A command of patronictl, as an operator types it on a node."""
-        settings = "PATRONICTL_CONFIG_FILE=/etc/patroni/config.yml"
-        return self.hosts.sh(self.primary, f"{settings} {command}")
+        return self.hosts.sh(self.primary, command)
 
     def type_what_is_left(self, printed: str) -> list[str]:
         """Type each patronictl that a run has printed, and return their verbs."""
-        commands = re.findall(r"[:;] (patronictl [\w-]+ demo.*)", printed)
-        for command in commands:
-            self.type(command)
-        return [command.split()[1] for command in commands]
+        commands = re.findall(r"[:;] (patronictl .*?([\w-]+) demo.*)", printed)
+        for command, _ in commands:
+            print(command, self.type(command), sep="\n")
+        return [verb for _, verb in commands]
 
     def advice(self) -> str:
         """What doctor says of Patroni."""
@@ -238,7 +247,7 @@ class Postgres:
 
     @property
     def is_paused(self) -> bool:
-        return "pause: true" in self.type("patronictl show-config")
+        return "pause: true" in self.type(f"{PATRONICTL} show-config")
 
     def _writes(self, name: str) -> dict[int, bool]:
         lines = self.hosts.sh(name, "cat /root/commits").splitlines()
@@ -291,7 +300,7 @@ class Postgres:
         )
 
     def patronictl(self, command: str) -> None:
-        self.type(f"patronictl {command} --wait")
+        self.type(f"{PATRONICTL} {command} --wait")
 
     def leads(self) -> bool:
         """Whether Patroni has just said that it has the lock."""
@@ -302,12 +311,7 @@ class Postgres:
 
     def can_fail_over(self) -> bool:
         """Whether the replica follows the primary."""
-        return (
-            self.hosts.sh(
-                self.primary, f"{PSQL} 'select state from pg_stat_replication'"
-            )
-            == "streaming"
-        )
+        return self.sql("select state from pg_stat_replication") == "streaming"
 
     def never_failed(self) -> bool:
         """Whether the same primary has taken every write since its start."""

@@ -109,7 +109,7 @@ def test_an_application_reaches_its_own_keys_only(open_: Project, hosts: Hosts) 
     assert not any(
         patroni.put(f"/service/demo/{key}") for key in ("initialize", "config")
     )
-    assert "patronictl pause demo" in open_.inv("restart", "--dry-run").ok().stderr
+    assert " pause demo" in open_.inv("restart", "--dry-run").ok().stderr
     assert shop(open_, hosts, "put /shop/a 1") == "OK"
     assert DENIED in shop(open_, hosts, "get /service/a")
     document = open_.inv("client.list", "--json").ok().json()

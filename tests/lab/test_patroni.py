@@ -20,7 +20,7 @@ from tests.lab.application import DENIED, shop
 from tests.lab.conftest import NewProject
 from tests.lab.members import address
 from tests.lab.outages import lose_a_disk
-from tests.lab.postgres import Postgres
+from tests.lab.postgres import PATRONICTL, Postgres
 from tests.lab.releases import archives
 from tests.lab.restores import killed
 from tests.lab.under_patroni import has_run
@@ -87,11 +87,11 @@ def test_the_primary_stays(new: Project, hosts: Hosts) -> None:
     postgres.log_in()
     new.inv("auth-enable", "--yes").ok()
     hosts.eventually(postgres.leads)
-    assert "patronictl pause" not in new.inv("restart").ok().stderr
+    assert f"{PATRONICTL} pause" not in new.inv("restart").ok().stderr
     hosts.eventually(postgres.leads)
     postgres.patronictl("resume")
     asked = new.terminal("restart", answers={"Go on? [yes/no]": "no"})
-    assert asked.code == 3 and "patronictl pause demo" in asked.stdout
+    assert asked.code == 3 and f"{PATRONICTL} pause demo" in asked.stdout
     assert DENIED in shop(new, hosts, "get --prefix /service/")
     assert postgres.never_failed()
     has_run(new, under_patroni.ROLLING)
@@ -161,7 +161,7 @@ def postgres(
     project: NewProject, hosts: Hosts, request: pytest.FixtureRequest, tmp_path: Path
 ) -> Iterator[Postgres]:
     """With authentication, and with a backup from before the last switchover. The
-    replica lags, and its name is the leader's in that backup."""
+    replica is healthy, and its name is the leader's in that backup."""
     with hosts.more(5):
         hosts.each(BARE, ["etcd04", "etcd05"])
         # it may learn the key of a host at a new address
@@ -180,7 +180,6 @@ def postgres(
         new.inv("put", "/shop/1", "good").ok()
         new.inv("backup").ok()
         postgres.switch_over()
-        postgres.let_replica_lag()
         yield postgres
 
 
@@ -190,6 +189,7 @@ def test_a_restore_costs_no_commit_and_no_write(
 ) -> None:
     """Patroni has a newer password than the backup, and a token of the old cluster."""
     new = postgres.project
+    postgres.let_replica_lag()
     new.refuses(
         3, task=["client.renew", "patroni", "--password"], kind="patroni-cut-off"
     )
@@ -220,12 +220,13 @@ def test_a_pause_stays_when_going_back(postgres: Postgres, hosts: Hosts) -> None
     since = time.time_ns()
     backups = new.inv("snapshot.list", "--json").ok().json()["backups"]
     revision = max(backup["revision"] for backup in backups) + 1
-    postgres.patronictl("pause")
+    postgres.type(f"""{PATRONICTL} edit-config --force --set 'pause="yes"'""")
+    assert new.inv("get", "/service/demo/config").ok().json()["pause"] == "yes"
     done = new.inv("restore", f"--revision={revision}", "--yes").ok()
     print(done.stderr, done.stdout)
     assert postgres.is_paused
-    assert postgres.advice().endswith("patronictl resume demo")
-    assert "patronictl resume demo" in done.stderr
+    assert postgres.advice().endswith(f"{PATRONICTL} resume demo")
+    assert f"{PATRONICTL} resume demo" in done.stderr
     new.inv("stop", "--yes").ok()
     done = new.inv("start").ok()
     assert f"{postgres.primary} is the primary" in done.stdout
@@ -261,7 +262,7 @@ def test_repairs_cost_no_write(postgres: Postgres, hosts: Hosts) -> None:
     new.inv("config", "cluster.settings.quota-backend-bytes", str(QUOTA)).ok()
     is_awaited(postgres, "deploy", since)
     new.inv("client.add", "shop", "--prefix=/shop/").ok()
-    assert "patronictl pause" in new.inv("client.revoke", "patroni").failed(3).stderr
+    assert f"{PATRONICTL} pause" in new.inv("client.revoke", "patroni").failed(3).stderr
     done = goes_on(postgres, "client.revoke shop --yes", since)
     assert "patronictl" not in done.stderr
     is_awaited(postgres, printed(done, "restart"), since)
@@ -292,6 +293,7 @@ def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) ->
     """First all hosts are new, and the primary has stepped down. Then the quorum is
     lost while Patroni is paused, so that the primary stays one."""
     new = postgres.project
+    postgres.let_replica_lag()
     since = time.time_ns()
     hosts.each(BARE)
     hosts.eventually(postgres.is_read_only, 90)
@@ -321,6 +323,7 @@ def test_no_commit_is_lost_with_the_cluster(postgres: Postgres, hosts: Hosts) ->
 def test_an_older_patroni_is_restarted_first(postgres: Postgres, hosts: Hosts) -> None:
     """After an outage, 3.0.2 asks for the members with its old token, and never logs in
     again."""
+    postgres.let_replica_lag()
     since = time.time_ns()
     hosts.each(BARE)
     hosts.eventually(postgres.is_read_only, 90)
@@ -334,3 +337,68 @@ def test_an_older_patroni_is_restarted_first(postgres: Postgres, hosts: Hosts) -
     hosts.eventually(lambda: all(name in postgres.advice() for name in postgres.names))
     hosts.eventually(lambda: "resume" in postgres.type_what_is_left(postgres.advice()))
     postgres.has_lost_nothing(since, failed_writes=True)
+
+
+def after_outage(postgres: Postgres, *task: str) -> str:
+    """Bring etcd back by this task, and return what it prints."""
+    done = postgres.project.start(*task, "--yes").end(LONG).ok()
+    print(done.stderr, done.stdout)
+    return done.stderr
+
+
+def has_primary_again(postgres: Postgres, printed: str) -> None:
+    """The printed commands make the node that they name the only primary."""
+    since = time.time_ns()
+    (postgres.primary,) = re.findall(r"--candidate=(\w+)", printed)
+    assert postgres.type_what_is_left(printed)[-2:] == ["failover", "resume"]
+    postgres.has_lost_nothing(since, failed_writes=True)
+    assert not postgres.is_paused
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
+def test_the_replica_still_streams_after_an_outage(
+    postgres: Postgres, hosts: Hosts
+) -> None:
+    """First all hosts are lost. Then the quorum is, with synchronous replication."""
+    hosts.each(BARE)
+    hosts.eventually(postgres.is_read_only, 90)
+    left = after_outage(postgres, "restore", "latest")
+    (query,) = re.findall("select .*", left)
+    assert postgres.sql(query, postgres.replica) == address(postgres.primary)
+    assert f"--candidate={postgres.primary}" in postgres.advice()
+    has_primary_again(postgres, left)
+
+    postgres.type(f"{PATRONICTL} edit-config --force --set synchronous_mode=true")
+    mode = "select sync_state from pg_stat_replication"
+    hosts.eventually(lambda: postgres.sql(mode) == "sync")
+    hosts.each(BARE, ["etcd02", "etcd03"])
+    hosts.eventually(postgres.is_read_only, 90)
+    has_primary_again(postgres, after_outage(postgres, "recover"))
+    hosts.eventually(postgres.can_fail_over)
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
+def test_a_node_has_stopped_during_an_outage(postgres: Postgres, hosts: Hosts) -> None:
+    """First PostgreSQL has stopped on the former primary, as after a power cut. Then
+    that node is lost for good."""
+    stop = "systemctl kill --signal=KILL test-patroni"
+    hosts.each(BARE)
+    hosts.eventually(lambda: postgres.is_read_only() and postgres.can_fail_over(), 90)
+    hosts.sh(postgres.primary, stop)
+    postgres.start_patroni(postgres.primary)
+    left = after_outage(postgres, "restore", "latest")
+    assert postgres.type_what_is_left(left) == ["show-config", "restart"]
+    hosts.eventually(lambda: "--candidate" in postgres.advice())
+    has_primary_again(postgres, postgres.advice())
+
+    hosts.eventually(postgres.can_fail_over)
+    hosts.each(BARE, ["etcd02", "etcd03"])
+    hosts.eventually(lambda: postgres.is_read_only() and postgres.can_fail_over(), 90)
+    hosts.sh(postgres.primary, stop)
+    left = after_outage(postgres, "recover")
+    assert "lost for good, inv doctor" in left.replace("./", "")
+    has_primary_again(postgres, postgres.advice())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Self
 
 from etcdops.applications import own_keys
@@ -71,7 +71,8 @@ def _harm_to_primary(
     run: Run, cluster: Postgres, effect: Effect
 ) -> Iterator[Reason | Refused]:
     pause = (
-        f"{cluster.patronictl('pause')} prevents that; afterwards: patronictl resume"
+        f"{cluster.patronictl('pause')} prevents that; afterwards:"
+        f" {cluster.patronictl('resume')}"
     )
     match effect:
         case NewLogin(prefix) if cluster.folder.startswith(prefix):
@@ -185,9 +186,12 @@ class Locks:
         before = self.before[folder]
         if folder not in self.now:
             return Recovered(False, f"{before}: no member tells how it is")
-        return postgres.judge(
+        outcome = postgres.judge(
             self.now[folder], before.nodes, is_renewed=self.leads(folder)
         )
+        if any(step.hint for step in outcome.to_do):
+            return replace(outcome, to_do=[*outcome.to_do, postgres.WHERE_TO_TYPE])
+        return outcome
 
     def missing(self) -> list[Reason]:
         return [

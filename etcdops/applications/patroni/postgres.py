@@ -14,7 +14,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -26,6 +26,12 @@ from etcdops.output import printable
 
 DEFAULT_TTL = 30  # seconds
 PRIMARY = {"primary", "master", "standby_leader"}
+TRUE = {"on", "true", "yes", "1"}  # as in Patroni's parse_bool
+# Without one of these in `standby_cluster`, Patroni ignores that section.
+STANDBY_SOURCES = ("host", "port", "restore_command")
+# patronictl finds etcd only by a file. This is that of Debian's package.
+PATRONICTL = ("patronictl", "-c", "/etc/patroni/config.yml")
+WHERE_TO_TYPE = Reason("type patronictl on a node, with Patroni's own file after -c")
 # The first releases of Patroni that log in again by themselves to keep their lock. etcd
 # asks for a valid login there since 3.4.42, 3.5.28 and 3.6.9.
 KEEPS_LOGIN = ((3, 3, 9), (4, 0, 8), (4, 1, 1))
@@ -47,12 +53,13 @@ class Postgres:
 
     @property
     def is_paused(self) -> bool:
-        return str(self._object("config").get("pause")).lower() in {"true", "on", "1"}
+        return str(self._object("config").get("pause")).lower() in TRUE
 
     @property
     def is_standby(self) -> bool:
         """Whether it follows another cluster, and so has no commits of its own."""
-        return bool(self._object("config").get("standby_cluster"))
+        section = self._object("config").get("standby_cluster")
+        return isinstance(section, dict) and any(map(section.get, STANDBY_SOURCES))
 
     def config_with(self, *, pause: bool) -> bytes:
         """The key `config`, as patronictl pause or resume would write it."""
@@ -89,7 +96,7 @@ class Postgres:
         *above, last = self.folder.strip("/").split("/")
         is_group = last.isdigit() and len(above) > 1  # of Citus: /service/demo/1/
         scope = [above[-1], f"--group={last}"] if is_group else [last]
-        return printable(shlex.join(["patronictl", verb, *scope, *flags]))
+        return printable(shlex.join([*PATRONICTL, verb, *scope, *flags]))
 
 
 def clusters_in(keys: KeysByName) -> dict[str, Postgres]:
@@ -152,15 +159,27 @@ def without_position(now: Postgres, expected: Collection[str]) -> list[str]:
 
 def furthest(now: Postgres) -> str:
     """The node with the newest commits. One on an older timeline was a primary before a
-    failover, and what only it has is given up already."""
+    failover, and what only it has is given up already. Of equal ones, it is the former
+    primary, from which the others stream."""
     nodes = now.nodes
     has_timelines = all("timeline" in node for node in nodes.values())
 
-    def position(name: str) -> tuple[int, int]:
+    def rank(name: str) -> tuple[int, int, bool, bool]:
         node = nodes[name]
-        return node["timeline"] if has_timelines else 0, node["xlog_location"]
+        timeline = node["timeline"] if has_timelines else 0
+        return timeline, node["xlog_location"], _may_lead(node), not _streams(node)
 
-    return max(nodes, key=position)
+    return max(nodes, key=rank)
+
+
+def _streams(node: Mapping[str, Any]) -> bool:
+    return node.get("replication_state") == "streaming"
+
+
+def _may_lead(node: Mapping[str, Any]) -> bool:
+    """Whether its tags let patronictl promote it."""
+    tags = node.get("tags") or {}
+    return not tags.get("nofailover", str(tags.get("failover_priority")) == "0")
 
 
 def judge(now: Postgres, expected: Collection[str], *, is_renewed: bool) -> Recovered:
@@ -189,7 +208,8 @@ def _without_primary(now: Postgres, silent: str) -> tuple[str, list[Reason]]:
     if silent or not now.nodes:
         start = Reason(
             f"{now}: restart Patroni on {silent or 'every node'}, which may have the"
-            " newest commits; then inv doctor says what follows"
+            " newest commits; then, or if a node is lost for good, inv doctor says what"
+            " follows"
         )
         words = f"nothing was heard of {silent or 'any node'}"
         return words, [start] if silent or now.is_paused else []
@@ -197,8 +217,8 @@ def _without_primary(now: Postgres, silent: str) -> tuple[str, list[Reason]]:
         return "no primary renews its lock", [look]
     if now.is_standby:
         return "no node leads this standby cluster", _resume(now)
-    if any(node.get("replication_state") == "streaming" for node in now.nodes.values()):
-        return "its replicas follow a primary that has not reported", [look]
+    if primaries := _primaries(now):
+        return f"{_names(primaries)} is a primary, but does not take the lock", [look]
     return "no node is the primary, and PostgreSQL takes no writes", _promote(now)
 
 
@@ -225,4 +245,21 @@ def _promote(now: Postgres) -> list[Reason]:
         f" more nodes than {_names(now.nodes)}"
     )
     command = now.patronictl("failover", f"--candidate={name}", "--force")
-    return [Reason(promote, command), *_resume(now)]
+    return [*_before_promotion(now, name), Reason(promote, command), *_resume(now)]
+
+
+def _before_promotion(now: Postgres, candidate: str) -> Iterator[Reason]:
+    # A replica goes on streaming from a primary that has stepped down. Its key does not
+    # tell that from a primary whose Patroni has not reported.
+    if streaming := [name for name, node in now.nodes.items() if _streams(node)]:
+        yield Reason(
+            f"{now}: check that PostgreSQL on {_names(streaming)} streams from one of"
+            f" {_names(now.nodes)}; if not, promote no node, and start Patroni on the"
+            " host that this query names",
+            "select sender_host from pg_stat_wal_receiver",
+        )
+    if not _may_lead(now.nodes[candidate]):
+        yield Reason(
+            f"{now}: remove the tags nofailover and failover_priority of"
+            f" {printable(candidate)}, and reload Patroni there"
+        )

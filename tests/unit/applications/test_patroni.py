@@ -16,6 +16,7 @@ from etcdops.etcd_state import snapshots
 from etcdops.etcd_state.keys import Stored
 from etcdops.runs.effects import NewLogin, OldValues, OnClients, Revoked
 
+PATRONICTL = "patronictl -c /etc/patroni/config.yml "
 DEMO = "/service/demo/"
 PRIMARY = {"role": "master", "state": "running", "xlog_location": 90, "timeline": 2}
 REPLICA = {"role": "replica", "state": "running", "xlog_location": 50, "timeline": 2}
@@ -56,13 +57,31 @@ def test_other_programs_are_not_taken_for_patroni():
 @pytest.mark.parametrize(
     ("folder", "command"),
     [
-        ("/service/15/", "patronictl list 15"),
-        ("/service/citus/1/", "patronictl list citus --group=1"),
-        ("/service/a b;c/", "patronictl list 'a b;c'"),
+        ("/service/15/", "list 15"),
+        ("/service/citus/1/", "list citus --group=1"),
+        ("/service/a b;c/", "list 'a b;c'"),
     ],
 )
 def test_commands_name_the_scope(folder, command):
-    assert cluster(folder=folder).patronictl("list") == command
+    assert cluster(folder=folder).patronictl("list") == PATRONICTL + command
+
+
+@pytest.mark.parametrize("value", [True, "yes", "ON", "True", 1])
+def test_what_patroni_takes_for_a_pause(value):
+    assert cluster(config={"pause": value}).is_paused
+
+
+@pytest.mark.parametrize(
+    ("section", "is_standby"),
+    [
+        ({"port": 5432}, True),
+        ({"restore_command": "cp"}, True),
+        ({"host": "", "create_replica_methods": ["basebackup"]}, False),
+        ("far", False),
+    ],
+)
+def test_a_standby_cluster_has_a_source(section, is_standby):
+    assert cluster(config={"standby_cluster": section}).is_standby is is_standby
 
 
 def restored(tmp_path: Path, present, past):
@@ -113,6 +132,7 @@ PAUSED = {"config": {"pause": True}}
 STOPPED = {"role": "replica", "state": "stopped"}
 FORMER = REPLICA | {"xlog_location": 99, "timeline": 1}
 STREAMING = REPLICA | {"replication_state": "streaming"}
+TAGGED = REPLICA | {"tags": {"nofailover": True}}
 STANDBY = {"pause": True, "standby_cluster": {"host": "far"}}
 PROMOTE = "failover demo --candidate=b --force"
 
@@ -144,7 +164,15 @@ PROMOTE = "failover demo --candidate=b --force"
             False,
             ["restart demo a --force", ""],
         ),
-        (cluster(**PAUSED, a=STREAMING, b=REPLICA), False, False, ["list demo"]),
+        (
+            cluster(**PAUSED, a=STREAMING, b=REPLICA),
+            False,
+            False,
+            ["select sender_host from pg_stat_wal_receiver", PROMOTE, "resume demo"],
+        ),
+        (cluster(**PAUSED, a=STREAMING, b=PRIMARY), False, False, ["list demo"]),
+        (cluster(**PAUSED, a=TAGGED, b=REPLICA), False, False, [PROMOTE, "resume demo"]),
+        (cluster(**PAUSED, a=FORMER, b=TAGGED), False, False, ["", PROMOTE, "resume demo"]),
         (
             cluster(config=STANDBY, a=STREAMING, b=REPLICA),
             False,
@@ -155,13 +183,14 @@ PROMOTE = "failover demo --candidate=b --force"
     ids=[
         *("well", "lock not renewed", "replica away", "two primaries", "paused"),
         *("furthest", "older timeline", "node away", "node stopped"),
-        *("unknown primary", "standby cluster"),
+        *("replica streams", "primary without lock", "nofailover"),
+        *("nofailover is furthest", "standby cluster"),
     ],
 )
 def test_what_is_left_to_do(now, is_renewed, works, commands):
     outcome = postgres.judge(now, ["a", "b"], is_renewed=is_renewed)
     assert outcome.works is works
-    assert [one.hint.removeprefix("patronictl ") for one in outcome.to_do] == commands
+    assert [one.hint.removeprefix(PATRONICTL) for one in outcome.to_do] == commands
 
 
 @pytest.mark.parametrize(

@@ -1328,7 +1328,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             ]
         ),
         [
-            "error -: Patroni /a/b: nothing was heard of any node; it is paused; patronictl list b",
+            "error -: Patroni /a/b: nothing was heard of any node; it is paused; patronictl -c /etc/patroni/config.yml list b",
             "warning -: Patroni /a/b: restart Patroni on every node, which may have the"
             " newest commits; then inv doctor says what follows; ",
         ],
