@@ -43,6 +43,7 @@ class Group:
     changed: set[bytes] = field(default_factory=set)
     large: bool = False  # is of one transaction, or of several that were as large
     writers: set[Any] = field(default_factory=set)  # who has made them
+    changes_objects: bool = False  # some of the changed keys are objects of Kubernetes
 
     @property
     def keys(self) -> int:

@@ -135,10 +135,22 @@ class KeyClient:
 
     def read_each(self, keys: Sequence[bytes]) -> Iterator[KeyValue]:
         """Those of the ``keys`` that exist now."""
+        return map(parse_key_value, self._get_each("get", keys))
+
+    def created(self, keys: Sequence[bytes]) -> dict[bytes, int]:
+        """The revision that has created each of the ``keys`` that exist now."""
+        return {
+            base64.b64decode(entry["key"]): int(entry["create_revision"])
+            for entry in self._get_each("get --keys-only", keys)
+        }
+
+    def _get_each(
+        self, command: str, keys: Sequence[bytes]
+    ) -> Iterator[dict[str, Any]]:
         for start in range(0, len(keys), BATCH):
-            requests = [request("get", key) for key in keys[start : start + BATCH]]
+            requests = [request(command, key) for key in keys[start : start + BATCH]]
             for answer in self.send_all(requests):
-                yield from map(parse_key_value, answer.get("kvs", ()))
+                yield from answer.get("kvs", ())
 
 
 def parse_key_value(entry: Mapping[str, Any]) -> KeyValue:

@@ -16,7 +16,14 @@ from operator import attrgetter
 
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.change_groups import GAP, Group
-from etcdops.kubernetes.keys import COMPACTION_KEY, NAMESPACES, REGISTRY, container_keys
+from etcdops.kubernetes.keys import (
+    CLAIMS,
+    COMPACTION_KEY,
+    NAMESPACES,
+    ONLY_DATA,
+    REGISTRY,
+    container_keys,
+)
 from etcdops.kubernetes.objects import Object, read_object, summary
 from etcdops.kubernetes.target import Target, target_of
 
@@ -31,12 +38,15 @@ class Deletion(Group):
 
     ``has_begin``: ``first`` is the revision of the request. Otherwise that is before
     the changes that were read, or in an encrypted value.
+
+    ``row``: all deletions that have followed each other closely, with this one.
     """
 
     requested: list[Object] = field(default_factory=list)
     objects: list[Object] = field(default_factory=list)
     has_begin: bool = True
     is_undone: bool = False
+    row: list[Deletion] = field(default_factory=list, compare=False, repr=False)
 
     @property
     def keys(self) -> int:
@@ -105,6 +115,13 @@ class Deletions:
                     is_noise = one.is_noise or (is_request and self._is_aftermath(one))
                 if self._with_noise or not is_noise:
                     yield change
+
+    def mark_objects(self, groups: Iterable[Group]) -> None:
+        """After ``sift``. Other programs may have keys below /registry/, too."""
+        deleted = {one.key for deletion in self.all for one in deletion.objects}
+        keys = self._objects.keys() | deleted
+        for group in groups:
+            group.changes_objects = not keys.isdisjoint(group.changed)
 
     def _follow(self, change: KeyValue) -> tuple[Object | None, bool]:
         """The object that is written or deleted, and whether it is seen for the first
@@ -202,6 +219,33 @@ def _join(row: Sequence[Deletion]) -> Deletion:
         objects=[one for deletion in row for one in deletion.objects],
         is_undone=all(deletion.is_undone for deletion in row),
     )
+
+
+def link_rows(deletions: Iterable[Deletion]) -> None:
+    """Set the ``row`` of each that is not undone yet. One `kubectl delete -f` may have
+    objects of several namespaces, and of the whole cluster."""
+    row: list[Deletion] = []
+    end = 0
+    for deletion in sorted(deletions, key=attrgetter("first")):
+        if deletion.is_undone:
+            continue
+        if deletion.first - end > GAP:
+            row = []
+        row.append(deletion)
+        deletion.row = row
+        end = max(end, deletion.last)
+
+
+def in_order_of_undo(row: Iterable[Deletion]) -> list[Deletion]:
+    """Namespaces and owners come before what needs them. Claims and passwords come
+    before the objects whose controllers would make new ones."""
+
+    def turn(deletion: Deletion) -> tuple[bool, bool, bool, int]:
+        root = deletion.requested[0]
+        has_data = root.place.resource in (CLAIMS, *ONLY_DATA)
+        return not root.is_container, bool(root.owners), not has_data, deletion.first
+
+    return sorted(row, key=turn)
 
 
 def worst_deletion(deletions: Iterable[Deletion]) -> Deletion | None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 REGISTRY = b"/registry/"
+EVENT_KEYS = b"/registry/events/"
+SERVICE_KEYS = b"/registry/services/specs/"
 # Here the API servers agree on the revision up to which they drop etcd's history.
 COMPACTION_KEY = b"compact_rev_key"
 NAMESPACES = "namespaces"
@@ -12,6 +14,11 @@ DEFINITIONS = "customresourcedefinitions.apiextensions.k8s.io"
 API_SERVICES = "apiservices.apiregistration.k8s.io"
 CLAIMS = "persistentvolumeclaims"
 VOLUMES = "persistentvolumes"
+ONLY_DATA = ("configmaps", "secrets")  # no controller acts on these
+# Kubernetes makes these at once in each namespace that lacks them.
+IN_EACH_NAMESPACE = (("serviceaccounts", "default"), ("configmaps", "kube-root-ca.crt"))
+# Here the API server notes which addresses and ports it has given to Services.
+ALLOCATIONS = ("ipaddresses", "ranges")
 # folders that have another name than their resource
 RENAMED = {
     "minions": "nodes",

@@ -10,7 +10,7 @@ import json
 import os
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -21,6 +21,7 @@ from etcdops.kubernetes.keys import (
     DEFINITIONS,
     NAMESPACES,
     REGISTRY,
+    SERVICE_KEYS,
     VOLUMES,
     Place,
     place_of,
@@ -59,7 +60,9 @@ class Object(NamedTuple):
 
     ``deletion``: its deletionTimestamp. Kubernetes sets it when the deletion begins,
     and deletes the key when all is cleaned up. ``claims``: of a volume, the UIDs in it;
-    one is that of its claim.
+    one is that of its claim. ``addresses``: what only one Service may have, such as
+    'port 30519'. ``revision``: of its last change, 0 if unknown. ``digest``: of an
+    encrypted value, to compare it with another.
     """
 
     key: bytes
@@ -70,6 +73,9 @@ class Object(NamedTuple):
     deletion: datetime | None = None
     claims: tuple[str, ...] = ()
     is_encrypted: bool = False
+    addresses: tuple[str, ...] = ()
+    revision: int = 0
+    digest: int = 0
 
     def __str__(self) -> str:
         return f"{self.kind} {self.full_name}"
@@ -78,6 +84,16 @@ class Object(NamedTuple):
     def full_name(self) -> str:
         """Such as 'shop/web'."""
         return "/".join(filter(None, (self.place.namespace, self.place.name)))
+
+    @property
+    def references(self) -> set[str]:
+        """The UIDs of its owners and of its claim."""
+        return {*(owner.uid for owner in self.owners), *self.claims} - {self.uid}
+
+    @property
+    def is_custom(self) -> bool:
+        """Whether it may be of a kind that an operator has defined."""
+        return "." in self.place.resource
 
     @property
     def is_container(self) -> bool:
@@ -112,24 +128,26 @@ class Object(NamedTuple):
         )
 
 
-def read_object(key: bytes, value: bytes) -> Object | None:
+def read_object(key: bytes, value: bytes, revision: int = 0) -> Object | None:
     """None if this is no object of Kubernetes."""
     place = place_of(key)
     if not place:
         return None
     if value.startswith(ENCRYPTED):
         kind = KINDS.get(place.resource, place.resource)
-        return Object(key, place, kind, is_encrypted=True)
+        return Object(
+            key, place, kind, is_encrypted=True, revision=revision, digest=hash(value)
+        )
     read = _from_protobuf if value.startswith(PROTOBUF) else _from_json
     try:
-        return read(key, place, value)
+        return read(key, place, value)._replace(revision=revision)
     except (ValueError, LookupError, TypeError, OverflowError, OSError, RecursionError):
         return None
 
 
 def read_objects(entries: Iterable[KeyValue]) -> dict[bytes, Object]:
     """The objects among these keys."""
-    objects = (read_object(entry.key, entry.value) for entry in entries)
+    objects = (read_object(entry.key, entry.value, entry.changed) for entry in entries)
     return {one.key: one for one in objects if one}
 
 
@@ -155,7 +173,24 @@ def _from_protobuf(key: bytes, place: Place, value: bytes) -> Object:
             )
     uids = UID.findall(value) if place.resource == VOLUMES else []
     claims = tuple(map(bytes.decode, uids))
-    return Object(key, place, type_[2].decode(), uid, tuple(owners), deletion, claims)
+    addresses = tuple(_addresses(body[2])) if key.startswith(SERVICE_KEYS) else ()
+    kind = type_[2].decode()
+    return Object(
+        key, place, kind, uid, tuple(owners), deletion, claims, addresses=addresses
+    )
+
+
+def _addresses(spec: bytes) -> Iterator[str]:
+    """The numbers are those of ServiceSpec and ServicePort in k8s.io/api."""
+    numbers, _ = read_fields(spec)
+    ports = [numbers[12]]  # healthCheckNodePort
+    for field, content in all_strings(spec):
+        if field == 1:
+            port, _ = read_fields(content)
+            ports.append(port[5])  # nodePort
+        elif field in (3, 18) and content not in (b"", b"None"):  # clusterIP(s)
+            yield f"address {content.decode()}"
+    yield from (f"port {number}" for number in ports if number)
 
 
 def _from_json(key: bytes, place: Place, value: bytes) -> Object:

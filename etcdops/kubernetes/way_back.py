@@ -4,9 +4,16 @@ which order. Its controllers see each write at once, and act on it."""
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from etcdops.kubernetes.keys import CLAIMS, DEFINITIONS, NAMESPACES, container_keys
+from etcdops.etcd.key_format import KeyValue
+from etcdops.kubernetes.keys import (
+    ALLOCATIONS,
+    CLAIMS,
+    DEFINITIONS,
+    NAMESPACES,
+    container_keys,
+)
 from etcdops.kubernetes.objects import Object
 
 Objects = Mapping[bytes, Object]  # by key
@@ -19,13 +26,48 @@ class Relations:
         self.objects = objects
         self._by_uid = {one.uid: one for one in objects.values() if one.uid}
         self._dependents: dict[bytes, list[Object]] = defaultdict(list)
+        self._custom: dict[str, list[Object]] = defaultdict(list)  # by namespace
         for one in objects.values():
+            if one.is_custom:
+                self._custom[one.place.namespace].append(one)
             for parent in self.parents(one):
                 self._dependents[parent.key].append(one)
+
+    def in_keys(self, entries: Iterable[KeyValue]) -> list[Object]:
+        keys = (entry.key for entry in entries)
+        return [self.objects[key] for key in keys if key in self.objects]
 
     def owners(self, one: Object) -> list[Object]:
         known = (self._by_uid.get(owner.uid) for owner in one.owners)
         return [owner for owner in known if owner]
+
+    def seeming_owners(self, one: Object) -> list[Object]:
+        """The custom objects whose names fit an encrypted one best. An operator gives
+        the name of a Database also to what that owns, so the topmost one counts."""
+
+        def fit(owner: Object) -> tuple[int, bool]:
+            return len(owner.place.name), not owner.owners
+
+        custom = self._custom[one.place.namespace] if one.is_encrypted else []
+        owners = [owner for owner in custom if owner.seems_to_own(one)]
+        best = max(map(fit, owners), default=None)
+        return [owner for owner in owners if fit(owner) == best]
+
+    def likely_owners(self, one: Object) -> list[Object]:
+        return self.owners(one) or self.seeming_owners(one)
+
+    def may_lack_owners(self, one: Object) -> bool:
+        """Whether they may be outside of the prefix that was read."""
+        if one.is_encrypted:
+            return bool(one.place.namespace) and not self.containers(one)
+        return len(self.owners(one)) < len(one.owners)
+
+    def lineage(self, one: Object) -> list[Object]:
+        """The object, its likely owner, the owner of that, and so on."""
+        chain = [one]
+        while (owners := self.likely_owners(chain[-1])) and owners[0] not in chain:
+            chain.append(owners[0])
+        return chain
 
     def containers(self, one: Object) -> list[Object]:
         """Its namespace and its CustomResourceDefinition."""
@@ -80,7 +122,8 @@ def is_there(one: Object, present: Objects) -> bool:
 def left_out(
     old: Relations, wanted: Iterable[Object], present: Objects, asked_for: bytes = b""
 ) -> dict[Object, str]:
-    """Those of the ``wanted`` objects that Kubernetes would delete again, and why.
+    """Those of the ``wanted`` objects that Kubernetes would delete again or makes by
+    itself, and why.
 
     ``asked_for``: the key of one that is wanted although its owner has replaced it.
     """
@@ -93,13 +136,17 @@ def left_out(
             now = present.get(container.key)
             if container.key not in writing and (not now or now.deletion):
                 return f"{container} is deleted"
+        if one.place.resource in ALLOCATIONS and one.key in present:
+            return "the API server notes there what the present Services have"
         owners = old.owners(one)
-        if not owners or any(owner.key in writing for owner in owners):
-            return ""
-        if not any(is_there(owner, present) for owner in owners):
+        if staying := [owner for owner in owners if is_there(owner, present)]:
+            # With a pod too many, a ReplicaSet deletes the newest one.
+            is_wanted = one.key == asked_for and staying[0].kind != "ReplicaSet"
+            is_replaced = one.is_routine and not is_wanted
+            return f"{staying[0]} makes its own" if is_replaced else ""
+        if owners and not any(owner.key in writing for owner in owners):
             return f"its owner, {owners[0]}, is deleted or was made anew"
-        is_replaced = one.is_routine and one.key != asked_for
-        return f"{owners[0]} makes its own" if is_replaced else ""
+        return ""
 
     reasons: dict[Object, str] = {}
     while more := {one: why for one in writing.values() if (why := why_not(one))}:
@@ -111,8 +158,9 @@ def left_out(
 
 def stages(
     old: Relations, wanted: Iterable[Object], present: Objects
-) -> Iterator[list[Object]]:
-    """The objects in the order to write them, with a pause after each stage.
+) -> Iterator[list[list[Object]]]:
+    """The objects in the order to write them, with a pause after each stage. A stage
+    has groups, each of which belongs into one transaction.
 
     The garbage collector deletes an object whose owner is not there, so owners come
     first. If it sees an object before it has seen its owner, it checks the owner of
@@ -121,7 +169,11 @@ def stages(
     waiting = {one.key: one for one in wanted}
 
     def awaited(one: Object) -> set[bytes]:
-        return {owner.key for owner in old.owners(one) if owner.key in waiting}
+        # While its namespace is missing, no operator can be faster. Then an encrypted
+        # object can wait for all that may own it.
+        can_wait = any(above.key not in present for above in old.containers(one))
+        owners = old.owners(one) if can_wait else old.likely_owners(one)
+        return {owner.key for owner in owners if owner.key in waiting}
 
     while waiting:
         # objects may own each other
@@ -129,15 +181,32 @@ def stages(
         turns = {one: _turn(one, present) for one in ready or waiting.values()}
         first_turn = min(turns.values())
         stage = [one for one, turn in turns.items() if turn == first_turn]
-        # An owner comes last, so that a transaction has it with its dependents: else
-        # its controller is faster, and makes a new, empty claim.
-        stage.sort(key=lambda one: (old.has_dependents(one), one.key))
+        # A controller must find its claim or its password when it sees the owner, or it
+        # makes a new one. So owners come last, each together with what it owns.
+        stage.sort(key=lambda one: (old.has_dependents(one) or one.is_custom, one.key))
         tops = {one.key for one in stage if not one.owners}
         below = [one for one in waiting.values() if set() < awaited(one) <= tops]
-        stage += sorted(below, key=lambda one: (one.is_routine, one.key))
-        for one in stage:
+        below.sort(key=_urgency)
+        yield _groups(stage, {one: awaited(one) for one in below})
+        for one in (*stage, *below):
             del waiting[one.key]
-        yield stage
+
+
+def _urgency(one: Object) -> tuple[bool, bool, bytes]:
+    """What comes first, if an owner has more than a transaction can hold."""
+    return one.place.resource not in (CLAIMS, "secrets"), one.is_routine, one.key
+
+
+def _groups(
+    tops: Sequence[Object], below: Mapping[Object, set[bytes]]
+) -> list[list[Object]]:
+    """Each of the ``tops``, followed by what it owns. ``below`` has the keys of the
+    owners; an object with several follows the last one."""
+    position = {one.key: number for number, one in enumerate(tops)}
+    groups = [[one] for one in tops]
+    for one, owners in below.items():
+        groups[max(position[key] for key in owners)].append(one)
+    return groups
 
 
 def _turn(one: Object, present: Objects) -> int:

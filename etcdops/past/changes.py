@@ -22,7 +22,13 @@ from etcdops.etcd.key_format import (
     to_text,
 )
 from etcdops.etcd_files.change_groups import Group, Groups, worst
-from etcdops.kubernetes.deletions import Deletion, in_series, worst_deletion
+from etcdops.kubernetes.deletions import (
+    Deletion,
+    in_order_of_undo,
+    in_series,
+    link_rows,
+    worst_deletion,
+)
 from etcdops.past.seen_changes import KeyFilter, Seen, seen_in_backup, seen_until_now
 from etcdops.past.wanted_moment import AtRevision, AtTime, Wanted
 from etcdops.past.writers import UNKNOWN, one_for_each_client
@@ -35,6 +41,9 @@ LATE_RECORD = timedelta(seconds=15)
 MOST_WRITERS = 2  # of a change that are shown by name
 OF_KUBERNETES = (
     "etcd sees only the API server; who has asked that is in Kubernetes' audit log"
+)
+UNDO_A_CHANGE = (
+    "inv restore-keys --namespace=NS --object=KIND/NAME --at=TIME --overwrite"
 )
 
 
@@ -108,13 +117,20 @@ def changes(
             run.ui.line(OF_KUBERNETES)
         if named:
             run.ui.line(f"this backup ends with revision {seen.revision}")
+        if any(group.changes_objects for group in largest):
+            run.ui.result(
+                "etcd cannot tell a person's change of an object from a controller's;"
+                " to undo one, name a TIME before it, or a --revision:"
+            )
+            run.ui.command(with_typed_name(UNDO_A_CHANGE))
         if mistake and mistake.is_single and mistake.kind == "changed":
             key = as_argument(mistake.prefix)
             run.ui.result(
                 f"its value before: inv get {key} --revision={mistake.first - 1}"
             )
         if mistake:
-            begin = f"revision {mistake.first}" if _revision_before(mistake) else "that"
+            before = _revision_before(mistake)
+            begin = f"revision {before + 1}" if before else "that"
             run.ui.result(f"to go back to before {begin}:")
             for command in ways_back(mistake, which or seen.stored):
                 run.ui.command(command)
@@ -131,6 +147,7 @@ def largest_changes(
 ) -> list[Group]:
     """The rows to show, the newest first."""
     series = in_series(_of_keys(deletions, prefix, after))
+    link_rows(series)
     shown = sorted(series, key=attrgetter("count", "first"))[-ROWS * 3 // 4 :]
     rows = [*shown, *groups.largest(ROWS - len(shown))]
     return sorted(rows, key=attrgetter("last"), reverse=True)
@@ -148,20 +165,30 @@ def _of_keys(
 
 
 def find_mistake(rows: Sequence[Group]) -> Group | None:
-    """Controllers change objects all the time, so a deletion of Kubernetes comes before
-    all but a larger deletion of keys."""
+    """Controllers change objects all the time, so that is never taken for it. A
+    deletion of Kubernetes comes before all but a larger deletion of keys."""
     deletions = [row for row in rows if isinstance(row, Deletion)]
     if not deletions:
-        return worst(rows)
+        return worst(row for row in rows if not row.changes_objects)
     deletion = worst_deletion(deletions)
     size = deletion.count if deletion else 0
     others = (row for row in rows if row not in deletions and row.kind == "deleted")
     return worst(row for row in others if row.weight > size) or deletion
 
 
+def _parts(mistake: Group) -> Sequence[Group]:
+    """What has to be undone, in that order."""
+    return in_order_of_undo(mistake.row) if isinstance(mistake, Deletion) else [mistake]
+
+
+def _has_begin(part: Group) -> bool:
+    return not isinstance(part, Deletion) or part.has_begin
+
+
 def _revision_before(mistake: Group) -> int | None:
-    is_unknown = isinstance(mistake, Deletion) and not mistake.has_begin
-    return None if is_unknown else mistake.first - 1
+    parts = _parts(mistake)
+    first = min(part.first for part in parts)
+    return first - 1 if all(map(_has_begin, parts)) else None
 
 
 def _parse_since(run: Run, since: str) -> Wanted | None:
@@ -264,22 +291,25 @@ def describe(group: Group, in_hex: bool) -> str:
 def ways_back(mistake: Group, backup: str) -> Iterator[str]:
     """The commands that bring back what was there before the ``mistake``: only these
     keys, or everything."""
-    revision = f"--revision={mistake.first - 1}"
     name = f"{shlex.quote(backup)} " if backup else ""
-    snapshot = f"--snapshot={name}" if backup else ""
-    keys = as_argument(mistake.prefix)
-    flags = " --exact" if mistake.is_single else ""
-    if mistake.kind == "changed":
+    for part in _parts(mistake):
+        yield _restore_keys(part, f"--snapshot={name}" if backup else "")
+    if (before := _revision_before(mistake)) is not None:
+        yield f"{with_typed_name('inv restore ')}{name}--revision={before}"
+
+
+def _restore_keys(part: Group, snapshot: str) -> str:
+    keys = as_argument(part.prefix)
+    flags = " --exact" if part.is_single else ""
+    if part.kind == "changed":
         flags += " --overwrite"
-    if isinstance(mistake, Deletion) and (target := mistake.target):
+    if isinstance(part, Deletion) and (target := part.target):
         keys = target.flags
         flags = ""
-    restore_keys = f"{with_typed_name('inv restore-keys ')}{keys}"
-    if _revision_before(mistake) is None:  # it looks further back by itself
-        yield restore_keys
-        return
-    yield f"{restore_keys} {snapshot}{revision}{flags}"
-    yield f"{with_typed_name('inv restore ')}{name}{revision}"
+    command = f"{with_typed_name('inv restore-keys ')}{keys}"
+    if not _has_begin(part):  # it looks further back by itself
+        return command
+    return f"{command} {snapshot}--revision={part.first - 1}{flags}"
 
 
 def _revisions(group: Group) -> str:

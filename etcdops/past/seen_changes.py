@@ -90,7 +90,9 @@ def sort_out(
     """The deletions of Kubernetes, and the groups of all other changes."""
     deletions = Deletions(with_noise=keys.with_noise or names_routine(keys.prefix))
     others = deletions.sift(changes, writer_of)
-    return group(others, keys.prefix, after, writer_of), deletions.all
+    groups = group(others, keys.prefix, after, writer_of)
+    deletions.mark_objects(groups.all)
+    return groups, deletions.all
 
 
 def seen_in_backup(

@@ -18,7 +18,6 @@ from etcdops.etcd.key_format import (
 )
 from etcdops.keys.key_client import KeyClient
 from etcdops.kubernetes.objects import read_objects
-from etcdops.kubernetes.way_back import Relations
 from etcdops.output import count
 from etcdops.past.before_deletion import last_revision_with
 from etcdops.past.past_keys import (
@@ -29,7 +28,10 @@ from etcdops.past.past_keys import (
 )
 from etcdops.past.wanted_moment import AtRevision, parse_wanted
 from etcdops.restore import write_objects
-from etcdops.restore.write_keys import KeyDifferences, compare, confirm_and_write
+from etcdops.restore.next_commands import Commands, key_argument
+from etcdops.restore.plan_objects import Plan, with_present_owners
+from etcdops.restore.write_keys import KeyDifferences, compare
+from etcdops.restore.write_objects import Undo
 from etcdops.runs.run import Run
 
 SHOWN = 100  # keys in the plan
@@ -44,6 +46,13 @@ class Selection:
     target: bytes
     exact: bool
     in_hex: bool
+
+    @property
+    def arguments(self) -> str:
+        """As the user types them, without --to."""
+        return key_argument(self.start, self.in_hex) + (
+            " --exact" if self.exact else ""
+        )
 
     def __str__(self) -> str:
         """The words behind 'no key' in a message."""
@@ -109,6 +118,7 @@ def restore_keys(
         if newer:
             source = f"revision {last} (right before they were deleted)"
             old = newer
+            wanted = AtRevision(last)
             differences = _look(run, client, selection, source, old, elsewhere)
         else:
             run.ui.warn(
@@ -118,16 +128,22 @@ def restore_keys(
             )
     if not differences.missing and not differences.changed:
         run.ui.line(f"if keys are missing, they were deleted before that; {elsewhere}")
-    if differences.changed and not overwrite:
-        run.ui.warn(
-            f"{count(len(differences.changed), 'key')} with another value: kept;"
-            f" --overwrite writes that of {source}; inv snapshot.changes KEY names"
-            " later ones"
-        )
     # under other names, the objects are none that Kubernetes knows
-    relations = Relations({} if to else read_objects(old.values()))
-    wanted_keys = differences.wanted(overwrite=overwrite)
-    _restore(run, client, relations, wanted_keys, source, in_hex)
+    objects = read_objects(old.values()) if target == start else {}
+    relations = with_present_owners(client, objects)
+    backup = which or (None if wanted else source)
+    commands = Commands(selection.arguments, backup, wanted, raw, in_hex)
+    undo = Undo(run, client, relations, source, commands, start, "key")
+    plan = undo.plan(differences.wanted(overwrite=overwrite))
+    if differences.changed and not overwrite:
+        undo.warn_of_kept(
+            differences,
+            plan,
+            f"{count(len(differences.changed), 'key')} with another value: kept",
+            f"--overwrite writes that of {source}; inv snapshot.changes KEY names"
+            " later ones",
+        )
+    _restore(undo, plan, in_hex)
 
 
 def _look(
@@ -167,32 +183,20 @@ def _before_deletion(
     return revision, keys if keys and keys.keys() >= {*names} else None
 
 
-def _restore(
-    run: Run,
-    client: KeyClient,
-    old: Relations,
-    wanted: Sequence[KeyValue],
-    source: str,
-    in_hex: bool,
-) -> None:
-    """``old``: the objects of Kubernetes among the keys."""
-    stages, left_out = write_objects.plan_stages(run, client, old, wanted)
-    coming = [entry for stage in stages for entry in stage]
-    plan = [
+def _restore(undo: Undo, plan: Plan, in_hex: bool) -> None:
+    run = undo.run
+    coming = plan.entries
+    lines = [
         f"{on_one_line(key.key, in_hex)} "
         f" {'another value' if key.changed else 'missing'}"
         for key in coming[:SHOWN]
     ]
     if len(coming) > SHOWN:
-        plan.append(f"... and {len(coming) - SHOWN} more")
-    objects = (old.objects[key.key] for key in coming if key.key in old.objects)
-    for line in write_objects.by_kind(objects):
+        lines.append(f"... and {len(coming) - SHOWN} more")
+    for line in write_objects.by_kind(undo.old.in_keys(coming)):
         run.ui.line(line)
-    if coming:
-        written = confirm_and_write(run, client, stages, plan, source)
-        write_objects.require_they_stay(run, client, old, written)
-        if not run.dry_run:
-            run.ui.result(f"{count(len(written), 'key')} restored")
-    write_objects.require_none_was_dying(left_out, source)
+    if written := undo.carry_out(plan, lines):
+        run.ui.result(f"{count(written, 'key')} restored")
+    write_objects.require_none_was_dying(plan.left_out, undo.source)
     if not coming:
         run.ui.result("nothing to do")

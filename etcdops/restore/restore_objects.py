@@ -21,7 +21,10 @@ from etcdops.past.past_keys import read_from
 from etcdops.past.seen_changes import KeyFilter, Seen, seen_until_now
 from etcdops.past.wanted_moment import AtRevision, AtTime, parse_wanted
 from etcdops.restore import write_objects
-from etcdops.restore.write_keys import compare, confirm_and_write
+from etcdops.restore.next_commands import Commands
+from etcdops.restore.plan_objects import Plan, find_harmful
+from etcdops.restore.write_keys import compare
+from etcdops.restore.write_objects import APPLY_AGAIN, Undo
 from etcdops.runs.run import Run
 
 # After etcd's own history: the nearer the search begins, the less log it repeats.
@@ -54,45 +57,58 @@ def restore_objects(
     these, as right before the target was deleted.
     """
     stored = None if which is None else parse_stored(which, raw=raw)
-    moment = parse_wanted(run, stored, at, revision) or stored
+    moment = parse_wanted(run, stored, at, revision)
     client = KeyClient(run)
     with find.open_backups(run, client.cluster_id()) as backups:
-        moment = moment or _before_deletion(backups, target)
-        source, keys, _ = read_from(backups, moment, REGISTRY, target.may_concern)
+        if not moment and not stored:
+            moment = _before_deletion(backups, target)
+        source, keys, _ = read_from(
+            backups, moment or stored, REGISTRY, target.may_concern
+        )
     old = Relations(read_objects(keys.values()))
     root = target.choose(old.objects.values())
     if not root:
         raise OpsError(f"{source} has no {target}", hint=NAME_THE_MOMENT)
     write_objects.require_none_was_dying([root], source)
+    commands = Commands(target.flags, which, moment, raw)
+    undo = Undo(run, client, old, source, commands, root.key, "object")
     family = _family(run, client, old, root)
     run.ui.step("Compare them with the cluster")
-    ending = [] if overwrite else _wait_for_deletion(run, client, family)
+    ending = [] if overwrite else _wait_for_deletion(run, client, old, family)
     present = client.read_each([one.key for one in family if one not in ending])
     differences = compare([keys[one.key] for one in family], present)
     run.ui.line(f"{source} has {count(len(family), 'object')}: {differences}")
+    plan = undo.plan(differences.wanted(overwrite=overwrite))
     if differences.changed and not overwrite:
-        kept = [old.objects[entry.key] for entry in differences.changed]
-        run.ui.warn(f"kept as they are now: {summary(kept)}; --overwrite replaces them")
-    wanted = differences.wanted(overwrite=overwrite)
-    stages, left_out = write_objects.plan_stages(run, client, old, wanted, root.key)
-    if root in left_out:
+        kept = f"kept as they are now: {summary(old.in_keys(differences.changed))}"
+        undo.warn_of_kept(differences, plan, kept, "--overwrite replaces them")
+    _refuse_without(root, plan)
+    lines = write_objects.by_kind(old.in_keys(plan.entries))
+    for line in () if run.dry_run else lines:
+        run.ui.line(line)
+    if lines:
+        run.ui.line(ONLY_OBJECTS)
+    written = undo.carry_out(plan, lines)
+    if not lines:
+        run.ui.result("nothing to do")
+    elif not run.dry_run:
+        run.ui.result(f"{root} is back: {count(written, 'object')} restored")
+
+
+def _refuse_without(root: Object, plan: Plan) -> None:
+    """``Refused`` if the plan lacks the very object that was asked for."""
+    if why := plan.taken.get(root):
         raise Refused(
-            f"Kubernetes would delete {root} again, because {left_out[root]}",
+            f"{root} cannot be restored: {why}",
+            hint=APPLY_AGAIN,
+            kind="service-address-taken",
+        )
+    if why := plan.left_out.get(root):
+        raise Refused(
+            f"Kubernetes would delete {root} again, because {why}",
             hint="restore that instead; inv snapshot.changes names the command",
             kind="owner-is-deleted",
         )
-    if not stages:
-        run.ui.result("nothing to do")
-        return
-    coming = [old.objects[entry.key] for stage in stages for entry in stage]
-    plan = write_objects.by_kind(coming)
-    for line in () if run.dry_run else plan:
-        run.ui.line(line)
-    run.ui.line(ONLY_OBJECTS)
-    written = confirm_and_write(run, client, stages, plan, source, "object")
-    if not run.dry_run:
-        write_objects.require_they_stay(run, client, old, written)
-        run.ui.result(f"{root} is back: {count(len(written), 'object')} restored")
 
 
 def _before_deletion(backups: find.Backups, target: Target) -> AtRevision:
@@ -139,11 +155,15 @@ def _family(run: Run, client: KeyClient, old: Relations, root: Object) -> list[O
             "also deleted, and encrypted, so their owners are unknown:"
             f" {write_objects.names(others)}; --object restores each of them"
         )
+    # A present one may be overwritten, so the name of a Deployment is not enough.
+    members = {*family}
+    existing = [one for one in encrypted if one.key in present]
+    owned += [one for one in existing if members.intersection(old.seeming_owners(one))]
     return family + owned
 
 
 def _wait_for_deletion(
-    run: Run, client: KeyClient, family: Sequence[Object]
+    run: Run, client: KeyClient, old: Relations, family: Sequence[Object]
 ) -> list[Object]:
     """Wait while Kubernetes still deletes some of these objects: it would take along
     what is written now. A dry run does not wait, and returns them."""
@@ -160,11 +180,12 @@ def _wait_for_deletion(
         if not ending or run.dry_run:
             return ending
         time.sleep(POLL_SECONDS)
+    hint = "kubectl describe shows the finalizers that it waits for"
+    present = read_objects(client.read_each([one.key for one in family]))
+    if not find_harmful(client, old, family, present, family):
+        hint += "; --overwrite takes the deletion back where it stands"
     raise Refused(
         f"Kubernetes is still deleting {ending[0]}",
-        hint=(
-            "kubectl describe shows the finalizers that it waits for; --overwrite takes"
-            " the deletion back where it stands"
-        ),
+        hint=hint,
         kind="deletion-under-way",
     )

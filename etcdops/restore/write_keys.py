@@ -4,7 +4,7 @@ them in the meantime."""
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from etcdops.errors import HostsFailed, OpsError, extended
@@ -16,6 +16,8 @@ from etcdops.runs.run import Run
 
 BATCH_SIZE = 512 << 10  # bytes in one transaction; etcd allows 1.5 MiB
 PAUSE = 1.0  # seconds between two stages, in which those who watch see the first
+
+Stage = Sequence[Sequence[KeyValue]]  # groups of keys that belong into one transaction
 
 
 @dataclass(frozen=True)
@@ -72,70 +74,86 @@ def compare(old: Collection[KeyValue], present: Iterable[KeyValue]) -> KeyDiffer
     )
 
 
-def confirm_and_write(
-    run: Run,
-    client: KeyClient,
-    stages: Sequence[Sequence[KeyValue]],
-    plan: Sequence[str],
-    source: str,
-    noun: str = "key",
-) -> list[KeyValue]:
-    """Write the keys of one stage after the other, and return those that nobody else
-    has changed first. A dry run prints the ``plan`` instead."""
-    wanted = [entry for stage in stages for entry in stage]
+def confirm(
+    run: Run, wanted: Sequence[KeyValue], plan: Sequence[str], source: str, noun: str
+) -> None:
+    """Ask whether to write these keys. A dry run prints the ``plan`` instead."""
     run.announce(OldValues(frozenset(entry.key for entry in wanted)))
     if run.dry_run:
         for line in plan:
             run.ui.data(line)
-        return []
-    total = count(len(wanted), noun)
+        return
     replaced = sum(1 for entry in wanted if entry.changed)
     also = f", and replaces the value of {replaced} of them" if replaced else ""
-    run.confirm(f"This writes {total} of {source}{also}")
+    run.confirm(f"This writes {count(len(wanted), noun)} of {source}{also}")
     run.record_plan(plan)
-    written: list[KeyValue] = []
+
+
+def write(
+    run: Run,
+    client: KeyClient,
+    stages: Sequence[Stage],
+    needs: Mapping[bytes, set[bytes]],
+    noun: str,
+) -> set[bytes]:
+    """Write one stage after the other. Returns the keys that were missed: somebody else
+    has changed them first, or a key that they need."""
+    total = count(sum(len(group) for stage in stages for group in stage), noun)
+    missed: set[bytes] = set()
+    tried = 0
+    run.interrupts.progress = f"0 of {total} restored"
     for number, stage in enumerate(stages):
         time.sleep(PAUSE if number else 0)
         for batch in batches(stage):
-            run.interrupts.progress = f"{len(written)} of {total} restored"
             try:
-                written += _write(client, batch)
+                _write(client, batch, needs, missed)
             except OpsError as error:
                 way = "" if isinstance(error, HostsFailed) else error.hint
                 hint = f"{way or 'inv status'}; then run the same command again"
                 raise extended(error, run.interrupts.progress, hint=hint) from None
-    run.interrupts.progress = f"{len(written)} of {total} restored"
-    if kept := len(wanted) - len(written):
-        run.ui.warn(
-            f"{count(kept, noun)} changed in the meantime: kept; run the same command"
-            " again to see them"
-        )
-    return written
+            tried += len(batch)
+            run.interrupts.progress = f"{tried - len(missed)} of {total} restored"
+    return missed
 
 
-def batches(keys: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
-    """``keys`` in groups that fit into one transaction of etcd."""
+def batches(stage: Stage) -> Iterator[list[KeyValue]]:
+    """The keys for each transaction of etcd. A group is split only if it is too large
+    for one."""
     batch: list[KeyValue] = []
     size = 0
-    for key in keys:
-        if batch and (len(batch) == BATCH or size + key.size > BATCH_SIZE):
-            yield batch
-            batch = []
-            size = 0
-        batch.append(key)
-        size += key.size
+    for group in stage:
+        for number, key in enumerate(group):
+            coming = [key] if number else group
+            is_too_large = size + sum(one.size for one in coming) > BATCH_SIZE
+            if batch and (is_too_large or len(batch) + len(coming) > BATCH):
+                yield batch
+                batch = []
+                size = 0
+            batch.append(key)
+            size += key.size
     if batch:
         yield batch
 
 
-def _write(client: KeyClient, batch: Sequence[KeyValue]) -> list[KeyValue]:
-    """Write the keys that nobody has changed in the meantime, and return them."""
+def _write(
+    client: KeyClient,
+    batch: Sequence[KeyValue],
+    needs: Mapping[bytes, set[bytes]],
+    missed: set[bytes],
+) -> None:
+    """Write the keys that nobody has changed in the meantime, and add the others to
+    ``missed``."""
+    for key in batch:
+        if not missed.isdisjoint(needs.get(key.key, ())):
+            missed.add(key.key)
+    batch = [key for key in batch if key.key not in missed]
     requests = [request("put", key.key, key.value) for key in batch]
-    if client.send_all(
-        requests, [unchanged_since(key.changed, key.key) for key in batch]
-    ):
-        return list(batch)
+    conditions = [unchanged_since(key.changed, key.key) for key in batch]
+    if not batch or client.send_all(requests, conditions):
+        return
     if len(batch) == 1:
-        return []
+        missed.add(batch[0].key)
+        return
     middle = len(batch) // 2
-    return _write(client, batch[:middle]) + _write(client, batch[middle:])
+    _write(client, batch[:middle], needs, missed)
+    _write(client, batch[middle:], needs, missed)

@@ -83,10 +83,15 @@ class Kubernetes:
         return json.loads(self.kubectl(f"get {words} --output=json", name))
 
     def create(self, *objects: Mapping[str, Any]) -> None:
+        self.with_file("create", *objects)
+
+    def with_file(self, verb: str, *objects: Mapping[str, Any]) -> None:
+        """Such as `kubectl apply -f`, with these objects in the file."""
         document = {"apiVersion": "v1", "kind": "List", "items": objects}
         file = guide.root(self.hosts, NAMES[0]) / "root/objects.json"
         file.write_text(json.dumps(document))
-        self.kubectl("create --validate=false --filename=/root/objects.json")
+        flags = "" if verb == "delete" else "--validate=false"
+        self.kubectl(f"{verb} {flags} --filename=/root/objects.json")
 
     def is_ready(self) -> bool:
         """Whether all API servers are."""

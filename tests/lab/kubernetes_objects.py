@@ -14,10 +14,12 @@ KINDS = (
     "serviceaccounts,services,statefulsets,widgets"
 )
 GROUPS = {
+    "ClusterRole": "rbac.authorization.k8s.io/",
     "CustomResourceDefinition": "apiextensions.k8s.io/",
     "Deployment": "apps/",
     "RoleBinding": "rbac.authorization.k8s.io/",
     "StatefulSet": "apps/",
+    "StorageClass": "storage.k8s.io/",
     "Widget": "example.com/",
 }
 
@@ -56,7 +58,7 @@ def wait_for_garbage_collector(cluster: Kubernetes) -> None:
     cluster.kubectl("delete widget probe --cascade=foreground")
 
 
-def _pods(name: str, **container: Any) -> Document:
+def pod_template(name: str, **container: Any) -> Document:
     """What a Deployment and a StatefulSet have in common."""
     spec = {
         "terminationGracePeriodSeconds": 1,
@@ -79,7 +81,7 @@ def open_shop(cluster: Kubernetes, namespace: str, settings: int = 1) -> None:
     }
     volume = {**room, "capacity": size, "hostPath": {"path": f"/var/lib/{namespace}"}}
     database = {
-        **_pods("db", volumeMounts=[{"name": "data", "mountPath": "/data"}]),
+        **pod_template("db", volumeMounts=[{"name": "data", "mountPath": "/data"}]),
         "volumeClaimTemplates": [claim],
         "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete"},
     }
@@ -88,7 +90,7 @@ def open_shop(cluster: Kubernetes, namespace: str, settings: int = 1) -> None:
     cluster.create(
         document("Namespace", namespace),
         document("PersistentVolume", namespace, spec=volume),
-        document("Deployment", "web", namespace, spec=_pods("web")),
+        document("Deployment", "web", namespace, spec=pod_template("web")),
         document("StatefulSet", "db", namespace, spec=database),
         document("Service", "web", namespace, spec=service),
         document("RoleBinding", "readers", namespace, roleRef=role),

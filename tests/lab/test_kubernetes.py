@@ -69,10 +69,12 @@ def with_shop_kinds(cluster: Kubernetes) -> Kubernetes:
 
 
 def ways_back(ours: Project, *flags: str) -> list[list[str]]:
-    """The two commands that snapshot.changes prints, without the program."""
-    lines = ours.inv("snapshot.changes", *flags).ok().lines
-    print(*lines, sep="\n")
-    return [shlex.split(line)[1:] for line in lines[-2:]]
+    """Of the commands that snapshot.changes prints, without the program: that for the
+    first object, and that for the whole cluster."""
+    printed = ours.inv("snapshot.changes", *flags).ok().stdout
+    print(printed)
+    _, first, *_, whole = printed.partition("to go back to")[2].splitlines()
+    return [shlex.split(line)[1:] for line in (first, whole)]
 
 
 def restore(ours: Project, *words: str) -> str:

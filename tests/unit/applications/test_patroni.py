@@ -171,8 +171,18 @@ PROMOTE = "failover demo --candidate=b --force"
             ["select sender_host from pg_stat_wal_receiver", PROMOTE, "resume demo"],
         ),
         (cluster(**PAUSED, a=STREAMING, b=PRIMARY), False, False, ["list demo"]),
-        (cluster(**PAUSED, a=TAGGED, b=REPLICA), False, False, [PROMOTE, "resume demo"]),
-        (cluster(**PAUSED, a=FORMER, b=TAGGED), False, False, ["", PROMOTE, "resume demo"]),
+        (
+            cluster(**PAUSED, a=TAGGED, b=REPLICA),
+            False,
+            False,
+            [PROMOTE, "resume demo"],
+        ),
+        (
+            cluster(**PAUSED, a=FORMER, b=TAGGED),
+            False,
+            False,
+            ["", PROMOTE, "resume demo"],
+        ),
         (
             cluster(config=STANDBY, a=STREAMING, b=REPLICA),
             False,

@@ -44,6 +44,8 @@ def test_a_deletion_is_one_line_and_the_way_back_leads_before_its_request() -> N
     ]
     assert commands(shown) == [
         "inv restore-keys --namespace=shop --revision=522",
+        "inv restore-keys --namespace=blog --object=deployments/web --revision=591",
+        "inv restore-keys --namespace=blog --object=widgets.example.com/till --revision=598",
         "inv restore --revision=522",
     ]
 
@@ -109,3 +111,23 @@ def test_a_volume_goes_with_its_claim() -> None:
     volume = gone("persistentvolumes/shop")._replace(changed=591)
     (deletion,) = rows([*before, volume], after=522)
     assert str(deletion.objects[-1]) == "PersistentVolume shop"
+
+
+def test_each_deletion_of_a_row_has_a_command_and_data_comes_first() -> None:
+    paths = ["secrets/a/long-ago", "statefulsets/a/db", "clusterroles/r", "secrets/b/s"]
+    early = one_by_one(*map(made_up, paths), gone(paths[0]))
+    row = [gone(path)._replace(changed=at) for at, path in enumerate(paths[1:], 500)]
+    assert commands(rows([*early, *row], after=4)) == [
+        "inv restore-keys --namespace=b --object=secrets/s --revision=501",
+        "inv restore-keys --namespace=a --object=statefulsets/db --revision=499",
+        "inv restore-keys --object=clusterroles/r --revision=500",
+        "inv restore --revision=499",
+    ]
+
+
+def test_no_change_of_an_object_is_taken_for_the_mistake() -> None:
+    def mistake(entry: KeyValue) -> Group | None:
+        return find_mistake(rows(one_by_one(entry, entry._replace(version=2))))
+
+    assert not mistake(made_up("deployments/a/web"))
+    assert mistake(KeyValue(b"/registry/shop/address", b"10.0.0.1", 0))

@@ -12,9 +12,10 @@ import pytest
 
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import OpsError, Refused
-from etcdops.etcd.key_format import KeyValue
+from etcdops.etcd.key_format import KeyValue, unchanged_since
 from etcdops.kubernetes import way_back
 from etcdops.kubernetes.target import parse_target
+from etcdops.output.text import error_lines
 from etcdops.past import seen_changes, sources
 from etcdops.past.member_logs import TIMES
 from etcdops.restore import restore_keys, restore_objects, write_objects
@@ -24,6 +25,9 @@ from tests.unit.build import status, view
 from tests.unit.fleet import Answering, run_of
 from tests.unit.logs_on_hosts import set_members
 from tests.unit.registry import made_up
+
+WIDGET = b"/registry/example.com/widgets/blog/till"
+SECRET = b"/registry/secrets/blog/till-key"
 
 
 class Cluster:
@@ -50,9 +54,15 @@ class Cluster:
     def read_each(self, keys: Sequence[bytes]) -> list[KeyValue]:
         return [self.keys[key] for key in keys if key in self.keys]
 
+    def created(self, keys: Sequence[bytes]) -> dict[bytes, int]:
+        return {entry.key: entry.changed for entry in self.read_each(keys)}
+
     def send_all(self, requests: Sequence[str], conditions: Sequence[str]) -> bool:
         words = [request.split('"')[1::2] for request in requests]
         pairs = [[codecs.escape_decode(word)[0] for word in pair] for pair in words]
+        now = {key: entry.changed for key, entry in self.keys.items()}
+        if conditions != [unchanged_since(now.get(key, 0), key) for key, _ in pairs]:
+            return False
         self.transactions.append([key for key, _ in pairs])
         self.keys |= {key: KeyValue(key, value, 900) for key, value in pairs}
         return True
@@ -108,13 +118,14 @@ def test_each_generation_after_the_second_has_a_transaction(cluster: Cluster) ->
 
 def test_an_encrypted_object_comes_with_the_owner_of_its_name(cluster: Cluster) -> None:
     cluster.restore("blog", "widget/till")
-    assert cluster.transactions[-1] == [b"/registry/secrets/blog/till-key"]
+    (keys,) = cluster.transactions
+    assert keys[:2] == [WIDGET, SECRET]
 
 
 def test_a_definition_comes_before_its_objects(cluster: Cluster) -> None:
     cluster.keys = registry.keys_at(842)
     cluster.restore(None, "crd/widgets.example.com")
-    assert [len(keys) for keys in cluster.transactions] == [1, 7, 2]
+    assert [len(keys) for keys in cluster.transactions] == [1, 9]
     assert cluster.written[0].endswith(b"definitions/widgets.example.com")
 
 
@@ -180,8 +191,80 @@ def test_it_fails_if_the_objects_do_not_stay(cluster: Cluster) -> None:
             del cluster.keys[b"/registry/example.com/widgets/blog/till"]
 
     cluster.meanwhile = collect_garbage
-    with pytest.raises(OpsError, match="again; the first, Widget blog/till, because"):
-        cluster.restore("blog", "widget/till")
+    assert "again; the first, Widget blog/till," in errors(
+        cluster, "blog", "widget/till"
+    )
+
+
+def errors(cluster: Cluster, *target: str, **flags: Any) -> str:
+    with pytest.raises(OpsError) as raised:
+        cluster.restore(*target, **flags)
+    return "\n".join(error_lines(raised.value))
+
+
+def test_it_fails_if_an_encrypted_object_is_made_anew(cluster: Cluster) -> None:
+    new = KeyValue(SECRET, b"k8s:enc:new", 901)
+    cluster.meanwhile = lambda seconds: cluster.keys.update({SECRET: new})
+    command = "--namespace=blog --object=secrets/till-key --revision=828 --overwrite"
+    assert command in errors(cluster, "blog", "widget/till")
+    cluster.meanwhile = lambda seconds: None
+    cluster.restore("blog", "widget/till", overwrite=True)
+    assert cluster.transactions[-1] == [SECRET]
+
+
+def test_nothing_is_written_whose_owner_was_missed(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    new = {WIDGET: made_up("example.com/widgets/blog/till")._replace(changed=901)}
+    monkeypatch.setattr(Run, "confirm", lambda run, what: cluster.keys.update(new))
+    assert errors(cluster, "blog", "widget/till").splitlines() == [
+        "error: Widget blog/till is not restored: a controller or a person was faster;"
+        f" inv restore-keys {WIDGET.decode()} --exact --revision=828 --overwrite",
+        "error: not written: 1 Secret, 2 ConfigMaps; inv restore-keys --namespace=blog"
+        " --object=widget/till --revision=828",
+        "error: the restore is not complete: 0 objects written",
+    ]
+    assert not cluster.written
+
+
+def test_a_uid_in_use_is_not_replaced(cluster: Cluster, capsys: Any) -> None:
+    new = registry.one_by_one(
+        made_up("deployments/blog/web"), made_up("pods/blog/a", "web")
+    )
+    cluster.keys |= {entry.key: entry for entry in new}
+    why = (
+        "Deployment blog/web cannot be replaced: it was made anew, and Pod blog/a"
+        " refers to its new UID; to give up the present Deployment with all that it owns and"
+        " stores: kubectl delete --namespace=blog deployments/web; then inv"
+        " restore-keys --namespace=blog --object=deployments/web --revision=591"
+    )
+    cluster.restore("blog", "deployment/web")
+    said = capsys.readouterr().err
+    assert why in said and "--overwrite" not in said
+    assert why in errors(cluster, "blog", "deployment/web", overwrite=True)
+    assert not cluster.written
+
+    del cluster.keys[b"/registry/pods/blog/a"]
+    cluster.restore("blog", "deployment/web")
+    assert "--overwrite replaces them" in capsys.readouterr().err
+    cluster.restore("blog", "deployment/web", overwrite=True)
+    assert len(cluster.written) == 3
+
+
+def test_a_service_whose_address_is_taken_is_left_out(cluster: Cluster) -> None:
+    old = registry.keys_at(522)[b"/registry/services/specs/shop/web"]
+    other = old._replace(key=b"/registry/services/specs/blog/pay")
+    cluster.keys[other.key] = other
+    assert "cannot be restored: Service blog/pay has its" in errors(cluster, "shop")
+    assert b"/registry/namespaces/shop" in cluster.written
+    assert old.key not in cluster.written
+
+
+def test_encrypted_services_are_unchecked(cluster: Cluster, capsys: Any) -> None:
+    other = KeyValue(b"/registry/services/specs/blog/pay", b"k8s:enc:", 1)
+    cluster.keys[other.key] = other
+    cluster.restore("shop")
+    assert "warning: Services are encrypted" in capsys.readouterr().err
 
 
 def test_a_volume_that_is_gone_is_named(cluster: Cluster, capsys: Any) -> None:

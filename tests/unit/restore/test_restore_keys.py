@@ -92,7 +92,7 @@ def test_keys_of_a_snapshot(name: str, tmp_path: Path) -> None:
 @given(st.lists(st.integers(0, 2 * BATCH_SIZE), max_size=2 * BATCH + 5))
 def test_batches_fit_into_a_transaction(sizes: list[int]) -> None:
     wanted = [KeyValue(b"k", memoryview(bytes(size)), 0) for size in sizes]  # type: ignore[arg-type]
-    parts = list(batches(wanted))
+    parts = list(batches([wanted[:3], wanted[3:]]))
     assert [change for batch in parts for change in batch] == wanted
     for batch in parts:
         assert 1 <= len(batch) <= BATCH
@@ -100,6 +100,11 @@ def test_batches_fit_into_a_transaction(sizes: list[int]) -> None:
             len(batch) == 1
             or sum(1 + len(change.value) for change in batch) <= BATCH_SIZE
         )
+
+
+def test_a_group_stays_in_one_transaction() -> None:
+    group = [at("/owner", ""), at("/password", ""), at("/claim", "")]
+    assert [len(batch) for batch in batches([group] * 40)] == [99, 21]
 
 
 class Cluster:
@@ -327,10 +332,11 @@ def test_keys_that_change_in_the_meantime_are_kept(
     monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     cluster = Cluster(meanwhile=[at("/5", "an application's", 50)])
-    restore(monkeypatch, cluster, [at(f"/{number}", "old") for number in range(10)])
-    said = capsys.readouterr()
-    assert said.out == "9 keys restored\n"
-    assert "1 key changed in the meantime: kept" in said.err
+    with pytest.raises(OpsError, match="not complete: 9 keys written") as raised:
+        restore(monkeypatch, cluster, [at(f"/{number}", "old") for number in range(10)])
+    assert not capsys.readouterr().out
+    (reason,) = raised.value.reasons
+    assert reason.message == "1 key changed in the meantime: kept; the first is /5"
     assert [pair.value for pair in cluster.keys.values()].count(b"old") == 9
     assert cluster.keys[b"/5"].value == b"an application's"
 
