@@ -1,0 +1,232 @@
+"""keys and get with a snapshot that a real API server has filled. It takes the objects
+back. etcd and the API server run on loopback, without hosts."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops.paths import ROOT
+from tests.hosts import VERSION
+from tests.lab import kubernetes_cluster
+from tests.lab.kubernetes_objects import DEFINITION, Document, document
+from tests.lab.random_requests import Etcd
+from tests.lab.releases import unpack
+
+pytestmark = pytest.mark.third_party
+
+KEY_NAME = "key-2026-01-02T03:04:05Z"  # as k3s names it after a rotation
+PROVIDERS = {"secrets": "secretbox", "configmaps": "aescbc", DEFINITION: "aesgcm"}
+BYTES = base64.b64encode(bytes(range(256))).decode()
+# What YAML could take for something else
+TEXTS = [
+    *["no", "y", "On", "null", "~", "010", "1e3", "1_0", "12:30", "2026-01-02", "="],
+    *["", " a", "a: b #c", "a\nb", "a\n  b \n---\n", "\n a\nb\n\n", "a\r\n\tb\n"],
+    "Größe 🙂 \x1b\x85\u2028\u200b\ufeff",
+    "long  text " * 50,
+]
+
+
+class Server:
+    """An API server with its files in ``folder``."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.programs = kubernetes_cluster.download()
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self.port = free.getsockname()[1]
+        self.url = f"https://127.0.0.1:{self.port}"
+
+    @contextmanager
+    def running(self, etcd: Etcd) -> Iterator[None]:
+        (self.folder / "tokens").write_text("test,admin,1,system:masters\n")
+        (self.folder / "encryption.json").write_text(json.dumps(encryption()))
+        argv = [
+            self.programs / "kube-apiserver",
+            f"--etcd-servers={etcd.url}",
+            f"--secure-port={self.port}",
+            "--bind-address=127.0.0.1",
+            "--advertise-address=127.0.0.1",
+            "--endpoint-reconciler-type=none",
+            "--cert-dir=.",
+            "--token-auth-file=tokens",
+            "--encryption-provider-config=encryption.json",
+            f"--service-account-issuer={self.url}",
+            "--service-account-key-file=apiserver.key",
+            "--service-account-signing-key-file=apiserver.key",
+        ]
+        log = self.folder / "log"
+        with log.open("w") as said:
+            process = subprocess.Popen(argv, cwd=self.folder, stderr=said)
+        try:
+            deadline = time.monotonic() + kubernetes_cluster.SECONDS
+            while self.kubectl("get --raw=/readyz", check=False) != b"ok":
+                assert process.poll() is None, log.read_text()
+                assert time.monotonic() < deadline, log.read_text()
+                time.sleep(2)
+            yield
+        finally:
+            process.kill()
+            process.wait(60)
+
+    def kubectl(self, words: str, stdin: bytes = b"", check: bool = True) -> bytes:
+        argv = [
+            self.programs / "kubectl",
+            f"--server={self.url}",
+            "--token=test",
+            f"--certificate-authority={self.folder}/apiserver.crt",
+            "--namespace=shop",
+            *words.split(),
+        ]
+        home = {"HOME": str(self.folder)}
+        done = subprocess.run(
+            argv, input=stdin, env=home, capture_output=True, timeout=120
+        )
+        assert not (check and done.returncode), done.stderr
+        return done.stdout
+
+    def contents(self, name: str) -> Any:
+        """The object without what differs for a new one."""
+        one = json.loads(self.kubectl(f"get {name} --output=json"))
+        one.pop("status", None)
+        metadata = one["metadata"]
+        for field in ("uid", "resourceVersion", "creationTimestamp"):
+            del metadata[field]
+        del metadata["annotations"]["kubectl.kubernetes.io/last-applied-configuration"]
+        return one
+
+
+def encryption() -> Document:
+    resources = []
+    for resource, provider in PROVIDERS.items():
+        key = {"name": KEY_NAME, "secret": base64.b64encode(os.urandom(32)).decode()}
+        providers = [{provider: {"keys": [key]}}, {"identity": {}}]
+        resources.append({"resources": [resource], "providers": providers})
+    return {
+        "apiVersion": "apiserver.config.k8s.io/v1",
+        "kind": "EncryptionConfiguration",
+        "resources": resources,
+    }
+
+
+def definition(webhook_url: str) -> Document:
+    """With all fields that are stored in another place than v1 has them."""
+    schema = {
+        "type": "object",
+        "x-kubernetes-preserve-unknown-fields": True,
+        "properties": {"colour": {"type": "string"}},
+    }
+    colour = {"jsonPath": ".colour"}
+    version = {
+        "schema": {"openAPIV3Schema": schema},
+        "subresources": {"status": {}},
+        "additionalPrinterColumns": [{"name": "Colour", "type": "string", **colour}],
+        "selectableFields": [colour],
+    }
+    webhook = {"clientConfig": {"url": webhook_url}, "conversionReviewVersions": ["v1"]}
+    spec = {
+        "group": "example.com",
+        "scope": "Namespaced",
+        "names": {"kind": "Widget", "plural": "widgets"},
+        "versions": [
+            {"name": "v1", "served": True, "storage": True, **version},
+            {"name": "v2", "served": False, "storage": False, **version},
+        ],
+        "conversion": {"strategy": "Webhook", "webhook": webhook},
+    }
+    return document("CustomResourceDefinition", DEFINITION, spec=spec)
+
+
+def objects(server: Server) -> dict[str, Document]:
+    texts = {str(number): text for number, text in enumerate(TEXTS)}
+    secret = document(
+        "Secret",
+        "db",
+        "shop",
+        data={"all": BYTES, "no": ""},
+        type="a/b",
+        immutable=True,
+    )
+    secret["metadata"] |= {"labels": {"on": "true"}, "annotations": texts}
+    group = {
+        "group": "a.example",
+        "version": "v1",
+        "groupPriorityMinimum": 1,
+        "versionPriority": 1,
+    }
+    return {
+        f"crd/{DEFINITION}": definition(server.url),
+        "secret/db": secret,
+        "configmap/db": document(
+            "ConfigMap",
+            "db",
+            "shop",
+            data=texts,
+            binaryData={"b": BYTES},
+            immutable=True,
+        ),
+        "widget/db": document(
+            "Widget", "db", "shop", spec={"<<": [*TEXTS, 2**62 + 1, 1e-7, None, {}]}
+        ),
+        "apiservice/v1.a.example": document(
+            "APIService",
+            "v1.a.example",
+            apiVersion="apiregistration.k8s.io/v1",
+            spec=group,
+        ),
+    }
+
+
+def test_objects_come_back(tmp_path: Path) -> None:
+    def inv(*words: str, code: int = 0) -> subprocess.CompletedProcess[bytes]:
+        argv = [ROOT / "inv", "-f", "none", *words, "--snapshot=a.db"]
+        done = subprocess.run(argv, cwd=tmp_path, capture_output=True, timeout=120)
+        assert done.returncode == code, done.stderr
+        return done
+
+    def apply(name: str, content: bytes) -> Any:
+        server.kubectl("apply -f -", content)
+        if name.startswith("crd/"):
+            server.kubectl(f"wait --for=condition=Established {name}")
+        return server.contents(name)
+
+    etcd = Etcd(unpack(VERSION, tmp_path / "release"), tmp_path / "data")
+    server = Server(tmp_path)
+    get = ("get", "--namespace=shop")
+    with etcd.running(), server.running(etcd):
+        server.kubectl("create namespace shop")
+        before = {
+            name: apply(name, json.dumps(one).encode())
+            for name, one in objects(server).items()
+        }
+        etcd.save(tmp_path / "a.db")
+        server.kubectl(f"delete {' '.join(reversed(before))}")
+        for name, contents in before.items():
+            done = inv(*get, f"--object={name}", "--encryption-config=encryption.json")
+            assert done.stderr == b""
+            assert apply(name, done.stdout) == contents
+        theirs = etcd.all_keys()[0]
+    listed = inv("keys", "--namespace=shop").stdout.decode().split()
+    assert listed == ["configmap/db", f"{DEFINITION}/db", "secret/db"]
+    for resource, provider in PROVIDERS.items():
+        said = inv(*get, f"--object={resource}/db", code=1).stderr.decode()
+        assert f"provider {provider} and the key {KEY_NAME};" in said
+
+    # the member's own database
+    (etcd.data / "member/snap/db").replace(tmp_path / "a.db")
+    done = inv("get", base64.b64decode(theirs["key"]).decode(), "--json")
+    assert b"has no SHA-256" in done.stderr
+    ours = json.loads(done.stdout)
+    assert ours["value"].encode() == base64.b64decode(theirs["value"])
+    for field in ("create_revision", "mod_revision", "version"):
+        assert ours[field] == int(theirs[field])
