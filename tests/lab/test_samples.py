@@ -1,0 +1,117 @@
+"""The code of today goes on with what later releases have left on real hosts.
+
+tests/compatibility/README.md describes the samples.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.compatibility.stored import (
+    each_sample,
+    furnish,
+    moments_of,
+    put_host,
+    put_hosts,
+    put_project,
+)
+from tests.hosts import Hosts, Project
+from tests.lab import kept, podman
+from tests.lab.application import DENIED, shop
+from tests.lab.conftest import NewProject
+from tests.lab.gateway import Gateway
+
+pytestmark = pytest.mark.slow
+
+HOST = "etcd01"
+
+
+@pytest.fixture
+def desk(sample: Path, project: NewProject) -> Project:
+    """The folder of the sample, with bare hosts."""
+    new = project()
+    put_project(sample, new.folder)
+    furnish(new)
+    return new
+
+
+@pytest.fixture
+def old(sample: Path, desk: Project, hosts: Hosts) -> Project:
+    """Its member runs again. Its timers do not: they would delete the old log."""
+    put_hosts(sample, desk)
+    hosts.sh(HOST, "systemctl daemon-reload; systemctl start etcd")
+    return desk
+
+
+@each_sample("store")
+def test_the_store_alone_brings_the_cluster_back(desk: Project, sample: Path) -> None:
+    moments = moments_of(sample)
+    desk.inv("restore", "latest", "--yes").ok()
+    assert kept.keys(desk) == moments["last"]["keys"]
+    assert desk.etcdctl(HOST, "user list") == "anna"
+    desk.inv("restore", f"--at={moments['abandoned']['time']}", "--yes").ok()
+    assert kept.keys(desk) == moments["abandoned"]["keys"]
+
+
+@each_sample("applications")
+def test_applications_keep_their_access(old: Project, hosts: Hosts) -> None:
+    process = hosts.sh(HOST, "pidof etcd")
+    old.inv("deploy").ok()
+    assert hosts.sh(HOST, "pidof etcd") == process
+    clients = old.inv("client.list", "--json").ok().json()["clients"]
+    assert [client["agrees"] for client in clients] == [True, True]
+    assert shop(old, hosts, "put /shop/a 1", HOST) == "OK"
+    assert DENIED in shop(old, hosts, "put /service/a 1", HOST)
+    old.inv("client.add", "patroni").ok()
+    patroni = Gateway(old.folder / "pki/clients/patroni")
+    patroni.log_in()
+    assert patroni.put("/service/a") == ""
+
+
+@each_sample("records")
+def test_times_and_revocations_still_count(
+    old: Project, sample: Path, hosts: Hosts
+) -> None:
+    at = moments_of(sample)["on the host"]["time"]
+    assert old.inv("get", "/shop/name", f"--at={at}").ok().lines == ["eos"]
+    process = hosts.sh(HOST, "pidof etcd")
+    old.inv("deploy").ok()
+    assert hosts.sh(HOST, "pidof etcd") == process
+    old.inv("client.add", "other", "--prefix=/other/").ok()
+    old.inv("client.revoke", "other", "--yes").ok()  # which writes a new list
+    put = "put /shop/a 1 --command-timeout=2s"
+    revoked = f"set -a; . /etc/shop/etcd.env; /usr/local/bin/etcdctl {put} || echo no"
+    assert hosts.sh(HOST, revoked) == "no"
+    hosts.sh(HOST, "journalctl -u etcd _PID=$(pidof etcd) | grep -q 'serial.*revoked'")
+
+
+@each_sample("kept_log")
+def test_a_value_comes_from_the_kept_log(old: Project, sample: Path) -> None:
+    at = moments_of(sample)["compacted"]["time"]
+    assert old.inv("get", "/shop/name", f"--at={at}").ok().lines == ["helios"]
+
+
+@each_sample("missing_writes")
+def test_missing_writes_come_back(old: Project) -> None:
+    said = old.inv("status").failed(5, "writes are missing").stderr
+    (name,) = re.findall(r"inv restore (prod-[\w-]+)", said)
+    old.inv("restore", name, "--yes").ok()
+    assert kept.keys(old) == {"/shop/name": "helios"}
+
+
+@pytest.mark.third_party
+@each_sample("container")
+def test_a_container_stays_adopted(
+    desk: Project, sample: Path, hosts: Hosts, tmp_path: Path
+) -> None:
+    with podman.host_with_podman(hosts, tmp_path):
+        put_host(sample, hosts, podman.HOST)
+        hosts.sh(podman.HOST, f"systemctl daemon-reload; {podman.START}")
+        hosts.eventually(lambda: desk.inv("health").code == 0)
+        assert desk.inv("get", "/shop/name").ok().lines == ["helios"]
+        desk.inv("backup").ok()
+        desk.inv("snapshot.schedule").ok()
+        desk.inv("restart").failed(3, "Podman runs this etcd")
