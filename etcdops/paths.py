@@ -32,6 +32,7 @@ CONF = f"{CONF_DIR}/etcd.conf"
 IDENTITY = f"{CONF_DIR}/identity.json"
 ADOPTED = f"{CONF_DIR}/adopted.conf"  # written by `inv adopt`, removed by `inv deploy`
 TAKEN_OVER = f"{CONF_DIR}/adopted/adopted.conf"  # where `inv deploy` has put that
+WRITTEN = f"{CONF_DIR}/written.sha256"  # the digests of the files that etcdops wrote
 SSL_DIR = f"{CONF_DIR}/ssl"
 CLIENT_CA = f"{SSL_DIR}/ca.pem"
 PEER_CA = f"{SSL_DIR}/peer-ca.pem"
@@ -75,6 +76,9 @@ BACKUP_FILES = (
 METRICS = f"{LIBRARY}/metrics"  # the program of the two units below
 METRICS_SERVICE = f"{UNITS}/etcdops-metrics.service"
 METRICS_TIMER = f"{UNITS}/etcdops-metrics.timer"
+METRICS_FILES = (METRICS, METRICS_SERVICE, METRICS_TIMER)
+# by the task that writes them
+TIMER_FILES = {"snapshot.schedule": BACKUP_FILES, "export-metrics": METRICS_FILES}
 TIMES = f"{LIBRARY}/times"  # the program of the two units below
 TIMES_SERVICE = f"{UNITS}/etcdops-times.service"
 TIMES_TIMER = f"{UNITS}/etcdops-times.timer"

@@ -29,6 +29,7 @@ HELPERS = {
     "wal-files",
     "wal-folder",
     "wants-reboot",
+    "written-files",
 }
 
 
@@ -138,7 +139,9 @@ FOLLOW_LOG = _for_member("client", "wal-files", "find-log-file", "follow-log")
 WAL_SINCE = _for_member("wal-files", "wal-since")
 
 # Changes
-APPLY = _for_member("leave-kubeadm", "takeover", "data-folder", "wal-folder", "apply")
+APPLY = _for_member(
+    "leave-kubeadm", "takeover", "data-folder", "wal-folder", "written-files", "apply"
+)
 SERVICE = _for_member("old-wal", "service")
 RESTORE = _for_member("wal-folder", "restore")
 KEEP_PROGRAMS = _for_member("keep-programs")

@@ -50,7 +50,7 @@ settings() { # FILE VERSION
     [ -z "$unknown" ] || give_up "etcd $2 has no setting${unknown}"
 }
 
-taken= late= timers= folder=/var/lib/etcd mount=
+files= taken= late= timers= folder=/var/lib/etcd mount=
 ! grep -qx take-over "$work/manifest" || taken=yes # see takeover.sh
 while IFS=$tab read -r step a b c d; do
     case $step in
@@ -72,15 +72,21 @@ while IFS=$tab read -r step a b c d; do
     file)
         staged="$staged $c"
         install -m "$a" -o "${b%:*}" -g "${b#*:}" -- "$work/$d" "$c.etcdops-new"
+        [ "$c" != /etc/etcd/adopted.conf ] || continue # member.sh changes that, too
+        files="$files $c.etcdops-new"
+        [ -n "$taken" ] || stage_copy "$c" # a takeover keeps the old files itself
         ;;
     settings) settings "$a.etcdops-new" "$b" ;;
     link)
         staged="$staged $b"
         case $b in */timers.target.wants/*) timers="$timers ${b##*/}" ;; esac
         ln -sfn -- "$a" "$b.etcdops-new"
+        [ -n "$taken" ] || stage_copy "$b"
         ;;
     esac
 done <"$work/manifest"
+# shellcheck disable=SC2086 # a list of words
+[ -z "$files" ] || [ ! -d /etc/etcd ] || stage_digests $files
 
 [ -z "$syncing" ] || wait "$syncing" # Linux may report an error of the disk only once
 # shellcheck disable=SC2046,SC2086 # managed paths have no spaces

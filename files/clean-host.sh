@@ -25,6 +25,8 @@ elif [ "$(stat -c %d "$data")" = "$(stat -c %d "$home")" ]; then
 else
     echo "$data is a mount point, and stays as it is"
 fi
+rm -f -- /etc/etcd/written.sha256
+for each in server peer client; do rm -f -- "/etc/etcd/ssl/$each"*.pem.before-*Z; done # copies with keys
 rm -f -- "$@"
 rm -rf -- /etc/etcd/adopted/etc/etcd/ssl # keys from before `inv adopt`, whose CA may still be trusted
 for each in /etc/etcd/ssl /etc/etcd /usr/local/lib/etcdops; do [ ! -d "$each" ] || rmdir --ignore-fail-on-non-empty -- "$each"; done

@@ -60,11 +60,17 @@ fi
 # Configuration files, and the kernel's lists of local addresses: a host may have no `ip`.
 set --
 for path in /proc/net/fib_trie /proc/net/if_inet6 /etc/etcd/etcd.conf /etc/etcd/identity.json "$member_record" \
-    /etc/systemd/system/etcd.service; do
+    /etc/systemd/system/etcd.service /etc/etcd/written.sha256; do
     [ ! -f "$path" ] || set -- "$@" "key=text$tab$path" "$path"
 done
 [ ! -f "$ca" ] || set -- "$@" "key=text$tab/etc/etcd/ssl/ca.pem" "$ca"
 [ ! -f "$peer_ca" ] || set -- "$@" "key=text$tab/etc/etcd/ssl/peer-ca.pem" "$peer_ca"
+# Files of CAs that were replaced while this etcd ran: it still trusts them. systemd makes that link at each start.
+for path in /etc/etcd/ssl/ca.pem.before-*Z /etc/etcd/ssl/peer-ca.pem.before-*Z; do
+    [ -f "$path" ] || continue
+    [ -z "$(find "$path" -cnewer "/run/systemd/units/invocation:$member_unit" 2>/dev/null)" ] ||
+        set -- "$@" "key=replaced$tab${path%.before-*}" "$path"
+done
 report_files "$@" || exit # incomplete facts would lead to wrong decisions
 for path in /etc/etcd/ssl/server.pem /etc/etcd/ssl/peer.pem /etc/etcd/ssl/client.pem; do
     file=$path

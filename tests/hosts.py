@@ -525,7 +525,8 @@ class Project:
         """What tells one healthy state of the hosts from another."""
         return self.hosts.each(
             "systemctl is-active etcd; readlink /opt/etcd/current; ls /usr/local/sbin;"
-            " find /etc/etcd /etc/systemd/system/etcd.service* -type f -exec sha256sum"
+            " find /etc/etcd /etc/systemd/system/etcd.service* -type f"
+            " ! -name written.sha256 ! -name '*.before-*' -exec sha256sum"
             " {} + | sort"
         )
 

@@ -86,6 +86,9 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     rotation = Rotation(run, given_ca.read(run, ca_cert, ca_key))
     facts = look_at_cluster(run)
     rotation.check(facts)
+    by_hand = host_changes.made_by_hand(run, facts)
+    host_changes.warn_of_hand_edits(run, {}, by_hand)
+    host_changes.confirm_lock_out(run, by_hand)
     seconds = carry_out(
         run,
         rotation.steps(facts),

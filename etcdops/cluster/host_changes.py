@@ -10,12 +10,13 @@ from datetime import UTC, datetime, timedelta
 
 from etcdops import paths, programs
 from etcdops.config.settings import Config
-from etcdops.errors import Refused, reason_lines
+from etcdops.errors import Refused, UsageError, reason_lines
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.messages import explain_failure
 from etcdops.etcd.releases import Archive, architecture
-from etcdops.hosts import apply, desired, hand_edits, tls_stage
+from etcdops.hosts import apply, desired, hand_edits, hand_made, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts
+from etcdops.hosts.hand_made import HandMade
 from etcdops.hosts.refusals.member_list import token_time
 from etcdops.hosts.refusals.settings import files_to_read
 from etcdops.hosts.release_archives import ReleaseArchives
@@ -211,13 +212,39 @@ def test_config(run: Run, changes: Changes, etcd: Mapping[str, str] = {}) -> Non
         raise Refused("no member was changed", reasons=reasons, kind="summary")
 
 
-def warn_of_hand_edits(run: Run, facts: Facts) -> None:
-    """Show what only the hosts have, before a run writes their configuration."""
+def warn_of_hand_edits(
+    run: Run, facts: Facts, files: Sequence[HandMade] | None = None
+) -> None:
+    """Show what only the hosts have, before a run writes their configuration.
+
+    ``files``: those that the run replaces, if it knows them.
+    """
     edits = [
         edit for fact in facts.values() for edit in hand_edits.find(run.config, fact)
     ]
-    for line in reason_lines(edits):
+    edits += hand_made.reasons(made_by_hand(run, facts) if files is None else files)
+    for line in reason_lines(dict.fromkeys(edits)):
         run.ui.warn(line)
+
+
+def made_by_hand(run: Run, facts: Facts) -> list[HandMade]:
+    try:
+        wanted = desired_states(run, facts)
+    except UsageError:  # a restart needs no pki.dir, and other tasks report this
+        return []
+    return [
+        made for want in wanted.values() for made in hand_made.find(want, run.now())
+    ]
+
+
+def confirm_lock_out(run: Run, files: Sequence[HandMade]) -> None:
+    """Ask before a file is replaced that clients need. It has been shown why."""
+    if needed := sorted({made.path for made in files if made.locks_out}):
+        run.confirm(
+            f"This replaces {' and '.join(needed)}, and locks out those who need what"
+            " was put there by hand",
+            hint="keep it as shown above; or add --yes, and a copy stays beside it",
+        )
 
 
 def record_joined(

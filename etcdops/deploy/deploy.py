@@ -33,8 +33,9 @@ from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.etcd.why_down import changed_unit
 from etcdops.etcd.why_unhealthy import hanging_members
-from etcdops.hosts import desired, refusals, tls_stage
+from etcdops.hosts import desired, hand_made, refusals, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts, read_facts, views_of
+from etcdops.hosts.hand_made import HandMade
 from etcdops.hosts.resources import (
     Change,
     Directory,
@@ -91,6 +92,7 @@ class Plan:
     restart_reasons: Mapping[str, str]
     start: Mapping[str, str]  # as members_to_start
     restart: Mapping[str, str]  # as members_to_restart
+    by_hand: Sequence[HandMade] = ()  # what the changes replace
 
     @property
     def joining(self) -> list[str]:
@@ -121,6 +123,13 @@ class Plan:
                 if not _may_precede_restart(change, changes, adopted)
             ]
         return late
+
+    def sparing_hand_made(self) -> Plan:
+        changes = {}
+        for name, of_host in self.changes.items():
+            files = [made for made in self.by_hand if made.reason.host == name]
+            changes[name] = hand_made.sparing(of_host, files)
+        return replace(self, changes=changes, by_hand=())
 
     def host_lines(self) -> dict[str, list[str]]:
         lines = {name: [*map(str, changes)] for name, changes in self.changes.items()}
@@ -202,7 +211,15 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Plan:
     deployed = facts if restarts else ()
     refusals.refuse(refusals.next_start.data_in_danger(facts, start, deployed))
     refusals.refuse(refusals.next_start.unsafe_restart(facts, restart, deployed))
-    return Plan(facts, token, missing, changes, reasons, start, restart)
+    by_hand = [
+        made
+        for name, want in wanted.items()
+        for made in hand_made.in_changes(want, changes[name], run.now())
+        if is_sent or not made.locks_out
+    ]
+    return Plan(
+        facts, token, missing, changes, reasons, start, restart, by_hand=by_hand
+    )
 
 
 def members_to_start(
@@ -293,7 +310,8 @@ def record_plan(run: Run, plan: Plan) -> None:
     two, a configuration that etcd rejects, a release that cannot be downloaded.
     """
     rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
-    host_changes.warn_of_hand_edits(run, plan.reconfigured)
+    host_changes.warn_of_hand_edits(run, plan.reconfigured, plan.by_hand)
+    host_changes.confirm_lock_out(run, plan.by_hand)
     if plan.restart:
         closes = closed_client_ports(run.config, plan.facts)
         run.announce(OnClients.RESTARTS, *([OnClients.CLOSED_PORT] if closes else []))
@@ -460,18 +478,21 @@ def report(run: Run, plan: Plan, began: float, *, is_checked: bool) -> None:
 
 
 def change_files(
-    run: Run, group: desired.ResourceGroup, *, skip_silent: bool = False
+    run: Run, group: desired.ResourceGroup, *, unattended: bool = False
 ) -> None:
     """install, distribute or configure: change files on every host, and restart no
     member.
 
-    ``skip_silent`` as for ``look_and_check``.
+    ``unattended``: leave out hosts that do not answer, and files that somebody else has
+    changed.
     """
     began = time.monotonic()
-    facts = look_and_check(run, skip_silent=skip_silent)
+    facts = look_and_check(run, skip_silent=unattended)
     plan = decide(run, facts, group)
     if group is desired.distribute:
         plan = issue_certificates(run, plan, group)
+    if unattended:
+        plan = plan.sparing_hand_made()
     record_plan(run, plan)
     if run.dry_run:
         return

@@ -6,7 +6,7 @@ import time
 from collections.abc import Collection, Sequence
 from functools import partial
 
-from etcdops.cluster import compare_data, health_gate, without_hosts
+from etcdops.cluster import compare_data, health_gate, host_changes, without_hosts
 from etcdops.cluster.canary import running_canary
 from etcdops.cluster.rolling_restart import require_third_member, restart_all
 from etcdops.cluster.start_order import (
@@ -219,6 +219,7 @@ def restart(run: Run, members: str = "") -> None:
     serving = [name for name in names if name in views and name not in hanging]
     others = leader_last(serving, views)
     require_third_member(run, views, others)
+    host_changes.warn_of_hand_edits(run, {}, host_changes.made_by_hand(run, facts))
     rolling = [
         Step.on(
             others, RESTART, lambda: restart_all(run, dict.fromkeys(others, ""), {})

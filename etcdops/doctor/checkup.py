@@ -41,7 +41,7 @@ from etcdops.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.etcd.quorum_and_leader import cluster_id_of, statuses_of
 from etcdops.etcd.releases import architecture
 from etcdops.etcd.runtime import OWN, Runtime
-from etcdops.hosts import refusals, tls_stage
+from etcdops.hosts import hand_made, refusals, tls_stage
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import HostFacts, read_output_and_facts
 from etcdops.hosts.probe import Probe, Probes
@@ -291,6 +291,12 @@ class Checkup:
     @property
     def running(self) -> dict[str, HostCheckup]:
         return {name: host for name, host in self.hosts.items() if host.is_running}
+
+    @property
+    def by_hand(self) -> list[hand_made.HandMade]:
+        """What somebody has changed in the files that etcdops writes."""
+        wanted = self.desired.values()
+        return [made for want in wanted for made in hand_made.find(want, self.now)]
 
     @property
     def metrics(self) -> dict[str, Metrics]:

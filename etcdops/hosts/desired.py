@@ -355,8 +355,21 @@ def restart_reason(want: DesiredHost) -> str:
         for name in different_names(facts.running, parse_conf(settings.decode()))
         if not name.startswith(ignored)
     ]
+    if want.pki and _trusts_more(facts, want.pki):
+        names.append(CA_VARIABLES[paths.CLIENT_CA])
     flags = [flag_of(name) for name in names if name.startswith("ETCD_")]
     return ", ".join(flags) or ("unit or CA changed" if names else "")
+
+
+def _trusts_more(facts: HostFacts, pki: MemberPki) -> bool:
+    """Whether etcd may have read a CA that was added by hand; its environment does not
+    show that. Without a restart now, its clients would be locked out months later."""
+    sent = {paths.CLIENT_CA: pki.client_ca, paths.PEER_CA: pki.peer_ca}
+    return any(
+        fingerprints(facts.trusted_pem(path)) - fingerprints(pem.decode())
+        for path, pem in sent.items()
+        if pem
+    )
 
 
 def _unit(want: DesiredHost) -> bytes:

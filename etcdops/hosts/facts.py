@@ -12,7 +12,7 @@ import math
 import re
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
@@ -68,6 +68,7 @@ MANAGED_PATHS = (
     paths.ENABLED_TIMERS,
     *paths.TIMES_FILES,
     *paths.BACKUP_FILES,
+    *paths.METRICS_FILES,
     *(f"{paths.BIN_DIR}/{program}" for program in paths.PROGRAMS),
 )
 
@@ -84,6 +85,8 @@ class PathFact:
     owner: str
     sha256: str = ""
     target: str = ""
+    # Whether etcdops has written this content. None: an earlier release may have.
+    is_ours: bool | None = None
 
 
 @dataclass(frozen=True)
@@ -161,6 +164,8 @@ class HostFacts:
     listeners: tuple[Listener, ...]
     view: View  # what the member answers
     next_start: NextStart
+    # the ``ca_files`` that somebody had changed, and that were replaced while etcd ran
+    replaced_ca_files: Mapping[str, str] = field(default_factory=dict, kw_only=True)
 
     @property
     def running_version(self) -> str:
@@ -248,6 +253,13 @@ class HostFacts:
     def refused(self, message: str, hint: str, *, kind: str) -> Refused:
         """A reason on this host to refuse a run."""
         return Refused(message, host=self.name, hint=hint, kind=kind)
+
+    def is_changed_by_hand(self, path: str) -> bool:
+        return path in self.paths and self.paths[path].is_ours is False
+
+    def trusted_pem(self, path: str) -> str:
+        """The CAs in the file ``path``, and those that etcd may have read from it."""
+        return self.ca_files.get(path, "") + self.replaced_ca_files.get(path, "")
 
     def loaded_cas(self, path: str) -> frozenset[str]:
         """The fingerprints of the CAs that the running etcd has read from ``path``.
@@ -437,7 +449,7 @@ def parse(
         systemd=int(report["systemd"] or 0),
         has_user=bool(report["user"]),
         clock=(ended - answered, began - asked),
-        paths=_paths(report),
+        paths=_paths(report, texts.get(paths.WRITTEN, "")),
         conf=parse_conf(texts.get(paths.CONF, "")),
         identity=parse_object(texts.get(paths.IDENTITY, ""))
         or _adopted_identity(adopted),
@@ -506,6 +518,7 @@ def parse(
         ),
         view=parse_answers(report, also),
         next_start=next_start.parse(report),
+        replaced_ca_files=report.texts("replaced"),
     )
 
 
@@ -539,7 +552,11 @@ def parse_time(text: str) -> float:
     return float(text.removesuffix("%N"))
 
 
-def _paths(report: Report) -> dict[str, PathFact]:
+def _paths(report: Report, written: str) -> dict[str, PathFact]:
+    """``written``: the output of sha256sum for what etcdops has written."""
+    ours: dict[str, set[str]] = {}
+    for digest, path in re.findall(r"([0-9a-f]{64})  (\S+)", written):
+        ours.setdefault(path, set()).add(digest)
     sums = {path: digest for digest, path in report.of_kind("sha256")}
     kinds = {
         "regular file": "file",
@@ -551,8 +568,9 @@ def _paths(report: Report) -> dict[str, PathFact]:
         # '/opt/etcd/current' -> '3.6.16'; the stat of busybox quotes only links
         path, _, target = name.replace("'", "").partition(" -> ")
         digest = "" if target else sums.get(path, "")
+        is_ours = digest in ours[path] if path in ours else None
         facts[path] = PathFact(
-            kinds.get(kind, kind), int(mode, 8), owner, digest, target
+            kinds.get(kind, kind), int(mode, 8), owner, digest, target, is_ours
         )
     return facts
 

@@ -36,18 +36,25 @@ def find(config: Config, facts: HostFacts) -> Iterator[Reason]:
             "take etcd out of that tool, or it will do so again: docs/adopt.md",
             facts.name,
         )
+    yield from in_file(config, facts, paths.CONF)
+    yield from in_file(config, facts, paths.UNIT)
+
+
+def in_file(config: Config, facts: HostFacts, path: str) -> Iterator[Reason]:
+    edits = {paths.CONF: _in_conf, paths.UNIT: _in_unit}.get(path)
     # In the middle of an upgrade, it has the settings of another release.
-    if minor(facts.installed_version) != config.cluster.minor:
-        return
-    for message, hint in (*_in_conf(config, facts), *_in_unit(config, facts)):
-        yield Reason(message, hint, facts.name)
+    if edits and minor(facts.installed_version) == config.cluster.minor:
+        for message, hint in edits(config, facts):
+            yield Reason(message, hint, facts.name)
 
 
 def _in_conf(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
     names = list(facts.conf)
     if LAST_OF_OURS not in names:  # another tool has written the whole file
         return
-    appended = names[names.index(LAST_OF_OURS) :]
+    edited = names[names.index(LAST_OF_OURS) :]
+    if facts.is_changed_by_hand(paths.CONF):
+        edited = names
     wanted = config.cluster.settings_of(config.member(facts.name))
     wanted = default_settings(facts.installed_version) | wanted
     for name, value in facts.conf.items():
@@ -61,10 +68,16 @@ def _in_conf(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
                 f"etcd.conf has {shown}, {LOST}",
                 "to keep it, add it to cluster.unit.Service.Environment",
             )
+        elif flag == "trusted-ca-file" and value != paths.CLIENT_CA:
+            yield (
+                f"etcd.conf has {flag}={value}, {LOST}, and the clients of other CAs in"
+                " that file are locked out",
+                "to keep them, copy it to this machine, then inv trust-ca FILE",
+            )
         elif MANAGED_SETTINGS.fullmatch(flag):
             continue
         # otherwise it is the value that config.yaml had before
-        elif flag not in config.cluster.settings or name in appended:
+        elif flag not in config.cluster.settings or name in edited:
             yield f"etcd.conf has {flag}={value}, {LOST}", _keep(config, flag, value)
 
 
@@ -82,10 +95,20 @@ def _in_unit(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
         return
     wanted = set(unit_lines(desired.unit(config, facts).decode()))
     for section, key, value in unit_lines(facts.unit_text):
+        # then it is the value that config.yaml had before
         is_configured = key in config.cluster.unit.get(section, {})
+        is_configured &= not facts.is_changed_by_hand(paths.UNIT)
         if (section, key, value) in wanted or FOLLOWING.fullmatch(key) or is_configured:
             continue
-        way = f"add it to cluster.unit.{section}"
+        way = _keep_in_unit(config, section, key, value)
         if re.search(r"\bETCD_|/etcd +-", value):
-            way = "write its settings under cluster.settings"
-        yield f"etcd.service has {key}={value}, {LOST}", f"to keep it, {way}"
+            way = "to keep it, write its settings under cluster.settings"
+        yield f"etcd.service has {key}={value}, {LOST}", way
+
+
+def _keep_in_unit(config: Config, section: str, key: str, value: str) -> str:
+    setting = f"cluster.unit.{section}.{key}"
+    # A key may stand several times, and the command would replace the others.
+    if key in config.cluster.unit.get(section, {}) or key.startswith(("Exec", "Env")):
+        return f"to keep it, add it to {setting}"
+    return f"to keep it: inv config {shlex.join([setting, value])}"

@@ -122,11 +122,18 @@ class File:
             and fact.sha256 != hashlib.sha256(self.content).hexdigest()
         ):
             return self._difference(facts)
+        # written again only to note its digest, or it would be reported for ever
+        is_of_timer = any(self.path in files for files in paths.TIMER_FILES.values())
+        if is_of_timer and facts.is_changed_by_hand(self.path):
+            return "changed by hand"
         return _metadata_difference(fact, "file", self)
 
     def _difference(self, facts: HostFacts) -> str:
+        changed = "changed"
+        if facts.is_changed_by_hand(self.path):
+            changed = "changed by hand, a copy is kept"
         if self.path != paths.CONF or not facts.conf or self.content is None:
-            return "changed"
+            return changed
         old = facts.conf
         new = parse_conf(self.content.decode())
         settings = [
@@ -134,7 +141,7 @@ class File:
             for name in different_names(old, new)
             if name.startswith("ETCD_")
         ]
-        return ", ".join(settings) or "changed"
+        return ", ".join(settings) or changed
 
     def __str__(self) -> str:
         return self.path

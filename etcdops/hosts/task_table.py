@@ -35,7 +35,7 @@ TABLE = {
     (OwnUnit,): (
         "add-member, client.revoke, configure, disable-tls, distribute, downgrade,"
         " enable-tls, install, move-member, recover, remove-member, replace-member,"
-        " rotate-ca, rotate-certs, upgrade"
+        " rotate-ca, rotate-certs, trust-ca, upgrade"
     ),
 }
 ROWS = {task: kinds for kinds, tasks in TABLE.items() for task in tasks.split(", ")}

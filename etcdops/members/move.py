@@ -210,6 +210,7 @@ def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) 
             [error],
             hint=f"SSH must reach {name} at {member.ssh or member.address}; {way}",
         )
+    host_changes.warn_of_hand_edits(run, {name: facts[name]})
     reasons = [
         *refusals.for_moved_member(run.config, old, member, facts),
         *member_list.unfit_pki(run, member, facts),

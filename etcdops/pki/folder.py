@@ -3,6 +3,7 @@
     ca.pem, ca-key.pem             the CA for clients, named as cfssl names it
     peer-ca.pem, peer-ca-key.pem   the CA for peers, so that no client certificate can
                                    act as a peer
+    trusted/, trusted-peers/       further CAs: see other_cas.py
     members/NAME/                  server.pem, peer.pem, client.pem, and their keys
     clients/NAME/                  an application: see clients/certificate.py
     client.pem, client-key.pem     the certificate of the user of this machine

@@ -12,7 +12,7 @@ from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
 from etcdops.etcd.credentials import ROOT
-from etcdops.pki import revocation
+from etcdops.pki import other_cas, revocation
 from etcdops.pki.ca import BACKDATE, CA, LeafRequest, Pair
 from etcdops.pki.folder import (
     CLIENT_CA,
@@ -67,6 +67,10 @@ class MemberPki:
     # rotate-ca` replaces now.
     known_cas: bytes = field(default=b"", compare=False)
     replaced_cas: bytes = field(default=b"", compare=False)
+    # in both bundles: those that are only trusted, and issue nothing here
+    other_cas: bytes = field(default=b"", compare=False)
+    # that the member's certificates have, or will have
+    names: frozenset[str] = field(default=frozenset(), compare=False)
 
 
 class _Leaf(NamedTuple):
@@ -251,9 +255,13 @@ class Keystore(PkiFolder):
         peer_ca = cas[-1].ca
         leaves = self._leaves(self._requests_of(member), now)
         kept = {leaf.request.role: leaf.kept for leaf in leaves}
+        for_clients = other_cas.read_all(self, other_cas.FOR_CLIENTS)
+        for_peers = other_cas.read_all(self, other_cas.FOR_PEERS)
         return MemberPki(
-            client_ca=client_ca.certificate_pem if client_ca else None,
-            peer_ca=peer_ca.certificate_pem if peer_ca else None,
+            client_ca=other_cas.bundle(client_ca, for_clients) if client_ca else None,
+            peer_ca=other_cas.bundle(peer_ca, for_peers) if peer_ca else None,
+            other_cas=to_pem([*for_clients, *for_peers]),
+            names=frozenset(name for leaf in leaves for name in leaf.request.sans),
             client_issuer=to_pem([client_ca.issuer(now)]) if client_ca else None,
             peer_issuer=to_pem([peer_ca.issuer(now)]) if peer_ca else None,
             server=kept["server"],

@@ -27,7 +27,7 @@ from etcdops.backup.fetch_file import fetch_file
 from etcdops.backup.find import Backups, Snapshot, open_backups
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.take_snapshot import save_stopped_member
-from etcdops.cluster import certificates
+from etcdops.cluster import certificates, host_changes
 from etcdops.cluster.ask_members import ask_member
 from etcdops.errors import (
     HostError,
@@ -79,6 +79,7 @@ def recover(run: Run) -> None:
         return
     refusals.refuse(_reasons_against(run, part, hosts, not_lost))
     _show(run, hosts)
+    host_changes.warn_of_hand_edits(part, hosts.facts)
     with open_backups(part, hosts.recorded_id) as backups:
         recovery = Recovery(run, part, hosts, backups)
         if not hosts.survivors:

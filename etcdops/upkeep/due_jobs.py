@@ -29,10 +29,10 @@ from etcdops.deploy import deploy
 from etcdops.doctor import checkup
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import first_and_count
-from etcdops.errors import Refused, Unhealthy
+from etcdops.errors import Refused, Unhealthy, join_reasons
 from etcdops.etcd.quorum_and_leader import cluster_id_of, is_corrupt
 from etcdops.etcd.quota_and_defrag import NEARLY_FULL, too_full
-from etcdops.hosts import desired, task_table
+from etcdops.hosts import desired, hand_made, task_table
 from etcdops.hosts.resources import diff
 from etcdops.monitoring.prometheus_files import expires_soon, renew_certificate
 from etcdops.output import count, format_duration
@@ -118,11 +118,21 @@ def certificates_due(state: UpkeepState) -> str:
     older = [
         f"{name} has other files than {state.config.pki.dir}"
         for name, want in state.desired.items()
-        if want.pki
-        and want.facts.identity
-        and diff(desired.distribute(want), want.facts)
+        if want.pki and want.facts.identity and _is_outdated(want, state.now)
     ]
     return first_and_count(items or older)
+
+
+def _is_outdated(want: desired.DesiredHost, now: datetime) -> bool:
+    changes = diff(desired.distribute(want), want.facts)
+    return bool(hand_made.sparing(changes, hand_made.in_changes(want, changes, now)))
+
+
+def by_hand_due(state: UpkeepState) -> str:
+    """Never: only a person can decide about files that somebody has changed."""
+    if reasons := hand_made.reasons(state.by_hand):
+        raise Unhealthy(f"left as it is: {join_reasons(reasons)}")
+    return ""
 
 
 def expiring_due(state: UpkeepState) -> str:
@@ -314,7 +324,7 @@ def _renew_certificates(run: Run, state: UpkeepState) -> None:
     """
     for host in state.hosts.values():
         task_table.require("distribute", host.runtime, host.name)
-    deploy.change_files(run, desired.distribute, skip_silent=True)
+    deploy.change_files(run, desired.distribute, unattended=True)
 
 
 def _delete_old_data(run: Run, state: UpkeepState) -> None:
@@ -334,6 +344,7 @@ COPY_PROMETHEUS = (
 JOBS = (
     Job("collect", collect_due, lambda run, state: collect(run, to_collect(state))),
     Job("certificates", certificates_due, _renew_certificates),
+    Job("by-hand", by_hand_due, lambda run, state: None),
     Job("expiring", expiring_due, lambda run, state: None, RENEW_YOURSELF),
     Job(
         "clients", clients_due, lambda run, state: certificate.renew(run), COPY_CLIENTS

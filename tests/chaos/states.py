@@ -68,6 +68,7 @@ for each in etc/etcd opt usr/local/bin usr/local/lib usr/local/sbin etc/systemd/
     find $each -xdev -type f -exec sh -c 'for path; do
         printf "%s\t%s\t" "$path" "$(stat -c "%A %U:%G" "$path")"
         case $path in *.json | */etcd.conf | *.env) base64 -w0 <"$path"; echo ;;
+        */written.sha256) echo ;;
         opt/etcd/*/etcd*) stat -c %s "$path" ;; *) sha256sum <"$path" ;; esac
     done' sh {} +
 done

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tests.hosts import NAMES, Project
+from tests.hosts import NAMES, Hosts, Project
 
 DATA = "/var/lib/etcd/default.etcd"
 RESTORE = f"""
@@ -35,3 +35,21 @@ def force_new_cluster(project: Project, names: Sequence[str] = NAMES) -> None:
     finally:
         for name in names:
             project.hosts.firewall(name, "")
+
+
+def restore_with_flags(hosts: Hosts, name: str, snapshot: str) -> None:
+    """What somebody may try on a member that is broken: etcd's own restore, under the
+    identity that it had."""
+    conf = hosts.sh(name, "cat /etc/etcd/etcd.conf")
+    known = dict(
+        line.split("=", 1) for line in conf.splitlines() if line.startswith("ETCD")
+    )
+    hosts.sh(
+        name,
+        f"systemctl stop etcd; mv {DATA} {DATA}.old; /usr/local/bin/etcdutl snapshot"
+        f" restore {snapshot} --name {name} --initial-cluster"
+        f" {known['ETCD_INITIAL_CLUSTER']} --data-dir {DATA} --initial-cluster-token"
+        f" {known['ETCD_INITIAL_CLUSTER_TOKEN']} --initial-advertise-peer-urls"
+        f" {known['ETCD_INITIAL_ADVERTISE_PEER_URLS']} 2>&1; chown -R etcd: {DATA};"
+        " systemctl start --no-block etcd",
+    )

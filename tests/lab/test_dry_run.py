@@ -20,6 +20,7 @@ from tests.lab import guide, kept, kubeadm
 from tests.lab.addresses import CHANGE
 from tests.lab.adoption import skeleton
 from tests.lab.alarms import fill
+from tests.lab.certificates import old_authorities
 from tests.lab.conftest import NewProject
 from tests.lab.members import address, reread
 from tests.lab.operators_host import HOME, INV, OPERATOR, install_on_operators_host
@@ -45,6 +46,11 @@ class Case:
 def change_address(old: str, new: str) -> Callable[[Project], object]:
     script = CHANGE.format(old=old, new=new)
     return lambda project: bool(project.hosts.sh("etcd02", script))
+
+
+def company_ca(project: Project) -> str:
+    old_authorities(project.folder / "company")
+    return str(project.folder / "company/ca.pem")
 
 
 def write_keys(project: Project) -> None:
@@ -90,6 +96,7 @@ def hand_to_kubeadm(project: Project) -> None:
 LIFE = [
     Case("gen-ca"),
     Case("gen-server-cert"),
+    Case("trust-ca", company_ca),
     Case("install"),
     Case("distribute"),
     Case("configure"),

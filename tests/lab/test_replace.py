@@ -7,6 +7,7 @@ import pytest
 
 from tests.hosts import BARE, NAMES, Hosts, Project
 from tests.lab import kept
+from tests.lab.by_hand import restore_with_flags
 from tests.lab.conftest import NewProject
 from tests.lab.members import (
     CLEAN,
@@ -94,24 +95,6 @@ def test_wiped_directory_and_then_a_new_host_while_the_leader_dies(
     is_whole(ours, five, *NAMES)
 
 
-def restored_by_hand(hosts: Hosts, name: str, snapshot: str) -> None:
-    """What somebody may try on a member that is broken: etcd's own restore, under the
-    identity that it had."""
-    conf = hosts.sh(name, "cat /etc/etcd/etcd.conf")
-    known = dict(
-        line.split("=", 1) for line in conf.splitlines() if line.startswith("ETCD")
-    )
-    hosts.sh(
-        name,
-        f"systemctl stop etcd; mv {DATA} {DATA}.old; /usr/local/bin/etcdutl snapshot"
-        f" restore {snapshot} --name {name} --initial-cluster"
-        f" {known['ETCD_INITIAL_CLUSTER']} --data-dir {DATA} --initial-cluster-token"
-        f" {known['ETCD_INITIAL_CLUSTER_TOKEN']} --initial-advertise-peer-urls"
-        f" {known['ETCD_INITIAL_ADVERTISE_PEER_URLS']} 2>&1; chown -R etcd: {DATA};"
-        " systemctl start --no-block etcd",
-    )
-
-
 def wait_for_next_crash(hosts: Hosts, name: str) -> None:
     """Wait for the next crash of etcd, after which systemd leaves it down for 5 s. A
     task that looks during one of its starts sees no cause."""
@@ -132,7 +115,7 @@ def test_one_member_restored_by_hand(ours: Project, five: Hosts) -> None:
         writer.goes_on()
         ours.etcdctl("etcd02", "snapshot save /root/old.db >/dev/null 2>&1")
         writer.goes_on(50)
-        restored_by_hand(five, "etcd02", "/root/old.db")
+        restore_with_flags(five, "etcd02", "/root/old.db")
         five.eventually(
             lambda: five.sh("etcd02", "systemctl show etcd -P NRestarts") != "0"
         )

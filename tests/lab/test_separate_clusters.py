@@ -55,7 +55,6 @@ def test_restored_by_hand_on_every_host(project: NewProject) -> None:
     assert new.etcdctl("etcd03", "get /own --print-value-only") == "only-on-etcd02"
     assert saved(new) == {*NAMES}
     listed = new.inv("snapshot.list").ok()
-    print(listed)
     assert listed.stdout.count("-rescue") == 3
 
 

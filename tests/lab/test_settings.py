@@ -47,7 +47,7 @@ def test_what_would_not_work_is_refused_and_hand_edits_are_shown(
     print(said)
     assert "max-txn-ops=1024" in said
     assert "MemoryMax=3G" in said
-    (keep,) = re.findall(r"to keep it: \S*inv (config .*)", said)
+    keep, _ = re.findall(r"to keep it: \S*inv (config .*)", said)
     ours.inv(*shlex.split(keep)).ok()
     said = ours.inv("deploy").ok().stderr
     assert "max-txn-ops=1024" not in said

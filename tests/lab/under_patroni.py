@@ -24,7 +24,7 @@ TESTED = {*f"{ROLLING} {REPAIRS} {TAKEOVER} {GOING_BACK} {DISASTER} {KEYS}".spli
 LEFT_OUT = {
     "they only change files on the operator's machine": (
         "config gen-ca gen-server-cert init snapshot.prune upkeep.schedule"
-        " upkeep.unschedule"
+        " upkeep.unschedule trust-ca"
     ),
     "it deletes data that no member uses": "snapshot.drop",
     "they are steps of deploy that restart no member": "configure distribute install",

@@ -8,6 +8,7 @@ import re
 
 from dev.testing import IS_SLOW
 from etcdops.paths import ROOT
+from tests.chaos.after_faults import STATES
 from tests.chaos.matrix import MATRIX
 from tests.unit.collection import collect
 
@@ -63,3 +64,7 @@ def test_those_of_chaos_stand_in_a_line() -> None:
         test.partition("::")[0] for test in NAMED if test.startswith("chaos/")
     }:
         assert {f"{file}::{name}" for name in named_in(file)} <= NAMED
+
+
+def test_the_advice_of_status_is_followed_after_every_fault() -> None:
+    assert {fault for state in STATES.values() for fault in state.faults} == {*MATRIX}

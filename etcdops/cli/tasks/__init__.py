@@ -47,7 +47,7 @@ GROUPS = {
     ),
     "Access": (
         "client.add client.list client.renew client.revoke auth-enable auth-disable"
-        " enable-tls disable-tls certs rotate-certs rotate-ca"
+        " enable-tls disable-tls certs rotate-certs rotate-ca trust-ca"
     ),
     "If something is wrong": (
         "start stop space alarms check-data verify recover restore-undo snapshot.drop"

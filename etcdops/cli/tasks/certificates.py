@@ -37,7 +37,7 @@ def gen_server_cert(run: Run, requests: bool = False) -> None:
     gen_server_cert(run, only_requests=requests)
 
 
-@task("dry_run", "without")
+@task("dry_run", "without", "yes")
 def rotate_certs(run: Run) -> None:
     """Replace the certificates of all members, without a restart.
 
@@ -75,6 +75,25 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     from etcdops.certificates.rotate_ca import rotate_ca
 
     rotate_ca(run, ca_cert, ca_key)
+
+
+@task(
+    "dry_run",
+    help={"source": "The file with the certificate of the CA, or a member that has it"},
+)
+def trust_ca(run: Run, source: str) -> None:
+    """Let in the clients of a second CA.
+
+        inv trust-ca company-ca.pem
+        inv trust-ca etcd01
+
+    Copies the CA to pki.dir/trusted; inv deploy then brings it to the members.
+    With the name of a member, it takes the CAs that somebody has added on that
+    host. Everybody who has a certificate of the CA can connect.
+    """
+    from etcdops.certificates.trust_ca import trust_ca
+
+    trust_ca(run, source)
 
 
 @task("json", help={"days": "Only those that end within so many days [all]"})

@@ -102,7 +102,7 @@ def install(run: Run) -> None:
     deploy.change_files(run, desired.install)
 
 
-@task("dry_run", "without")
+@task("dry_run", "without", "yes")
 def distribute(run: Run) -> None:
     """Copy the certificates to every host.
 
@@ -211,6 +211,7 @@ def reboot(
     "dry_run",
     "json",
     "without",
+    "yes",
     canary=False,
     help={
         "details": "Show every change, not only how many there are.",

@@ -3,6 +3,7 @@ says."""
 
 from __future__ import annotations
 
+from etcdops import paths
 from etcdops.cluster import health_gate
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import (
@@ -14,7 +15,7 @@ from etcdops.doctor.rules.rule import (
 )
 from etcdops.etcd import cluster_health, quorum_and_leader, why_unhealthy
 from etcdops.etcd.why_down import changed_unit
-from etcdops.hosts import desired, hand_edits, refusals, tls_stage
+from etcdops.hosts import desired, hand_edits, hand_made, refusals, tls_stage
 from etcdops.hosts.resources import Enabled, diff
 from etcdops.output import count
 
@@ -162,11 +163,17 @@ def config(cluster: Checkup) -> FindingsAndSummary:
         yield from findings(
             (changed_unit(path, name) for path in fact.unit.drop_ins), level="warning"
         )
+    # single settings are notes, below
+    by_hand = [
+        made for made in cluster.by_hand if made.path not in (paths.CONF, paths.UNIT)
+    ]
+    yield from findings(hand_made.reasons(by_hand), level="warning")
     for name, want in cluster.desired.items():
+        explained = {made.path for made in by_hand if made.reason.host == name}
         changes = [
             str(change).replace("; ", ", ")
             for change in diff(desired.resources(want), want.facts)
-            if change.resource != Enabled()
+            if change.resource != Enabled() and change.resource.path not in explained
         ]
         if changes:
             yield Finding(
@@ -175,7 +182,11 @@ def config(cluster: Checkup) -> FindingsAndSummary:
                 name,
                 "inv deploy; inv deploy --dry-run shows all changes",
             )
-        elif want.facts.is_running and (reason := desired.restart_reason(want)):
+        elif (
+            want.facts.is_running
+            and not explained
+            and (reason := desired.restart_reason(want))
+        ):
             yield Finding(
                 "warning",
                 f"etcd has not been restarted since a change: {reason}",

@@ -153,7 +153,7 @@ def _is_set_back(trust: _Trust, pki: MemberPki) -> bool:
     replaced = fingerprints(pki.replaced_cas.decode())
     return (
         bool(trust.on_host)
-        and trust.on_host <= replaced
+        and trust.on_host <= replaced | fingerprints(pki.other_cas.decode())
         and not trust.issuer & trust.on_host
     )
 

@@ -210,13 +210,13 @@ def test_a_host_that_is_down_can_be_left_out(log: Log) -> None:
     with pytest.raises(HostsFailed):
         deploy.change_files(run, deploy.desired.configure)
     assert log == []
-    deploy.change_files(run, deploy.desired.configure, skip_silent=True)
+    deploy.change_files(run, deploy.desired.configure, unattended=True)
     assert [*log[1][1]] == ["etcd01", "etcd03"]
     with pytest.raises(HostsFailed):
         deploy.change_files(
             run_with(dict.fromkeys(NAMES, Unreachable("no answer"))),
             deploy.desired.configure,
-            skip_silent=True,
+            unattended=True,
         )
 
 

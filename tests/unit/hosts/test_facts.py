@@ -155,6 +155,7 @@ def test_recorded_member() -> None:
         # and an older release has deployed it
         *(paths.LIBRARY, paths.ENABLED_TIMERS, *paths.TIMES_FILES),
         *paths.BACKUP_FILES,  # and it has no schedule
+        *paths.METRICS_FILES,
         *(paths.DROP_INS, paths.GUARD, paths.TAKEN_OVER),  # and it was not adopted
     }
     assert facts.conf["ETCD_INITIAL_CLUSTER_TOKEN"] == facts.identity["token"] == TOKEN

@@ -35,6 +35,7 @@ WORDS = {
     "replace-member": "etcd02",
     "restore": "etcd02",
     "stop": "--yes",
+    "trust-ca": "etcd02",
 }
 REFUSED = [
     (task, kind)

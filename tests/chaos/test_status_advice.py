@@ -1,0 +1,30 @@
+"""After every fault of the matrix, the command that status names is not refused."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.chaos.after_faults import STATES, AfterFault
+from tests.lab.advice import MOST, advice, answered
+from tests.lab.conftest import NewProject
+
+
+@pytest.mark.parametrize("state", STATES.values(), ids=STATES)
+def test_it_is_not_refused(project: NewProject, state: AfterFault) -> None:
+    new = project()
+    for happen in state.happen:
+        happen(new)
+    typed: list[str] = []
+    for _ in range(MOST):
+        status = new.inv("status")
+        print(status.stderr)
+        command = advice(status.stderr)
+        line = re.sub("[0-9a-f]{12,}", "ID", " ".join(command))
+        if not command or line in typed:
+            break
+        typed.append(line)
+        done = answered(new, command)
+        assert done.code not in (2, 3), (line, done)
+    assert (typed, status.code) == (state.typed, state.code)
