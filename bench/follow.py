@@ -23,9 +23,9 @@ sys.path[:0] = [str(ROOT), str(ROOT / "bench")]
 
 from past import Past, ask, coded  # noqa: E402
 
-from etcdops.backup.log.file_names import FOLDER, StoredFile, files_in  # noqa: E402
 from etcdops.backup.stores.folder import FolderStore  # noqa: E402
 from etcdops.lab import lab_tasks  # noqa: E402
+from etcdops.pitr.archive.file_names import FOLDER, ArchiveFile, files_in  # noqa: E402
 
 SECONDS = 120
 CLIENTS = 4
@@ -56,7 +56,7 @@ class Followed(Past):
         return sum(map(int, done.stdout.split())) / os.sysconf("SC_CLK_TCK")
 
 
-def stored(store: FolderStore) -> list[StoredFile]:
+def stored(store: FolderStore) -> list[ArchiveFile]:
     return files_in(store.files(FOLDER))
 
 

@@ -1,5 +1,5 @@
 # Answers questions about the member's log, one on each line of standard input, until
-# that ends. An empty line ends each answer. etcdops/upkeep/follower/host_log.py asks
+# that ends. An empty line ends each answer. etcdops/pitr/archiver/remote_wal.py asks
 # them. client.sh, wal-files.sh and find-log-file.sh come before this.
 trap '[ $? = 0 ] || echo failed' EXIT
 
@@ -45,6 +45,12 @@ send_times() { # CLUSTER
     report times "$(base64 -w0 <$times.applied)"
 } 2>/dev/null
 
+record_recovery_point() { # TIME OBJECTIVE, as record-metrics.sh does
+    [ -e /usr/local/lib/etcdops/metrics ] || return 0
+    new=/var/lib/etcdops/.recovery-point.follow
+    echo "$1 $2" >$new && mv -fT $new /var/lib/etcdops/recovery-point
+} 2>/dev/null
+
 command -v gzip >/dev/null || give_up 'it has no gzip, which packs the log; install it'
 while read -r question first second third; do
     case $question in
@@ -52,6 +58,7 @@ while read -r question first second third; do
     find) find_entry "$first" ;;
     read) read_file "$first" "$second" "$third" ;;
     times) send_times "$first" ;;
+    stored) record_recovery_point "$first" "$second" || : ;;
     esac
     echo
 done

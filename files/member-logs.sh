@@ -1,5 +1,5 @@
 # The write-ahead logs on this host: that of its member, whether it runs or not, and
-# those of data that was set aside. etcdops/past/member_logs.py reads this.
+# those of data that was set aside. etcdops/pitr/member_wal.py reads this.
 # shellcheck disable=SC2154 # common.sh and member.sh set them
 report_log() { # NAME WAL TIMES: the folders with its files and with its records
     [ -d "$2" ] || return 0

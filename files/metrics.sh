@@ -69,6 +69,15 @@ backups() {
     value "$(recorded drill)"
 }
 
+recovery_point() {
+    # shellcheck disable=SC2046 # two numbers
+    set -- $(recorded recovery-point) '' ''
+    metric recovery_point_timestamp_seconds 'The backup store alone has all writes from before this time.'
+    value "$1"
+    metric recovery_point_objective_seconds 'How old that time may be, by the settings of config.yaml.'
+    value "$2"
+}
+
 upkeep() {
     # shellcheck disable=SC2046 # up to three numbers
     set -- $(recorded upkeep) '' '' ''
@@ -97,7 +106,7 @@ state() {
 }
 
 # Another name until it is complete.  It must not end in .prom, because node-exporter reads hidden files, too.
-text=$(certificates && backups && upkeep && state) || give_up 'the metrics cannot be found out'
+text=$(certificates && backups && recovery_point && upkeep && state) || give_up 'the metrics cannot be found out'
 new=$ETCDOPS_TEXTFILES/.etcdops.new
 trap 'rm -f -- "$new"' EXIT
 printf '%s\n' "$text" >"$new" && chmod 0644 -- "$new" && mv -fT -- "$new" "$ETCDOPS_TEXTFILES/etcdops.prom" ||

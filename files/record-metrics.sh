@@ -1,5 +1,5 @@
 # Records for the metrics of this host what was done from another machine, if it writes metrics.
-#   $1 backup, drill or upkeep; the rest: numbers, first the time in seconds since 1970
+#   $1 backup, drill, upkeep or recovery-point; the rest: numbers, first the time in seconds since 1970
 set -eu
 if [ -e /usr/local/lib/etcdops/metrics ]; then
     mkdir -p /var/lib/etcdops

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from etcdops import programs
+from etcdops.answers import Answers
 from etcdops.backup.fetch_file import fetch_file, require_room
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import HostError, HostsFailed, OpsError
@@ -26,7 +27,7 @@ done
 """
 
 
-def manifests_by_host(run: Run) -> dict[str, list[Manifest]]:
+def manifests_by_host(run: Run) -> Answers[list[Manifest]]:
     """The manifests of the complete backups on each host that answers."""
 
     def read(host: Host) -> list[Manifest]:

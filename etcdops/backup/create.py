@@ -1,90 +1,31 @@
-"""backup: saves a verified snapshot of the cluster, with its manifest, in the store."""
+"""Saves a verified snapshot of the cluster, with its manifest, in the store."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 from etcdops import programs
 from etcdops.atomic_file import create_private, file_errors, read_chunks
-from etcdops.backup import last_backup, missing_writes, moment, workspace
+from etcdops.backup import last_backup, revision_times, workspace
 from etcdops.backup.fetch_file import require_room
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.prune import prune_store
-from etcdops.backup.record_metrics import exporting, record
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.store import Store, part_of
 from etcdops.backup.take_snapshot import take
 from etcdops.cluster import compare_data
-from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import (
     HostError,
     HostsFailed,
     OpsError,
     Unhealthy,
-    UsageError,
     raise_local,
 )
 from etcdops.etcd import api_v2, cluster_health, quorum_and_leader
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views, quorum
 from etcdops.etcd.separate_clusters import find_split
-from etcdops.output import format_size
 from etcdops.runs.run import Run
-
-
-def backup(run: Run, file: str = "", *, new_store: bool = False) -> None:
-    """Store a snapshot of the cluster, and delete the old backups that ``backup.keep``
-    does not keep.
-
-    ``file``: also write it there. ``new_store``: the store need not have the last
-    backup any more.
-    """
-    copy = _new_file(run, file) if file else None
-    began = time.monotonic()
-    run.announce_look()
-    views = ask_members(run, also=missing_writes.PROBES)
-    _require_one_cluster(views)
-    # before the new backup replaces the last one, which may be all that shows it
-    if missing := missing_writes.find(run, views):
-        run.ui.warn(missing.reason.text)
-    with open_store(run.config) as store:
-        if not new_store:
-            last_backup.refuse_other_store(run.config, store)
-        manifest = _store_snapshot(run, views, store, copy)
-        deleted: list[str] = []
-        prune_error = None
-        if quorum_and_leader.is_corrupt(views):
-            run.ui.warn(
-                "no old backup was deleted: one from before the alarm CORRUPT may be"
-                " needed"
-            )
-        else:
-            try:
-                for name in prune_store(run, store, manifest.cluster_id):
-                    # one by one, to report what was deleted before an error
-                    deleted.append(name)
-            except OpsError as error:
-                prune_error = error
-    record(run, "backup", manifest.taken, names=exporting(views))
-    seconds = time.monotonic() - began
-    for failure in views.errors.values():
-        run.ui.warn(f"{failure} (the backup is complete without this member)")
-    where = f"{store.where} and {copy}" if copy else store.where
-    run.emit(
-        {**manifest.fields(), "store": store.where, "pruned": deleted},
-        lambda: run.ui.result(
-            f"{manifest.file}: revision {manifest.revision},"
-            f" {format_size(manifest.size)} from {manifest.member}, verified and stored"
-            f" in {where}; it took {seconds:.1f} s"
-        ),
-    )
-    if prune_error:
-        raise OpsError(
-            f"the backup is complete, but old ones were not deleted: {prune_error}",
-            hint=prune_error.hint,
-        )
 
 
 def backup_without_pruning(run: Run, views: Views) -> Manifest:
@@ -92,34 +33,7 @@ def backup_without_pruning(run: Run, views: Views) -> Manifest:
     it."""
     with open_store(run.config) as store:
         last_backup.refuse_other_store(run.config, store)
-        return _store_snapshot(run, views, store)
-
-
-def _new_file(run: Run, name: str) -> Path:
-    """The path of a file to write, in a folder if ``name`` is one; ``UsageError`` if it
-    exists, or has no folder."""
-    if "://" in name:
-        raise UsageError(
-            f"{name} is no file",
-            hint="inv config backup.s3.bucket NAME stores all backups in a bucket",
-        )
-    path = Path(name)
-    with file_errors(path):
-        if name.endswith("/") or not path.suffix:
-            path.mkdir(mode=0o700, exist_ok=True)
-        if path.is_dir():
-            path /= f"{run.config.cluster.name}-{run.now():%Y%m%dT%H%M%SZ}.db"
-        if run.config.backup.age:  # the copy is the stored file, and is named like it
-            stem = path.name.removesuffix(".age")
-            if run.config.backup.compress and not stem.endswith(".gz"):
-                stem += ".gz"
-            path = path.with_name(f"{stem}.age")
-        if path.exists():
-            raise UsageError(f"{name} exists already", hint="name a new file")
-        if not path.parent.is_dir():
-            hint = "make this folder first"
-            raise UsageError(f"{path.parent} does not exist", hint=hint)
-    return path
+        return store_snapshot(run, views, store)
 
 
 def _copy(content: Iterable[bytes], target: Path) -> None:
@@ -140,7 +54,7 @@ def warn_of_v2_keys(run: Run) -> None:
         run.ui.warn(v2.text)
 
 
-def _store_snapshot(
+def store_snapshot(
     run: Run, views: Views, store: Store, copy: Path | None = None
 ) -> Manifest:
     warn_of_v2_keys(run)
@@ -162,7 +76,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
 
     If a member fails, the next one is asked.
     """
-    _require_one_cluster(views)
+    require_one_cluster(views)
     names = (
         _undamaged_members(run, views)
         if quorum_and_leader.is_corrupt(views)
@@ -182,7 +96,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
             others = [other for other in views if other != name]
             times = _recorded_times(run, manifest.cluster_id, others)
             return manifest.model_copy(
-                update={"times": moment.completed(manifest, times)}
+                update={"times": revision_times.completed(manifest, times)}
             )
         except HostError as error:
             failed.append(error)
@@ -192,7 +106,7 @@ def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
     raise HostsFailed(failed, hint="no backup was made; inv status")
 
 
-def _require_one_cluster(views: Views) -> None:
+def require_one_cluster(views: Views) -> None:
     """A backup of one of several clusters would lack the writes of the others."""
     if split := find_split(views):
         raise Unhealthy(f"no backup: {split}", hint=split.reason.hint)

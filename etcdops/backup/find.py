@@ -1,24 +1,21 @@
-"""Finds the snapshot that a command names: a file, a backup in the store, or the latest
-backup of this cluster."""
+"""Finds the snapshot that a command names: a file, or a backup in the store or on a
+host."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
+from etcdops.answers import Answers
 from etcdops.atomic_file import read_chunks
 from etcdops.backup import backups_on_hosts, unpack
-from etcdops.backup.latest import latest_backup, warn_of_doubts
-from etcdops.backup.log.file_names import StoredFile
-from etcdops.backup.log.stored_log import log_files
 from etcdops.backup.manifest import FILE_NAME, Manifest, NoManifest, manifest_path
-from etcdops.backup.of_this_cluster import own_backups
-from etcdops.backup.stored import Backup, Latest, LocalFile, Stored
+from etcdops.backup.stored import Backup, LocalFile
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.compressed import CompressedStore
 from etcdops.backup.stores.folder import FolderStore, keep
@@ -44,26 +41,22 @@ class Backups:
     """The backups in ``store``. ``work`` is a private folder for the snapshots that a
     run uses. ``id_`` is the id of this cluster, if known.
 
-    ``searched``: by the id of a cluster, the newest snapshot whose changes were looked
-    at. It serves again, because a new one means to copy the whole database.
+    ``of_running``: by its id, the snapshot that this run took of a running cluster.
+    It serves again, because a new one means to copy the whole database.
     """
 
     run: Run
     store: Store
     work: Path
     id_: str = ""
-    searched: dict[str, Snapshot] = field(default_factory=dict)
+    of_running: dict[str, Snapshot] = field(default_factory=dict)
 
     @cached_property
     def manifests(self) -> list[Manifest]:
         return self.store.manifests()
 
     @cached_property
-    def log_files(self) -> list[StoredFile]:
-        return log_files(self.run.config, self.store)
-
-    @cached_property
-    def on_hosts(self) -> dict[str, list[Manifest]]:
+    def on_hosts(self) -> Answers[list[Manifest]]:
         """The backups that the members have made by themselves, by host."""
         return backups_on_hosts.manifests_by_host(self.run)
 
@@ -72,20 +65,7 @@ class Backups:
         """Those in the store and those on the hosts."""
         return [*self.manifests, *chain(*self.on_hosts.values())]
 
-    @property
-    def own(self) -> list[Manifest]:
-        """Those of this cluster, also the data that restores have replaced."""
-        return own_backups(self.run, self.manifests, self.id_, rescues=True)
-
-    def find_for_restore(self, stored: Stored) -> Snapshot:
-        """``find``, with a warning if the latest backup may not be the newest, or may
-        be another cluster's."""
-        snapshot = self.find(stored)
-        if stored == Latest() and snapshot.manifest:
-            warn_of_doubts(self.run, self.manifests, snapshot.manifest, self.id_)
-        return snapshot
-
-    def find(self, stored: Stored) -> Snapshot:
+    def find(self, stored: LocalFile | Backup) -> Snapshot:
         """Fetch a snapshot if necessary, and verify it."""
         self.run.ui.step(f"Verify {stored.word}")
         match stored:
@@ -93,8 +73,6 @@ class Backups:
                 return self._from_file(_existing(stored), stored.raw)
             case Backup(name):
                 return self._by_name(name)
-            case Latest():
-                return self._latest()
 
     def add_rescue(self, path: Path, manifest: Manifest) -> Manifest:
         """Store a snapshot of data that is about to be replaced. It is never
@@ -105,13 +83,6 @@ class Backups:
         self.manifests.insert(0, manifest)
         self.run.ui.line(f"{manifest.file} in {self.store.where}")
         return manifest
-
-    def _latest(self) -> Snapshot:
-        manifests = self.manifests  # the store finds the damaged ones as it lists them
-        for what in self.store.damaged:
-            self.run.ui.warn(f"{what}; ignored")
-        latest = latest_backup(self.run, self.store, manifests, self.id_)
-        return self._from_store(latest)
 
     def _by_name(self, name: str) -> Snapshot:
         for manifest in self.manifests:
@@ -140,6 +111,10 @@ class Backups:
                         self.run, host, manifest, self.work
                     )
                     return Snapshot(name, path, info, manifest)
+        self.on_hosts.raise_errors(
+            f"{name} is not in {self.store.where}, and may be on a host that does not"
+            " answer; inv snapshot.list"
+        )
         return None
 
     def _from_file(self, path: Path, raw: bool) -> Snapshot:
@@ -241,14 +216,3 @@ def open_backups(run: Run, id_: str = "") -> Iterator[Backups]:
     """The backups in the store that config.yaml describes."""
     with open_store(run.config) as store, workspace_for(run.config) as work:
         yield Backups(run, store, work, id_)
-
-
-def remind_of_backups(run: Run) -> None:
-    """Warn if a cluster that was just created had another life: nobody else says that
-    its data can come back."""
-    with suppress(OpsError), open_store(run.config) as store:
-        if own := own_backups(run, store.manifests()):
-            run.ui.warn(
-                f"this cluster is new and empty, and {store.where} has a backup of it,"
-                f" {own[0].name}; to bring its data back: inv restore latest"
-            )

@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import re
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Annotated, Any, Literal
+from urllib.parse import urlsplit
 
 from pydantic import (
     AfterValidator,
@@ -24,9 +25,15 @@ from etcdops.cluster.compare_data import DataByMember, compare
 from etcdops.config.types import Name
 from etcdops.errors import OpsError
 from etcdops.etcd_files.verify import RecordedMember, SnapshotInfo
+from etcdops.output import format_duration
 
 MAX_SIZE = 1 << 20  # bytes of a manifest; one with the times of three days has 200 KB
-NAME = r"[A-Za-z0-9][A-Za-z0-9._-]*-\d{8}T\d{6}Z-r\d+(-\d{4})?(-rescue)?"
+# a tolerated difference between the clocks of two machines
+CLOCK_SKEW = timedelta(minutes=5)
+NAME = (
+    r"(?P<cluster>[A-Za-z0-9][A-Za-z0-9._-]*)-(?P<taken>\d{8}T\d{6}Z)"
+    r"-r(?P<revision>\d+)(-\d{4})?(-rescue)?"
+)
 FILE_NAME = re.compile(rf"(?P<name>{NAME})\.(?P<kind>json|db(\.gz)?(\.age)?)")
 
 HexDigest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
@@ -114,6 +121,12 @@ class Manifest(BaseModel):
             return datetime.fromisoformat(self.times[0].split()[0])
         return None
 
+    @property
+    def addresses(self) -> set[str]:
+        """At which the members reached each other."""
+        urls = (url for member in self.members for url in member.peer_urls)
+        return {urlsplit(url).hostname or "" for url in urls}
+
     def fields(self) -> dict[str, Any]:
         """For --json: its names and all that it says, but for the list of times, which
         is long."""
@@ -167,6 +180,28 @@ class Manifest(BaseModel):
 def by_age(manifest: Manifest) -> tuple[datetime, int, str]:
     """Sorts manifests, the oldest first."""
     return manifest.taken, manifest.revision, manifest.name
+
+
+def is_ahead(manifest: Manifest, now: datetime) -> bool:
+    """Whether a backup is dated in the future, so that one of two clocks is wrong."""
+    return manifest.taken > now + CLOCK_SKEW
+
+
+def describe_age(age: timedelta) -> str:
+    """The age of a backup, which is negative if it is dated in the future."""
+    return (
+        f"dated {format_duration(-age)} ahead"
+        if age < -CLOCK_SKEW
+        else f"{format_duration(age)} old"
+    )
+
+
+def describe_other(manifest: Manifest) -> str:
+    where = ", ".join(sorted(manifest.addresses))
+    return (
+        "of another cluster of this name, with the id"
+        f" {manifest.cluster_id or 'unknown'}, at {where or 'unknown'}"
+    )
 
 
 def manifest_path(snapshot: Path) -> Path:

@@ -18,7 +18,6 @@ from typing import ClassVar
 from etcdops import programs
 from etcdops.backup.last_backup import LastBackup
 from etcdops.backup.manifest import Manifest, by_age
-from etcdops.backup.of_this_cluster import has_our_address, of_our_name
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Config
@@ -251,7 +250,12 @@ def find(
         with suppress(OpsError), open_store(run.config) as store:
             known += store.manifests()
     reached = [*map(of_backup, known), *reached]
-    own = [backup for backup in of_our_name(run, known) if has_our_address(run, backup)]
+    own = [
+        backup
+        for backup in known
+        if (backup.cluster, backup.purpose) == (run.config.cluster.name, "backup")
+        and backup.addresses & run.config.peer_hosts
+    ]
     missing = compare(ask_members(run, list(views)), reached, own)
     if missing and not (seen and seen.furthest.revision == missing.furthest.revision):
         _remember(run, missing)

@@ -13,7 +13,7 @@ from etcdops.runs.run import Run
 
 def record(
     run: Run,
-    what: Literal["backup", "drill", "upkeep"],
+    what: Literal["backup", "drill", "upkeep", "recovery-point"],
     *values: datetime | int | None,
     names: list[str] | None = None,
 ) -> None:

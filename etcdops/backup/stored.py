@@ -29,7 +29,9 @@ class Backup:
 
 @dataclass(frozen=True)
 class Latest:
-    """The latest backup of this cluster."""
+    """The newest data that the store has of the chosen timeline, or of this one."""
+
+    timeline: str = ""
 
     word = "latest"
 

@@ -15,7 +15,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 
 WORKSPACE = ".work-"
-KEPT_CHANGES = ".changes-"  # past/kept_changes.py
+KEPT_CHANGES = ".changes-"  # pitr/browse/kept_changes.py
 KEPT_SECONDS = 3600
 LOCK_TIMEOUT = 60.0  # seconds; another run may be copying its backup to this disk
 

@@ -140,6 +140,8 @@ def task(
             with (
                 ignore_write_errors() if changing else nullcontext(),
                 boundary(run),
+                # TERM and HUP must not leave a plain database in a workspace
+                run.interrupts if is_product and not changing else nullcontext(),
                 sign_of_life.during(name) if is_product else nullcontext(),
             ):
                 if run.words and not words:

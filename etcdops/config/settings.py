@@ -456,6 +456,11 @@ class Config(Section):
     def names(self) -> list[str]:
         return [member.name for member in self.members]
 
+    @property
+    def peer_hosts(self) -> set[str]:
+        """The addresses at which the members reach each other."""
+        return {member.for_peers.host for member in self.members}
+
     def name_of(self, address: str) -> str:
         """The member with this address, or the same text if none has it: users name a
         member by either."""

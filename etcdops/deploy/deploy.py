@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from etcdops import paths
@@ -51,14 +51,18 @@ from etcdops.runs.steps import host_lines
 def deploy(
     run: Run,
     rollbacks: Mapping[str, Rollback] = {},
+    before_first: Callable[[Run], None] = lambda run: None,
 ) -> bool:
     """Bring every host to what config.yaml says. True: a new, empty cluster runs.
 
     ``rollbacks``: what to do with these members if they do not come back from their
-    restart.
+    restart. ``before_first`` is called before any change if no host has data.
     """
     began = time.monotonic()
     facts = look_and_check(run, skip_empty=True)
+    is_new = not any(fact.has_data for fact in facts.values())
+    if is_new:
+        before_first(run)
     plan = decide(run, facts)
     without_hosts.refuse_if_unsafe(run, facts, plan.restart)
     plan = issue_certificates(run, plan)
@@ -75,7 +79,7 @@ def deploy(
     check_cluster(run, plan)
     report(run, plan, began, is_checked=True)
     without_hosts.remind(run)
-    return not any(fact.has_data for fact in facts.values())
+    return is_new
 
 
 @dataclass(frozen=True)

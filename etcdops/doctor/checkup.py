@@ -21,14 +21,8 @@ from etcdops.answers import Answers
 from etcdops.applications import own_keys
 from etcdops.applications.patroni.postgres import Postgres, clusters_in
 from etcdops.backup import last_backup, missing_writes
-from etcdops.backup.latest import is_ahead
-from etcdops.backup.log.file_names import StoredFile
-from etcdops.backup.log.reach import Reach
-from etcdops.backup.log.stored_log import log_files
-from etcdops.backup.manifest import Manifest
+from etcdops.backup.manifest import Manifest, is_ahead
 from etcdops.backup.missing_writes import MissingWrites
-from etcdops.backup.of_this_cluster import of_our_name, own_backups
-from etcdops.backup.stores.choose import open_store
 from etcdops.certificates.rotate_ca import CaRotation, find_missing
 from etcdops.clients import certificate
 from etcdops.cluster import certificates, host_changes
@@ -38,7 +32,7 @@ from etcdops.doctor.etcd_metrics import Metrics, parse_metrics
 from etcdops.errors import HostError, OpsError, Reason
 from etcdops.etcd.credentials import Denied
 from etcdops.etcd.etcdctl_output import EndpointStatus, View
-from etcdops.etcd.quorum_and_leader import cluster_id_of, statuses_of
+from etcdops.etcd.quorum_and_leader import statuses_of
 from etcdops.etcd.releases import architecture
 from etcdops.etcd.runtime import OWN, Runtime
 from etcdops.hosts import hand_made, refusals, tls_stage
@@ -48,7 +42,8 @@ from etcdops.hosts.probe import Probe, Probes
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.hosts.script_report import Report
 from etcdops.hosts.tls_stage import HTTPS
-from etcdops.past import unique_writes
+from etcdops.pitr import unique_writes
+from etcdops.pitr.store_health import StoreHealth
 from etcdops.pki import ca_rollover, revocation
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.handshake import (
@@ -63,6 +58,7 @@ from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.ssh import Host
+from etcdops.status.look_at_store import health_of, list_store
 
 # seconds; a firewall drops packets to a port that does not answer in this time
 CONNECT_TIMEOUT = 2
@@ -261,8 +257,7 @@ class Checkup:
     newest_backup: Manifest | None = None
     store: str = ""
     stored: Mapping[str, Manifest] = field(default_factory=dict)  # by name
-    log_files: Sequence[StoredFile] = ()
-    reach: Reach | None = None  # None: the store was not read
+    store_health: StoreHealth | None = None  # None: the store was not read
     store_error: OpsError | None = None
     why_gone: str = ""  # the last backup that this machine has made
     missing_writes: MissingWrites | None = None
@@ -395,16 +390,12 @@ def with_patroni(run: Run, state: Checkup) -> Checkup:
 def with_store(run: Run, state: Checkup) -> Checkup:
     """Add what the backup store has."""
     try:
-        with open_store(run.config) as store:
-            stored = {manifest.name: manifest for manifest in store.manifests()}
-            log = log_files(run.config, store)
-        own = own_backups(run, [*stored.values()], cluster_id_of(state.views))
+        listing = list_store(run.config)
         return replace(
             state,
-            store=store.where,
-            stored=stored,
-            log_files=log,
-            reach=Reach.of(log, own, state.now),
+            store=listing.where,
+            stored={backup.name: backup for backup in listing.backups},
+            store_health=health_of(run, listing, state.answers),
         )
     except OpsError as error:
         return replace(state, store_error=error)
@@ -417,8 +408,12 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
         return state
     state = with_store(run, state)
     stored = [*state.stored.values()]
+    timelines = state.store_health.catalog.followed if state.store_health else []
     backups = [
-        backup for backup in of_our_name(run, stored) if not is_ahead(backup, state.now)
+        backup
+        for timeline in timelines
+        for backup in timeline.bases
+        if not is_ahead(backup, state.now)
     ]
     return replace(
         state,

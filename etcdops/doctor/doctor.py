@@ -24,7 +24,8 @@ from etcdops.doctor.rules import (
     releases,
 )
 from etcdops.hosts.connected_clients import CONNECTED
-from etcdops.past.member_logs import LOGS
+from etcdops.pitr.member_wal import LOGS
+from etcdops.pitr.store_health import lost_cluster
 from etcdops.pki.handshake import Served
 from etcdops.runs.run import Run
 from etcdops.space.defrag import databases
@@ -68,6 +69,9 @@ def doctor(run: Run) -> None:
     )
     cluster = checkup.with_patroni(run, cluster)
     cluster = checkup.with_newest_backup(run, cluster)
+    health = cluster.store_health
+    if lost := cluster.is_new and health and lost_cluster(health.catalog):
+        run.ui.warn(lost.text)
     skipped = OF_DEPLOY if cluster.is_managed else set()
     rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}
     report(run, rules, cluster, _member_row)

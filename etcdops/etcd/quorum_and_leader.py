@@ -23,10 +23,13 @@ def statuses_of(views: Mapping[str, View]) -> dict[str, EndpointStatus]:
 
 def cluster_id_of(views: Mapping[str, View]) -> str:
     """The id of the cluster, '' if no member tells it."""
-    for view in views.values():
-        if view.status:
-            return f"{view.status.cluster_id:x}"
-    return ""
+    return next(iter(cluster_ids_of(views).values()), "")
+
+
+def cluster_ids_of(views: Mapping[str, View]) -> dict[str, str]:
+    """The id of the cluster of each member that tells it."""
+    statuses = statuses_of(views)
+    return {name: f"{status.cluster_id:x}" for name, status in statuses.items()}
 
 
 def member_list(views: Mapping[str, View]) -> tuple[ClusterMember, ...]:

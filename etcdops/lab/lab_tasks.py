@@ -12,7 +12,6 @@ from datetime import UTC, datetime
 
 from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
-from etcdops.backup import create
 from etcdops.config.load import load_config
 from etcdops.deploy import deploy
 from etcdops.errors import Refused
@@ -21,10 +20,12 @@ from etcdops.lab import archives
 from etcdops.lab.choose_engine import choose_engine
 from etcdops.lab.engine import LabHost
 from etcdops.lab.lab import Lab, config_text
-from etcdops.past.verify_backup import verify
+from etcdops.pitr.timeline_switch import begin_timeline
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status import status as health
+from etcdops.store_tasks.backup import backup
+from etcdops.store_tasks.verify_backup import verify
 
 CONFIG = paths.LAB / "config.yaml"
 COLUMNS = ("name", "address", "power", "release", "kind")  # of ``LabHost``
@@ -159,12 +160,14 @@ def demo(run: Run, engine: str = "") -> None:
         )
     _up(run, lab, 3)
     with closing(Run(CONFIG, run.ui, command=run.command, task="deploy")) as cluster:
-        deploy.deploy(cluster)
+        if deploy.deploy(cluster):
+            # It replaces the cluster of an earlier lab, which may have left backups.
+            begin_timeline(cluster, "lab.demo")
         health.status(cluster)
         cluster.ui.step("Write a key, and read it")
         key_tasks.put(cluster, "/demo/hello", "world")
         key_tasks.get_all(cluster, "/demo/")
-        create.backup(cluster)
+        backup(cluster)
         verify(cluster, "latest", with_drill=True)
     run.ui.result(
         f"to try the cluster: {_command('status')}; to delete it: {_sudo()}inv lab.down"

@@ -31,7 +31,7 @@ from etcdops.hosts.resources import Change, Enabled, diff
 from etcdops.members import clean_host, member_list
 from etcdops.members.join_state import Entry, find_entry, runs_as
 from etcdops.members.member_list import TEMPORARY, Members, Survey
-from etcdops.past import unique_writes
+from etcdops.pitr import unique_writes
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, do_all, lines_of
 from etcdops.ssh import Host

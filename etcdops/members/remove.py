@@ -20,7 +20,7 @@ from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.members import clean_host, member_list
 from etcdops.output import count
-from etcdops.past import unique_writes
+from etcdops.pitr import unique_writes
 from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out

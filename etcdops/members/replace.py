@@ -27,7 +27,7 @@ from etcdops.members import add, clean_host, member_list
 from etcdops.members.join import Join
 from etcdops.members.join_state import runs_with_quorum
 from etcdops.members.remove import leaving, require_removable
-from etcdops.past import unique_writes
+from etcdops.pitr import unique_writes
 from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out

@@ -12,9 +12,12 @@ from etcdops import paths
 from etcdops.applications.watch import show_left
 from etcdops.backup import create, schedule
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.stores.choose import open_store
 from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import OpsError, Reason
 from etcdops.hosts.facts import Facts
+from etcdops.pitr.catalog import Catalog
+from etcdops.pitr.timeline_switch import send_records
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step
 from etcdops.runs.upkeep_record import LastRun
@@ -23,32 +26,40 @@ from etcdops.runs.upkeep_record import LastRun
 NOT_DONE = "left to do: inv backup; on new hosts also inv snapshot.schedule"
 NOT_HANDED_OVER = Reason("nobody has looked at the applications", "inv doctor")
 NO_BACKUP = Reason("the new cluster has no backup", "inv backup")
+NO_ARCHIVE = Reason(
+    "the WAL is not archived any more", "inv config backup.continuous.keep 7d"
+)
 NO_SCHEDULE = Reason("not all hosts make backups again", "inv snapshot.schedule")
 
 
 def steps(
     run: Run,
     facts: Facts,
-    backups: Sequence[Manifest],
+    stored: Catalog,
     hand_over: Callable[[], Sequence[Reason]],
 ) -> list[Step]:
     """Wait for the applications, store a backup, schedule backups where the cluster had
     that, and list what is left to the operator. None of it can fail the restore.
 
-    ``facts``: of the hosts before it. ``backups``: of this cluster, the newest first.
+    ``facts``: of the hosts before it. ``stored``: the store before it.
     ``hand_over`` returns what is left to do for the applications.
     """
     lacking = [name for name in facts if paths.BACKUP_TIMER not in facts[name].paths]
     had_schedule = len(lacking) < len(facts)
     if not any(fact.identity for fact in facts.values()):  # the hosts are new
-        had_schedule = had_schedule or was_scheduled(backups)
+        had_schedule = had_schedule or was_scheduled(stored.own_backups)
     left = list(_left_to_do(run, had_schedule))
+    was_archived = any(timeline.archive for timeline in stored.followed[:1])
+    if was_archived and not run.config.backup.continuous:
+        left.insert(0, NO_ARCHIVE)
     urgent: list[Reason] = []
 
     def back_up() -> None:
         restored = run.without_password()
         manifest = create.backup_without_pruning(restored, ask_members(restored))
         run.ui.line(manifest.file)
+        with open_store(run.config) as store:  # it may have been empty until now
+            send_records(run, store)
 
     def attempt(work: Callable[[], object], missing: Reason) -> None:
         try:

@@ -21,8 +21,8 @@ from etcdops.clients import application, users_and_roles
 from etcdops.clients.application import Application
 from etcdops.errors import Reason, Refused
 from etcdops.etcd_state import snapshots
+from etcdops.pitr.restored_snapshot import rewritten
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.past_snapshot import rewritten
 from etcdops.runs.run import Run
 
 

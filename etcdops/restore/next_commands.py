@@ -10,7 +10,7 @@ from etcdops.kubernetes.keys import IN_EACH_NAMESPACE
 from etcdops.kubernetes.objects import Object
 from etcdops.kubernetes.target import target_of
 from etcdops.kubernetes.way_back import Objects, Relations, is_there
-from etcdops.past.wanted_moment import AtRevision, AtTime
+from etcdops.pitr.recovery_target import AtRevision, AtTime
 
 
 @dataclass(frozen=True)

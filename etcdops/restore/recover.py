@@ -5,8 +5,8 @@ A survivor's own data is neither started nor changed. A copy of it is started, w
 gives a snapshot with everything that its write-ahead log holds. The newest of these
 snapshots is then restored on every host that can be reached.
 
-A member whose database is damaged still has its log. If that leads further from a
-backup than any survivor has come, the result is restored instead.
+The store, and the WAL of a member whose database is damaged, may lead further than any
+survivor has come. Then that result is restored instead (recover_from_wal.py).
 
 Lost members that come back are not in the new cluster. If a quorum of them does, they
 form the old cluster beside it. Nothing here can prevent that, so the user is told never
@@ -24,7 +24,7 @@ from pathlib import Path
 from etcdops import paths, programs
 from etcdops.backup.create import warn_of_v2_keys
 from etcdops.backup.fetch_file import fetch_file
-from etcdops.backup.find import Backups, Snapshot, open_backups
+from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.take_snapshot import save_stopped_member
 from etcdops.cluster import certificates, host_changes
@@ -42,15 +42,20 @@ from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.etcd.runtime import OWN, Runtime
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.verify import verify_snapshot
-from etcdops.etcd_state.snapshots import users_in
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import read_facts
 from etcdops.hosts.refusals.settings import exceeds_quota
 from etcdops.output import format_size
-from etcdops.restore import afterwards, hosts_with_old_data, on_host, swap_data
+from etcdops.pitr.timeline_switch import begin_timeline
+from etcdops.restore import (
+    afterwards,
+    hosts_with_old_data,
+    on_host,
+    recover_from_wal,
+    swap_data,
+)
 from etcdops.restore.handover import Handover
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.past_snapshot import snapshot_of_logs
 from etcdops.restore.restore_refusals import (
     data_cannot_be_replaced,
     running_members_not_in_config,
@@ -80,11 +85,13 @@ def recover(run: Run) -> None:
     refusals.refuse(_reasons_against(run, part, hosts, not_lost))
     _show(run, hosts)
     host_changes.warn_of_hand_edits(part, hosts.facts)
-    with open_backups(part, hosts.recorded_id) as backups:
+    with recover_from_wal.open_store_or_spare(part, hosts.recorded_id) as executor:
+        backups = executor.backups
+        recover_from_wal.show_stored(executor, hosts)
         recovery = Recovery(run, part, hosts, backups)
         if not hosts.survivors:
             recovery.read_logs()
-        later = afterwards.steps(part, hosts.facts, backups.own, recovery.hand_over)
+        later = afterwards.steps(part, hosts.facts, executor.stored, recovery.hand_over)
         # the handover asks the applications
         carry_out(run, [*recovery.steps(), *later], recovery.ask, effects=())
 
@@ -147,7 +154,7 @@ class Recovery:
     def read_logs(self) -> None:
         """Without a survivor no log changes any more, so the user can see the result
         before the question."""
-        snapshot = snapshot_of_logs(self.backups)
+        snapshot = recover_from_wal.without_survivor(self.backups)
         if not snapshot:
             raise Refused(
                 "no host that can be reached has data, or a log that leads on from a"
@@ -208,7 +215,7 @@ class Recovery:
             ):
                 restart_survivors(self.part, self.hosts)
             raise
-        swap.commit()
+        swap.commit("recover")
         seconds = time.monotonic() - self.began
         self.run.ui.result(f"recovered in {seconds:.1f} s: {swap.result}")
         hosts_with_old_data.warn_of_given_up(self.run, self.hosts)
@@ -217,40 +224,24 @@ class Recovery:
         return self._handover.finish(waits=True)
 
     def _newest_data(self) -> Snapshot:
-        """Save what the survivors hold, and what the logs of damaged members add."""
+        """Save what the survivors hold, and what the store and damaged members add."""
         hosts = self.hosts
         backups = self.backups
         if hosts.split:
             others = [name for name in hosts.survivors if name not in self.sources]
             for name in others:
                 _save_stopped(self.part, [name], backups)
-            _, kept = _save_stopped(self.part, self.sources, backups)
+            _, kept, _ = _save_stopped(self.part, self.sources, backups)
             return kept
         snapshot = self.from_logs
         if not snapshot:
-            saved = save_survivors(self.part, hosts.survivors, backups)
-            snapshot = self._beyond(saved) if hosts.damaged else None
+            saved, position = save_survivors(self.part, hosts.survivors, backups)
+            snapshot = recover_from_wal.beyond(backups, saved, position, hosts.damaged)
             if not snapshot:
                 return saved
         assert snapshot.manifest
-        backups.add_rescue(snapshot.path, snapshot.manifest)
+        recover_from_wal.try_to_rescue(backups, snapshot.path, snapshot.manifest)
         return snapshot
-
-    def _beyond(self, saved: Snapshot) -> Snapshot | None:
-        """The end of all logs, if that is later than what a survivor has ``saved``."""
-        names = ", ".join(self.hosts.damaged)
-        why = "no backup is there from which it leads on"
-        try:
-            snapshot = snapshot_of_logs(self.backups)
-        except OpsError as error:
-            snapshot = None
-            why = error.message
-        if not snapshot:
-            self.run.ui.warn(f"the log of {names} may have later writes, but {why}")
-        elif _progress(snapshot) > _progress(saved):
-            self.run.ui.line(f"the log of {names} has later writes: {snapshot.name}")
-            return snapshot
-        return None
 
     def _start_new_cluster(self, new_keys: Sequence[Step]) -> DataSwap:
         run = self.run
@@ -271,11 +262,6 @@ class Recovery:
             refusals.refuse(running_members_not_in_config(run, hosts.facts, "health"))
         swap.start_new_cluster()
         return swap
-
-
-def _progress(snapshot: Snapshot) -> tuple[int, int]:
-    """How often keys have changed, and how often users and roles."""
-    return snapshot.info.revision, users_in(snapshot.path).revision
 
 
 def _refuse_if_any_answers(run: Run, lost: Sequence[str]) -> None:
@@ -350,6 +336,7 @@ def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
         swap_data.record_joined(part, hosts.facts, views, token)
     swap_data.set_old_data_aside(part, id_, part.names)
     if hosts.with_quorum:
+        begin_timeline(part, "recover")
         run.ui.result(
             f"recovery {id_} was cut short in its last step, and is complete now"
         )
@@ -510,23 +497,23 @@ def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
 
 def save_survivors(
     run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = OWN
-) -> Snapshot:
+) -> tuple[Snapshot, wal.Position]:
     """Stop the survivors ``names`` and save a snapshot of each in the store.
 
-    Returns the newest.
+    Returns the newest, and where the WAL of that member ends.
     """
-    name, snapshot = _save_stopped(run, names, backups, runtime)
+    name, snapshot, position = _save_stopped(run, names, backups, runtime)
     run.ui.line(
         f"{name} has the newest data; only writes that no survivor has are lost"
     )
-    return snapshot
+    return snapshot, position
 
 
 def _save_stopped(
     run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = OWN
-) -> tuple[str, Snapshot]:
+) -> tuple[str, Snapshot, wal.Position]:
     """Stop and save members of one cluster. Returns the one that has come furthest,
-    with its snapshot."""
+    with its snapshot and the end of its WAL."""
     work = backups.work
     run.ui.step(f"Stop {', '.join(names)}, and save the data")
     run.fleet.all(lambda host: on_host.step(host, "halt", paths.RECOVERY), names)
@@ -568,7 +555,7 @@ def _save_stopped(
                 f"{name}: its log lacks its last entries, but its database has them"
             )
         path = work / f"{name}.db"
-        manifest = backups.add_rescue(path, manifest)
+        manifest = recover_from_wal.try_to_rescue(backups, path, manifest)
         snapshots[name] = Snapshot(manifest.name, path, verify_snapshot(path), manifest)
         position = logs[name][0].position
         run.ui.line(
@@ -580,7 +567,7 @@ def _save_stopped(
         {name: snapshot.info.revision for name, snapshot in snapshots.items()},
         with_short_log,
     )
-    return furthest, snapshots[furthest]
+    return furthest, snapshots[furthest], logs[furthest][0].position
 
 
 def newest_survivor(

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from itertools import chain, filterfalse
 
@@ -13,8 +14,7 @@ from etcdops.answers import Answers
 from etcdops.applications.patroni import restore as patroni
 from etcdops.backup import create, find, missing_writes
 from etcdops.backup.find import Backups, Snapshot
-from etcdops.backup.latest import describe_age
-from etcdops.backup.manifest import by_age
+from etcdops.backup.manifest import by_age, describe_age
 from etcdops.backup.stored import Backup, Latest, LocalFile
 from etcdops.cluster import auth_state, certificates, host_changes
 from etcdops.cluster.ask_members import ask_members
@@ -27,8 +27,11 @@ from etcdops.etcd_state.snapshots import users_in
 from etcdops.hosts import connected_clients, desired, refusals
 from etcdops.hosts.facts import read_facts, views_of
 from etcdops.output import count, format_size
-from etcdops.past import unique_writes
-from etcdops.past.wanted_moment import AtRevision, AtTime
+from etcdops.pitr import unique_writes
+from etcdops.pitr.executor import Executor
+from etcdops.pitr.recovery_target import AtRevision, AtTime
+from etcdops.pitr.restored_snapshot import latest_in_store, named_snapshot, snapshot_at
+from etcdops.pitr.timeline_switch import begin_timeline
 from etcdops.restore import (
     afterwards,
     hosts_with_old_data,
@@ -38,7 +41,6 @@ from etcdops.restore import (
 )
 from etcdops.restore.handover import Handover
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.past_snapshot import latest_in_store, snapshot_at
 from etcdops.restore.recover import restart_survivors, save_survivors
 from etcdops.restore.source import OfMember, Source, parse_source
 from etcdops.restore.swap_data import DataSwap
@@ -64,10 +66,11 @@ def restore(
     raw: bool,
     of_cluster: str,
     as_it_is: bool = False,
+    timeline: str | None = None,
 ) -> None:
     """Replace all data of the cluster by the ``Source`` that ``which``, ``at`` and
     ``revision`` name."""
-    source = parse_source(run, which, at, revision, raw)
+    source = parse_source(run, which, at, revision, raw, timeline)
     old = hosts_with_old_data.read(run)
     if old.with_quorum and not isinstance(source, OfMember):
         unique_writes.warn(run, old.stopped)
@@ -75,7 +78,10 @@ def restore(
     finished = _finish_interrupted(run, old)
     if finished and run.dry_run:
         return
-    with find.open_backups(run, old.recorded_id) as backups:
+    with ExitStack() as stack:
+        if finished:  # last, so that `latest` means what it meant to the first run
+            stack.callback(begin_timeline, run, "restore")
+        backups = stack.enter_context(find.open_backups(run, old.recorded_id))
 
         def restore_from(snapshot: Snapshot) -> None:
             if finished:
@@ -89,9 +95,9 @@ def restore(
 
         match source:
             case LocalFile() | Backup():
-                restore_from(backups.find(source))
+                restore_from(named_snapshot(backups, source))
             case Latest():
-                restore_from(_latest_backup(backups))
+                restore_from(_latest_backup(backups, source))
             case OfMember(name):
                 _with_data_of_member(backups, old, name, restore_from)
             case AtTime() | AtRevision():
@@ -133,15 +139,17 @@ def _before_saving(run: Run, old: OldCluster, name: str) -> list[str]:
     return [f"install etcd {run.config.cluster.version}", KubeadmPods.stop]
 
 
-def _latest_backup(backups: Backups) -> Snapshot:
+def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
     """The latest backup and the log after it, as the store has them. Warns if a host
     has later writes."""
-    snapshot = latest_in_store(backups)
+    snapshot = latest_in_store(backups, target)
     latest = snapshot.manifest
     newer = [
         backup
         for backup in chain(*backups.on_hosts.values())
-        if latest and backup.taken >= latest.taken and backup.revision > latest.revision
+        if latest
+        and backup.cluster_id == latest.cluster_id
+        and backup.revision > latest.revision
     ]
     if newer:
         name = max(newer, key=by_age).name
@@ -166,7 +174,7 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     later = afterwards.steps(
         run,
         old.facts,
-        backups.own,
+        Executor.of_store(backups).stored,
         lambda: restoration.handover.finish(waits=not is_copy),
     )
     # the handover asks the applications
@@ -243,7 +251,7 @@ class Restoration:
                 swap = replace(swap, old=self._save_old_cluster())
             swap.start_new_cluster()
         with self.handover.when_restored():
-            swap.commit()
+            swap.commit("restore")
         seconds = time.monotonic() - self.began
         run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
         hosts_with_old_data.warn_of_given_up(run, self.old)
@@ -274,7 +282,8 @@ def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
             changes = host_changes.changes_for(wanted, desired.release)
             host_changes.push(part, changes, only_it)
         try:
-            return save_survivors(part, [name], backups, runtime)
+            snapshot, _ = save_survivors(part, [name], backups, runtime)
+            return snapshot
         finally:
             restart_survivors(part, OldCluster(only_it))
     run.ui.step(f"Save the data of {name}")
@@ -291,6 +300,7 @@ def undo(run: Run) -> None:
     if _is_sealed(old):
         _finish_interrupted(run, old)
         if not run.dry_run:
+            begin_timeline(run, "restore")
             run.ui.result(
                 "it cannot be undone any more; to go back, restore the -rescue"
                 " snapshot: inv snapshot.list"

@@ -19,14 +19,14 @@ from etcdops.etcd.key_format import (
 from etcdops.keys.key_client import KeyClient
 from etcdops.kubernetes.objects import read_objects
 from etcdops.output import count
-from etcdops.past.before_deletion import last_revision_with
-from etcdops.past.past_keys import (
+from etcdops.pitr.browse.before_deletion import last_revision_with
+from etcdops.pitr.browse.past_keys import (
     ELSEWHERE,
     read_backup,
     read_document,
     read_history,
 )
-from etcdops.past.wanted_moment import AtRevision, parse_wanted
+from etcdops.pitr.recovery_target import AtRevision, parse_wanted
 from etcdops.restore import write_objects
 from etcdops.restore.next_commands import Commands, key_argument
 from etcdops.restore.plan_objects import Plan, with_present_owners

@@ -16,10 +16,10 @@ from etcdops.kubernetes.objects import Object, read_objects, summary
 from etcdops.kubernetes.target import Target
 from etcdops.kubernetes.way_back import Relations
 from etcdops.output import count
-from etcdops.past.changes import time_of_change
-from etcdops.past.past_keys import read_from
-from etcdops.past.seen_changes import KeyFilter, Seen, seen_until_now
-from etcdops.past.wanted_moment import AtRevision, AtTime, parse_wanted
+from etcdops.pitr.browse.changes import time_of_change
+from etcdops.pitr.browse.past_keys import read_from
+from etcdops.pitr.browse.seen_changes import KeyFilter, Seen, seen_until_now
+from etcdops.pitr.recovery_target import AtRevision, AtTime, parse_wanted
 from etcdops.restore import write_objects
 from etcdops.restore.next_commands import Commands
 from etcdops.restore.plan_objects import Plan, find_harmful

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from etcdops.backup.stored import Stored, parse_stored
-from etcdops.past.wanted_moment import Wanted, parse_wanted
+from etcdops.backup.stored import Latest, Stored, parse_stored
+from etcdops.errors import UsageError
+from etcdops.pitr.recovery_target import Wanted, parse_wanted
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
 
@@ -23,7 +24,12 @@ Source = Stored | OfMember | Wanted
 
 
 def parse_source(
-    run: Run, word: str | None, at: str | None, revision: str | None, raw: bool = False
+    run: Run,
+    word: str | None,
+    at: str | None,
+    revision: str | None,
+    raw: bool = False,
+    timeline: str | None = None,
 ) -> Source:
     """``word`` may be a time or the name of a member, unless a file has that name.
 
@@ -33,7 +39,15 @@ def parse_source(
         at = word
         word = None
     stored = None if word is None else parse_stored(word, raw=raw)
-    if wanted := parse_wanted(run, stored, at, revision):
+    wanted = parse_wanted(run, stored, at, revision)
+    if timeline is not None:
+        if not timeline or stored not in (None, Latest()):
+            raise UsageError(
+                "--timeline takes an id, and goes with latest, --at or --revision",
+                hint="a backup belongs to one timeline already: inv snapshot.list",
+            )
+        return replace(wanted or Latest(), timeline=timeline)
+    if wanted:
         return wanted
     assert stored  # the task has refused a command line with none of the three
     if stored.word in run.names and not Path(stored.word).is_file():

@@ -40,6 +40,7 @@ from etcdops.hosts.resources import (
     diff,
 )
 from etcdops.output import count
+from etcdops.pitr.timeline_switch import begin_timeline
 from etcdops.restore import on_host
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.restore.old_logins import raise_raft_index
@@ -59,6 +60,7 @@ class DataSwap:
     token: str  # of the new cluster
     bump: int  # by how much revisions are raised
     changes: Mapping[str, Sequence[Change]]
+    source: Manifest | None = None  # of the data before any application has changed it
 
     @classmethod
     def plan(
@@ -106,7 +108,7 @@ class DataSwap:
                 if not isinstance(resource, LogFolder)
             ]
             changes[name] = diff(resources, old.facts[name])
-        return cls(run, old, data, id_, token, bump, changes)
+        return cls(run, old, data, id_, token, bump, changes, snapshot.manifest)
 
     @property
     def revision(self) -> int:
@@ -253,8 +255,9 @@ class DataSwap:
 
         self.run.fleet.all(record)
 
-    def commit(self) -> None:
-        """Set the old data aside. After this the swap cannot be undone."""
+    def commit(self, task: str) -> None:
+        """Set the old data aside, and record the new timeline. After this the swap
+        cannot be undone."""
         try:
             set_old_data_aside(self.run, self.id, self.run.names)
         except HostsFailed as error:
@@ -263,6 +266,8 @@ class DataSwap:
                 " aside"
             )
             raise HostsFailed(error.reasons, hint=hint) from None
+        with self.run.interrupts.defer():
+            begin_timeline(self.run, task, self.source)
 
     def _stop_old_cluster(self) -> None:
         """Stop the leader last.

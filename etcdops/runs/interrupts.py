@@ -38,6 +38,7 @@ class Interrupts:
         # the plan has been recorded: from here on something may be changed
         self.planned = False
         self.touched = False  # a command has run on a host since then
+        self.is_terminated = False  # by another signal than that of Ctrl-C
         self._asking = False
         self._deferred = 0
         self._requested = False
@@ -140,6 +141,7 @@ class Interrupts:
         )
 
     def _handle(self, number: int, frame: FrameType | None) -> None:
+        self.is_terminated |= number != signal.SIGINT
         if number == signal.SIGHUP:
             _leave_terminal()
         if self._requested:

@@ -14,6 +14,7 @@ from etcdops.backup.stored import Backup, LocalFile, parse_stored
 from etcdops.errors import OpsError, UsageError
 from etcdops.etcd_files.bbolt import PAGE_SIZES
 from etcdops.etcd_files.verify import AGE, verify_snapshot
+from etcdops.pitr.latest import find_snapshot
 from etcdops.runs.run import Run
 
 
@@ -28,7 +29,7 @@ def open_snapshot(run: Run, word: str) -> Iterator[Snapshot]:
             yield _verified(run, word, path)
         return
     with open_backups(run) as backups:
-        snapshot = backups.find(stored)
+        snapshot = find_snapshot(backups, stored)
         run.ui.line(f"from {snapshot.name}")
         yield snapshot
 

@@ -7,7 +7,6 @@ the database, none of this makes it smaller.
 
 from __future__ import annotations
 
-from etcdops.backup import create
 from etcdops.cluster import health_gate
 from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import HostError, Refused, Unhealthy
@@ -27,6 +26,7 @@ from etcdops.space.alarms import find_alarms
 from etcdops.space.compact import compact
 from etcdops.space.defrag import in_order, read_databases, shrink
 from etcdops.ssh import Host
+from etcdops.store_tasks.backup import backup
 
 # etcdctl cannot end a single kind of alarm, so do nothing if another kind is raised.
 DISARM = r"""
@@ -60,7 +60,7 @@ def space(run: Run, *, ask: bool = False) -> None:
     names = list(databases)
     first = names[0]
     steps = [
-        Step(["here  inv backup"], lambda: create.backup(run)),
+        Step(["here  inv backup"], lambda: backup(run, any_timeline=True)),
         Step(
             [f"{first}  etcdctl compact to the newest revision"], lambda: _compact(run)
         ),

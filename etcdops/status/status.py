@@ -9,17 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
-from functools import cache
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.backup import missing_writes, schedule_status
-from etcdops.backup.last_backup import LastBackup
-from etcdops.backup.manifest import Manifest
 from etcdops.backup.missing_writes import known_loss
-from etcdops.backup.of_this_cluster import own_backups
 from etcdops.backup.schedule_status import ScheduleStatus
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Member
@@ -33,7 +29,6 @@ from etcdops.etcd.cluster_health import (
 from etcdops.etcd.etcdctl_output import NOSPACE, View
 from etcdops.etcd.quorum_and_leader import (
     Views,
-    cluster_id_of,
     has_quorum,
     is_without_quorum,
     statuses_of,
@@ -47,20 +42,28 @@ from etcdops.hosts.probe import Probe
 from etcdops.hosts.script_report import Report
 from etcdops.hosts.tls_stage import STAGE
 from etcdops.output import Style, format_duration, format_size
-from etcdops.past import unique_writes
-from etcdops.past.histories import describe_begin, how_far_back
-from etcdops.past.member_logs import LOGS
+from etcdops.pitr import unique_writes
+from etcdops.pitr.catalog import Listing, with_hosts
+from etcdops.pitr.member_wal import LOGS
+from etcdops.pitr.recovery_window import (
+    describe_begin,
+    describe_window,
+    how_far_back,
+    window_document,
+)
+from etcdops.pitr.store_health import StoreHealth, lost_cluster
 from etcdops.pki import ca_rollover, read_certificate
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
-from etcdops.status import quota, stored_log
+from etcdops.ssh.background import in_background
+from etcdops.status import look_at_store, quota
 from etcdops.status.health import YES_NO, raise_errors, with_fitting_advice
-from etcdops.status.stored_log import StoredLogState
 
 if TYPE_CHECKING:
     from etcdops.certificates.rotate_ca import CaRotation
 
 
+NO_BACKUP = "no backup yet"
 # of the table that `inv status` prints
 COLUMNS = (
     "member",
@@ -86,7 +89,7 @@ PROBES = (*missing_writes.PROBES, LOGS, STAGE, CERTIFICATE, NEXT_START)
 def status(run: Run) -> None:
     """Show the state of every member, of backups, and of unfinished changes."""
     config = run.config
-    looking = stored_log.start_to_look(config)
+    looking = in_background(lambda: look_at_store.list_store(config))
     views = ask_members(run, also=PROBES)
     facts = run.fleet.try_all(read_facts) if find_split(views) else {}
     views = _with_older_clusters(views, facts)
@@ -108,13 +111,15 @@ def status(run: Run) -> None:
     if split:
         rows = [row | {"healthy": False, "lag": 0, "errors": []} for row in rows]
     backup = schedule_status.summarize(views)
-    own = LastBackup.read(config)
-    stored = cache(lambda: _stored_backups(run, views))
-    known = [own.manifest] if own else []
-    if _needs_stored_backups(run, views):
-        known += stored()
-    log = looking.state(run, cluster_id_of(views)) if looking else StoredLogState()
-    back_to = how_far_back(views, [*known, *log.backups], known_loss(config), log.files)
+    listing = look_at_store.wait_for(looking)
+    error = listing if isinstance(listing, OpsError) else None
+    listing = listing if isinstance(listing, Listing) else Listing()
+    store = look_at_store.health_of(run, listing, views)
+    is_empty = bool(views) and all(view.is_new for view in views.values())
+    if lost := is_empty and lost_cluster(store.catalog):
+        reasons = _advise_restore(views, lost, rows)
+    catalog = with_hosts(store.catalog, views, [], known_loss(config), now)
+    back_to = how_far_back(catalog, views, store.damage)
     upkeep = LastRun.read(config)
     upkeep_reasons = [*upkeep.reasons(datetime.now(UTC))] if upkeep else []
     ca_rotation = _ca_rotation(run)
@@ -128,7 +133,8 @@ def status(run: Run) -> None:
         "members": rows,
         "back_to": back_to and back_to.isoformat(),
         "backup": backup and backup.document(back_to),
-        "stored_log": log.document,
+        "stored_log": window_document(store.window),
+        "recovery_point": store.document,
         "upkeep": upkeep
         and {
             "ended": upkeep.ended.isoformat(),
@@ -141,18 +147,15 @@ def status(run: Run) -> None:
 
     def show() -> None:
         limit = quota_and_defrag.quota_in_config(config.cluster.all_settings)
-        ages = [now - own.manifest.taken] if own else []
-        if backup and backup.newest:
-            ages.append(backup.age)
-        if not ages:  # a new folder on this machine has no record of the last backup
-            ages = [now - one.taken for one in stored() if one.purpose != "rescue"]
-        answer = headline(document, views, min(ages, default=None))
+        last = "store not read" if error else _last_backup(store, backup)
+        answer = headline(document, views, last)
         run.ui.result(answer, Style.BAD if reasons else Style.GOOD)
         run.ui.table(COLUMNS, [_status_cells(row, limit) for row in rows])
         for note in (
             backup and backup_line(backup),
             back_to and describe_begin(back_to),
-            log.reach,
+            store.window and describe_window(store.window),
+            not error and (lost or not is_empty) and store.cost,
             upkeep,
             f"{ca_rotation}; {ca_rotation.hint}" if ca_rotation else None,
             f"transport: {tls_change}" if tls_change else None,
@@ -172,7 +175,8 @@ def status(run: Run) -> None:
         )
     if backup:
         reasons += backup.reasons
-    raise_errors(views, [*reasons, *log.reasons, *upkeep_reasons])
+    reasons += [] if lost else _store_reasons(run, store, error)
+    raise_errors(views, [*reasons, *upkeep_reasons])
 
 
 def _reasons(
@@ -194,24 +198,35 @@ def _reasons(
     yield from quota.too_full(views)
 
 
-def _needs_stored_backups(run: Run, views: Views) -> bool:
-    """Whether backups may lead into the log of data that was set aside. A store
-    elsewhere is not asked for that: it would take longer than all the rest."""
-    backup = run.config.backup
-    is_aside = any(log.aside for view in views.values() for log in LOGS.of(view))
-    return is_aside and not (backup.s3 or backup.sftp)
+def _store_reasons(
+    run: Run, store: StoreHealth, error: OpsError | None
+) -> list[Reason]:
+    """Only with continuous backups does the store have to answer all the time."""
+    settings = run.config.backup.continuous
+    if not error:
+        return list(store.reasons(settings))
+    unknown = Reason(f"it is not known what the store has: {error}", error.hint)
+    if not settings:
+        run.ui.warn(unknown.text)
+    return [unknown] if settings else []
 
 
-def _stored_backups(run: Run, views: Views) -> list[Manifest]:
-    from etcdops.backup.stores.choose import open_store  # `inv status` is faster so
+def _advise_restore(
+    views: Views, lost: Reason, rows: Sequence[dict[str, Any]]
+) -> list[Reason]:
+    """For empty hosts, instead of the advice to deploy."""
+    for row in rows:
+        if row["member"] in views:
+            row["errors"] = ["nothing is deployed here; inv restore latest"]
+    return [lost]
 
-    try:
-        with open_store(run.config) as store:
-            manifests = store.manifests()
-        return own_backups(run, manifests, cluster_id_of(views), rescues=True)
-    except OpsError as error:
-        run.ui.warn(f"there may be backups in a store that cannot be read: {error}")
-        return []
+
+def _last_backup(store: StoreHealth, scheduled: ScheduleStatus | None) -> str:
+    """Such as 'last backup 2 h ago'. One that only a host has does not count."""
+    times = [base.taken for one in store.catalog.followed for base in one.bases]
+    if times:
+        return f"last backup {format_duration(store.now - max(times))} ago"
+    return "backups only on the hosts" if scheduled and scheduled.newest else NO_BACKUP
 
 
 def _mark_given_up(views: Views) -> None:
@@ -224,9 +239,7 @@ def _mark_given_up(views: Views) -> None:
             error.hint = f"keep its etcd off; inv remove-member {name}"
 
 
-def headline(
-    document: Mapping[str, Any], views: Views, backup_age: timedelta | None
-) -> str:
+def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP) -> str:
     """The answer in one line: 'prod is healthy: 3 of 3 members, etcd 3.7.4, last backup
     2 h ago'."""
     if document["healthy"]:
@@ -249,9 +262,6 @@ def headline(
     parts = [f"{healthy} of {len(rows)} members"]
     if versions:
         parts.append(f"etcd {' and '.join(versions)}")
-    backup = "no backup yet"
-    if backup_age is not None:
-        backup = f"last backup {format_duration(backup_age)} ago"
     return f"{document['cluster']} {state}: {', '.join([*parts, backup])}"
 
 

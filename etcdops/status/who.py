@@ -16,7 +16,7 @@ from typing import Any
 
 from etcdops import paths, programs
 from etcdops.answers import Answers
-from etcdops.backup import moment
+from etcdops.backup import revision_times
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, OpsError
@@ -25,7 +25,7 @@ from etcdops.etcd.key_format import on_one_line, parse_key, that_begins_with, to
 from etcdops.etcd.why_unhealthy import no_member
 from etcdops.hosts.script_report import Report
 from etcdops.output import format_size
-from etcdops.past.writers import Writer, followers_first, kind_of, member_names
+from etcdops.pitr.browse.writers import Writer, followers_first, kind_of, member_names
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
@@ -188,7 +188,7 @@ def _how_far(reader: str, reached: str, wanted: datetime) -> str:
         )
     begin = datetime.fromisoformat(reached)
     shown = f"since {typed_times.show(begin)}"
-    if begin - wanted > moment.MAX_GAP:
+    if begin - wanted > revision_times.MAX_GAP:
         return f"{shown}: the log of {reader} or its newest gigabyte begins there"
     return shown
 

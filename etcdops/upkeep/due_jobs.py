@@ -10,19 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import partial
-from itertools import chain
+from itertools import chain, pairwise
 
-from etcdops.backup import create
 from etcdops.backup.backups_on_hosts import manifests_by_host
-from etcdops.backup.collect import collect
-from etcdops.backup.latest import is_ahead
-from etcdops.backup.log.reach import FOLLOW, patience, was_followed
-from etcdops.backup.manifest import Manifest
-from etcdops.backup.missing_writes import RECORD
-from etcdops.backup.of_this_cluster import own_backups
-from etcdops.backup.prune import expired, prune, reasons_to_keep
+from etcdops.backup.manifest import Manifest, by_age, is_ahead
+from etcdops.backup.missing_writes import RECORD, backups_to_keep
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.backup.stores.age_keys import IDENTITY
+from etcdops.backup.stores.choose import open_store
 from etcdops.clients import certificate
 from etcdops.config.settings import KeepSection
 from etcdops.deploy import deploy
@@ -36,15 +31,26 @@ from etcdops.hosts import desired, hand_made, task_table
 from etcdops.hosts.resources import diff
 from etcdops.monitoring.prometheus_files import expires_soon, renew_certificate
 from etcdops.output import count, format_duration
-from etcdops.past.member_logs import LOGS
-from etcdops.past.verify_backup import verify
+from etcdops.pitr.archiver.follow import archive_once
+from etcdops.pitr.expire import retention_here
+from etcdops.pitr.listing import UnsentRecords, read_catalog
+from etcdops.pitr.member_wal import LOGS
+from etcdops.pitr.retention import kept_by_rule
+from etcdops.pitr.scrub import scrub
+from etcdops.pitr.store_health import FOLLOW, patience
+from etcdops.pitr.timeline import Timeline
+from etcdops.pitr.timeline_switch import send_records
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
 from etcdops.restore import set_aside
 from etcdops.runs.run import Run
 from etcdops.space.defrag import databases, defrag
 from etcdops.space.space import STILL_FULL, space
-from etcdops.upkeep.follower.follow import store_log_once
+from etcdops.status.look_at_store import health_of, list_store
+from etcdops.store_tasks.backup import backup as back_up
+from etcdops.store_tasks.collect import collect
+from etcdops.store_tasks.prune import prune
+from etcdops.store_tasks.verify_backup import verify
 from etcdops.upkeep.schedule import Units, needs_follower
 
 # until space is made again, if the keys themselves fill the quota
@@ -54,8 +60,8 @@ WEEK = timedelta(days=7)  # until somebody is reminded again
 
 @dataclass(frozen=True)
 class UpkeepState(Checkup):
-    """``backups``: those of this cluster, in the store and on the hosts of its members,
-    newest first."""
+    """``backups``: those of the timelines that are or were chosen, in the store and on
+    the hosts, newest first."""
 
     backups: Sequence[Manifest] = ()
     # of each host
@@ -68,6 +74,16 @@ class UpkeepState(Checkup):
     @property
     def cluster_id(self) -> str:
         return cluster_id_of(self.views)
+
+    @property
+    def timeline(self) -> Timeline | None:
+        """The one that is backed up; None if the store was not read."""
+        return self.store_health.timeline if self.store_health else None
+
+    @property
+    def waits_for_choice(self) -> bool:
+        """Whether the operator has to choose a timeline before anything is stored."""
+        return self.store_health is not None and self.timeline is None
 
     def was_done(self, job: str, within: timedelta) -> bool:
         return job in self.done and self.now - self.done[job] < within
@@ -84,15 +100,40 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},
         done=cluster.last_upkeep.done if cluster.last_upkeep else {},
     )
-    if state.store_error:
+    if not state.store_health:
         return state
     manifests = manifests_by_host(run) if backups_on_hosts else {}
     # By name, because two members may have made a backup in the same second. One of
     # them is enough.
-    by_name = {backup.name: backup for backup in chain(*manifests.values())}
-    by_name.update(state.stored)
-    own = own_backups(run, [*by_name.values()], state.cluster_id, certain=True)
+    followed = state.store_health.catalog.followed
+    ids = {timeline.id for timeline in filter(None, [state.timeline])}
+    by_name = {
+        backup.name: backup
+        for backup in chain(*manifests.values())
+        if backup.cluster == run.config.cluster.name and backup.cluster_id in ids
+    }
+    by_name |= {backup.name: backup for one in followed for backup in one.bases}
+    by_name |= {
+        name: backup
+        for name, backup in state.stored.items()
+        if backup.purpose == "backup" and backup.cluster_id in ids
+    }
+    own = sorted(by_name.values(), key=by_age, reverse=True)
     return replace(state, backups=own, on_hosts=manifests)
+
+
+def timeline_due(state: UpkeepState) -> str:
+    if not state.store_health:
+        return ""
+    if reasons := list(state.store_health.timeline_reasons()):
+        raise Unhealthy(join_reasons(reasons))
+    is_due = state.stored and UnsentRecords.of(state.config)
+    return "the store has no record of the timeline yet" if is_due else ""
+
+
+def _send_records(run: Run, state: UpkeepState) -> None:
+    with open_store(run.config) as store:
+        send_records(run, store)
 
 
 def certificates_due(state: UpkeepState) -> str:
@@ -214,11 +255,12 @@ def to_collect(state: UpkeepState) -> list[tuple[str, Manifest]]:
     keep = state.config.backup.keep
     if not keep.deletes:
         keep = KeepSection(last=1)
-    wanted = reasons_to_keep(state.config, state.backups, keep, state.now)
+    wanted = {*kept_by_rule(state.backups, keep, state.now)}
+    wanted |= {backup.name for backup in backups_to_keep(state.config, state.backups)}
     return [
         (name, backup)
         for backup in state.backups
-        if backup in wanted and backup.name not in state.stored
+        if backup.name in wanted and backup.name not in state.stored
         for name, manifests in state.on_hosts.items()
         if backup in manifests
     ]
@@ -229,8 +271,14 @@ def backup_due(state: UpkeepState) -> str:
     late."""
     if state.store_error:
         raise state.store_error
+    if state.waits_for_choice:
+        return ""
+    if state.store_health and state.store_health.needs_backup:
+        return "the store has none that leads to its newest writes"
     settings = state.config.upkeep
     past = [backup for backup in state.backups if not is_ahead(backup, state.now)]
+    if state.timeline:
+        past = [backup for backup in past if backup.cluster_id == state.timeline.id]
     if not past:
         return "there is none yet"
     age = state.now - past[0].taken
@@ -241,40 +289,65 @@ def backup_due(state: UpkeepState) -> str:
 def log_due(state: UpkeepState) -> str:
     """Also beside backup --follow, which may hang or stop at any time."""
     settings = state.config.backup.continuous
-    if not settings or not state.reach:
+    timeline = state.timeline
+    if not settings or not timeline or not state.store_health:
         return ""
-    newest = state.reach.newest(state.cluster_id)
     applied = max((status.applied for status in state.statuses.values()), default=0)
-    is_behind = not newest or newest.end.entry < applied
-    if is_behind or any(state.reach.reasons(settings, state.cluster_id)):
-        return "the newest part of the log is to be stored"
+    is_behind = not timeline.archive_end or timeline.archive_end.entry < applied
+    if is_behind or any(state.store_health.archive_reasons(settings, timeline)):
+        return "the newest part of the WAL is to be archived"
     return ""
 
 
-def follower_due(state: UpkeepState) -> str:
-    """A follower that is killed cannot say so itself. Where none is installed and none
-    has run, upkeep alone may store the log."""
+def archiver_due(state: UpkeepState) -> str:
+    """An archiver that is killed cannot say so itself. Where none is installed and none
+    has run, upkeep alone may archive the WAL."""
     config = state.config
     settings = config.backup.continuous
-    newest = state.reach and state.reach.newest(state.cluster_id)
-    if not settings or not newest or not needs_follower(config):
+    archive = state.timeline.archive if state.timeline else ()
+    if not settings or not archive or not needs_follower(config):
         return ""
-    age = state.now - newest.end.time
-    is_expected = was_followed(newest, settings) or Units.of(config).follower.exists()
-    if is_expected and age > patience(settings):
-        return f"the log in the store ends {format_duration(age)} ago"
+    times = sorted({file.end.time for file in archive})[-4:]
+    longest = settings.every + timedelta(seconds=3)
+    has_run = len(times) == 4 and all(b - a <= longest for a, b in pairwise(times))
+    age = state.now - times[-1]
+    if (has_run or Units.of(config).follower.exists()) and age > patience(settings):
+        raise Unhealthy(
+            "backup --follow does not archive the WAL: the archive ends"
+            f" {format_duration(age)} ago",
+            hint=FOLLOW,
+        )
     return ""
+
+
+def scrub_due(state: UpkeepState) -> str:
+    health = state.store_health
+    if health and health.damage.files:
+        return "files of the store were damaged"
+    has_archive = health and any(one.archive for one in health.catalog.followed)
+    return "the WAL archive is to be read and checked" if has_archive else ""
+
+
+def _scrub(run: Run, state: UpkeepState) -> None:
+    """If the newest writes cannot be restored any more, it makes a backup at once."""
+    with open_store(run.config) as store:
+        scrub(run, store, read_catalog(run, store, [state.cluster_id]))
+    health = health_of(run, list_store(run.config), state.answers)
+    if health.needs_backup and health.timeline:
+        back_up(run)
+        health = health_of(run, list_store(run.config), state.answers)
+    if reasons := list(health.damage_reasons()):
+        raise Unhealthy(join_reasons(reasons))
 
 
 def prune_due(state: UpkeepState) -> str:
     """Never under the alarm CORRUPT: an old backup may be the last good one."""
-    if is_corrupt(state.answers):
+    health = state.store_health
+    if not health or state.waits_for_choice or is_corrupt(state.answers):
         return ""
     keep = state.config.backup.keep
-    old = expired(state.config, state.backups, keep, state.now, state.log_files)
-    return first_and_count(
-        [backup.name for backup in old if backup.name in state.stored]
-    )
+    retention = retention_here(state.config, health.catalog, keep, state.now)
+    return first_and_count([backup.name for backup in retention.expired_backups])
 
 
 def drill_due(state: UpkeepState, job: str) -> str:
@@ -282,7 +355,7 @@ def drill_due(state: UpkeepState, job: str) -> str:
     is elsewhere on purpose."""
     age = state.config.backup.age
     lacks_key = bool(age and not age.identity)
-    if lacks_key != (job == "drill-key"):
+    if lacks_key != (job == "drill-key") or state.waits_for_choice:
         return ""
     last = state.done.get(job)
     if last is None:
@@ -342,6 +415,7 @@ COPY_PROMETHEUS = (
 )
 
 JOBS = (
+    Job("timeline", timeline_due, _send_records),
     Job("collect", collect_due, lambda run, state: collect(run, to_collect(state))),
     Job("certificates", certificates_due, _renew_certificates),
     Job("by-hand", by_hand_due, lambda run, state: None),
@@ -357,14 +431,10 @@ JOBS = (
     ),
     Job("space", space_due, lambda run, state: space(run)),
     Job("defrag", defrag_due, lambda run, state: defrag(run, "", force=False)),
-    Job("backup", backup_due, lambda run, state: create.backup(run)),
-    Job(
-        "follower",
-        follower_due,
-        lambda run, state: None,
-        f"backup --follow does not store the log; {FOLLOW}",
-    ),
-    Job("log", log_due, lambda run, state: store_log_once(run)),
+    Job("backup", backup_due, lambda run, state: back_up(run)),
+    Job("follower", archiver_due, lambda run, state: None),
+    Job("log", log_due, lambda run, state: archive_once(run)),
+    Job("scrub", scrub_due, _scrub),
     Job("prune", prune_due, lambda run, state: prune(run, state.cluster_id)),
     Job(
         "drill",

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 
 from etcdops.backup import missing_writes, schedule_status
 from etcdops.backup.missing_writes import known_loss
-from etcdops.backup.record_metrics import record
+from etcdops.backup.record_metrics import exporting, record
 from etcdops.config.notify_url import with_real_url
 from etcdops.errors import (
     Locked,
@@ -26,12 +26,14 @@ from etcdops.errors import (
 from etcdops.etcd.cluster_health import check_health
 from etcdops.hosts import refusals
 from etcdops.output import error_lines
-from etcdops.past.histories import describe_begin, how_far_back
+from etcdops.pitr.catalog import with_hosts
+from etcdops.pitr.metric import record_recovery_point
+from etcdops.pitr.recovery_window import describe_begin, how_far_back
+from etcdops.runs.notify import notify, title
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status.status import backup_line
 from etcdops.upkeep.due_jobs import JOBS, Job, UpkeepState, read_state
-from etcdops.upkeep.notify import notify, title
 
 PATIENCE = 300.0  # seconds to wait for another run that has the lock
 POLL = 5.0  # seconds
@@ -87,7 +89,7 @@ def _plan(run: Run, state: UpkeepState) -> None:
     if state.is_new:
         raise Unhealthy(
             "there is no cluster on these hosts",
-            hint="inv deploy makes a new one; inv restore latest brings back a lost"
+            hint="inv restore latest brings back a lost one; inv deploy makes a new"
             " one",
         )
     for split in refusals.split.separate_clusters(state.hosts):
@@ -216,7 +218,12 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
     # a full quota counts, and a host that does not answer
     health = check_health(run.config.names, views)
     stored = [backup for backup in state.backups if backup.name in state.stored]
-    back_to = how_far_back(views, stored, known_loss(run.config), state.log_files)
+    back_to = None
+    if store := state.store_health:
+        loss = known_loss(run.config)
+        catalog = with_hosts(store.catalog, views, [], loss, state.now)
+        back_to = how_far_back(catalog, views, store.damage)
+        record_recovery_point(run, store.recovery_time, exporting(views))
     document = {
         "cluster": run.config.cluster.name,
         "healthy": bool(health),

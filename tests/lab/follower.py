@@ -8,14 +8,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Self
 
-from etcdops.backup.log.file_names import StoredFile, files_in
+from etcdops.pitr.archive.file_names import ArchiveFile, files_in
 from tests.hosts import Project
 from tests.launcher import CLOCK
 
 CONTINUOUS = {"keep": "7d", "every": "1s"}
 
 
-def stored_files(store: Path) -> list[StoredFile]:
+def stored_files(store: Path) -> list[ArchiveFile]:
     return files_in({path.name: 0 for path in store.glob("log/*")})
 
 

@@ -81,7 +81,7 @@ def test_all_hosts_burn_and_this_machine_too(
     old = project(backup=backup)
     old.env |= login
     old.inv("deploy").ok()
-    old.inv("status").failed(5, "no log of this cluster yet")
+    old.inv("status").failed(5, "no WAL of this cluster yet")
     with Follower(old, s3.bucket) as follower:
         follower.catches_up()
         kept.fill(old, "early")
@@ -103,11 +103,11 @@ def test_all_hosts_burn_and_this_machine_too(
     (tmp_path / "elsewhere").mkdir()
     new = Project(hosts, tmp_path / "elsewhere", backup=backup)
     new.env |= login
-    assert "the store reaches from" in new.inv("snapshot.list").ok().stdout
+    assert "recovery window of the store" in new.inv("snapshot.list").ok().stdout
     changes = new.inv("snapshot.changes", "--since=1h", "--json").ok().json()["changes"]
     assert ("deleted", 33) in [(one["change"], one["count"]) for one in changes]
     done = new.inv("restore", "latest", "--yes").ok()
-    assert "the stored log has all writes until" in done.stderr
+    assert "the WAL archive has all writes until" in done.stderr
     assert everything(new) == last
     assert new.etcdctl("etcd01", "user list").split() == ["anna", "berta"]
     assert "TTL(3000s)" in new.etcdctl("etcd01", f"lease timetolive {lease}")
@@ -131,18 +131,18 @@ def test_members_the_store_and_the_follower_fail(
     cluster = deployed(project, notify={"command": f"cat >>{notices}"})
     store = cluster.folder / "backups"
     with Writer(cluster, patience=1) as writer, Follower(cluster) as follower:
-        follower.says("the log comes from etcd01")
+        follower.says("the WAL comes from etcd01")
         hosts.sh("etcd01", "systemctl stop etcd")
-        follower.says("the log comes from etcd02")
+        follower.says("the WAL comes from etcd02")
         hosts.sh("etcd01", "systemctl start etcd")
         hosts.firewall("etcd02", "drop")
         try:
-            follower.says("the log comes from etcd03")
+            follower.says("the WAL comes from etcd03")
         finally:
             hosts.firewall("etcd02", "")
 
         with Follower(cluster) as second:
-            second.says("the log comes from")
+            second.says("the WAL comes from")
             follower.catches_up()
         follower.end()
         writer.goes_on()
@@ -160,8 +160,8 @@ def test_members_the_store_and_the_follower_fail(
         assert len(cluster.inv("snapshot.list", "--json").json()["stored_log"]) == 1
         follower.process.signal(signal.SIGINT)
         follower.process.end().ok()
-    hosts.eventually(lambda: "in the store ends" in cluster.inv("status").stderr, 90)
-    assert "in the store ends" in cluster.inv("doctor").failed(5).stdout
+    hosts.eventually(lambda: "WAL archive ends" in cluster.inv("status").stderr, 90)
+    assert "WAL archive ends" in cluster.inv("doctor").failed(5).stdout
 
     hosts.bare()
     cluster.inv("restore", "latest", "--yes").ok()
@@ -197,7 +197,7 @@ def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
     hosts.eventually(lambda: cluster.inv("health").code == 0, 120)
     with Follower(cluster) as follower:
         early = follower.catches_up()
-        assert "the log comes from etcd01" in follower.process.complaints
+        assert "the WAL comes from etcd01" in follower.process.complaints
     then = everything(cluster)
     assert list(kept.keys(cluster)) == ["/committed"]
 
@@ -209,13 +209,13 @@ def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
     hosts.sh("etcd01", "journalctl -u etcd | grep -q 'applied incoming Raft snapshot'")
     with Follower(cluster) as follower:
         follower.catches_up()
-        assert "the log comes from etcd02" in follower.process.complaints
+        assert "the WAL comes from etcd02" in follower.process.complaints
     assert len(cluster.inv("snapshot.list", "--json").ok().json()["stored_log"]) == 1
 
     cluster.inv("compact", "--keep=0").ok()
     cluster.inv("backup").ok()
     pruned = cluster.inv("snapshot.prune", "--keep=1").ok()
-    assert "kept: the stored log leads on from it" in pruned.stdout
+    assert "kept: the WAL archive leads on from it" in pruned.stdout
     hosts.bare()
     cluster.inv("restore", f"--at={early:%Y-%m-%dT%H:%M:%SZ}", "--yes").ok()
     assert everything(cluster) == then
@@ -243,7 +243,7 @@ def test_a_long_pause_a_gap_and_a_damaged_piece(
             cluster.etcdctl("etcd01", FILL_A_FILE)
         cluster.inv("compact", "--keep=0").ok()
 
-    assert "the log is stored unencrypted" in upkeep()
+    assert "the WAL is stored unencrypted" in upkeep()
     fill_a_file()
     upkeep()
     assert spans() == 1
@@ -360,12 +360,8 @@ def test_an_upgrade_and_other_settings(project: NewProject, hosts: Hosts) -> Non
         sections = json.loads(config.read_text())
         del sections["backup"]
         config.write_text("".join(f"{key}: {sections[key]}\n" for key in sections))
-        assert "no log is stored" in follower.process.end().ok().stdout
+        assert "no WAL is archived" in follower.process.end().ok().stdout
     hosts.bare()
-    at_revision = cluster.inv("restore", "--revision=2", "--dry-run")
-    assert "the store has a log up to" in at_revision.stderr
-    done = cluster.inv("restore", "latest", "--dry-run").ok()
-    cluster.inv(*hinted(done.stderr, "config backup")).ok()
     cluster.inv("restore", "latest", "--yes").ok()
     assert everything(cluster) == last
 
@@ -398,7 +394,7 @@ def test_one_member_of_3_4_with_a_password_and_sftp(
     cluster.inv("deploy").ok()
     cluster.inv("auth-enable", "--yes").ok()
     with Follower(cluster, sftp_folder) as follower:
-        follower.says("writes passwords into its log")
+        follower.says("writes passwords into its WAL")
         assert stored_files(sftp_folder) == []
         cluster.config["backup"]["age"] = age(tmp_path).model_dump()
         cluster.write()

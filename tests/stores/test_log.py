@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.backup.log.bundles import bundle_pieces
-from etcdops.backup.log.file_names import StoredFile, stretches_of
-from etcdops.backup.log.stored_log import StoredLog, add_piece, log_files
 from etcdops.config.settings import Config
+from etcdops.pitr.archive.bundles import bundle_segments
+from etcdops.pitr.archive.file_names import ArchiveFile, ranges_of
+from etcdops.pitr.archive.wal_archive import ArchiveReader, add_segment, archive_files
 from tests.stores.conftest import Place, age
 from tests.unit.snapshots import NOW, config
 from tests.unit.stored_log import HOUR, base, piece
@@ -25,15 +25,15 @@ class Log:
     config: Config
 
     @property
-    def files(self) -> list[StoredFile]:
-        return log_files(self.config, self.place.store)
+    def files(self) -> list[ArchiveFile]:
+        return archive_files(self.place.store)
 
-    def reader(self) -> StoredLog:
-        return StoredLog(self.config, self.place.store, self.files, set())
+    def reader(self) -> ArchiveReader:
+        return ArchiveReader(self.config, self.place.store, self.files, set())
 
     def bundle(self) -> None:
-        (stretch,) = stretches_of(self.files, [base(0, 3)])
-        bundle_pieces(self.place.store, stretch)
+        (stretch,) = ranges_of(self.files, [base(0, 3)])
+        bundle_segments(self.place.store, stretch)
 
 
 @pytest.fixture
@@ -44,11 +44,11 @@ def log(place: Place, tmp_path: Path, request: pytest.FixtureRequest) -> Log:
     (place.folder / "log").mkdir(parents=True)
     log = Log(place, config(tmp_path, **backup))
     for numbers in PIECES:
-        add_piece(log.config, place.store, piece(*numbers))
+        add_segment(log.config, place.store, piece(*numbers))
     return log
 
 
-def indexes(reader: StoredLog, first: int = 1) -> set[int]:
+def indexes(reader: ArchiveReader, first: int = 1) -> set[int]:
     entries = list(reader.entries_from(first))
     assert all(entry.data == b"%d" % entry.index for entry in entries)
     return {entry.index for entry in entries}

@@ -23,7 +23,7 @@ from etcdops.etcd.why_down import ServiceFacts
 from etcdops.hosts.connected_clients import CONNECTED
 from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
 from etcdops.hosts.next_start import NextStart
-from etcdops.past.member_logs import LOGS
+from etcdops.pitr.member_wal import LOGS
 from etcdops.status.slow_requests import SLOW_REQUESTS, SlowRequests
 from tests.unit.probes import asked
 

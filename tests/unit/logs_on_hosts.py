@@ -12,7 +12,7 @@ from etcdops.etcd_files import wal
 from etcdops.etcd_files.crc32c import crc32c
 from etcdops.etcd_files.protobuf import message
 from etcdops.hosts.probe import Probes
-from etcdops.past import sources
+from etcdops.pitr import executor
 from etcdops.runs.run import Run
 from tests.unit.build import NAMES
 from tests.unit.fake_host import FakeHost
@@ -30,8 +30,8 @@ def set_members(monkeypatch: pytest.MonkeyPatch, *members: View) -> None:
         views = [asked(member, *also) for member in members]
         return Answers(dict(zip(NAMES, views, strict=False)))
 
-    monkeypatch.setattr(sources, "ask_members", ask)
-    monkeypatch.setattr(sources.missing_writes, "find", lambda *_: None)
+    monkeypatch.setattr(executor, "ask_members", ask)
+    monkeypatch.setattr(executor.missing_writes, "find", lambda *_: None)
 
 
 def put(index: int, term: int = 1) -> Record:

@@ -19,7 +19,7 @@ from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.kubernetes.objects import read_objects
 from etcdops.kubernetes.way_back import Relations
-from etcdops.past.past_keys import newest
+from etcdops.pitr.browse.past_keys import newest
 from tests.unit import snapshots
 
 AFTER_THREE_DELETIONS = 609

@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import datetime, timedelta
+from functools import cache
 from typing import Any
 
-from etcdops.backup.log.file_names import End, StoredFile
-from etcdops.backup.log.pieces import LogPiece
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.moment import Moment
+from etcdops.backup.revision_times import RevisionTime
+from etcdops.config.settings import Config
 from etcdops.etcd_files.log_entries import LogEntry
+from etcdops.etcd_files.verify import RecordedMember
+from etcdops.pitr.archive.file_names import ArchiveFile, End
+from etcdops.pitr.archive.segments import Segment
+from etcdops.pitr.catalog import Catalog, Listing, catalog_of
+from etcdops.pitr.coverage import NO_DAMAGE
+from etcdops.pitr.store_health import StoreHealth
+from etcdops.pitr.timeline_history import TimelineRecord
 from tests.unit.snapshots import NOW, manifest
 
 ID = "c1"
+HERE, THERE = "192.0.2.1", "198.51.100.1"
 HOUR = timedelta(hours=1)
 
 
@@ -21,17 +29,65 @@ def end_at(entry: int, hours_ago: float) -> End:
     return End(entry, (NOW - hours_ago * HOUR).replace(microsecond=0), entry)
 
 
-def file(first: int, last: int, hours_ago: float, **other: Any) -> StoredFile:
+def file(first: int, last: int, hours_ago: float, **other: Any) -> ArchiveFile:
     usual = {"cluster_id": ID, "kind": "gz", "size": 100}
-    return StoredFile(first=first, end=end_at(last, hours_ago), **usual | other)
+    return ArchiveFile(first=first, end=end_at(last, hours_ago), **usual | other)
 
 
 def base(entry: int | None, hours_ago: float, **other: Any) -> Manifest:
-    known = {"cluster_id": ID, "entry": entry, "revision": entry or 0, **other}
+    known = {"cluster_id": ID, "entry": entry, "revision": entry or 0}
+    known |= {
+        "members": at(HERE),
+        "compact_revision": other.get("revision", entry),
+        **other,
+    }
     return manifest(age=hours_ago * HOUR, **known)
 
 
-def piece(first: int, last: int, hours_ago: float = 0) -> LogPiece:
+def piece(first: int, last: int, hours_ago: float = 0) -> Segment:
     end = end_at(last, hours_ago)
     entries = [LogEntry(index, 1, b"%d" % index) for index in range(first, last + 1)]
-    return LogPiece(ID, end, entries, [Moment(end.time, last, last)])
+    return Segment(ID, end, entries, [RevisionTime(end.time, last, last)])
+
+
+def at(address: str) -> list[RecordedMember]:
+    """The recorded members of a cluster with one member at this address."""
+    host = f"[{address}]" if ":" in address else address
+    return [RecordedMember("1", "etcd01", (f"https://{host}:2380",))]
+
+
+def record(id_: str, cause: str, time: datetime, **other: Any) -> TimelineRecord:
+    known = {"chosen": cause not in ("deploy", "unreadable"), "addresses": (HERE,)}
+    return TimelineRecord(
+        cluster="prod",
+        cluster_id=id_,
+        cause=cause,
+        began=time,
+        order=time,
+        **known | other,
+    )
+
+
+def catalog(
+    files=(), backups=(), records=(), *, address=HERE, ids=(), unreadable=()
+) -> Catalog:
+    """That of a store, as a folder sees it whose member has this ``address``."""
+    listing = Listing("store", list(backups), list(files), list(records), unreadable)
+    return catalog_of(listing, _config(address), NOW, ids)
+
+
+@cache
+def _config(address: str) -> Config:
+    return Config.model_validate(
+        {
+            "cluster": {"name": "prod", "version": "3.6.16"},
+            "members": [{"name": "etcd01", "address": address}],
+        }
+    )
+
+
+def health(files=(), backups=(), records=(), running=ID) -> StoreHealth:
+    members = {"etcd01": running} if running else {}
+    return StoreHealth(
+        catalog(files, backups, records, ids=[running]), NO_DAMAGE, members, NOW
+    )

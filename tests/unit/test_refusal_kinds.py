@@ -17,7 +17,7 @@ from etcdops.runs.record import folder_of
 from etcdops.runs.run import Run
 
 PINNED = Path(__file__).with_name("refusal_kinds.txt").read_text().split()
-MAKE_REFUSALS = {"Refused", "Locked", "WrongRuntime", "refused"}
+MAKE_REFUSALS = {"Refused", "Refusal", "NotChosen", "Locked", "WrongRuntime", "refused"}
 TWO_REASONS = Refused(
     "nothing was changed",
     reasons=[

@@ -2,8 +2,8 @@
 
 A backup is two files: NAME.db (with .gz if it is compressed, then .age if it is
 encrypted) and NAME.json, its manifest. A store writes the manifest last and removes it
-first, so a file without a manifest is no backup. The log (backup/log/) is plain files
-in a folder of the store.
+first, so a file without a manifest is no backup. The WAL archive and the timeline
+records are plain files in folders of the store.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from etcdops.errors import DamagedData, HostError, OpsError, UsageError
 from etcdops.output import Progress
 
 LISTINGS = 3  # how often a store is read that changes all the time
+NO_MANIFEST = "has no manifest, so it is not a complete backup"
 AT_ONCE = 32  # manifests that are read together, because each takes a round trip
 
 
@@ -112,10 +113,7 @@ class Store(ABC):
             if parts and parts["kind"] == "json":
                 documents.append(name)
             elif parts and f"{parts['name']}.json" not in files:
-                what = (
-                    "has no manifest, so it is not a complete backup: its run goes on"
-                    " or was killed, or it was lost"
-                )
+                what = f"{NO_MANIFEST}: its run goes on or was killed, or it was lost"
                 self.damaged.append(f"{name}: {what}")
         for name, content in self._prefetched(documents, files):
             try:

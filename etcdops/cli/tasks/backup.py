@@ -13,12 +13,17 @@ from etcdops.errors import UsageError
     "json",
     help={
         "file": "Also write it to this new file, or into this folder",
-        "follow": "Store what is new in the log every few seconds, until Ctrl-C.",
+        "follow": "Archive what is new in the WAL every few seconds, until Ctrl-C.",
         "new_store": "Go on although the last backup is no longer in the store.",
+        "new_timeline": "From now on back up the running cluster, not the stored one.",
     },
 )
 def backup(
-    run: Run, file: str = "", new_store: bool = False, follow: bool = False
+    run: Run,
+    file: str = "",
+    new_store: bool = False,
+    follow: bool = False,
+    new_timeline: bool = False,
 ) -> None:
     """Make a backup of the cluster, and verify it.
 
@@ -32,15 +37,15 @@ def backup(
             hint=guesses.task_for(f"backup {file}") or f"a file is ./{file}",
         )
     if not follow:
-        from etcdops.backup.create import backup
+        from etcdops.store_tasks.backup import backup
 
-        backup(run, file, new_store=new_store)
-    elif file or new_store or run.json:
+        backup(run, file, new_store=new_store, new_timeline=new_timeline)
+    elif file or new_store or new_timeline or run.json:
         raise UsageError(
-            "--follow takes neither a file, nor --new-store or --json",
+            "--follow takes neither a file nor another flag",
             hint="leave that out",
         )
     else:
-        from etcdops.upkeep.follower import follow as follower
+        from etcdops.pitr.archiver import follow as archiver
 
-        follower.follow(run)
+        archiver.follow(run)

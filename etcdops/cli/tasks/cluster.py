@@ -236,10 +236,16 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
 
         run.task = "deploy --from-kubeadm"
         leave_kubeadm(run)
-    elif deploy(run):
-        from etcdops.backup.find import remind_of_backups
+    elif deploy(run, before_first=_warn_of_lost_cluster):
+        from etcdops.pitr.timeline_switch import begin_timeline
 
-        remind_of_backups(run)
+        begin_timeline(run, "deploy")
+
+
+def _warn_of_lost_cluster(run: Run) -> None:
+    from etcdops.pitr.timeline_switch import warn_of_lost_cluster
+
+    warn_of_lost_cluster(run)
 
 
 @task(

@@ -127,7 +127,7 @@ def get(
         encryption_config=encryption_config,
     )
     if at is not None:
-        from etcdops.past.past_keys import get_at
+        from etcdops.pitr.browse.past_keys import get_at
 
         get_at(run, key, at, revision, prefix=prefix, in_hex=hex)
         return

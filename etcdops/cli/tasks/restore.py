@@ -26,6 +26,7 @@ from etcdops.errors import UsageError
             "The name of the cluster that the backup is from, if it is not this one"
         ),
         "as_it_is": "Restore Patroni's keys, too. Only while no Patroni runs.",
+        "timeline": "The id of the timeline to restore [the chosen one]",
     },
 )
 def restore(
@@ -36,6 +37,7 @@ def restore(
     raw: bool = False,
     of_cluster: str = "",
     as_it_is: bool = False,
+    timeline: str | None = None,
 ) -> None:
     """Restore a backup, or the cluster at any earlier moment.
 
@@ -62,6 +64,7 @@ def restore(
         raw=raw,
         of_cluster=of_cluster,
         as_it_is=as_it_is,
+        timeline=timeline,
     )
 
 

@@ -33,7 +33,7 @@ def list_(run: Run, set_aside: bool = False) -> None:
     if set_aside:
         from etcdops.restore.set_aside import list_
     else:
-        from etcdops.past.list_backups import list_
+        from etcdops.store_tasks.list_backups import list_
     list_(run)
 
 
@@ -72,7 +72,7 @@ def changes(
     if snapshot and not prefix and _is_key_prefix(snapshot):
         prefix = snapshot
         snapshot = None
-    from etcdops.past.changes import changes
+    from etcdops.pitr.browse.changes import changes
 
     changes(run, snapshot, prefix, since, in_hex=hex, raw=raw, with_noise=noise)
 
@@ -96,7 +96,7 @@ def verify(
     Checks the SHA-256, every page of the database, and whether the backup fits its
     manifest. Changes nothing.
     """
-    from etcdops.past.verify_backup import verify
+    from etcdops.store_tasks.verify_backup import verify
 
     verify(run, snapshot, with_drill=drill, raw=raw)
 
@@ -126,7 +126,7 @@ def sizes(
     Use it when the database is too large. With --prefix it looks into one of the
     groups that it has shown.
     """
-    from etcdops.backup.sizes import sizes
+    from etcdops.store_tasks.sizes import sizes
 
     sizes(run, snapshot, prefix, by=by, in_hex=hex, raw=raw)
 
@@ -138,7 +138,7 @@ def prune(run: Run, keep: int = 0) -> None:
     Never deletes the newest backup, backups of other clusters, incomplete ones, or
     files that are no backups.
     """
-    from etcdops.backup.prune import prune
+    from etcdops.store_tasks.prune import prune
 
     prune(run, keep=keep)
 

@@ -11,9 +11,9 @@ from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.errors import OpsError
 from etcdops.etcd import api_v2
-from etcdops.etcd.quorum_and_leader import cluster_id_of
 from etcdops.hosts import backup_units
 from etcdops.output import format_duration
+from etcdops.pitr.recovery_window import describe_window
 from etcdops.status.status import backup_line
 
 # without a schedule: one backup a day, and an hour to make it
@@ -86,10 +86,10 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
             f"the newest backup in {cluster.store} is {format_duration(age)} old",
             hint=MAKE_ONE,
         )
-    if (settings := cluster.config.backup.continuous) and cluster.reach:
-        reasons = cluster.reach.reasons(settings, cluster_id_of(cluster.views))
+    if health := cluster.store_health:
+        reasons = health.reasons(cluster.config.backup.continuous)
         yield from findings(reasons, level="warning")
-        summary.append(str(cluster.reach))
+        summary += [describe_window(health.window)] if health.window else []
     yield "; ".join(summary)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from etcdops import paths
-from etcdops.backup.latest import CLOCK_SKEW
+from etcdops.backup.manifest import CLOCK_SKEW
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.hosts import refusals

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.backup import create, missing_writes
+from etcdops.backup import missing_writes
 from etcdops.backup.missing_writes import (
     PROBES,
     FellBehind,
@@ -20,17 +20,19 @@ from etcdops.backup.missing_writes import (
     of_members_ahead,
     of_records,
 )
-from etcdops.backup.prune import expired
 from etcdops.config.settings import KeepSection
 from etcdops.errors import OpsError, Refused
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd_files.verify import RecordedMember
+from etcdops.pitr.expire import retention_here
 from etcdops.runs.run import Run
+from etcdops.store_tasks import backup as backup_task
 from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
 from tests.unit.fake_host import FakeHosts
 from tests.unit.fleet import Answering, FakeFleet
 from tests.unit.probes import asked
 from tests.unit.snapshots import NOW, config, manifest
+from tests.unit.stored_log import catalog
 
 BEHIND_SINCE = f"{NOW:%Y-%m-%dT%H:%M:%SZ}"
 
@@ -160,7 +162,10 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
     assert find(run_with(tmp_path, behind), behind, [older, good])
     backups = [older, good, later]
     keep = KeepSection(last=1)
-    assert expired(config(tmp_path), backups, keep, later.taken) == [older]
+    store = catalog([], backups, ids=[later.cluster_id])
+    assert retention_here(
+        config(tmp_path), store, keep, later.taken
+    ).expired_backups == [older]
     missing = find(run_with(tmp_path, further), further, [older, later])
     assert missing
     assert missing.reason.hint.endswith("inv snapshot.list")
@@ -237,7 +242,7 @@ def test_backup_notices_what_only_the_record_of_a_host_shows(
         fake_hosts[name].is_reachable = False
     run = fake_hosts.run(config(tmp_path))
     with pytest.raises(OpsError):  # this etcdctl makes no snapshot
-        create.backup(run)
+        backup_task.backup(run)
     seen = FellBehind.read(run.config)
     assert seen
     assert (seen.furthest.revision, seen.furthest.source) == (200, "record of etcd01")

@@ -14,12 +14,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.backup.sizes import sizes
 from etcdops.backup.stored import Backup
 from etcdops.errors import OpsError, UsageError
-from etcdops.past.verify_backup import verify
 from etcdops.restore.source import parse_source
 from etcdops.runs.run import Run
+from etcdops.store_tasks.sizes import sizes
+from etcdops.store_tasks.verify_backup import verify
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
 from tests.unit.snapshots import manifest, put

@@ -20,7 +20,7 @@ from etcdops.errors import HostError, OpsError, Refused, Unreachable, UsageError
 from etcdops.etcd.key_format import KeyValue
 from etcdops.keys import cluster_etcdctl, etcdctl_task, key_tasks
 from etcdops.keys.key_client import KeyClient
-from etcdops.past.past_keys import read_document
+from etcdops.pitr.browse.past_keys import read_document
 from etcdops.runs.run import Run
 from etcdops.ssh import Completed
 from tests.unit.build import config

@@ -11,7 +11,7 @@ from etcdops.etcd.key_format import KeyValue
 from etcdops.kubernetes import way_back
 from etcdops.kubernetes.conflicts import Living, Replacement, harmful
 from etcdops.kubernetes.objects import read_objects
-from etcdops.past.wanted_moment import AtTime
+from etcdops.pitr.recovery_target import AtTime
 from etcdops.restore.next_commands import Commands
 from etcdops.runs.typed_times import parse_time
 from tests.unit import registry

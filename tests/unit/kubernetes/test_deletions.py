@@ -6,8 +6,13 @@ from collections.abc import Iterable
 
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.change_groups import Group
-from etcdops.past.changes import describe, find_mistake, largest_changes, ways_back
-from etcdops.past.seen_changes import KeyFilter, sort_out
+from etcdops.pitr.browse.changes import (
+    describe,
+    find_mistake,
+    largest_changes,
+    ways_back,
+)
+from etcdops.pitr.browse.seen_changes import KeyFilter, sort_out
 from tests.unit import registry
 from tests.unit.registry import gone, made_up, one_by_one
 

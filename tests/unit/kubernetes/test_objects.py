@@ -12,12 +12,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from etcdops.backup.sizes import sizes
 from etcdops.errors import UsageError
 from etcdops.keys.key_tasks import show_all, show_value
 from etcdops.kubernetes.keys import place_of
 from etcdops.kubernetes.objects import count_of_kind, describe, read_object
 from etcdops.kubernetes.target import parse_target
+from etcdops.store_tasks.sizes import sizes
 from tests.unit import registry, snapshots
 from tests.unit.fleet import Answering, run_of
 

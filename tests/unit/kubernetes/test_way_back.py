@@ -16,8 +16,9 @@ from etcdops.etcd.key_format import KeyValue, unchanged_since
 from etcdops.kubernetes import way_back
 from etcdops.kubernetes.target import parse_target
 from etcdops.output.text import error_lines
-from etcdops.past import seen_changes, sources
-from etcdops.past.member_logs import TIMES
+from etcdops.pitr import executor
+from etcdops.pitr.browse import seen_changes
+from etcdops.pitr.member_wal import TIMES
 from etcdops.restore import restore_keys, restore_objects, write_objects
 from etcdops.runs.run import Run
 from tests.unit import registry, snapshots
@@ -85,7 +86,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
         data = snapshots.put(target, registry.content()).read_bytes()
         return snapshots.manifest(data, revision=875)
 
-    monkeypatch.setattr(sources.create, "snapshot_as_it_is", take)
+    monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
     monkeypatch.setattr(seen_changes, "find_writers", lambda *words: {})
     member = view(status=status(cluster_id=0xB, revision=875), probed={TIMES: []})
     set_members(monkeypatch, member)

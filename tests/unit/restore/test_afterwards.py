@@ -10,13 +10,14 @@ from etcdops import paths
 from etcdops.backup import create
 from etcdops.errors import OpsError
 from etcdops.etcd_state.users import READ, WRITE, StoredRight, StoredUser, Users
+from etcdops.pitr.restored_snapshot import later_changes
 from etcdops.restore import afterwards
-from etcdops.restore.past_snapshot import later_changes
 from etcdops.runs.run import Run
 from etcdops.runs.steps import do_all, lines_of
 from tests.unit import build
 from tests.unit.fleet import Answering
 from tests.unit.snapshots import manifest
+from tests.unit.stored_log import catalog
 
 BY_HAND = manifest(digits="1234", hash=1)
 WITH_SCHEDULE = manifest(digits="1234", hash=1, scheduled=True)
@@ -52,7 +53,7 @@ def test_the_schedule_comes_back_where_it_was_lost(
     run, hosts, backups, scheduled_again
 ):
     facts = {str(number): fact for number, fact in enumerate(hosts)}
-    _, *lines = lines_of(afterwards.steps(run, facts, backups, list))
+    _, *lines = lines_of(afterwards.steps(run, facts, catalog([], backups), list))
     assert [line.split()[0] for line in lines] == scheduled_again
 
 
@@ -61,7 +62,7 @@ def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
         raise OpsError("the store is read-only")
 
     monkeypatch.setattr(create, "backup_without_pruning", fail)
-    do_all(afterwards.steps(run, {"etcd01": host()}, [], list))
+    do_all(afterwards.steps(run, {"etcd01": host()}, catalog(), list))
     warning, title, *left = capsys.readouterr().err.splitlines()
     assert (warning, title) == ("warning: the store is read-only", "==> Left to do")
     assert [line.rpartition("inv ")[2].split()[0] for line in left] == [

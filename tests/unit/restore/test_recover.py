@@ -15,7 +15,7 @@ from etcdops.answers import Answers
 from etcdops.errors import HostError, OpsError, Refused, Unreachable
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.hosts.facts import HostFacts
-from etcdops.restore import recover
+from etcdops.restore import recover, recover_from_wal
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.runs.run import Run
 from etcdops.ssh import Fleet
@@ -71,17 +71,20 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
         prepare=lambda: output.append("prepared"),
         discard_on_error=discard_on_error,
         start_new_cluster=lambda: output.append("swapped"),
-        commit=lambda: None,
+        commit=lambda task: None,
         result="",
     )
-    backups = SimpleNamespace(work=tmp_path, manifests=[], own=[])
-    monkeypatch.setattr(recover, "open_backups", lambda *_: nullcontext(backups))
+    backups = SimpleNamespace(work=tmp_path, manifests=[])
+    store = nullcontext(SimpleNamespace(backups=backups, stored=None))
+    monkeypatch.setattr(recover_from_wal, "open_store_or_spare", lambda *_: store)
     monkeypatch.setattr(recover.afterwards, "steps", lambda *_: [])
-    monkeypatch.setattr(recover, "snapshot_of_logs", lambda backups: None)
+    monkeypatch.setattr(recover, "begin_timeline", lambda *_: None)
+    for name in ("show_stored", "without_survivor", "beyond"):
+        monkeypatch.setattr(recover_from_wal, name, lambda *_: None)
 
-    def save(*_: object) -> SimpleNamespace:
+    def save(*_: object):
         output.append("stopped")
-        return SimpleNamespace(info=SimpleNamespace(size=20480))
+        return SimpleNamespace(info=SimpleNamespace(size=20480)), None
 
     monkeypatch.setattr(recover, "save_survivors", save)
     monkeypatch.setattr(recover.Handover, "plan", NoApplications)

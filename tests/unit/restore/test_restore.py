@@ -13,16 +13,16 @@ import pytest
 from etcdops import paths
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.stored import Backup
+from etcdops.backup.stored import Backup, Latest
 from etcdops.errors import HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts.facts import HostFacts, PathFact
-from etcdops.past import sources
-from etcdops.past.wanted_moment import AtRevision
+from etcdops.pitr import executor
+from etcdops.pitr.recovery_target import AtRevision
+from etcdops.pitr.restored_snapshot import snapshot_at
 from etcdops.restore import restore, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
-from etcdops.restore.past_snapshot import snapshot_at
 from etcdops.restore.swap_data import DataSwap
 from etcdops.runs.run import Run
 from tests.unit import snapshots
@@ -31,6 +31,7 @@ from tests.unit.fleet import Answering
 from tests.unit.logs_on_hosts import set_members
 from tests.unit.restore.failing_hosts import Fleet
 from tests.unit.restore.no_applications import NoApplications
+from tests.unit.stored_log import catalog
 
 USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
 SHA = "0badcafe"
@@ -99,11 +100,14 @@ def restore_again(
             run=run,
             manifests=[],
             on_hosts={},
-            own=[],
             work=Path(),
             find=lambda stored: source,
         )
-        monkeypatch.setattr(restore, "latest_in_store", lambda backups: source)
+        monkeypatch.setattr(restore, "latest_in_store", lambda *_: source)
+        monkeypatch.setattr(restore, "named_snapshot", lambda *_: source)
+        monkeypatch.setattr(restore, "begin_timeline", lambda *_: None)
+        stored = SimpleNamespace(stored=catalog())
+        monkeypatch.setattr(restore.Executor, "of_store", lambda _: stored)
         monkeypatch.setattr(
             restore.find, "open_backups", lambda run, id_: nullcontext(backups)
         )
@@ -146,12 +150,12 @@ def test_latest_warns_of_a_newer_backup_on_a_host(
 ) -> None:
     stored, same, newer = (snapshots.manifest(revision=one) for one in (7, 7, 9))
     latest = SimpleNamespace(manifest=stored)
-    monkeypatch.setattr(restore, "latest_in_store", lambda backups: latest)
+    monkeypatch.setattr(restore, "latest_in_store", lambda *_: latest)
     backups: Any = SimpleNamespace(run=run, on_hosts={"etcd01": [same]})
-    restore._latest_backup(backups)
+    restore._latest_backup(backups, Latest())
     assert output == []
     backups.on_hosts["etcd02"] = [newer]
-    restore._latest_backup(backups)
+    restore._latest_backup(backups, Latest())
     (warning,) = output
     assert warning.endswith(f"newer backup than the store; inv restore {newer.name}")
 
@@ -432,7 +436,12 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     ) -> tuple[str, Snapshot]:
         manifests = [
             # rescues, so that no log is tried
-            snapshots.manifest(cluster_id=id_, revision=revision, purpose="rescue")
+            snapshots.manifest(
+                cluster="etcd-cluster",
+                cluster_id=id_,
+                revision=revision,
+                purpose="rescue",
+            )
             for id_, revision in backups
         ]
         path = snapshots.put(tmp_path / "source.db", snapshots.content(NAME))
@@ -447,15 +456,18 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             snapshots.put(target, path.read_bytes())
             return snapshots.manifest()
 
-        monkeypatch.setattr(sources, "own_backups", lambda *_, **__: manifests)
         monkeypatch.setattr(Backups, "find", find)
-        monkeypatch.setattr(sources.create, "snapshot_as_it_is", take)
+        monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
         answer = view(status=status(cluster_id=0xB, revision=present))
         set_members(monkeypatch, *[answer] * bool(present))
         run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
         run.config = config()
         store: Any = SimpleNamespace(
-            manifests=lambda: manifests, add=lambda _, added, __: added, where="store"
+            manifests=lambda: manifests,
+            add=lambda _, added, __: added,
+            where="store",
+            files=lambda folder: {},
+            damaged=[],
         )
         (tmp_path / "work").mkdir()
         chosen = Backups(run, store, tmp_path / "work", "b")
@@ -496,7 +508,10 @@ def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(
     chosen: Any, capsys: Any
 ) -> None:
     chosen(5, 4, ("a", 50))
-    assert "warning: that moment is from before a restore" in capsys.readouterr().err
+    assert (
+        "warning: that is on timeline a, which is not the present"
+        in capsys.readouterr().err
+    )
 
 
 def test_without_a_log_the_users_are_said_to_stay(chosen: Any, capsys: Any) -> None:

@@ -16,9 +16,10 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.etcd.key_format import KeyValue, unchanged_since
 from etcdops.etcd_files.read_keys import count_keys, read_changes
 from etcdops.keys.key_client import BATCH
-from etcdops.past import past_keys, sources
-from etcdops.past.member_logs import TIMES
-from etcdops.past.past_keys import newest, read_document
+from etcdops.pitr import executor
+from etcdops.pitr.browse import past_keys
+from etcdops.pitr.browse.past_keys import newest, read_document
+from etcdops.pitr.member_wal import TIMES
 from etcdops.restore import restore_keys
 from etcdops.restore.write_keys import BATCH_SIZE, batches, compare
 from etcdops.runs.run import Run
@@ -311,7 +312,7 @@ def test_a_time_needs_no_name_of_a_backup(
     set_members(monkeypatch)
     for days in (1, 2, 3):
         data = snapshots.content("3.6.16")
-        manifest = snapshots.manifest(data, age=timedelta(days=days))
+        manifest = snapshots.manifest(data, age=timedelta(days=days), cluster_id="b")
         snapshots.put(tmp_path / manifest.file, data)
         snapshots.put(tmp_path / f"{manifest.name}.json", manifest.dump())
     call(run, at="2026-11-20 20:00 UTC")
@@ -320,7 +321,9 @@ def test_a_time_needs_no_name_of_a_backup(
     def take(run: object, views: object, target: Path) -> Manifest:
         return snapshots.manifest(snapshots.put(target, data).read_bytes())
 
-    monkeypatch.setattr(sources.create, "snapshot_as_it_is", take)
+    monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
+    for backup in tmp_path.glob("prod-*"):
+        backup.unlink()
     times = [("b", "2026-11-21T20:00:30Z 35\n2026-11-21T20:02:00Z 36")]
     member = view(status=status(cluster_id=0xB, revision=36), probed={TIMES: times})
     set_members(monkeypatch, member)

@@ -9,7 +9,7 @@ import pytest
 
 from etcdops.backup.stored import Backup, Latest, LocalFile
 from etcdops.errors import UsageError
-from etcdops.past.wanted_moment import AtRevision, AtTime
+from etcdops.pitr.recovery_target import AtRevision, AtTime
 from etcdops.restore.source import OfMember, Source, parse_source
 from etcdops.runs.run import Run
 from tests.unit.build import config
@@ -38,7 +38,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
         ("etcd02", None, None, OfMember("etcd02")),
         ("10m", None, None, AtTime(EARLIER, None, "10m")),
         (None, "10m", None, AtTime(EARLIER, None, "10m")),
-        ("latest", "10m", None, AtTime(EARLIER, Latest(), "10m")),
+        ("latest", "10m", None, AtTime(EARLIER, None, "10m")),
         (None, None, "7", AtRevision(7)),
         ("etcd02", None, "7", AtRevision(7, Backup("etcd02"))),
     ],

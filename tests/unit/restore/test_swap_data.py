@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -120,7 +121,8 @@ def test_members_that_still_run_in_the_old_cluster_are_an_error(swap: DataSwap) 
 def test_every_host_is_sealed_before_the_first_commit(
     swap: DataSwap, calls: list[str]
 ) -> None:
-    swap.commit()
+    with patch("etcdops.restore.swap_data.begin_timeline"):
+        swap.commit("restore")
     assert calls == [*on_each("seal"), *on_each("commit")]
 
 

@@ -29,6 +29,7 @@ from etcdops.members.member_list import Survey
 from etcdops.restore import recover, restore
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.space import defrag
+from etcdops.store_tasks import backup
 from tests.unit.build import (
     NAMES,
     config,
@@ -41,6 +42,7 @@ from tests.unit.build import (
 )
 from tests.unit.fleet import Answering
 from tests.unit.probes import asked
+from tests.unit.stored_log import catalog
 
 AWAY = Unreachable("no answer within 10 s", host="etcd03")
 DOWN = View(healthy=False, error=messages.TIMED_OUT)
@@ -207,6 +209,7 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
         lambda part, id_, names: done.append("set aside"),
     )
     restores = {name: RestoreState(swapped=("A",)) for name in facts}
+    monkeypatch.setattr(recover, "begin_timeline", lambda *_: None)
     assert not recover._end_unfinished(
         run, part, recover.OldCluster(with_restores(facts, restores))
     )
@@ -380,7 +383,7 @@ def test_with_corrupt_raised_a_backup_is_taken_from_the_majority(
         ),
     )
     monkeypatch.setattr(create, "_recorded_times", lambda *_: [])
-    monkeypatch.setattr(create.moment, "completed", lambda *_: ())
+    monkeypatch.setattr(create.revision_times, "completed", lambda *_: ())
     views = Answers({name: answer(name) for name in NAMES})
     run = run_of(views)
     if taken:
@@ -417,13 +420,15 @@ def test_with_corrupt_raised_no_old_backup_is_deleted(
         where="there", add=lambda path, manifest, progress: manifest, files=dict
     )
     monkeypatch.setattr(create.last_backup, "remember", lambda *_: None)
-    monkeypatch.setattr(create, "open_store", lambda config: nullcontext(store))
+    monkeypatch.setattr(backup, "open_store", lambda config: nullcontext(store))
     monkeypatch.setattr(
         create.workspace, "workspace", lambda folder: nullcontext(tmp_path)
     )
     monkeypatch.setattr(create, "snapshot_cluster", lambda run, views, path: manifest)
-    monkeypatch.setattr(create, "prune_store", lambda run, store, id_: iter(["old"]))
-    create.backup(run)
+    monkeypatch.setattr(backup, "read_catalog", lambda *_: catalog())
+    monkeypatch.setattr(backup, "expire", lambda *_: iter(["old"]))
+    run.now = lambda: manifest.taken
+    backup.backup(run)
     assert document["pruned"] == pruned
 
 

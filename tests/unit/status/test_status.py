@@ -21,6 +21,7 @@ from tests.unit.build import NAMES, config, silent, view
 from tests.unit.fake_host import FakeHosts
 from tests.unit.fleet import Fleet, ended, run_of
 from tests.unit.probes import answer_lines, asked
+from tests.unit.stored_log import HOUR, base, health
 
 NOW = datetime.now(UTC)
 
@@ -171,7 +172,8 @@ def test_the_answer_comes_first(
     rows += [{"healthy": False}] * (3 - healthy)
     document = {"cluster": "prod", "healthy": healthy == 3, "members": rows}
     views = Answers(dict(zip(NAMES, answers, strict=True)))
-    assert status.headline(document, views, age) == line
+    store = health([], [base(5, age / HOUR)] if age else [])
+    assert status.headline(document, views, status._last_backup(store, None)) == line
 
 
 def test_a_host_that_answers_only_the_second_question_stays_silent(

@@ -11,13 +11,14 @@ from etcdops.doctor.checkup import Checkup
 from etcdops.upkeep.due_jobs import UpkeepState
 from tests.unit.build import NAMES, config, examined, serving
 from tests.unit.snapshots import NOW, manifest
+from tests.unit.stored_log import ID, health
 
 HOUR, MIB = timedelta(hours=1), 1 << 20
 
 
 def at(hours: float) -> Manifest:
     """A backup that is so many hours old."""
-    return manifest(taken=NOW - hours * HOUR)
+    return manifest(taken=NOW - hours * HOUR, cluster_id=ID)
 
 
 def look(
@@ -37,5 +38,8 @@ def look(
     backups = known.get("backups", [at(1)])
     done = {"drill": NOW - HOUR}
     known = {"stored": [backup.name for backup in backups], "done": done, **known}
+    if not state.store_health and "store_error" not in known:
+        stored = [backup for backup in backups if backup.name in known["stored"]]
+        known["store_health"] = health([], stored)
     known["stored"] = {name: at(1) for name in known["stored"]}
     return UpkeepState(**{**vars(state), "backups": backups, **known})

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
 from datetime import timedelta
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,6 +13,7 @@ from etcdops.backup.missing_writes import FellBehind, Reached
 from etcdops.certificates.rotate_ca import CaRotation
 from etcdops.doctor.checkup import Checkup
 from etcdops.errors import OpsError, Unhealthy
+from etcdops.pitr.catalog import Listing
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction
 from etcdops.runs.upkeep_record import LastRun
@@ -182,11 +181,11 @@ def test_one_of_two_backups_of_the_same_second_is_enough(
         manifest(cluster="etcd-cluster", cluster_id="c1", sha256=digit * 64)
         for digit in "ab"
     ]
-    store = nullcontext(SimpleNamespace(where="", manifests=lambda: twins[:1]))
+    store = Listing(backups=twins[:1])
     hosts = Answers({"etcd01": examined(serving())})
     state = Checkup(config(), hosts, NOW)
     monkeypatch.setattr(due_jobs.checkup, "collect", lambda *_: state)
-    monkeypatch.setattr(due_jobs.checkup, "open_store", lambda config: store)
+    monkeypatch.setattr(due_jobs.checkup, "list_store", lambda config: store)
     monkeypatch.setattr(
         due_jobs,
         "manifests_by_host",

@@ -20,7 +20,7 @@ from typing import Any, ClassVar
 import pytest
 
 from etcdops.config.settings import NotifySection
-from etcdops.upkeep import notify
+from etcdops.runs import notify
 from tests.hosts import install
 from tests.unit.build import config
 from tests.unit.fleet import Fleet, ended, run_of

@@ -17,13 +17,13 @@ import pytest
 from etcdops.backup import create
 from etcdops.backup.fetch_file import MIN_FREE
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.prune import prune
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.folder import FolderStore
 from etcdops.errors import DamagedData, OpsError
 from etcdops.etcd_files.verify import RecordedMember
-from etcdops.past.verify_backup import verify
 from etcdops.runs.run import Run
+from etcdops.store_tasks.prune import prune
+from etcdops.store_tasks.verify_backup import verify
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
 from tests.unit.snapshots import manifest, no_progress, put

@@ -1,1 +1,0 @@
-"""How the keys were at an earlier moment, and what has happened to them since."""

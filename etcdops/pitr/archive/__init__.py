@@ -1,0 +1,1 @@
+"""The WAL archive: the folder log/ of the store. docs/store-format.md specifies it."""

@@ -1,0 +1,1 @@
+"""Copies the WAL from the members to the WAL archive: backup --follow."""

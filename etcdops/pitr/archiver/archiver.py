@@ -1,0 +1,220 @@
+"""Copies what is new in the cluster's WAL to the store, from whichever member has it.
+
+It keeps no state of its own: the names in the store say where to go on. All members
+have the same committed entries, so two archivers do no harm, and need no lock.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+
+from etcdops.backup import create
+from etcdops.backup.stores.store import Store
+from etcdops.cluster.ask_members import ask_members
+from etcdops.errors import HostError, HostsFailed, OpsError, Refused
+from etcdops.etcd.quorum_and_leader import statuses_of
+from etcdops.etcd.releases import minor
+from etcdops.pitr.archive.file_names import (
+    STOP,
+    ArchiveFile,
+    End,
+    end_of,
+    entry_of,
+    is_stopped,
+)
+from etcdops.pitr.archive.segments import Segment
+from etcdops.pitr.archive.wal_archive import add_segment, archive_files
+from etcdops.pitr.archiver.remote_wal import Look, RemoteWal
+from etcdops.pitr.archiver.tail import Gap, OtherWrites, WalTail
+from etcdops.pitr.catalog import Catalog
+from etcdops.pitr.listing import read_catalog
+from etcdops.pitr.metric import objective
+from etcdops.pitr.timeline_history import FOLDER as TIMELINES
+from etcdops.pitr.timeline_switch import NotChosen, require_chosen, send_records
+from etcdops.runs.run import Run
+from etcdops.runs.typed_times import show
+
+BACKUP_PAUSE = 600.0  # seconds between two backups that a gap has caused
+GAP_PATIENCE = 30.0  # seconds for a silent member that may have what the others lack
+LIST_EVERY = 60.0  # seconds between two looks at which timeline is the chosen one
+NO_AGE = "set backup.age.recipients: docs/stores.md#encryption"
+
+
+class Archiver:
+    """``on_gap`` is told when the WAL archive gets a gap. ``look`` is what a member has
+    said last."""
+
+    def __init__(self, run: Run, store: Store, on_gap: Callable[[str], None]) -> None:
+        self.look: Look | None = None
+        self._run = run
+        self._store = store
+        self._on_gap = on_gap
+        self._names = list(run.names)  # one that has failed goes to the end
+        self._tail: WalTail | None = None
+        self._unsent: Segment | None = None
+        self._ends: dict[str, End] = {}  # by cluster id
+        self._stopped: set[str] = set()  # ids of clusters that have lost stored writes
+        self._next_backup = 0.0
+        self._next_listing = 0.0
+        self._listed: set[str] = set()
+        self._catalogs: dict[str, Catalog] = {}  # by cluster id
+
+    def copy(self) -> list[ArchiveFile]:
+        """Store all that was acknowledged until now. It can be called again after an
+        error."""
+        files = [self._send(self._unsent)] if self._unsent else []
+        while True:
+            segment = self._next_segment()
+            files.append(self._send(segment))
+            if segment.times:
+                return files
+
+    def record_recovery_point(self, newest: ArchiveFile) -> None:
+        """For the metrics of the member that is followed."""
+        try:
+            if self._tail:
+                limit = objective(self._run.config)
+                self._tail.log.record_recovery_point(newest.end.time, limit)
+        except HostError:
+            self._give_up_member()
+
+    def close(self) -> None:
+        if self._tail:
+            self._tail.log.close()
+            self._tail = None
+
+    def _send(self, segment: Segment) -> ArchiveFile:
+        self._unsent = segment  # while the store is away, the hosts are left alone
+        file = add_segment(self._run.config, self._store, segment)
+        self._unsent = None
+        self._ends[segment.cluster_id] = segment.end
+        return file
+
+    def _next_segment(self) -> Segment:
+        if time.monotonic() >= self._next_listing:
+            self._list_again()
+        if self._tail:
+            # a new search says what is wrong
+            with suppress(HostError, OtherWrites, NotChosen):
+                self.look = self._tail.log.look()
+                self._require_chosen(self.look.cluster_id)
+                return self._tail.next_segment(self.look)
+            self._give_up_member()
+        self._list_again()
+        until = time.monotonic() + GAP_PATIENCE
+        while True:  # each turn waits for a member, or goes on from a later backup
+            errors: list[OpsError] = []
+            for name in list(self._names):
+                try:
+                    return self._search(name)
+                except (HostError, NotChosen) as error:
+                    if isinstance(error, HostError) and error.host != name:
+                        raise  # of the store
+                    errors.append(error)
+                    self._give_up_member()
+            gaps = [error for error in errors if isinstance(error, Gap)]
+            if not self.look or not gaps:
+                refusals = (one for one in errors if isinstance(one, NotChosen))
+                raise next(refusals, HostsFailed(errors, hint="inv status"))
+            if gaps == errors or time.monotonic() >= until:
+                self._go_on_after_gap(self.look, errors)
+            else:
+                time.sleep(GAP_PATIENCE / 6)
+
+    def _give_up_member(self) -> None:
+        self.close()
+        self._names.append(self._names.pop(0))
+
+    def _search(self, name: str) -> Segment:
+        """Find the end of the WAL archive in the WAL of a member, and read on."""
+        log = RemoteWal(self._run.fleet[name])
+        with ExitStack() as on_error:
+            on_error.callback(log.close)
+            look = log.look()
+            self._require_chosen(look.cluster_id)
+            self._refuse_passwords(look)
+            end = self._end_of(look)
+            if look.cluster_id in self._stopped:
+                raise OtherWrites(end, name)
+            tail = WalTail(log, look.cluster_id, end)
+            # again, because the store may have got more from another run since then
+            self.look = log.look()
+            try:
+                segment = tail.next_segment(self.look)
+            except OtherWrites:
+                stop = ArchiveFile(look.cluster_id, end.entry + 1, end, STOP)
+                self._store.put(stop.path, b"")
+                self._stopped.add(look.cluster_id)
+                raise
+            on_error.pop_all()
+        self._run.ui.line(f"the WAL comes from {name}")
+        self._tail = tail
+        return segment
+
+    def _refuse_passwords(self, look: Look) -> None:
+        if minor(look.status.version) == "3.4" and not self._run.config.backup.age:
+            raise Refused(
+                "etcd 3.4 writes passwords into its WAL, so that is stored only if it"
+                " is encrypted",
+                hint=NO_AGE,
+                kind="log-has-passwords",
+            )
+
+    def _end_of(self, look: Look) -> End:
+        """Where the WAL archive of this cluster ends; without one, at a new backup."""
+        id_ = look.cluster_id
+        if id_ not in self._ends:
+            files = archive_files(self._store)
+            own = [file for file in files if file.cluster_id == id_]
+            ends = [file.end for file in own] or [back_up(self._run, look)]
+            self._ends[id_] = max(ends)
+            if is_stopped(own):
+                self._stopped.add(id_)
+        return self._ends[id_]
+
+    def _list_again(self) -> None:
+        """Notice that another timeline has been chosen, perhaps on another machine."""
+        self._next_listing = time.monotonic() + LIST_EVERY
+        send_records(self._run, self._store)
+        before = self._listed
+        self._listed = {*self._store.files(TIMELINES), *self._store.files()}
+        if self._listed != before:
+            self._catalogs.clear()
+
+    def _require_chosen(self, id_: str) -> None:
+        if id_ not in self._catalogs:
+            self._catalogs[id_] = read_catalog(self._run, self._store, [id_])
+        require_chosen(self._catalogs[id_], id_)
+
+    def _go_on_after_gap(self, look: Look, errors: list[OpsError]) -> None:
+        id_ = look.cluster_id
+        end = self._ends[id_]
+        later = [
+            end_of(backup)
+            for backup in self._store.manifests()
+            if backup.cluster_id == id_ and entry_of(backup) > end.entry
+        ]
+        if not later and time.monotonic() < self._next_backup:
+            raise HostsFailed(errors, hint="inv backup lets the WAL begin again")
+        if not later:
+            self._next_backup = time.monotonic() + BACKUP_PAUSE
+        self._ends[id_] = begin = min(later) if later else back_up(self._run, look)
+        self._on_gap(
+            f"the WAL archive has a gap from {show(end.time)} to {show(begin.time)},"
+            f" and goes on from a backup: {'; '.join(map(str, errors))}"
+        )
+
+
+def back_up(run: Run, look: Look) -> End:
+    """From a member like the one that has answered ``look``: others may be on an old
+    timeline, or in the middle of an upgrade."""
+    views = ask_members(run)
+    kind = look.status.cluster_id, minor(look.status.version)
+    others = [
+        name
+        for name, status in statuses_of(views).items()
+        if (status.cluster_id, minor(status.version)) != kind
+    ]
+    return end_of(create.backup_without_pruning(run, views.without(others)))

@@ -1,0 +1,161 @@
+"""Reads what is new in the WAL of one member, and takes only what is committed."""
+
+from __future__ import annotations
+
+import io
+import time
+from dataclasses import replace
+from datetime import timedelta
+
+from etcdops.backup.revision_times import RevisionTime
+from etcdops.errors import HostError, OpsError
+from etcdops.etcd_files import wal
+from etcdops.etcd_files.log_entries import EntryReader, LogEntry
+from etcdops.output import MIB
+from etcdops.pitr.archive.file_names import NO_MARK, End, mark_of
+from etcdops.pitr.archive.segments import Segment
+from etcdops.pitr.archiver.remote_wal import Look, RemoteWal
+from etcdops.pitr.store_health import lost_writes
+
+# Bytes that are read at once. A file has 64 MB from the start, most of them zeros.
+WINDOW = MIB
+SEGMENT_SIZE = 8 * MIB  # bytes of requests, after which a segment is stored
+# A member may apply an entry a moment before it has written it.
+TRIES_AT_END = 5
+PAUSE = 0.2  # seconds
+# After a longer pause, the records of the host tell the times in between.
+LONG_PAUSE = timedelta(seconds=60)
+
+
+class Gap(HostError):
+    """The log of this member does not have the next entry."""
+
+
+class OtherWrites(OpsError):
+    """The cluster has lost entries that the store has."""
+
+    def __init__(self, end: End, member: str) -> None:
+        reason = lost_writes(end, member)
+        super().__init__(reason.message, hint=reason.hint)
+
+
+class WalTail:
+    """Goes on after ``end``, in the cluster with the id ``cluster_id``."""
+
+    def __init__(self, log: RemoteWal, cluster_id: str, end: End) -> None:
+        self.log = log
+        self.end = end
+        self._cluster_id = cluster_id
+        self._reader = EntryReader()
+        # where the next record begins, and the checksum of those before it
+        self._file: int | None = None
+        self._offset = 0
+        self._crc = 0
+
+    def next_segment(self, look: Look) -> Segment:
+        """The entries up to ``look``, or the next part of them if they are many."""
+        if look.cluster_id != self._cluster_id:
+            raise Gap("it is in another cluster now", host=self.log.name)
+        if look.status.applied < self.end.entry:
+            raise OtherWrites(self.end, self.log.name)
+        entries = self._read_up_to(look)
+        end = self.end
+        if entries:
+            end = replace(end, entry=entries[-1].index, mark=mark_of(entries[-1]))
+        times = []
+        if end.entry >= look.status.applied:
+            times = [*self._times_before(look), look.record]
+            end = replace(end, time=look.time, revision=look.revision)
+        self.end = end
+        return Segment(self._cluster_id, end, entries, times)
+
+    def _read_up_to(self, look: Look) -> list[LogEntry]:
+        entries: list[LogEntry] = []
+        size = tries = 0
+        seen = -1 if self._file is None else self.end.entry  # at first, it is compared
+        while seen < look.status.applied and size < SEGMENT_SIZE:
+            committed = self._read_on(look)
+            if committed is None:
+                tries += 1
+                if tries == TRIES_AT_END:
+                    message = f"its WAL ends before entry {look.status.applied}"
+                    raise HostError(message, host=self.log.name)
+                time.sleep(PAUSE)
+            for entry in committed or ():
+                seen = max(seen, entry.index)
+                if self._is_next(entry, self.end.entry + len(entries) + 1):
+                    entries.append(entry)
+                    size += len(entry.data)
+        return entries
+
+    def _is_next(self, entry: LogEntry, index: int) -> bool:
+        if entry.index > index:
+            raise self._gap(index)
+        end = self.end
+        if entry.index == end.entry and end.mark not in (NO_MARK, mark_of(entry)):
+            raise OtherWrites(end, self.log.name)
+        return entry.index == index
+
+    def _read_on(self, look: Look) -> list[LogEntry] | None:
+        """The committed entries in the next records; None at the end of the WAL."""
+        records = self._next_records()
+        entries = list(self._reader.committed_in(io.BytesIO(records)))
+        # A WAL says late what is committed. An applied entry is, and so are all before
+        # it. But until the member has written it, an entry of an earlier leader may
+        # stand in its place.
+        tail = self._reader.tail
+        applied = (look.status.applied, look.status.term)
+        if any((entry.index, entry.term) == applied for entry in tail):
+            while tail and tail[0].index <= look.status.applied:
+                entries.append(tail.popleft())
+        return entries if entries or records else None
+
+    def _next_records(self) -> bytes:
+        """Complete records behind one with their checksum; b'' at the end."""
+        if self._file is None:
+            self._file = self._first_file()
+        head = wal.encode_record(wal.CHECKSUM, b"", self._crc)
+        content, is_complete = self.log.read(self._file, self._offset, WINDOW)
+        if len(content) == WINDOW and (size := wal.size_of_first(content)) > WINDOW:
+            content, is_complete = self.log.read(self._file, self._offset, size)
+        if self._offset == 0:
+            self._require_own(content)
+        records = head + content
+        _, *read = wal.records(io.BytesIO(records))
+        if not read and is_complete:
+            self._file += 1
+            self._offset = 0
+            return head
+        if not read:
+            return b""
+        if read[0][0] == wal.DAMAGED:  # the file may be another one by now
+            raise self._gap(self.end.entry + 1)
+        _, _, self._crc, end = read[-1]
+        self._offset += end - len(head)
+        return records[:end]
+
+    def _require_own(self, beginning: bytes) -> None:
+        """The entries of the cluster before a restore have the same numbers."""
+        id_ = wal.read_beginning(io.BytesIO(beginning)).cluster_id
+        if id_ and f"{id_:x}" != self._cluster_id:
+            raise HostError("its WAL is that of another cluster", host=self.log.name)
+
+    def _first_file(self) -> int:
+        for entry in (self.end.entry, self.end.entry + 1):
+            if (file := self.log.file_with(entry)) is not None:
+                return file
+        raise self._gap(self.end.entry + 1)
+
+    def _times_before(self, look: Look) -> list[RevisionTime]:
+        if look.time - self.end.time <= LONG_PAUSE:
+            return []
+        return [
+            record
+            for record in self.log.recorded_times(self._cluster_id)
+            if self.end.time < record.time < look.time
+            and self.end.revision <= record.revision <= look.revision
+        ]
+
+    def _gap(self, index: int) -> Gap:
+        message = f"its WAL has no entry {index}, or a damaged one"
+        return Gap(message, host=self.log.name)

@@ -1,0 +1,42 @@
+"""Looks after the WAL archive now and then: it gets bundles and a new backup, and old
+files are deleted."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from etcdops.backup.stores.choose import open_store
+from etcdops.config.settings import KeepSection
+from etcdops.pitr.archive.bundles import bundle_segments
+from etcdops.pitr.archive.file_names import FOLDER, unfinished_in
+from etcdops.pitr.archiver.archiver import back_up
+from etcdops.pitr.archiver.remote_wal import Look
+from etcdops.pitr.coverage import Coverage
+from etcdops.pitr.expire import expire, retention_here
+from etcdops.pitr.listing import read_catalog
+from etcdops.pitr.retention import why_backup_is_due
+from etcdops.pitr.scrub import known_damage
+from etcdops.runs.run import Run
+
+ABANDONED = timedelta(days=1)
+
+
+def tidy(run: Run, look: Look) -> None:
+    """``look`` is what a member has said for the newest segment."""
+    with open_store(run.config) as store:
+        config = run.config
+        id_ = look.cluster_id
+        catalog = read_catalog(run, store, [id_])
+        damage = known_damage(config, catalog)
+        if why := why_backup_is_due(catalog, damage, id_, look.status.version):
+            run.ui.line(f"a backup is due: {why}")
+            back_up(run, look)
+        for timeline in catalog.followed:
+            for wal in Coverage(timeline, damage).ranges:
+                bundle_segments(store, wal)
+        for path in unfinished_in(store.files(FOLDER), look.time - ABANDONED):
+            store.delete(path)
+        catalog = read_catalog(run, store, [id_])
+        # An empty rule keeps all backups: only backup and upkeep delete those.
+        retention = retention_here(config, catalog, KeepSection(), run.now())
+        list(expire(run, store, retention))

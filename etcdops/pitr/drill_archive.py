@@ -1,0 +1,65 @@
+"""The part of a drill that tests the WAL archive."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from etcdops.backup.find import Backups, Snapshot
+from etcdops.backup.stored import Latest
+from etcdops.errors import Refused
+from etcdops.pitr.archive.file_names import STOP, ranges_of
+from etcdops.pitr.executor import Executor
+from etcdops.pitr.planner import Plan
+from etcdops.pitr.recovery_target import AtPoint, RecoveryPoint
+from etcdops.pitr.scrub import check_files
+from etcdops.pitr.store_health import REPAIR
+
+
+def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None:
+    """Read every segment of the snapshot's timeline. Replay the WAL from one backup to
+    the next, and compare all keys; after the newest backup, also replay it to its end.
+
+    The second backup is ``snapshot``, or the last before it that the archive reaches.
+    Returns how far it has come, for --json; None if there is no such backup.
+    """
+    manifest = snapshot.manifest
+    if not manifest:
+        return None
+    executor = Executor.of_store(backups, manifest.cluster_id)
+    timeline = executor.catalog.timeline(manifest.cluster_id)
+    segments = [file for file in timeline.archive if file.kind != STOP]
+    _refuse_damage([*check_files(backups.run, backups.store, segments).values()])
+    until_it = [base for base in timeline.bases if base.taken <= manifest.taken]
+    ranges = [wal for wal in ranges_of(segments, until_it) if wal.bases]
+    if not ranges:
+        return None
+    *earlier, later = ranges[-1].bases[-2:]
+    result = {"from": later.name, "same_keys_as": None, "revision": later.revision}
+
+    def compare(plan: Plan) -> None:
+        with executor.replay(plan) as replay:
+            replay.go_to(plan.end)
+            result["from"] = replay.origin
+            if replay.confirm(executor.snapshot_after(only_later, later.revision)):
+                result["same_keys_as"] = later.name
+
+    def to_end(plan: Plan) -> None:
+        with executor.replay(plan) as replay:
+            replay.go_to(plan.end)
+            result["revision"] = replay.state.revision
+
+    only_later = replace(timeline, backups=[later])
+    if earlier:
+        point = RecoveryPoint(later.revision)
+        executor.carry_out(AtPoint(replace(timeline, backups=earlier), point), compare)
+    if until_it == timeline.bases:
+        executor.carry_out(Latest(timeline.id), to_end)
+    _refuse_damage(executor.damage.reasons)
+    return result
+
+
+def _refuse_damage(reasons: list[str]) -> None:
+    """A restore goes on without a damaged file if it can. A drill must not."""
+    if reasons:
+        raise Refused("; ".join(reasons[:3]), hint=REPAIR, kind="stored-log-broken")

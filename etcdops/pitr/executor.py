@@ -1,0 +1,317 @@
+"""Carries out a plan: fetches its backups, and replays the WAL. If a file turns out to
+be damaged, it plans again without that file."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from itertools import chain
+from typing import TypeVar
+
+from etcdops.answers import Answers
+from etcdops.backup import create, missing_writes, revision_times
+from etcdops.backup.find import Backups, Snapshot
+from etcdops.backup.manifest import Manifest
+from etcdops.backup.stored import Backup
+from etcdops.cluster.ask_members import ask_members
+from etcdops.errors import (
+    HostError,
+    HostsFailed,
+    OpsError,
+    Refused,
+    UsageError,
+    cause,
+    reason_lines,
+)
+from etcdops.etcd.key_format import KeyValue
+from etcdops.etcd.quorum_and_leader import cluster_ids_of
+from etcdops.etcd_files.log_entries import (
+    LogEntry,
+    Request,
+    last_entry_in,
+    parse_request,
+)
+from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.etcd_state import snapshots
+from etcdops.etcd_state.state import State
+from etcdops.pitr import planner
+from etcdops.pitr.archive.wal_archive import ArchiveReader
+from etcdops.pitr.catalog import Catalog, catalog_of, with_hosts
+from etcdops.pitr.coverage import NO_DAMAGE, Coverage, Damage
+from etcdops.pitr.listing import read_listing
+from etcdops.pitr.member_wal import LOGS, TIMES
+from etcdops.pitr.planner import Plan, Refusal
+from etcdops.pitr.recovery_target import (
+    END,
+    AtPoint,
+    AtTime,
+    RecoveryPoint,
+    Target,
+    Wanted,
+)
+from etcdops.pitr.timeline import Timeline
+from etcdops.pitr.wal_reader import WalReader
+
+T = TypeVar("T")
+UNCONFIRMED = (
+    "the result is unconfirmed: the WAL leads to no later backup and to no running"
+    " member to compare it with"
+)
+
+
+class PlanFailed(Exception):
+    """A plan has met ``damage`` that the planner did not know."""
+
+    def __init__(self, damage: Damage) -> None:
+        self.damage = damage
+
+
+@dataclass
+class Executor:
+    """``stored`` is the catalog of the store alone. ``catalog`` is the one to plan
+    from, and may have the hosts as well. ``named``: a snapshot that the user has named,
+    and whose own history has the target."""
+
+    backups: Backups
+    stored: Catalog
+    catalog: Catalog
+    damage: Damage = NO_DAMAGE
+    named: Snapshot | None = None
+
+    @classmethod
+    def of_store(cls, backups: Backups, *ids: str) -> Executor:
+        """``ids``: of timelines that belong to this cluster."""
+        run = backups.run
+        listing = read_listing(run.config, backups.store, backups.manifests)
+        catalog = catalog_of(listing, run.config, run.now(), [backups.id_, *ids])
+        return cls(backups, catalog, catalog)
+
+    @classmethod
+    def with_hosts(cls, backups: Backups, *ids: str) -> Executor:
+        """Ask the store, and every host that answers."""
+        run = backups.run
+        views = ask_members(run, also=(LOGS, TIMES, *missing_writes.PROBES))
+        for line in reason_lines(views.errors.values()):
+            run.ui.warn(f"the WAL and the backups of a host cannot be used: {line}")
+        stored = cls.of_store(backups, *ids, *cluster_ids_of(views).values()).stored
+        on_hosts = list(chain(*backups.on_hosts.values()))
+        if missing := missing_writes.find(run, views, [*on_hosts, *stored.own_backups]):
+            run.ui.warn(
+                f"{missing.reason.message}; a backup with those writes is used only if"
+                " you name it"
+            )
+        loss = missing_writes.known_loss(run.config)
+        catalog = with_hosts(stored, views, on_hosts, loss, run.now())
+        return cls(backups, stored, replace(catalog, silent=list(views.errors)))
+
+    def carry_out(self, target: Target, work: Callable[[Plan], T]) -> T:
+        """Do ``work`` with the plan for a target; ``Refusal`` if none is left."""
+        if isinstance(target, AtTime):
+            self.read_times_around(target)
+        if isinstance(target, Wanted) and target.backup:
+            target = self._in_named_backup(target, self.backups.find(target.backup))
+        return self._until_undamaged(lambda: work(self._plan(target)))
+
+    def _until_undamaged(self, attempt: Callable[[], T]) -> T:
+        while True:  # each turn rules out a backup, or the WAL after one
+            try:
+                return attempt()
+            except PlanFailed as failed:
+                self.learn(failed.damage)
+
+    def learn(self, damage: Damage) -> None:
+        if any(gap in self.damage.gaps for gap in damage.gaps):
+            raise Refused(damage.gaps[0].why, kind="log-does-not-reach")
+        for name, why in damage.files.items():
+            self.backups.run.ui.warn(f"{why}; going on without {name}")
+        self.damage |= damage
+
+    def _plan(self, target: Target) -> Plan:
+        try:
+            return planner.plan(self.catalog, target, self.damage)
+        except Refusal as why:
+            if self.named and isinstance(target, AtPoint):
+                return Plan(target.timeline, target.point, no_wal=why)
+            raise
+
+    def _in_named_backup(self, target: Wanted, named: Snapshot) -> AtPoint:
+        self.named = named
+        known = revision_times.recorded(named.manifest, self.stored.own_backups)
+        info = named.info
+        point = target.choose(known, info.compact_revision or 1, info.revision)
+        id_ = named.manifest.cluster_id if named.manifest else "unknown"
+        return AtPoint(self.catalog.timeline(id_), point)
+
+    def read_times_around(self, target: AtTime) -> None:
+        """Learn all that the archive knows of the revisions at a time."""
+        for timeline in self.catalog.timelines.values():
+            if timeline.began <= target.time <= timeline.ended:
+                self.archive_of(timeline).read_times_around(target.time)
+
+    def archive_of(self, timeline: Timeline) -> ArchiveReader:
+        config = self.backups.run.config
+        store = self.backups.store
+        return ArchiveReader(config, store, timeline.archive, timeline.archived_times)
+
+    def fetch(self, backup: Manifest) -> Snapshot:
+        """``PlanFailed`` if the backup is damaged."""
+        try:
+            return self.backups.find(Backup(backup.name))
+        except (HostError, UsageError):
+            raise  # the store is away, or a key is missing: no other backup is better
+        except OpsError as error:
+            raise PlanFailed(Damage({backup.name: str(cause(error))})) from None
+
+    def later(self, plan: Plan) -> Snapshot | None:
+        """A snapshot from after the end of a plan, if there is one."""
+        if plan.later and not self.named:
+            return self.fetch(plan.later)
+        return self.named or self._snapshot_of_running(plan.timeline)
+
+    def snapshot_after(self, timeline: Timeline, revision: int) -> Snapshot | None:
+        """A backup that has reached ``revision``; else one of the running cluster."""
+
+        def attempt() -> Snapshot | None:
+            backup = planner.backup_after(Coverage(timeline, self.damage), revision)
+            return self.fetch(backup) if backup else None
+
+        return self._until_undamaged(attempt) or self._snapshot_of_running(timeline)
+
+    def _snapshot_of_running(self, timeline: Timeline) -> Snapshot | None:
+        run = self.backups.run
+        taken = self.backups.of_running
+        if timeline.running and timeline.id not in taken:
+            run.ui.step("Take a snapshot of the running cluster: no backup is as new")
+            path = self.backups.work / f"running-{timeline.id}.db"
+            try:
+                manifest = create.snapshot_as_it_is(
+                    run, Answers(timeline.running), path
+                )
+            except (HostError, HostsFailed) as error:  # the WAL may still lead there
+                why = "; ".join(map(str, error.reasons or [error]))
+                run.ui.warn(f"no snapshot: {why}")
+                return None
+            info = verify_snapshot(path)
+            taken[timeline.id] = Snapshot(manifest.name, path, info, manifest)
+        return taken.get(timeline.id)
+
+    @contextmanager
+    def replay(self, plan: Plan) -> Iterator[Replay]:
+        """A replay that stands at the base of a plan."""
+        if plan.no_wal:
+            raise plan.no_wal
+        backups = self.backups
+        base = self.fetch(plan.base) if plan.base else None
+        origin = base.name if base else "the beginning of the cluster"
+        backups.run.ui.step(f"Replay the WAL since {origin}")
+        first = last_entry_in(base.path) + 1 if base else 1
+        archive = replace(self.archive_of(plan.timeline), files=plan.segments)
+        wal = WalReader(backups.run, plan.timeline, backups.work, first, archive)
+        with snapshots.empty_state(backups.work) as state:
+            if base:
+                snapshots.load(state, base.path, base.info.revision)
+            yield Replay(state, base, origin, wal, wal.entries())
+
+    def read_at_end(
+        self, plan: Plan, later: Snapshot | None, read: Callable[[State], T]
+    ) -> T:
+        """Replay a plan, ``read`` the state at its end, and compare with ``later``."""
+        ui = self.backups.run.ui
+        with self.replay(plan) as replay:
+            replay.go_to(plan.end)
+            result = read(replay.state)
+            if replay.base and _may_have_later_users(replay.base, plan.end):
+                ui.warn(
+                    f"users and roles are those of {replay.origin}: they change without"
+                    " a new revision; for an earlier time, use --at"
+                )
+            if not replay.confirm(later):
+                ui.warn(UNCONFIRMED)
+        return result
+
+    def warn_of_old_timeline(self, plan: Plan) -> None:
+        newest = [timeline.id for timeline in self.catalog.followed[:1]]
+        if not self.named and plan.timeline.id not in newest:
+            self.backups.run.ui.warn(
+                f"that is on timeline {plan.timeline.id}, which is not the present one:"
+                " a restore, a recovery or a deploy lies in between"
+            )
+
+
+def _may_have_later_users(base: Snapshot, end: RecoveryPoint) -> bool:
+    info = base.info
+    return info.auth_enabled and info.revision == end.revision and not end.time
+
+
+def has_keys_of(snapshot: Snapshot, revision: int) -> bool:
+    """Whether the history in a snapshot has this revision."""
+    return (snapshot.info.compact_revision or 0) <= revision <= snapshot.info.revision
+
+
+@dataclass
+class Replay:
+    """``state`` is the cluster after the entries that were replayed so far.
+
+    It has begun at ``base``; ``origin`` says that in words.
+    """
+
+    state: State
+    base: Snapshot | None
+    origin: str
+    wal: WalReader
+    _entries: Iterator[LogEntry]
+
+    def writes(
+        self, revision: int, entry: int = 0
+    ) -> Iterator[tuple[Request, list[KeyValue]]]:
+        """Go on until right after ``revision``, and then to ``entry``; or until the
+        WAL ends. Yields each request that changes keys, with its changes."""
+        while self.state.revision < revision or self.wal.next_entry <= entry:
+            next_entry = next(self._entries, None)
+            if next_entry is None:
+                return
+            request = parse_request(next_entry)
+            if request and (changes := self.state.apply(request)):
+                yield request, changes
+
+    def go_to(self, point: RecoveryPoint) -> None:
+        """As ``writes``; but ``PlanFailed`` if the WAL does not lead there."""
+        revision = point.revision
+        for _ in self.writes(revision, point.entry):
+            pass
+        self.require(revision, point.entry if point.is_end else 0)
+        if self.state.revision > revision and not point.is_end:
+            raise Refused(
+                f"the WAL is beyond revision {revision} at entry {point.entry}, where a"
+                " host has recorded that revision",
+                hint=f"use --revision={revision} instead of a time",
+                kind="revision-unknown",
+            )
+
+    def require(self, revision: int, entry: int = 0) -> None:
+        """``PlanFailed`` unless the WAL has led to ``revision`` and ``entry``."""
+        if self.state.revision < revision < END or self.wal.next_entry <= entry:
+            raise PlanFailed(Damage(gaps=[self.wal.gap_after(self.state.revision)]))
+
+    def confirm(self, later: Snapshot | None) -> bool:
+        """Go on until the history of a ``later`` snapshot begins, and compare all keys
+        with it. Returns whether that was possible; ``Refused`` if they differ."""
+        if not later:
+            return False
+        for _ in self.writes(later.info.compact_revision or 0):
+            pass
+        revision = self.state.revision
+        if not has_keys_of(later, revision):
+            return False
+        if not snapshots.has_keys_of(self.state, later.path):
+            raise Refused(
+                f"the WAL leads from {self.origin} to other keys than {later.name} has"
+                f" at revision {revision}",
+                hint=(
+                    "inv check-data compares the members; to trust a backup and not the"
+                    " WAL, name it: inv snapshot.list"
+                ),
+                kind="data-differs",
+            )
+        return True

@@ -1,0 +1,56 @@
+"""Deletes what retention does not keep."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import datetime
+
+from etcdops.backup.missing_writes import backups_to_keep
+from etcdops.backup.stores.store import Store
+from etcdops.config.settings import Config, KeepSection
+from etcdops.output import count
+from etcdops.pitr.catalog import Catalog
+from etcdops.pitr.retention import Retention, retention_of
+from etcdops.pitr.scrub import check_files, known_damage
+from etcdops.runs.run import Run
+
+
+def retention_here(
+    config: Config, catalog: Catalog, keep: KeepSection, now: datetime
+) -> Retention:
+    """With what this machine knows of damaged files and of lost writes."""
+    continuous = config.backup.continuous
+    window = continuous.keep if continuous else None
+    retention = retention_of(catalog, known_damage(config, catalog), keep, window, now)
+    lost = backups_to_keep(config, catalog.own_backups)
+    kept = {backup.name: "it has writes that the cluster has lost" for backup in lost}
+    old = [backup for backup in retention.expired_backups if backup not in lost]
+    return replace(retention, kept=kept | retention.kept, expired_backups=old)
+
+
+def expire(
+    run: Run, store: Store, retention: Retention, just_stored: str = ""
+) -> Iterator[str]:
+    """Delete the expired files, and yield the name of each backup among them.
+
+    First it reads the backups that a restore will need instead, except for the one that
+    this run has ``just_stored``.
+    """
+    doubts = [retention.doubt] if retention.doubt else []
+    segments = retention.expired_segments
+    if (segments or retention.expired_backups) and not run.dry_run:
+        unread = [one for one in retention.successors if one.name != just_stored]
+        doubts += check_files(run, store, unread).values()
+    if doubts:
+        run.ui.warn(f"nothing old is deleted from the store: {doubts[0]}")
+        return
+    for file in () if run.dry_run else segments:
+        store.delete(file.path)
+    if segments:
+        done = "would be deleted" if run.dry_run else "deleted"
+        run.ui.line(f"{count(len(segments), 'old file')} of the WAL archive {done}")
+    for backup in retention.expired_backups:
+        if not run.dry_run:
+            store.remove(backup)
+        yield backup.name

@@ -1,0 +1,85 @@
+"""Which stored writes a restore leaves out, and which command has them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from etcdops.backup.manifest import Manifest, describe_other
+from etcdops.backup.stored import Latest
+from etcdops.errors import Reason
+from etcdops.output import count
+from etcdops.pitr.catalog import Catalog
+from etcdops.pitr.coverage import Damage
+from etcdops.pitr.planner import OTHERS, Refusal, plan
+from etcdops.pitr.recovery_target import command_for
+from etcdops.pitr.timeline import Timeline
+
+
+def writes_left_out(
+    catalog: Catalog, id_: str, revision: int, damage: Damage
+) -> Iterator[Reason]:
+    """What a restore of timeline ``id_`` up to ``revision`` does not have: later writes
+    of that timeline, and those of others that were stored since it began.
+
+    The ``catalog`` is that of the store alone. A write is one revision.
+    """
+    began = catalog.timeline(id_).began
+    for timeline in catalog.timelines.values():
+        if timeline.id == id_:
+            writes = timeline.stored_revision - revision
+            where = f"after revision {revision}"
+        else:
+            writes = timeline.stored_revision - (
+                timeline.until(began).stored_revision or _first_revision(timeline)
+            )
+            where = f"of timeline {timeline.id}"
+        if writes > 0:
+            yield Reason(
+                f"this leaves out {count(writes, 'stored write')} {where}",
+                _way_to_end(catalog, timeline, damage),
+            )
+
+
+def _first_revision(timeline: Timeline) -> int:
+    first = timeline.bases[0].revision if timeline.bases else timeline.stored_revision
+    return first if timeline.distance_to(1) else 1
+
+
+def _way_to_end(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
+    target = Latest("" if catalog.history.chosen == [timeline.id] else timeline.id)
+    try:
+        plan(catalog, target, damage)
+    except Refusal as why:
+        commands = (f"the furthest is: {command_for(one)}" for one in why.alternatives)
+        return f"not all of them can be restored; {next(commands, OTHERS)}"
+    return f"to restore them: {command_for(target)}"
+
+
+def backups_passed_over(catalog: Catalog, latest: Manifest) -> Iterator[str]:
+    """Why backups that are dated later than the ``latest`` one are not it; the newest
+    of each kind."""
+    usable = {backup.name for backup in catalog.timeline(latest.cluster_id).backups}
+    kinds: dict[str, str] = {}
+    for backup in catalog.listing.backups:
+        if backup.cluster != catalog.cluster or backup.taken < latest.taken:
+            continue
+        if backup.cluster_id not in catalog.timelines:
+            why = f"is newer, but {describe_other(backup)}; ignored"
+        elif backup.purpose == "rescue" and backup.revision > latest.revision:
+            why = (
+                f"has later writes than {latest.name}: it is the data from before a"
+                " restore or a recover; if you need them, name it instead of latest"
+            )
+        elif backup.cluster_id == latest.cluster_id and backup.name not in usable:
+            why = (
+                "is newer, but the cluster had lost writes before it; to go on without"
+                " those, name it instead of latest"
+            )
+        elif backup.name in catalog.from_future:
+            is_ignored = backup.revision < latest.revision
+            advice = "ignored, because its revision is not the highest"
+            why = f"is dated in the future; {advice if is_ignored else 'check that'}"
+        else:
+            continue
+        kinds.setdefault(why, backup.name)
+    return (f"{name} {why}" for why, name in kinds.items())

@@ -1,0 +1,138 @@
+"""Reads stored files to find damage before a restore needs them, and remembers the
+result on this machine."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import datetime
+from typing import ClassVar
+
+from etcdops.backup.manifest import Manifest
+from etcdops.backup.stored import Latest
+from etcdops.backup.stores.store import Archived, Store, checked
+from etcdops.config.settings import Config
+from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.output import MIB, count
+from etcdops.pitr.archive.file_names import STOP, ArchiveFile
+from etcdops.pitr.archive.wal_archive import ArchiveReader, archive_files
+from etcdops.pitr.catalog import Catalog
+from etcdops.pitr.coverage import Coverage, Damage
+from etcdops.pitr.planner import plan_or_none
+from etcdops.runs.local_record import LocalRecord
+from etcdops.runs.run import Run
+
+File = Manifest | ArchiveFile
+READ_AGAIN = 256 * MIB  # bytes that one scrub reads of files that were whole before
+
+
+class Scrubbed(LocalRecord):
+    """By the name of each backup and segment in ``store``: when it was last found
+    whole, or how it is damaged."""
+
+    kind: ClassVar = "scrub"
+    store: str
+    whole: dict[str, datetime] = {}
+    damaged: dict[str, str] = {}
+
+    @classmethod
+    def of(cls, config: Config, where: str) -> Scrubbed:
+        last = cls.read(config)
+        return last if last and last.store == where else cls(store=where)
+
+    def save(self, config: Config) -> None:
+        with suppress(OpsError):  # not everybody may write beside config.yaml
+            self.write(config)
+
+
+def known_damage(config: Config, catalog: Catalog) -> Damage:
+    """What this machine has found of the files that the store still has."""
+    damaged = Scrubbed.of(config, catalog.listing.where).damaged
+    files = _own_files(catalog) if damaged else {}
+    return Damage({name: why for name, why in damaged.items() if name in files})
+
+
+def scrub(run: Run, store: Store, catalog: Catalog) -> None:
+    """Read all segments that are new or were damaged, and the backups under them. Then
+    read some of the others again, beginning with those that have waited longest."""
+    config = run.config
+    present = _own_files(catalog)
+    last = Scrubbed.of(config, store.where)
+    whole = {name: time for name, time in last.whole.items() if name in present}
+    damaged = known_damage(config, catalog).files
+    Scrubbed(store=store.where, whole=whole, damaged=dict(damaged)).save(config)
+    seen: set[str] = set()
+    budget = READ_AGAIN
+    read = 0
+    # Another backup takes the place of a damaged one, and is read in the next turn.
+    while names := {*_needed(catalog, known_damage(config, catalog)), *damaged} - seen:
+        seen |= names
+        files = [present[name] for name in sorted(names - whole.keys())]
+        for name in sorted(names & whole.keys(), key=whole.__getitem__):
+            if budget > 0:
+                files.append(present[name])
+                budget -= present[name].size
+        check_files(run, store, files)
+        read += len(files)
+    run.ui.line(f"{count(read, 'file')} of the store read")
+
+
+def _own_files(catalog: Catalog) -> dict[str, File]:
+    files: list[File] = [*catalog.own_backups]
+    for timeline in catalog.timelines.values():
+        files += timeline.archive
+    return {file.name: file for file in files}
+
+
+def _needed(catalog: Catalog, damage: Damage) -> set[str]:
+    """The names of the files on which the recovery window and `latest` rest."""
+    latest = plan_or_none(catalog, Latest(), damage)
+    files: list[File] = [latest.base] if latest and latest.base else []
+    for timeline in catalog.followed:
+        files += [file for file in timeline.archive if file.kind != STOP]
+        for wal in Coverage(timeline, damage).ranges:
+            files += wal.bases[:1]
+    return {file.name for file in files}
+
+
+def check_files(run: Run, store: Store, files: Iterable[File]) -> dict[str, str]:
+    """Read these files. Returns how each damaged one is damaged, by its name."""
+    whole = {}
+    damaged = {}
+    no_key = ""
+    for file in files:
+        try:
+            _read(run.config, store, file)
+        except HostError:
+            raise  # the server failed, which says nothing about the file
+        except Archived:
+            continue  # it is not damaged, and status names it
+        except UsageError as error:
+            no_key = error.message
+        except OpsError as error:
+            damaged[file.name] = error.message
+        else:
+            whole[file.name] = run.now()
+    if no_key:
+        run.ui.warn(f"encrypted segments cannot be checked here: {no_key}")
+    last = Scrubbed.of(run.config, store.where)
+    Scrubbed(
+        store=store.where,
+        whole={n: time for n, time in (last.whole | whole).items() if n not in damaged},
+        damaged={
+            n: why for n, why in (last.damaged | damaged).items() if n not in whole
+        },
+    ).save(run.config)
+    return damaged
+
+
+def _read(config: Config, store: Store, file: File) -> None:
+    if isinstance(file, Manifest):
+        deque(checked(store.read(file.file), file, lambda *_: None), maxlen=0)
+        return
+    try:
+        ArchiveReader(config, store, [file], set()).check(file)
+    except OpsError:
+        if file in archive_files(store):  # else it has gone into a bundle meanwhile
+            raise

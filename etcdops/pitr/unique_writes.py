@@ -1,0 +1,199 @@
+"""Looks whether the data of a member has writes that the cluster lacks, before a task
+sets that data aside.
+
+Revisions show that only until the cluster has come as far with other writes. The logs
+show it for good: two members that have the same entry have all entries before it, too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import takewhile
+from pathlib import Path
+
+from etcdops import paths
+from etcdops.backup import missing_writes
+from etcdops.backup.fetch_file import require_room
+from etcdops.backup.workspace import workspace
+from etcdops.cluster.ask_members import ask_members
+from etcdops.errors import HostsFailed, OpsError, Reason, Refused, cause, raise_local
+from etcdops.etcd.quorum_and_leader import Views, statuses_of
+from etcdops.etcd.why_unhealthy import is_no_member
+from etcdops.etcd_files.log_entries import EntryReader, LogEntry, parse_request
+from etcdops.output import count
+from etcdops.pitr.member_wal import LOGS, MemberWal
+from etcdops.pitr.timeline import Timeline
+from etcdops.pitr.wal_reader import FILE_SIZE, WalReader, fetch_log_file
+from etcdops.runs.run import Run
+from etcdops.ssh import Host
+
+# The kinds of requests that a client misses if they are lost begin so.
+WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable")
+READS = (" get", " list")
+FILES = 3  # of a member's log, in which its newest writes are searched
+
+Writes = dict[int, int]  # a hash of each request, by its index in the log
+
+
+def look(run: Run, name: str) -> str:
+    """``Refused`` if only the member ``name`` has some writes of this cluster.
+
+    If its data is from before a restore or recovery, and has writes that no backup has,
+    this warns and returns the words for that; else ''.
+    """
+    missing_writes.refuse_to_set_aside(run, name)
+    views = ask_members(run, queries="health status", also=[LOGS])
+    if reason := find(run, views, name):
+        raise Refused(
+            reason.message, host=name, hint=reason.hint, kind="last-copy-of-writes"
+        )
+    log = _own_log(views, name)
+    is_older = log and _serving(views, name) and not _timeline(views, name, log).running
+    if is_older and (loss := _beyond_backups(run, name)):
+        run.ui.warn(loss)
+        return loss
+    return ""
+
+
+def warn(run: Run, names: Collection[str]) -> None:
+    """Before a restore, whose last snapshot has only what the cluster has: say which of
+    the members ``names`` have more."""
+    if not names:
+        return
+    views = ask_members(run, queries="health status", also=[LOGS])
+    for reason in filter(None, (find(run, views, name) for name in names)):
+        run.ui.warn(str(reason))
+
+
+def of_former_members(run: Run, views: Views) -> Iterator[Reason]:
+    """The writes of members that the cluster has thrown out, as force-new-cluster
+    does."""
+    for name in views:
+        if not is_no_member(name, _serving(views, name)):
+            continue
+        try:
+            yield from filter(None, [find(run, views, name)])
+        except OpsError as error:  # not everybody may write beside config.yaml
+            run.ui.warn(f"the log of {name} is not compared with the others: {error}")
+
+
+def find(run: Run, views: Views, name: str) -> Reason | None:
+    """Compare the log of ``name`` with those of the members that serve. The ``views``
+    have the answers to ``LOGS``."""
+    log = _own_log(views, name)
+    if not log or views[name].waits_for_disk or _serves_with_all(views, name):
+        return None
+    timeline = _timeline(views, name, log)
+    if not timeline.running:
+        return None
+    with workspace(run.config.resolve(".etcdops/work")) as work:
+        try:
+            writes = run.fleet.on(name, partial(_newest_writes, log=log, work=work))
+        except HostsFailed as error:  # it may be replaced for just this reason
+            raise_local(error.reasons)
+            run.ui.warn(f"{cause(error)}; so its log is not compared with the others")
+            return None
+        lacking = _lacking(run, timeline, work, writes) if writes else 0
+    if not lacking:
+        return None
+    return Reason(
+        "writes are missing in the cluster, and its data may be all that is left of"
+        f" them: its log has {count(lacking, 'acknowledged write')} or more that the"
+        " cluster lacks",
+        f"inv restore {name} goes on with its data, and first saves what the cluster"
+        " has instead in a backup; or, if nobody needs these writes, on that host:"
+        f" systemctl stop etcd; mv {paths.DATA_DIR} {paths.DATA_DIR}.old",
+        name,
+    )
+
+
+def _own_log(views: Views, name: str) -> MemberWal | None:
+    logs = LOGS.of(views[name]) if name in views else []
+    return next((log for log in logs if not log.aside), None)
+
+
+def _serving(views: Views, name: str) -> Views:
+    """The other members that have a quorum."""
+    silent = [other for other, view in views.items() if not view.has_quorum]
+    return views.without([name, *silent, *views.errors])
+
+
+def _serves_with_all(views: Views, name: str) -> bool:
+    own = views[name].status
+    leaders = {status.leader for status in statuses_of(_serving(views, name)).values()}
+    return views[name].has_quorum and own is not None and leaders == {own.leader}
+
+
+def _timeline(views: Views, name: str, log: MemberWal) -> Timeline:
+    """The other members that serve in the cluster of this ``log``, with their logs."""
+    running = {
+        other: views[other]
+        for other, status in statuses_of(_serving(views, name)).items()
+        if status.cluster_id == log.beginning.cluster_id
+    }
+    logs = [(other, own) for other in running if (own := _own_log(views, other))]
+    return Timeline(log.cluster_id, wals=logs, running=running)
+
+
+def _newest_writes(host: Host, log: MemberWal, work: Path) -> Writes:
+    """The committed writes in the newest file of the log that has any. Entries that are
+    not committed do not count: a new leader may replace them."""
+    for file in reversed(log.files[-FILES:]):
+        require_room(work, FILE_SIZE)
+        path = work / "own.wal"
+        fetch_log_file(host, log, file.number, path)
+        with path.open("rb") as stream:
+            path.unlink()
+            if writes := _writes_in(EntryReader().committed_in(stream)):
+                return writes
+    return {}
+
+
+def _writes_in(entries: Iterable[LogEntry]) -> Writes:
+    return {
+        entry.index: hash(entry.data)
+        for entry in entries
+        if (request := parse_request(entry))
+        and request.kind.startswith(WRITES)
+        and not request.kind.endswith(READS)
+    }
+
+
+def _lacking(run: Run, timeline: Timeline, work: Path, writes: Writes) -> int:
+    """How many of ``writes`` the logs of the cluster are known to lack."""
+    last = max(writes)
+    chain = WalReader(run, timeline, work, last)
+    entry = next(chain.entries(), None)
+    if entry and hash(entry.data) == writes[last]:
+        return 0
+    if not entry and (chain.trouble or not timeline.wals):
+        run.ui.line("no other log reaches back to its last write: only revisions count")
+        return 0
+    begin = min(log.files[0].first_entry for _, log in timeline.wals)
+    chain = WalReader(run, timeline, work, max(min(writes), begin))
+    theirs = _writes_in(takewhile(lambda entry: entry.index <= last, chain.entries()))
+    end = chain.next_entry if chain.trouble else last + 1  # a gap ends the count
+    known = [index for index in writes if begin <= index < end]
+    return max(1, sum(theirs.get(index) != writes[index] for index in known))
+
+
+def _beyond_backups(run: Run, name: str) -> str:
+    """What the data of an older cluster has beyond its newest backup; '' if nothing."""
+    from etcdops.backup.stores.choose import open_store  # `inv status` is faster so
+
+    data = run.fleet.try_all(missing_writes.data_of, [name]).get(name)
+    if not data:
+        return ""
+    saved = 0
+    with suppress(OpsError), open_store(run.config) as store:
+        backups = map(missing_writes.of_backup, store.manifests())
+        ours = (one.revision for one in backups if one.cluster_id == data.cluster_id)
+        saved = max(ours, default=0)
+    if data.revision <= saved:
+        return ""
+    return (
+        f"{name} has data from before a restore or recovery, at revision"
+        f" {data.revision}, and no backup here has its last writes"
+    )

@@ -1,0 +1,215 @@
+"""Reads the entries of one timeline from the logs of several hosts, and of the store.
+
+All members have the same committed entries. So where one log has a gap, is damaged or
+ends, another goes on. A host only sends its files, and this machine has one at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import BinaryIO
+
+from etcdops import programs
+from etcdops.backup.fetch_file import fetch_file, require_room
+from etcdops.errors import OpsError, raise_local
+from etcdops.etcd_files.log_entries import EntryReader, LogEntry
+from etcdops.output import MIB
+from etcdops.pitr.archive.file_names import End
+from etcdops.pitr.archive.wal_archive import ArchiveReader
+from etcdops.pitr.coverage import Gap
+from etcdops.pitr.member_wal import MemberWal
+from etcdops.pitr.timeline import Timeline
+from etcdops.runs.run import Run
+from etcdops.ssh import Host
+
+FILE_SIZE = 64_000_000  # bytes, after which etcd begins a new file
+
+
+@dataclass
+class _Source:
+    """A WAL that is not read to its end yet. It has nothing before ``next_entry``.
+
+    ``read`` gives its committed entries, from the one that is needed or an earlier one.
+    """
+
+    name: str
+    next_entry: int
+    read: Callable[[], Iterator[LogEntry]]
+
+    def __str__(self) -> str:
+        return self.name
+
+
+def _name_of(host: str, log: MemberWal) -> str:
+    return f"{host} in {log.aside}" if log.aside else host
+
+
+@dataclass
+class WalReader:
+    """``next_entry`` is the index of the entry that is read next. ``errors``: why a
+    log or a part of it was not read."""
+
+    run: Run
+    timeline: Timeline
+    work: Path
+    next_entry: int
+    stored: ArchiveReader | None = None
+    errors: list[OpsError] = field(default_factory=list)
+    _sources: list[_Source] = field(default_factory=list)
+    # logs that have more after a record that cannot be read, and the entry there
+    _ends_early: dict[str, int] = field(default_factory=dict)
+    _last: LogEntry | None = None  # the one before ``next_entry``
+    _tails: list[Sequence[LogEntry]] = field(default_factory=list)
+
+    def entries(self) -> Iterator[LogEntry]:
+        """All entries from ``next_entry`` on, as far as any WAL has them.
+
+        The last ones are those that the furthest WAL has not seen committed. Clients
+        may have been told that they are stored.
+        """
+        self._sources = [
+            _Source(
+                _name_of(host, log),
+                log.files[0].first_entry,
+                partial(self._on_host, host, log),
+            )
+            for host, log in sorted(self.timeline.wals, key=self._turn)
+        ]
+        if (stored := self.stored) and stored.files:
+            read = partial(self._in_store, replace(stored, errors=self.errors))
+            first = stored.files[0].first
+            self._sources.append(_Source(stored.store.where, first, read))
+        term = 0
+        while source := self._next_source():
+            for entry in self._going_on(source):
+                term = entry.term
+                self.next_entry += 1
+                yield entry
+        newest = max(self._tails, key=_end_of, default=())
+        for entry in newest:
+            if entry.index == self.next_entry and entry.term >= term:
+                self.next_entry += 1
+                yield entry
+
+    @property
+    def trouble(self) -> str:
+        """After ``entries``: why later writes may be missing; '' if every WAL has
+        ended."""
+        damaged = [
+            name for name, entry in self._ends_early.items() if entry >= self.next_entry
+        ]
+        gaps = [
+            f"{name}: its WAL has no entry {self.next_entry}, or a damaged one"
+            for name in dict.fromkeys([*map(str, self._sources), *damaged])
+        ]
+        return "; ".join([*gaps, *map(str, self.errors)])
+
+    def gap_after(self, revision: int) -> Gap:
+        """After ``entries``, which have led to ``revision``: why they end there."""
+        known = self.timeline.times()
+        times = [record.time for record in known if record.revision <= revision]
+        end = End(
+            self.next_entry - 1, max(times, default=self.timeline.began), revision
+        )
+        why = self.trouble or f"the WAL ends at revision {revision}"
+        return Gap(self.timeline.id, end, why)
+
+    def _turn(self, host_log: tuple[str, MemberWal]) -> tuple[bool, bool, float]:
+        """Members that serve come first, and of these the leader last: it has more to
+        do than the others."""
+        host, log = host_log
+        view = None if log.aside else self.timeline.running.get(host)
+        serves = view is not None and view.has_quorum
+        is_leader = view is not None and view.is_leader
+        return not serves, is_leader, -log.written.timestamp()
+
+    def _next_source(self) -> _Source | None:
+        usable = (one for one in self._sources if one.next_entry <= self.next_entry)
+        return next(usable, None)
+
+    def _going_on(self, source: _Source) -> Iterator[LogEntry]:
+        """The entries of a WAL from ``next_entry`` on, until it ends or has a gap."""
+        self.run.ui.line(f"read the WAL of {source}")
+        for entry in source.read():
+            if entry.index > self.next_entry:
+                source.next_entry = entry.index
+                return
+            if entry.index == self.next_entry:
+                self._last = entry
+                yield entry
+            elif self._last and entry.index == self._last.index and entry != self._last:
+                # old disks have come back, and the cluster has gone on from there
+                self.errors.append(OpsError(f"{source}: its WAL has other writes"))
+                break
+        self._sources.remove(source)
+
+    def _in_store(self, log: ArchiveReader) -> Iterator[LogEntry]:
+        # with the last one that was read, to compare it
+        try:
+            yield from log.entries_from(
+                self._last.index if self._last else self.next_entry
+            )
+        except OpsError as error:
+            if not self.timeline.wals:
+                raise
+            self.errors.append(error)  # the hosts may have all that is needed
+
+    def _on_host(self, host: str, log: MemberWal) -> Iterator[LogEntry]:
+        first = log.file_with(self.next_entry)
+        assert first  # ``_next_source`` has seen to that
+        number = first.number
+        reader = EntryReader()
+        path = self.work / "log.wal"
+        goes_on: bool | None = True
+        while goes_on:
+            goes_on = self._fetch(host, log, number, path)
+            if goes_on is None:
+                return
+            with path.open("rb") as stream:
+                path.unlink()
+                yield from reader.committed_in(stream)
+                if _has_more(stream):
+                    end = self.next_entry + len(reader.tail)
+                    self._ends_early[_name_of(host, log)] = end
+            number += 1
+        # A WAL says late what is committed. But its member has said what is applied.
+        view = None if log.aside else self.timeline.running.get(host)
+        applied = view.status.applied if view and view.status else 0
+        while reader.tail and reader.tail[0].index <= applied:
+            yield reader.tail.popleft()
+        if reader.tail:
+            self._tails.append(reader.tail)
+            # After a damaged record, the entries that are left may be too late.
+            if reader.tail[0].index > self.next_entry:
+                yield reader.tail[0]
+
+    def _fetch(self, name: str, log: MemberWal, number: int, path: Path) -> bool | None:
+        """Copy a file of the WAL to ``path``. Returns whether another one follows it;
+        None if the host has failed."""
+        require_room(self.work, FILE_SIZE)
+        path.unlink(missing_ok=True)
+        fetch = partial(fetch_log_file, log=log, number=number, path=path)
+        answers = self.run.fleet.try_all(fetch, [name])
+        raise_local(answers.errors.values())
+        self.errors += answers.errors.values()
+        return answers.get(name)
+
+
+def fetch_log_file(host: Host, log: MemberWal, number: int, path: Path) -> bool:
+    """Copy a file of ``log`` to ``path``. Returns whether another one follows it."""
+    send = partial(host.run, programs.SEND_LOG_FILE, log.folder, str(number))
+    return "goes_on" in fetch_file(host, send, path)
+
+
+def _has_more(stream: BinaryIO) -> bool:
+    """Whether the rest of a file has more than the zeros that follow a log."""
+    chunks = iter(partial(stream.read, MIB), b"")
+    return any(chunk != bytes(len(chunk)) for chunk in chunks)
+
+
+def _end_of(tail: Sequence[LogEntry]) -> tuple[int, int]:
+    """As in raft, the WAL with the higher term at its end is the newer one."""
+    return tail[-1].term, tail[-1].index

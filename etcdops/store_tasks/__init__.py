@@ -1,0 +1,1 @@
+"""backup, and the snapshot.* tasks that work on the store."""

@@ -1,1 +1,0 @@
-"""Fetches the log from the members, and puts it into the store."""
