@@ -10,6 +10,7 @@ from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup import last_backup, revision_times, workspace
 from etcdops.backup.fetch_file import require_room
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.stores.age_keys import key_misfit
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.store import Store, part_of
 from etcdops.backup.take_snapshot import take
@@ -58,6 +59,8 @@ def store_snapshot(
     run: Run, views: Views, store: Store, copy: Path | None = None
 ) -> Manifest:
     warn_of_v2_keys(run)
+    if misfit := key_misfit(run.config):
+        run.ui.warn(misfit.message)
     with workspace.workspace_for(run.config) as work:
         run.ui.step(f"Back up {run.config.cluster.name} to {store.where}")
         path = work / "snapshot.db"

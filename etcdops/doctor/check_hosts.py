@@ -10,6 +10,7 @@ from etcdops.doctor import checkup
 from etcdops.doctor.checkup import WRITE_SECONDS, Checkup
 from etcdops.doctor.findings_table import Row, milliseconds, named, report
 from etcdops.doctor.rules import (
+    backups,
     certificates,
     disk_space,
     hosts,
@@ -33,6 +34,7 @@ CHECK = {
     **HOSTS,
     "disk": latency.disk_before_deploy,
     **named(hosts.account, releases.release, certificates.pki),
+    "backup": backups.backup_key,
 }
 
 

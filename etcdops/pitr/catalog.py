@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
 from itertools import pairwise
@@ -14,6 +14,7 @@ from etcdops.backup import revision_times
 from etcdops.backup.manifest import Manifest, by_age, is_ahead
 from etcdops.backup.missing_writes import Reached
 from etcdops.backup.revision_times import RevisionTime
+from etcdops.backup.stores.key_fit import KeyFit
 from etcdops.config.settings import Config
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import cluster_ids_of
@@ -37,6 +38,8 @@ class Listing:
     archive: Sequence[ArchiveFile] = ()
     records: Sequence[TimelineRecord] = ()  # of the clusters with our name
     unreadable: Sequence[str] = ()  # such as 'NAME.json: is not a manifest'; likewise
+    archived: Mapping[str, str] = field(default_factory=dict)  # as ``Store.archived``
+    keys: KeyFit = field(default_factory=KeyFit)
 
 
 class Period(NamedTuple):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from operator import attrgetter
@@ -37,6 +37,10 @@ class Damage:
 
     def __or__(self, other: Damage) -> Damage:
         return Damage({**self.files, **other.files}, (*self.gaps, *other.gaps))
+
+    def without(self, names: Container[str]) -> Damage:
+        files = {name: why for name, why in self.files.items() if name not in names}
+        return Damage(files, self.gaps)
 
     @property
     def reasons(self) -> list[str]:

@@ -14,6 +14,7 @@ from etcdops.pitr.planner import Plan
 from etcdops.pitr.recovery_target import AtPoint, RecoveryPoint
 from etcdops.pitr.scrub import check_files
 from etcdops.pitr.store_health import REPAIR
+from etcdops.pitr.unreadable_files import bases_for_present_key
 
 
 def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None:
@@ -29,8 +30,11 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     executor = Executor.of_store(backups, manifest.cluster_id)
     timeline = executor.catalog.timeline(manifest.cluster_id)
     segments = [file for file in timeline.archive if file.kind != STOP]
-    _refuse_damage([*check_files(backups.run, backups.store, segments).values()])
-    until_it = [base for base in timeline.bases if base.taken <= manifest.taken]
+    damaged = check_files(backups.run, backups.store, segments, executor.catalog)
+    _refuse_damage([*damaged.values()])
+    # Status names the backups for an earlier key. The drill tests the present one.
+    bases = bases_for_present_key(executor.catalog, timeline.id)
+    until_it = [base for base in bases if base.taken <= manifest.taken]
     ranges = [wal for wal in ranges_of(segments, until_it) if wal.bases]
     if not ranges:
         return None
@@ -53,7 +57,7 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     if earlier:
         point = RecoveryPoint(later.revision)
         executor.carry_out(AtPoint(replace(timeline, backups=earlier), point), compare)
-    if until_it == timeline.bases:
+    if until_it == bases:
         executor.carry_out(Latest(timeline.id), to_end)
     _refuse_damage(executor.damage.reasons)
     return result

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 
 from etcdops.backup.missing_writes import backups_to_keep
 from etcdops.backup.stores.store import Store
 from etcdops.config.settings import Config, KeepSection
 from etcdops.output import count
 from etcdops.pitr.catalog import Catalog
+from etcdops.pitr.known_window import forget_expired
 from etcdops.pitr.retention import Retention, retention_of
 from etcdops.pitr.scrub import check_files, known_damage
+from etcdops.pitr.unreadable_files import for_other_keys, in_cold_storage
 from etcdops.runs.run import Run
 
 
@@ -21,8 +23,18 @@ def retention_here(
 ) -> Retention:
     """With what this machine knows of damaged files and of lost writes."""
     continuous = config.backup.continuous
-    window = continuous.keep if continuous else None
-    retention = retention_of(catalog, known_damage(config, catalog), keep, window, now)
+    # If the clocks of the hosts jump ahead, that of this machine counts.
+    ahead = max(now - datetime.now(UTC), timedelta())
+    window = continuous.keep + ahead if continuous else None
+    # Whole files that cannot be read here stop it until they have expired themselves.
+    locked = for_other_keys(catalog)
+    damage = known_damage(config, catalog).without(locked | in_cold_storage(catalog))
+    retention = retention_of(catalog, damage, keep, window, now)
+    staying = locked | in_cold_storage(catalog, set(retention.expired_segments))
+    for backup in retention.expired_backups:
+        staying.pop(backup.name, None)
+    if staying:
+        return Retention(doubt=next(iter(staying.values())))
     lost = backups_to_keep(config, catalog.own_backups)
     kept = {backup.name: "it has writes that the cluster has lost" for backup in lost}
     old = [backup for backup in retention.expired_backups if backup not in lost]
@@ -45,8 +57,10 @@ def expire(
     if doubts:
         run.ui.warn(f"nothing old is deleted from the store: {doubts[0]}")
         return
-    for file in () if run.dry_run else segments:
-        store.delete(file.path)
+    if segments and not run.dry_run:
+        forget_expired(run.config, store.where, run.now())
+        for file in segments:
+            store.delete(file.path)
     if segments:
         done = "would be deleted" if run.dry_run else "deleted"
         run.ui.line(f"{count(len(segments), 'old file')} of the WAL archive {done}")

@@ -11,6 +11,7 @@ from pydantic import ValidationError
 
 from etcdops import file_encoding
 from etcdops.backup.manifest import FILE_NAME, Manifest
+from etcdops.backup.stores.key_fit import fit_keys
 from etcdops.backup.stores.store import NO_MANIFEST, Store
 from etcdops.config.settings import Config
 from etcdops.pitr.archive.wal_archive import archive_files
@@ -56,7 +57,15 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
         if record.cause == UNREADABLE
     ]
     archive = archive_files(store)
-    return Listing(store.where, backups, archive, [*records.values()], unreadable)
+    return Listing(
+        store.where,
+        backups,
+        archive,
+        [*records.values()],
+        unreadable,
+        dict(store.archived),
+        fit_keys(config, store, backups),
+    )
 
 
 def _is_backup_of(cluster: str, why: str) -> bool:

@@ -308,7 +308,7 @@ def _replay(
             return Plan(coverage.timeline, point, base, coverage.segments_after(base))
     nearest = next(filter(None, bases), None)
     where = "its end" if point.revision == END else f"revision {point.revision}"
-    why = "; ".join(coverage.damage.reasons) or _no_wal_on_hosts(catalog)
+    why = "; ".join(coverage.damage.reasons[:3]) or _no_wal_on_hosts(catalog)
     if not nearest and not coverage.gaps:
         raise Refusal(
             f"no usable backup is from before {where}, and no WAL goes back to the"
@@ -355,7 +355,7 @@ def _falls_short(
     catalog: Catalog, coverage: Coverage, end: End | None, stored: int
 ) -> Refusal:
     reasons = [*coverage.damage.reasons, *catalog.listing.unreadable]
-    why = "; ".join(reasons) or "a segment of the WAL archive is missing"
+    why = "; ".join(reasons[:3]) or "a segment of the WAL archive is missing"
     hint = "while the cluster runs, inv backup makes it safe again"
     if not end:
         return Refusal(why, hint=f"{hint}; {OTHERS}", kind="stored-log-broken")

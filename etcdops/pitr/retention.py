@@ -11,6 +11,7 @@ from itertools import takewhile
 from etcdops.backup.manifest import Manifest, by_age, is_ahead
 from etcdops.backup.revision_times import by_revision
 from etcdops.backup.stored import Latest
+from etcdops.backup.stores.key_fit import OTHER_RECIPIENTS
 from etcdops.config.settings import KeepSection
 from etcdops.etcd.releases import minor
 from etcdops.pitr.archive.file_names import STOP, ArchiveFile, WalRange, end_of
@@ -153,6 +154,11 @@ def _timeline(backup: Manifest) -> str:
 
 def why_backup_is_due(catalog: Catalog, damage: Damage, id_: str, version: str) -> str:
     """For the timeline that is being archived. ``version`` is that of etcd now."""
+    keys = catalog.listing.keys
+    if any(map(keys.is_outdated, catalog.timeline(id_).bases[-1:])):
+        return OTHER_RECIPIENTS
+    if keys.misfit:  # this machine could not read a further backup either
+        damage = damage.without(keys.for_other_keys)
     try:
         latest = plan(catalog, Latest(id_), damage)
     except Refusal as why:

@@ -11,7 +11,7 @@ from typing import ClassVar
 
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stored import Latest
-from etcdops.backup.stores.store import Archived, Store, checked
+from etcdops.backup.stores.store import Store, checked
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.output import MIB, count
@@ -19,7 +19,13 @@ from etcdops.pitr.archive.file_names import STOP, ArchiveFile
 from etcdops.pitr.archive.wal_archive import ArchiveReader, archive_files
 from etcdops.pitr.catalog import Catalog
 from etcdops.pitr.coverage import Coverage, Damage
+from etcdops.pitr.known_window import remember_window
 from etcdops.pitr.planner import plan_or_none
+from etcdops.pitr.unreadable_files import (
+    for_other_keys,
+    in_cold_storage,
+    present_key_since,
+)
 from etcdops.runs.local_record import LocalRecord
 from etcdops.runs.run import Run
 
@@ -47,21 +53,28 @@ class Scrubbed(LocalRecord):
 
 
 def known_damage(config: Config, catalog: Catalog) -> Damage:
+    """The files of the store that this machine is known not to be able to read."""
+    whole = for_other_keys(catalog) | in_cold_storage(catalog)
+    return Damage(_found_damaged(config, catalog) | whole)
+
+
+def _found_damaged(config: Config, catalog: Catalog) -> dict[str, str]:
     """What this machine has found of the files that the store still has."""
     damaged = Scrubbed.of(config, catalog.listing.where).damaged
     files = _own_files(catalog) if damaged else {}
-    return Damage({name: why for name, why in damaged.items() if name in files})
+    return {name: why for name, why in damaged.items() if name in files}
 
 
 def scrub(run: Run, store: Store, catalog: Catalog) -> None:
     """Read all segments that are new or were damaged, and the backups under them. Then
     read some of the others again, beginning with those that have waited longest."""
     config = run.config
+    remember_window(config, catalog, run.now())
     present = _own_files(catalog)
     last = Scrubbed.of(config, store.where)
     whole = {name: time for name, time in last.whole.items() if name in present}
-    damaged = known_damage(config, catalog).files
-    Scrubbed(store=store.where, whole=whole, damaged=dict(damaged)).save(config)
+    damaged = _found_damaged(config, catalog)
+    Scrubbed(store=store.where, whole=whole, damaged=damaged).save(config)
     seen: set[str] = set()
     budget = READ_AGAIN
     read = 0
@@ -73,7 +86,7 @@ def scrub(run: Run, store: Store, catalog: Catalog) -> None:
             if budget > 0:
                 files.append(present[name])
                 budget -= present[name].size
-        check_files(run, store, files)
+        check_files(run, store, files, catalog)
         read += len(files)
     run.ui.line(f"{count(read, 'file')} of the store read")
 
@@ -96,18 +109,24 @@ def _needed(catalog: Catalog, damage: Damage) -> set[str]:
     return {file.name for file in files}
 
 
-def check_files(run: Run, store: Store, files: Iterable[File]) -> dict[str, str]:
-    """Read these files. Returns how each damaged one is damaged, by its name."""
+def check_files(
+    run: Run, store: Store, files: Iterable[File], catalog: Catalog | None = None
+) -> dict[str, str]:
+    """Read these files. Returns how each damaged one is damaged, by its name.
+
+    The ``catalog`` tells which segments are from before a change of the key.
+    """
+    key_since = present_key_since(catalog) if catalog else {}
     whole = {}
     damaged = {}
     no_key = ""
     for file in files:
+        if (file.file if isinstance(file, Manifest) else file.path) in store.archived:
+            continue  # it is not damaged, and ``known_damage`` names it
         try:
-            _read(run.config, store, file)
+            _read(run.config, store, file, key_since.get(file.cluster_id, -1))
         except HostError:
             raise  # the server failed, which says nothing about the file
-        except Archived:
-            continue  # it is not damaged, and status names it
         except UsageError as error:
             no_key = error.message
         except OpsError as error:
@@ -127,12 +146,12 @@ def check_files(run: Run, store: Store, files: Iterable[File]) -> dict[str, str]
     return damaged
 
 
-def _read(config: Config, store: Store, file: File) -> None:
+def _read(config: Config, store: Store, file: File, key_since: float) -> None:
     if isinstance(file, Manifest):
         deque(checked(store.read(file.file), file, lambda *_: None), maxlen=0)
         return
     try:
-        ArchiveReader(config, store, [file], set()).check(file)
+        ArchiveReader(config, store, [file], set()).check(file, key_since)
     except OpsError:
         if file in archive_files(store):  # else it has gone into a bundle meanwhile
             raise

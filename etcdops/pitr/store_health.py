@@ -11,6 +11,7 @@ from typing import Any
 
 from etcdops.backup.manifest import CLOCK_SKEW
 from etcdops.backup.stored import Latest
+from etcdops.backup.stores.key_fit import OTHER_RECIPIENTS
 from etcdops.config.settings import ContinuousSection
 from etcdops.errors import Reason
 from etcdops.output import format_duration
@@ -20,11 +21,17 @@ from etcdops.pitr.coverage import Damage
 from etcdops.pitr.planner import Plan, Refusal, describe, plan
 from etcdops.pitr.recovery_window import Span, stored_window
 from etcdops.pitr.timeline import Timeline
+from etcdops.pitr.unreadable_files import (
+    for_other_keys,
+    in_cold_storage,
+    unreadable_reasons,
+)
+from etcdops.runs.archiver_record import LastTry
 from etcdops.runs.typed_times import show
 
 FOLLOW = (
     "inv backup --follow archives it, or says why not; inv upkeep.schedule makes a"
-    " service of that"
+    " service of that, or restarts it"
 )
 KEEP_RUNNING = "to go on with the running cluster: inv backup --new-timeline"
 REPAIR = (
@@ -81,6 +88,8 @@ class StoreHealth:
     damage: Damage
     running: Mapping[str, str]
     now: datetime
+    shortfall: Reason | None = None  # see known_window.py
+    last_try: LastTry | None = None  # of the archiver on this machine
 
     @cached_property
     def latest(self) -> Plan | Refusal:
@@ -99,7 +108,15 @@ class StoreHealth:
     def needs_backup(self) -> bool:
         """Whether a file is missing or damaged that the newest writes depend on."""
         latest = self.latest
+        keys = self.catalog.listing.keys
+        if keys.misfit and keys.for_other_keys:  # a new one could not be read either
+            return False
         return isinstance(latest, Refusal) and latest.kind == "stored-log-broken"
+
+    @property
+    def has_other_recipients(self) -> bool:
+        newest = self.timeline.bases[-1:] if self.timeline else []
+        return any(map(self.catalog.listing.keys.is_outdated, newest))
 
     @cached_property
     def window(self) -> list[Span]:
@@ -143,8 +160,33 @@ class StoreHealth:
         """What somebody has to look at."""
         yield from self.timeline_reasons()
         if settings and self.timeline:
-            yield from self.archive_reasons(settings, self.timeline)
+            of_archive = [*self.archive_reasons(settings, self.timeline)]
+            yield from self._archiver_reasons(settings, of_archive)
+            yield from of_archive
+        yield from self.settings_reasons()
         yield from self.damage_reasons()
+
+    def _archiver_reasons(
+        self, settings: ContinuousSection, of_archive: list[Reason]
+    ) -> Iterator[Reason]:
+        """Its last error, if the archive is behind, or if it goes on failing while
+        upkeep archives in its place."""
+        last = self.last_try
+        if not last or not last.error:
+            return
+        is_behind = any(reason.hint == FOLLOW for reason in of_archive)
+        is_failing = last.has_lasted and last.age <= patience(settings)
+        if is_behind or (is_failing and not of_archive):
+            yield last.reason
+
+    def settings_reasons(self) -> Iterator[Reason]:
+        """Where the store gives less than config.yaml promises."""
+        if misfit := self.catalog.listing.keys.misfit:
+            yield misfit
+        elif self.has_other_recipients:
+            yield Reason(OTHER_RECIPIENTS, "inv backup")
+        if self.shortfall:
+            yield self.shortfall
 
     def timeline_reasons(self) -> Iterator[Reason]:
         """What only the operator can decide, with the command for each choice."""
@@ -173,7 +215,10 @@ class StoreHealth:
             yield Reason(f"restore latest is refused: {latest}", "inv backup")
         if isinstance(latest, Refusal) and latest.kind == "latest-unknown":
             yield Reason(latest.message, latest.hint)
-        if damaged := [*self.damage.reasons, *self.catalog.listing.unreadable]:
+        yield from unreadable_reasons(self.catalog)
+        whole = for_other_keys(self.catalog) | in_cold_storage(self.catalog)
+        damage = self.damage.without(whole)
+        if damaged := [*damage.reasons, *self.catalog.listing.unreadable]:
             more = f" (and {len(damaged) - 1} more files)" if damaged[1:] else ""
             yield Reason(f"in the store, {damaged[0]}{more}", REPAIR)
 

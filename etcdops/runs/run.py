@@ -65,6 +65,9 @@ class Run:
     interrupts: Interrupts = field(default_factory=Interrupts)
     # the lock and the record, if this run changes something
     operation: Operation | None = None
+    # the passwords that somebody has typed, by their prompts
+    typed: dict[str, str] = field(default_factory=dict, repr=False)
+    _typed_before: dict[str, str] = field(default_factory=dict, repr=False)
     _clock: Clock = field(default_factory=Clock)
     _fleet: Fleet | None = None
     # also those of the runs that are made from this one
@@ -101,7 +104,7 @@ class Run:
             [member for member in config.members if member.name in self.names],
             config.ssh,
             config.resolve,
-            ask=password_prompt(),
+            ask=self._password_prompt(),
             credentials=self.credentials,
             hooks=operation,
             shared=shared,
@@ -136,7 +139,21 @@ class Run:
     @cached_property
     def credentials(self) -> Credentials:
         """The etcd user; its password is asked for once."""
-        return credentials.get_credentials(self.config.auth.user, password_prompt())
+        return credentials.get_credentials(
+            self.config.auth.user, self._password_prompt()
+        )
+
+    def _password_prompt(self) -> Callable[[str], str] | None:
+        """After ``anew``, each prompt first gets the answer that it got before."""
+        ask = password_prompt()
+        if ask is None:
+            return None
+
+        def answer(prompt: str) -> str:
+            self.typed[prompt] = self._typed_before.pop(prompt, "") or ask(prompt)
+            return self.typed[prompt]
+
+        return answer
 
     @cached_property
     def keystore(self) -> Keystore:
@@ -345,9 +362,19 @@ class Run:
         other.credentials = self.credentials
         return other
 
-    def anew(self) -> Run:
-        """The same run, which reads config.yaml again, and has no connection yet."""
-        return replace(self, _fleet=None, _fleets=[], _loaded=None)
+    def anew(self, config: Config) -> Run:
+        """The same run as after a new start with ``config``: it reads the SSH keys, the
+        known hosts and the clocks again."""
+        other = replace(
+            self,
+            _typed_before=dict(self.typed),
+            _clock=Clock(),
+            _fleet=None,
+            _fleets=[],
+            _loaded=None,
+        )
+        other.config = config
+        return other
 
     def reconnect(self) -> None:
         """Allow new connections after Ctrl-C, which has closed all of them for good."""

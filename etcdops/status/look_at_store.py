@@ -9,9 +9,11 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 from etcdops.etcd.quorum_and_leader import Views, cluster_ids_of
 from etcdops.pitr.catalog import Listing, catalog_of
+from etcdops.pitr.known_window import shortfall
 from etcdops.pitr.listing import read_listing
 from etcdops.pitr.scrub import known_damage
 from etcdops.pitr.store_health import StoreHealth
+from etcdops.runs.archiver_record import LastTry
 from etcdops.runs.run import Run
 
 PATIENCE = 15.0  # seconds that a store may take longer than the hosts
@@ -34,4 +36,11 @@ def wait_for(listing: Future[Listing]) -> Listing | OpsError:
 def health_of(run: Run, listing: Listing, views: Views) -> StoreHealth:
     running = cluster_ids_of(views)
     catalog = catalog_of(listing, run.config, run.now(), running.values())
-    return StoreHealth(catalog, known_damage(run.config, catalog), running, run.now())
+    return StoreHealth(
+        catalog,
+        known_damage(run.config, catalog),
+        running,
+        run.now(),
+        shortfall(run.config, catalog, run.now()),
+        LastTry.read(run.config),
+    )

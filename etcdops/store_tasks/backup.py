@@ -18,6 +18,7 @@ from etcdops.errors import (
 from etcdops.etcd import quorum_and_leader
 from etcdops.output import format_size
 from etcdops.pitr.expire import expire, retention_here
+from etcdops.pitr.known_window import forget_window
 from etcdops.pitr.listing import read_catalog
 from etcdops.pitr.metric import record_recovery_point
 from etcdops.pitr.timeline_switch import choose_timeline, require_chosen, send_records
@@ -56,6 +57,8 @@ def backup(
         manifest = store_snapshot(run, views, store, copy)
         if new_timeline:
             choose_timeline(run, store, manifest.cluster_id)
+        if new_store:
+            forget_window(run.config, store.where)
         send_records(run, store)
         catalog = read_catalog(run, store, [manifest.cluster_id])
         deleted: list[str] = []
@@ -90,6 +93,12 @@ def backup(
             f" in {where}; it took {seconds:.1f} s"
         ),
     )
+    keys = catalog.listing.keys
+    if keys.misfit and manifest.name in keys.for_other_keys and not any_timeline:
+        raise OpsError(
+            "the backup is stored, but backup.age.identity cannot read it",
+            hint=keys.misfit.hint,
+        )
     if prune_error:
         raise OpsError(
             f"the backup is complete, but old ones were not deleted: {prune_error}",

@@ -23,6 +23,7 @@ from etcdops.pitr.recovery_window import (
     window_document,
 )
 from etcdops.pitr.scrub import known_damage
+from etcdops.pitr.unreadable_files import describe_cold, for_other_keys
 from etcdops.runs.run import Run
 
 
@@ -32,7 +33,8 @@ def list_(run: Run) -> None:
     with open_store(run.config) as store:
         catalog = read_catalog(run, store)
     manifests = catalog.listing.backups
-    for what in store.damaged:
+    cold = [describe_cold(path, store.archived) for path in store.archived]
+    for what in (*store.damaged, *for_other_keys(catalog).values(), *cold):
         run.ui.warn(what)
     own_names = {one.name for timeline in catalog.followed for one in timeline.backups}
     window = stored_window(catalog, known_damage(run.config, catalog))

@@ -18,8 +18,9 @@ from etcdops.backup.missing_writes import RECORD, backups_to_keep
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.backup.stores.age_keys import IDENTITY
 from etcdops.backup.stores.choose import open_store
+from etcdops.backup.stores.key_fit import OTHER_RECIPIENTS
 from etcdops.clients import certificate
-from etcdops.config.settings import KeepSection
+from etcdops.config.settings import Config, KeepSection
 from etcdops.deploy import deploy
 from etcdops.doctor import checkup
 from etcdops.doctor.checkup import Checkup
@@ -43,6 +44,7 @@ from etcdops.pitr.timeline_switch import send_records
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
 from etcdops.restore import set_aside
+from etcdops.runs.archiver_record import LastTry
 from etcdops.runs.run import Run
 from etcdops.space.defrag import databases, defrag
 from etcdops.space.space import STILL_FULL, space
@@ -275,6 +277,8 @@ def backup_due(state: UpkeepState) -> str:
         return ""
     if state.store_health and state.store_health.needs_backup:
         return "the store has none that leads to its newest writes"
+    if state.store_health and state.store_health.has_other_recipients:
+        return OTHER_RECIPIENTS
     settings = state.config.upkeep
     past = [backup for backup in state.backups if not is_ahead(backup, state.now)]
     if state.timeline:
@@ -312,10 +316,11 @@ def archiver_due(state: UpkeepState) -> str:
     has_run = len(times) == 4 and all(b - a <= longest for a, b in pairwise(times))
     age = state.now - times[-1]
     if (has_run or Units.of(config).follower.exists()) and age > patience(settings):
+        last = LastTry.read(config)
         raise Unhealthy(
             "backup --follow does not archive the WAL: the archive ends"
             f" {format_duration(age)} ago",
-            hint=FOLLOW,
+            hint=f"{last.reason}; {FOLLOW}" if last and last.error else FOLLOW,
         )
     return ""
 
@@ -340,6 +345,13 @@ def _scrub(run: Run, state: UpkeepState) -> None:
         raise Unhealthy(join_reasons(reasons))
 
 
+def store_due(state: UpkeepState) -> str:
+    """Only a person can correct a key, or accept that old files are gone."""
+    if state.store_health and (reasons := [*state.store_health.settings_reasons()]):
+        raise Unhealthy(join_reasons(reasons))
+    return ""
+
+
 def prune_due(state: UpkeepState) -> str:
     """Never under the alarm CORRUPT: an old backup may be the last good one."""
     health = state.store_health
@@ -360,10 +372,17 @@ def drill_due(state: UpkeepState, job: str) -> str:
     last = state.done.get(job)
     if last is None:
         return "it is the first one by upkeep on this machine"
+    drilled_for = state.last_upkeep and state.last_upkeep.drilled_for
+    if drilled_for not in (None, recipients_of(state.config)):
+        return "backup.age.recipients has changed since the last one"
     since = state.now - last
     if since <= state.config.upkeep.drill:
         return ""
     return f"the last one was {format_duration(since)} ago"
+
+
+def recipients_of(config: Config) -> list[str]:
+    return sorted(config.backup.age.recipients) if config.backup.age else []
 
 
 def old_names(state: UpkeepState) -> list[str]:
@@ -435,6 +454,7 @@ JOBS = (
     Job("follower", archiver_due, lambda run, state: None),
     Job("log", log_due, lambda run, state: archive_once(run)),
     Job("scrub", scrub_due, _scrub),
+    Job("store", store_due, lambda run, state: None),
     Job("prune", prune_due, lambda run, state: prune(run, state.cluster_id)),
     Job(
         "drill",

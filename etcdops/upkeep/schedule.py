@@ -9,8 +9,10 @@ import os
 import re
 import shlex
 import subprocess
+import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 
 from etcdops import atomic_file, paths
@@ -20,11 +22,16 @@ from etcdops.errors import Locked, OpsError
 from etcdops.hosts.backup_units import calendar, due_offset
 from etcdops.hosts.render import render
 from etcdops.output import format_duration
+from etcdops.pitr.store_health import patience
+from etcdops.runs.archiver_record import LastTry
 from etcdops.runs.run import Run
+from etcdops.runs.service_environment import service_environment
 from etcdops.runs.steps import Step, carry_out
 
 NOTHING = "nothing to do"
 SYSTEMD = Path("/run/systemd/system")  # exists where it runs
+FIRST_TRY = 120  # seconds to wait for the service, which may make a backup first
+WITHOUT_TERMINAL = "docs/upkeep.md#without-a-terminal"
 
 
 @dataclass(frozen=True)
@@ -69,14 +76,18 @@ class Units:
             raise OpsError(f"{shlex.join(argv)}: {done.stderr.strip()}", hint=hint)
         return done.stdout.strip()
 
-    def starting(self, unit: Path, wanted: Sequence[NewFile]) -> list[Step]:
+    def starting(
+        self, unit: Path, wanted: Sequence[NewFile], *, works: bool = True
+    ) -> list[Step]:
         """The step that writes these files and starts ``unit`` anew, unless it is
-        active with them."""
+        active with them and ``works``."""
         files = atomic_file.outdated(wanted)
         lines = [f"here  {file.path}" for file in files]
         state = self.systemctl("show", "--property=ActiveState", unit.name)
         if state != "ActiveState=active":
             lines.append(f"here  start {unit.name}")
+        elif not works:
+            lines.append(f"here  restart {unit.name}, which is not seen to store")
         return [Step(lines, lambda: self._install(unit, files))] if lines else []
 
     def removing(self, unit: Path, *others: Path) -> list[Step]:
@@ -129,22 +140,26 @@ def schedule(run: Run) -> None:
         return
     units = Units.of(config)
     steps = units.starting(units.timer, unit_files(config, command, units))
+    is_started = False
     if needs_follower(config):
-        steps += units.starting(units.follower, [follower_file(config, follow, units)])
+        file = follower_file(config, follow, units)
+        start = units.starting(units.follower, [file], works=_stores(config))
+        is_started = bool(start)
+        steps += start
     else:
         steps += units.removing(units.follower)
     if carry_out(run, steps, effects=()) is None:
         return
+    started = datetime.now(UTC) if is_started else None
     _warn_of_lingering(run, units)
     every = format_duration(config.upkeep.every)
     run.ui.result(
         f"{'done' if steps else NOTHING}: upkeep runs every {every}; what it says:"
         f" {units.journal(units.service)}"
     )
+    _try_without_terminal(run, program, units)
     if needs_follower(config):
-        journal = units.journal(units.follower)
-        run.ui.result(f"a service stores the log; what it says: {journal}")
-    _try_without_terminal(run, command)
+        _report_follower(run, units, started)
 
 
 def unschedule(run: Run) -> None:
@@ -234,26 +249,54 @@ def _warn_of_lingering(run: Run, units: Units) -> None:
         )
 
 
-def _try_without_terminal(run: Run, command: Sequence[str]) -> None:
-    """Look at the cluster as the timer will: without an SSH agent, and nobody can type
-    a password."""
-    run.ui.step("Try it without a terminal, with --dry-run")
-    environment = {
-        name: os.environ[name]
-        for name in ("HOME", "PATH", "USER")
-        if name in os.environ
-    }
-    done = subprocess.run(
-        [*command, "--dry-run"],
-        capture_output=True,
-        text=True,
-        check=False,
-        stdin=subprocess.DEVNULL,
-        env=environment,
-    )
-    run.interrupts.stop_if_interrupted()  # Ctrl-C has ended that run, too
-    if done.returncode != 0:
+def _stores(config: Config) -> bool:
+    """Whether backup --follow has just stored the log from this machine."""
+    last = LastTry.read(config)
+    settings = config.backup.continuous
+    return bool(last and settings and not last.error and last.age <= patience(settings))
+
+
+def _report_follower(run: Run, units: Units, started: datetime | None) -> None:
+    """If the service was ``started`` in this run, only a try after that counts."""
+    journal = f"what it says: {units.journal(units.follower)}"
+    for _ in range(FIRST_TRY):
+        last = LastTry.read(run.config)
+        if last and (not started or started < last.ended <= datetime.now(UTC)):
+            break
+        run.interrupts.stop_if_interrupted()
+        time.sleep(1)
+    else:
+        run.ui.warn(f"the service has stored nothing in {FIRST_TRY} s; {journal}")
+        return
+    if last.error:
         raise OpsError(
-            f"the timer is there, but its runs fail now: {done.stderr.strip()}",
-            hint="docs/upkeep.md#without-a-terminal",
+            f"the service runs, but does not store the log: {last.error}",
+            hint=f"it goes on trying; {WITHOUT_TERMINAL}",
         )
+    run.ui.result(f"a service stores the log; {journal}")
+
+
+def _try_without_terminal(run: Run, program: Sequence[str], units: Units) -> None:
+    """Look at the cluster and the store as the timer will: with the PATH and the other
+    variables of its service, and nobody can type a password."""
+    run.ui.step("Try it without a terminal, with --dry-run")
+    account = {
+        name: os.environ[name] for name in ("HOME", "USER") if name in os.environ
+    }
+    environment = account | service_environment(units.service.name)
+    environment.pop("SSH_AUTH_SOCK", None)  # an agent ends when its user logs out
+    for task in (["upkeep", "--dry-run"], ["snapshot.list"]):
+        done = subprocess.run(
+            [*program, *task],
+            capture_output=True,
+            text=True,
+            check=False,
+            stdin=subprocess.DEVNULL,
+            env=environment,
+        )
+        run.interrupts.stop_if_interrupted()  # Ctrl-C has ended that run, too
+        if done.returncode != 0:
+            raise OpsError(
+                f"the timer is there, but its runs fail now: {done.stderr.strip()}",
+                hint=WITHOUT_TERMINAL,
+            )

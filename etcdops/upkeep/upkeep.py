@@ -33,7 +33,7 @@ from etcdops.runs.notify import notify, title
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status.status import backup_line
-from etcdops.upkeep.due_jobs import JOBS, Job, UpkeepState, read_state
+from etcdops.upkeep.due_jobs import JOBS, Job, UpkeepState, read_state, recipients_of
 
 PATIENCE = 300.0  # seconds to wait for another run that has the lock
 POLL = 5.0  # seconds
@@ -159,6 +159,9 @@ def _end_record(
     if not sys.stdin.isatty():
         every = run.config.upkeep.every
         next_by = now + every + max(every / 4, timedelta(hours=1))
+    drilled_for = last.drilled_for if last else None
+    if drilled_for is None or {"drill", "drill-key"} & {*done}:
+        drilled_for = recipients_of(run.config)
     ended = LastRun(
         began=began,
         ended=now,
@@ -167,6 +170,7 @@ def _end_record(
         failed={result.job: result.left for result in results if result.exit_code},
         # by the clocks of the hosts, as ``UpkeepState.now``: ours may be wrong
         done={**(last.done if last else {}), **dict.fromkeys(done, run.now())},
+        drilled_for=drilled_for,
         next_by=next_by,
     )
     try:

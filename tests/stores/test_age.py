@@ -11,6 +11,7 @@ from pathlib import Path
 import pyrage
 import pytest
 
+from etcdops.backup.stores.age_keys import OtherKey
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.encrypted import EncryptedStore
 from etcdops.backup.stores.folder import FolderStore
@@ -121,7 +122,7 @@ def test_another_key_cannot_read_it(
         lambda: stranger.fetch(
             stranger.manifests()[0], tmp_path / "target", no_progress
         ),
-        OpsError,
+        OtherKey,
     )
     assert "No matching keys found" in error.message
     assert [path.name for path in tmp_path.iterdir() if "target" in path.name] == []

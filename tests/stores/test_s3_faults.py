@@ -130,7 +130,7 @@ def test_archived_files_are_known_from_the_listing(
     assert store.archived.keys() == glacier.keys
     with pytest.raises(Archived, match=backup.file) as caught:
         store.fetch(backup, tmp_path / "target", no_progress)
-    assert shlex.split(caught.value.hint) == [
+    assert shlex.split(caught.value.message.partition("hours: ")[2]) == [
         *("aws", "s3api", "restore-object", "--bucket=backups"),
         f"--key={backup.file}",
         "--restore-request=Days=7",

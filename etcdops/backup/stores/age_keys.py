@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 from etcdops import file_encoding
-from etcdops.config.settings import AgeSection
-from etcdops.errors import OpsError, UsageError
+from etcdops.config.settings import AgeSection, Config
+from etcdops.errors import OpsError, Reason, UsageError
 from etcdops.extras import extra_missing
 
 IDENTITY = (
     "set backup.age.identity in config.yaml to the file with the secret key, as"
     " age-keygen writes it"
 )
+
+
+class OtherKey(OpsError):
+    """A file is for none of the secret keys here. A damaged header looks the same."""
 
 
 class AgeKeys:
@@ -33,6 +39,28 @@ class AgeKeys:
         self.public_keys = tuple(sorted({str(key) for key in self.recipients}))
         self._identity = (
             resolve(section.identity) if section and section.identity else None
+        )
+
+    @cached_property
+    def own_keys(self) -> set[str]:
+        """The public keys of backup.age.identity; none if that cannot be read."""
+        with suppress(UsageError):
+            return {str(identity.to_public()) for identity in self.identities("")}
+        return set()
+
+    def misfit(self) -> Reason | None:
+        """Why backup.age.identity, if it is set, cannot read what is encrypted now."""
+        if not self._identity or self.own_keys.intersection(self.public_keys):
+            return None
+        try:
+            own = self.identities("")[0].to_public()
+        except UsageError as error:
+            return Reason(error.message, error.hint)
+        return Reason(
+            f"{self._identity} has the secret key of none of backup.age.recipients, so"
+            " it can read no new backup",
+            "add their secret key to this file; or to encrypt for the key in it: inv"
+            f" config backup.age.recipients '[{own}]'",
         )
 
     def encrypt(self, content: bytes) -> bytes:
@@ -100,8 +128,17 @@ class AgeKeys:
         )
 
 
+def key_misfit(config: Config) -> Reason | None:
+    """``AgeKeys.misfit``, or that pyrage is missing."""
+    try:
+        return AgeKeys(config.backup.age, config.resolve).misfit()
+    except UsageError as error:
+        return Reason(error.message, error.hint)
+
+
 def not_decrypted(name: str, error: Exception) -> OpsError:
-    return OpsError(
+    kind = OtherKey if "No matching keys" in str(error) else OpsError
+    return kind(
         f"{name}: cannot be decrypted with backup.age.identity: {error}",
         hint=(
             "if it was encrypted for another key, set backup.age.identity to the file"

@@ -87,8 +87,9 @@ class S3Store(Store):
                 with body:
                     yield from body.iter_chunks(CHUNK)
         except Archived as error:
-            error.hint = self._restore_command(name)
-            raise
+            # in the message, because a restore that tries other files keeps only that
+            command = self._restore_command(name)
+            raise Archived(f"{error}; to read it in some hours: {command}") from None
 
     def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
         reads = {

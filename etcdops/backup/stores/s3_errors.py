@@ -66,7 +66,7 @@ REFUSALS = (
     (
         "InvalidObjectState",
         Archived,
-        "is archived, and cannot be read until it is restored",
+        "is in cold storage",
         "",
     ),
     (
@@ -115,7 +115,8 @@ def refusal(where: str, response: Mapping[str, Any]) -> OpsError:
     answer = response.get("Error", {})
     status = response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
     code = str(answer.get("Code") or status)
-    said = f"{where}: the server says {code}: {one_line(answer.get('Message', ''))}"
+    text = one_line(answer.get("Message") or f"status {status}")
+    said = f"{where}: the server says {code}: {text.removesuffix('.')}"
     is_failing = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in PASSING_STATUS
     if is_failing or re.search(PASSING_CODES, code):
         return HostError(said, hint=LATER)

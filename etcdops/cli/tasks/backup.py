@@ -14,7 +14,7 @@ from etcdops.errors import UsageError
     help={
         "file": "Also write it to this new file, or into this folder",
         "follow": "Archive what is new in the WAL every few seconds, until Ctrl-C.",
-        "new_store": "Go on although the last backup is no longer in the store.",
+        "new_store": "Go on although backups or WAL are no longer in the store.",
         "new_timeline": "From now on back up the running cluster, not the stored one.",
     },
 )

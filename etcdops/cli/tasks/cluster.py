@@ -85,6 +85,12 @@ def _show_or_change(run: Run, key: str, value: str | None, dry_run: bool) -> Non
     run.ui.result(f"{key} {state} {value} {rest}")
     if warning := one_setting.warning(run.config, key, value):
         run.ui.warn(warning)
+    if key.startswith("backup") and not dry_run:
+        from etcdops.backup.stores.age_keys import key_misfit
+
+        run.reload_config()
+        if misfit := key_misfit(run.config):
+            run.ui.warn(misfit.text)
 
 
 @task("dry_run", "without")

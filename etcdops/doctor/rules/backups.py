@@ -6,13 +6,14 @@ from datetime import timedelta
 
 from etcdops import paths
 from etcdops.backup import last_backup, schedule_status
+from etcdops.backup.stores.age_keys import key_misfit
 from etcdops.config.notify_url import with_real_url
 from etcdops.doctor.checkup import Checkup
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.errors import OpsError
 from etcdops.etcd import api_v2
 from etcdops.hosts import backup_units
-from etcdops.output import format_duration
+from etcdops.output import count, format_duration
 from etcdops.pitr.recovery_window import describe_window
 from etcdops.status.status import backup_line
 
@@ -21,8 +22,20 @@ MAX_AGE = timedelta(hours=25)
 MAKE_ONE = "inv backup makes one now; inv snapshot.schedule makes them regularly"
 
 
+def backup_key(cluster: Checkup) -> FindingsAndSummary:
+    """What can be checked before there is a backup."""
+    age = cluster.config.backup.age
+    if misfit := key_misfit(cluster.config):
+        yield from findings([misfit], level="warning")
+    elif age and age.identity:
+        yield "the secret key of age fits"
+    else:
+        yield "the secret key of age is elsewhere" if age else "not encrypted"
+
+
 def backup(cluster: Checkup) -> FindingsAndSummary:
     if cluster.is_new:
+        yield from findings(filter(None, [key_misfit(cluster.config)]), level="warning")
         return
     if v2 := api_v2.not_in_backups(cluster.config.cluster.settings):
         yield from findings([v2], level="warning")
@@ -89,6 +102,13 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
     if health := cluster.store_health:
         reasons = health.reasons(cluster.config.backup.continuous)
         yield from findings(reasons, level="warning")
+        archived = health.catalog.listing.archived
+        if cold := [one for one in health.catalog.own_backups if one.file in archived]:
+            yield Finding(
+                "note",
+                f"cold storage has {count(len(cold), 'backup')}, up to {cold[0].name}",
+                hint="inv snapshot.list says how to read them",
+            )
         summary += [describe_window(health.window)] if health.window else []
     yield "; ".join(summary)
 

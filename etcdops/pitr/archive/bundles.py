@@ -5,10 +5,12 @@ from __future__ import annotations
 
 import io
 import tarfile
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
-from itertools import groupby
+from itertools import chain, groupby
 
 from etcdops.backup.stores.store import Store
 from etcdops.errors import OpsError
@@ -19,15 +21,41 @@ from etcdops.pitr.archive.segments import MAX_SIZE
 BUNDLE_SIZE = 16 * MIB  # bytes, which are in memory at once
 
 
-def bundle_segments(store: Store, wal: WalRange) -> None:
-    """A run that is killed leaves segments beside their bundle, which does no harm."""
-    for files in to_bundle(wal):
-        try:
+def bundle_segments(store: Store, *wals: WalRange) -> None:
+    """All bundles are made before the first segment is deleted, so a store that refuses
+    that gets each of them once. Segments beside their bundle do no harm, and a later
+    run deletes them."""
+    bundled: list[ArchiveFile] = []
+    for files in chain(*map(to_bundle, wals)):
+        with _unless_gone(store, files):
             _bundle(store, files)
-        except OpsError:
-            if {file.name for file in files} <= store.files(FOLDER).keys():
-                raise
-            return  # another run does the same
+            bundled += files
+    # the older ones first, because their locks end first
+    for bundle, files in chain(*map(left_beside_bundles, wals)):
+        with _unless_gone(store, [bundle, *files]):
+            _delete_copies(store, bundle, files)
+    for file in bundled:
+        store.delete(file.path)
+
+
+@contextmanager
+def _unless_gone(store: Store, files: Sequence[ArchiveFile]) -> Iterator[None]:
+    """An error does not count if another run has deleted one of these files."""
+    try:
+        yield
+    except OpsError:
+        if {file.name for file in files} <= store.files(FOLDER).keys():
+            raise
+
+
+def _delete_copies(
+    store: Store, bundle: ArchiveFile, files: Sequence[ArchiveFile]
+) -> None:
+    """Delete those segments whose very bytes are in the bundle."""
+    inside = dict(segments_in(bundle, read_whole(store, bundle)))
+    for file in files:
+        if file.name in inside and read_whole(store, file) == inside[file.name]:
+            store.delete(file.path)
 
 
 def _bundle(store: Store, files: Sequence[ArchiveFile]) -> None:
@@ -40,14 +68,35 @@ def _bundle(store: Store, files: Sequence[ArchiveFile]) -> None:
             bundle.addfile(member, io.BytesIO(segment))
     end = max(file.end for file in files)
     store.put(replace(files[0], end=end, kind=BUNDLE).path, content.getvalue())
-    for file in files:
-        store.delete(file.path)
+
+
+def left_beside_bundles(wal: WalRange) -> list[tuple[ArchiveFile, list[ArchiveFile]]]:
+    """Each bundle with the segments of its hour whose entries it has, if there are
+    any."""
+    by_hour = defaultdict(list)
+    for segment in _segments_of(wal):
+        by_hour[_hour_of(segment.end.time)].append(segment)
+    pairs = []
+    for bundle in (file for file in wal.files if file.kind == BUNDLE):
+        inside = [
+            segment
+            for segment in by_hour[_hour_of(bundle.end.time)]
+            if bundle.first <= segment.first and segment.end <= bundle.end
+        ]
+        if inside:
+            pairs.append((bundle, inside))
+    return pairs
+
+
+def _segments_of(wal: WalRange) -> list[ArchiveFile]:
+    return [file for file in wal.files if file.kind not in (BUNDLE, STOP)]
 
 
 def to_bundle(wal: WalRange) -> Iterator[Sequence[ArchiveFile]]:
     """The segments of each bundle to make, of the hours that are over."""
     present = _hour_of(wal.end.time)
-    segments = [file for file in wal.files if file.kind not in (BUNDLE, STOP)]
+    bundled = {file for _, files in left_beside_bundles(wal) for file in files}
+    segments = [file for file in _segments_of(wal) if file not in bundled]
     for hour, of_hour in groupby(segments, key=lambda file: _hour_of(file.end.time)):
         if hour < present:
             yield from (files for files in _up_to_size(of_hour) if len(files) > 1)

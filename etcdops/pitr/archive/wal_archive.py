@@ -10,7 +10,7 @@ from datetime import datetime
 from operator import attrgetter
 
 from etcdops.backup.revision_times import RevisionTime
-from etcdops.backup.stores.age_keys import AgeKeys
+from etcdops.backup.stores.age_keys import AgeKeys, OtherKey
 from etcdops.backup.stores.store import Store
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, OpsError, UsageError
@@ -84,12 +84,20 @@ class ArchiveReader:
                 else:
                     self.errors.append(error)
 
-    def check(self, file: ArchiveFile) -> None:
-        """``OpsError`` unless a file has all the entries that its name promises."""
-        needed = file.first
-        for entry in self._entries_in(file):
-            needed += entry.index == needed
-        if self.errors:
+    def check(self, file: ArchiveFile, key_since: float = -1) -> None:
+        """``OpsError`` unless a file has all the entries that its name promises. Those
+        up to ``key_since`` may be encrypted for an earlier key."""
+        indexes = []
+        try:
+            indexes = [entry.index for entry in self._entries_in(file)]
+        except OtherKey as error:
+            self.errors.append(error)
+        is_of_old_key = all(isinstance(error, OtherKey) for error in self.errors)
+        needed = max(file.first, key_since + 1) if self.errors else file.first
+        for index in indexes:
+            needed += index == needed
+        is_excused = is_of_old_key and file.first <= key_since + 1
+        if self.errors and not (is_excused and needed > file.end.entry):
             raise self.errors[0]
         if needed <= file.end.entry:
             raise OpsError(f"{file.name}: is damaged: it has no entry {needed}")
@@ -111,7 +119,7 @@ class ArchiveReader:
             except UsageError:
                 raise
             except OpsError as error:  # the later segments may be whole
-                self.errors.append(OpsError(f"{file.name}: {error}"))
+                self.errors.append(type(error)(f"{file.name}: {error}"))
 
     def _unpack(self, name: str, stored: bytes) -> list[LogEntry]:
         keys = AgeKeys(self.config.backup.age, self.config.resolve)

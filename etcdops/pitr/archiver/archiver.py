@@ -80,6 +80,19 @@ class Archiver:
         except HostError:
             self._give_up_member()
 
+    def resume(self, run: Run, store: Store) -> None:
+        """Go on with new connections, after ``close``."""
+        self._run = run
+        self._store = store
+        if segment := self._unsent:
+            # Only the answer may have been lost. Some buckets refuse to overwrite, and
+            # age makes a file of another size each time.
+            wanted = (segment.cluster_id, segment.first, segment.end)
+            for file in archive_files(store):
+                if file.size and (file.cluster_id, file.first, file.end) == wanted:
+                    self._ends[segment.cluster_id] = segment.end
+                    self._unsent = None
+
     def close(self) -> None:
         if self._tail:
             self._tail.log.close()

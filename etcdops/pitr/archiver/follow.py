@@ -3,31 +3,34 @@ stopped."""
 
 from __future__ import annotations
 
+import gc
 import time
+import traceback
 from concurrent.futures import Future
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from datetime import timedelta
 
 from etcdops.backup.stores.choose import open_store
+from etcdops.backup.stores.store import DeletionRefused, Store
 from etcdops.config.load import load_config
-from etcdops.config.settings import ContinuousSection
+from etcdops.config.settings import Config, ContinuousSection
 from etcdops.errors import OpsError, UsageError
-from etcdops.output import MIB, error_lines, format_duration, sign_of_life
+from etcdops.output import MIB, format_duration, sign_of_life
 from etcdops.pitr.archive.file_names import ArchiveFile
 from etcdops.pitr.archiver.archiver import NO_AGE, Archiver
+from etcdops.pitr.archiver.new_start import Start
+from etcdops.pitr.archiver.notices import Notices
 from etcdops.pitr.archiver.remote_wal import Look
 from etcdops.pitr.archiver.tidy import tidy
 from etcdops.pitr.store_health import patience
-from etcdops.runs.notify import notify, title
 from etcdops.runs.run import Run
 from etcdops.runs.typed_times import show
 from etcdops.ssh.background import in_background
+from etcdops.ssh.clock import steady
 
 TIDY_EVERY = 3600.0  # seconds
 TIDY_SIZE = 64 * MIB  # or after so many bytes
 TIDY_AGAIN = 300.0  # seconds after it has failed
-SUCCESS_EVERY = 60.0  # seconds between two notices that all is well
 # seconds until the next try after an error, and between two looks at config.yaml
 LONGEST_PAUSE = 10.0
 
@@ -40,11 +43,12 @@ def follow(run: Run) -> None:
             "continuous backups are not turned on",
             hint="inv config backup.continuous.keep 7d",
         )
+    start = Start.now()
     with suppress(KeyboardInterrupt), sign_of_life.paused():
         while settings := run.config.backup.continuous:
-            with closing(run):
-                _follow_until_config_changes(run, settings)
-            run = run.anew()
+            _warn_without_age(run)
+            Loop(run, settings).until_config_changes(start)
+            run = run.anew(_present_config(run))
         run.ui.result("backup.continuous is not set any more, so no WAL is archived")
     if run.interrupts.is_terminated:  # systemd starts it again only after a failure
         raise KeyboardInterrupt
@@ -60,7 +64,10 @@ def archive_once(run: Run) -> None:
         *_, newest = archiver.copy()
     run.ui.line(_how_far(newest))
     assert archiver.look
-    tidy(run, archiver.look)
+    try:
+        tidy(run, archiver.look)
+    except DeletionRefused as error:
+        run.ui.warn(f"the WAL is archived, but {error}; {error.hint}")
 
 
 def _how_far(newest: ArchiveFile) -> str:
@@ -76,39 +83,85 @@ def _warn_without_age(run: Run) -> None:
         )
 
 
-def _follow_until_config_changes(run: Run, settings: ContinuousSection) -> None:
-    _warn_without_age(run)
-    notices = Notices(run, patience(settings))
-    with (
-        open_store(run.config) as store,
-        closing(Archiver(run, store, notices.gap)) as archiver,
-    ):
-        every = format_duration(settings.every)
+class Loop:
+    """Stores the WAL with one state of config.yaml."""
+
+    def __init__(self, run: Run, settings: ContinuousSection) -> None:
+        self._run = run
+        self._every = settings.every
+        self._notices = Notices(run, patience(settings))
+        self._tidying = Tidying(run, self._notices)
+        # It outlasts an error, or each try might begin with another backup.
+        self._archiver: Archiver | None = None
+        self._began = 0.0  # the last try
+
+    def until_config_changes(self, start: Start) -> None:
+        while True:
+            try:
+                self._connect_and_store()
+                return
+            except Exception as error:
+                self._notices.failed(_as_expected(error))
+            gc.collect()  # a client of boto3 leaves megabytes, and tasks collect seldom
+            if not self._pause(min(self._every.total_seconds(), LONGEST_PAUSE)):
+                return
+            start.repeat_if_outdated(self._run)
+
+    def _connect_and_store(self) -> None:
+        """Read credentials, keys and known hosts as a new start does. Then store the
+        WAL until something fails, or config.yaml changes."""
+        self._began = steady()
+        config = self._run.config
+        with (
+            closing(self._run.anew(config)) as run,
+            open_store(config) as store,
+            closing(self._archiver_with(run, store)) as archiver,
+        ):
+            while True:
+                files = archiver.copy()
+                assert archiver.look
+                self._notices.stored(_how_far(files[-1]))
+                self._tidying.go_on(archiver.look, files)
+                if not self._tidying.has_failed:  # else a backup may be missing
+                    archiver.record_recovery_point(files[-1])
+                if not self._pause(self._every.total_seconds()):
+                    return
+                self._began = steady()
+
+    def _archiver_with(self, run: Run, store: Store) -> Archiver:
+        if self._archiver:
+            self._archiver.resume(run, store)
+            return self._archiver
+        every = format_duration(self._every)
         run.ui.step(f"Archive the WAL in {store.where} every {every}, until Ctrl-C")
-        tidying = Tidying(run)
-        due = 0.0
-        while not _has_changed(run):
-            began = time.monotonic()
-            if began >= due:
-                due = began + settings.every.total_seconds()
-                try:
-                    files = archiver.copy()
-                    assert archiver.look
-                    tidying.go_on(archiver.look, files)
-                    notices.stored(files[-1], tidying.error)
-                    if not tidying.error:  # else no backup may be under the archive
-                        archiver.record_recovery_point(files[-1])
-                except OpsError as error:
-                    notices.failed(error)
-                    due = min(due, began + LONGEST_PAUSE)
-            time.sleep(min(max(due - time.monotonic(), 0), LONGEST_PAUSE))
+        self._archiver = Archiver(run, store, self._notices.gap)
+        return self._archiver
+
+    def _pause(self, seconds: float) -> bool:
+        """Wait until the last try began so long ago, including the time in which this
+        machine has slept. False as soon as config.yaml has changed."""
+        while True:
+            left = self._began + seconds - steady()
+            time.sleep(min(max(left, 0), LONGEST_PAUSE))
+            if _present_config(self._run) != self._run.config:
+                return False
+            if left <= LONGEST_PAUSE:
+                return True
 
 
-def _has_changed(run: Run) -> bool:
+def _present_config(run: Run) -> Config:
     """A file with a mistake does not count: somebody may be editing it."""
     with suppress(OpsError):
-        return load_config(run.path) != run.config
-    return False
+        return load_config(run.path)
+    return run.config
+
+
+def _as_expected(error: BaseException) -> OpsError:
+    """A bug gets its traceback. But if it ended the process, nobody would be told."""
+    if isinstance(error, OpsError):
+        return error
+    traceback.print_exception(error)
+    return OpsError(f"{type(error).__name__}: {error}")
 
 
 @dataclass
@@ -116,7 +169,8 @@ class Tidying:
     """Runs ``tidy`` beside the archiver, which must not wait for a backup."""
 
     run: Run
-    error: OpsError | None = None  # of the last time
+    notices: Notices
+    has_failed: bool = False  # the last time
     _running: Future[None] | None = None
     _due: float = 0.0
     _size: int = 0
@@ -125,65 +179,24 @@ class Tidying:
     def go_on(self, look: Look, stored: list[ArchiveFile]) -> None:
         self._size += sum(file.size for file in stored)
         if self._running and self._running.done():
-            self._note_end(self._running)
+            self._note_end(self._running.exception())
         release = (look.cluster_id, look.status.version)
-        is_due = time.monotonic() >= self._due or self._size >= TIDY_SIZE
+        is_due = steady() >= self._due or self._size >= TIDY_SIZE
         if not self._running and (is_due or release != self._release):
-            self._due = time.monotonic() + TIDY_EVERY
+            self._due = steady() + TIDY_EVERY
             self._size = 0
             self._release = release
-            self._running = in_background(lambda: tidy(self.run, look))
+            self._running = in_background(lambda: self._tidy(look))
 
-    def _note_end(self, ended: Future[None]) -> None:
+    def _tidy(self, look: Look) -> None:
+        """With connections of its own: the archiver closes its own after an error."""
+        with closing(self.run.anew(self.run.config)) as run:
+            tidy(run, look)
+
+    def _note_end(self, error: BaseException | None) -> None:
         self._running = None
-        self.error = None
-        try:
-            ended.result()
-        except OpsError as error:
-            self.error = error
-            self._due = time.monotonic() + TIDY_AGAIN
-
-
-class Notices:
-    """Prints each change of the state once, and tells ``notify`` of a failure that
-    lasts longer than ``patience``."""
-
-    def __init__(self, run: Run, patience: timedelta) -> None:
-        self._run = run
-        self._patience = patience.total_seconds()
-        self._last_good = time.monotonic()
-        self._next_success = 0.0
-        self._printed: str | None = None  # the last error; '' while all is well
-        self._is_told = False
-
-    def stored(self, file: ArchiveFile, other_error: OpsError | None) -> None:
-        if other_error:
-            self.failed(other_error)
-            return
-        self._last_good = time.monotonic()
-        self._is_told = False
-        state = _how_far(file)
-        if self._printed != "":
-            self._printed = ""
-            self._next_success = 0.0
-            self._run.ui.result(f"{state}, and gets the next ones")
-        if self._last_good >= self._next_success:
-            self._next_success = self._last_good + SUCCESS_EVERY
-            in_background(lambda: notify(self._run, "success", state, job="log"))
-
-    def failed(self, error: OpsError) -> None:
-        text = "\n".join(error_lines(error))
-        if text != self._printed:
-            self._printed = text
-            self._run.ui.error(error)
-        if not self._is_told and time.monotonic() - self._last_good > self._patience:
-            self._is_told = True
-            self._tell(text)
-
-    def gap(self, text: str) -> None:
-        self._run.ui.warn(text)
-        self._tell(text)
-
-    def _tell(self, text: str) -> None:
-        message = f"{title(self._run, 'the continuous backup')}\n{text}"
-        in_background(lambda: notify(self._run, "fail", message, job="log"))
+        gc.collect()
+        self.notices.tidied(_as_expected(error) if error else None)
+        self.has_failed = bool(error) and not isinstance(error, DeletionRefused)
+        if self.has_failed:
+            self._due = steady() + TIDY_AGAIN

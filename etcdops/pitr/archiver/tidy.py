@@ -6,13 +6,16 @@ from __future__ import annotations
 from datetime import timedelta
 
 from etcdops.backup.stores.choose import open_store
+from etcdops.backup.stores.store import DeletionRefused, Store
 from etcdops.config.settings import KeepSection
 from etcdops.pitr.archive.bundles import bundle_segments
 from etcdops.pitr.archive.file_names import FOLDER, unfinished_in
 from etcdops.pitr.archiver.archiver import back_up
 from etcdops.pitr.archiver.remote_wal import Look
-from etcdops.pitr.coverage import Coverage
+from etcdops.pitr.catalog import Catalog
+from etcdops.pitr.coverage import Coverage, Damage
 from etcdops.pitr.expire import expire, retention_here
+from etcdops.pitr.known_window import remember_window
 from etcdops.pitr.listing import read_catalog
 from etcdops.pitr.retention import why_backup_is_due
 from etcdops.pitr.scrub import known_damage
@@ -22,7 +25,10 @@ ABANDONED = timedelta(days=1)
 
 
 def tidy(run: Run, look: Look) -> None:
-    """``look`` is what a member has said for the newest segment."""
+    """``look`` is what a member has said for the newest segment.
+
+    ``DeletionRefused`` comes after all else is done.
+    """
     with open_store(run.config) as store:
         config = run.config
         id_ = look.cluster_id
@@ -31,12 +37,28 @@ def tidy(run: Run, look: Look) -> None:
         if why := why_backup_is_due(catalog, damage, id_, look.status.version):
             run.ui.line(f"a backup is due: {why}")
             back_up(run, look)
-        for timeline in catalog.followed:
-            for wal in Coverage(timeline, damage).ranges:
-                bundle_segments(store, wal)
-        for path in unfinished_in(store.files(FOLDER), look.time - ABANDONED):
-            store.delete(path)
-        catalog = read_catalog(run, store, [id_])
-        # An empty rule keeps all backups: only backup and upkeep delete those.
-        retention = retention_here(config, catalog, KeepSection(), run.now())
-        list(expire(run, store, retention))
+        try:
+            _bundle(store, catalog, damage, look)
+        except DeletionRefused:
+            _expire(run, store, id_)  # the locks of old files may have ended
+            raise
+        _expire(run, store, id_)
+
+
+def _bundle(store: Store, catalog: Catalog, damage: Damage, look: Look) -> None:
+    wals = [
+        wal
+        for timeline in reversed(catalog.followed)
+        for wal in Coverage(timeline, damage).ranges
+    ]
+    bundle_segments(store, *wals)
+    for path in unfinished_in(store.files(FOLDER), look.time - ABANDONED):
+        store.delete(path)
+
+
+def _expire(run: Run, store: Store, id_: str) -> None:
+    catalog = read_catalog(run, store, [id_])
+    remember_window(run.config, catalog, run.now())
+    # An empty rule keeps all backups: only backup and upkeep delete those.
+    retention = retention_here(run.config, catalog, KeepSection(), run.now())
+    list(expire(run, store, retention))

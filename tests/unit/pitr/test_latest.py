@@ -82,7 +82,11 @@ def test_a_backup_is_from_the_future_only_by_the_clocks_of_the_hosts(
     there = datetime.now(UTC) + timedelta(hours=2)
     backup = manifest(cluster=run.config.cluster.name, taken=there)
     store = SimpleNamespace(
-        where="backups", damaged=[], manifests=lambda: [backup], files=lambda folder: {}
+        where="backups",
+        damaged=[],
+        archived={},
+        manifests=lambda: [backup],
+        files=lambda folder: {},
     )
     warnings = list(backups_passed_over(read_catalog(run, store), backup))
     assert len(warnings) == (not hours)

@@ -5,15 +5,18 @@ from __future__ import annotations
 from contextlib import nullcontext
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from etcdops.backup.stores.store import DeletionRefused
 from etcdops.errors import OpsError, Unhealthy, UsageError
-from etcdops.pitr.archiver import follow
-from etcdops.pitr.archiver.follow import Notices
+from etcdops.pitr.archiver import follow, notices
+from etcdops.runs.archiver_record import LastTry
 from etcdops.runs.run import Run
 from etcdops.upkeep.due_jobs import archiver_due, log_due
 from tests.unit import build
+from tests.unit.snapshots import config
 from tests.unit.stored_log import base, file, health
 from tests.unit.upkeep.quiet_cluster import look
 
@@ -28,28 +31,42 @@ def test_it_has_to_be_turned_on(tmp_path: Path) -> None:
     assert refused.value.hint == "inv config backup.continuous.keep 7d"
 
 
-def test_a_failure_is_told_once_when_it_has_lasted(
-    tmp_path, monkeypatch, capsys
-) -> None:
-    told = []
-    now = [100.0]
-    monkeypatch.setattr(follow, "in_background", lambda work: work())
+@pytest.fixture
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """The ``notices`` of a run, the time ``now``, and what notify was ``told``."""
+    world = SimpleNamespace(now=100.0, told=[])
+    monkeypatch.setattr(notices, "in_background", lambda work: work())
     monkeypatch.setattr(
-        follow, "notify", lambda _, event, text, job: told.append(event)
+        notices, "notify", lambda _, event, text, job: world.told.append(event)
     )
-    monkeypatch.setattr(follow.time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(notices, "time", SimpleNamespace(monotonic=lambda: world.now))
     run = Run(tmp_path / "config.yaml")
-    run.config = look({"notify": {"url": "https://example.net/{job}"}}).config
-    notices = Notices(run, timedelta(seconds=60))
-    notices.stored(file(1, 2, 0), None)
-    notices.stored(file(3, 4, 0), None)
+    run.config = config(tmp_path)
+    world.notices = notices.Notices(run, timedelta(seconds=60))
+    return world
+
+
+def test_a_failure_is_told_once_when_it_has_lasted(world, tmp_path, capsys) -> None:
+    world.notices.stored("revision 2")
+    world.notices.stored("revision 4")
     for seconds, is_told in ((30, False), (31, True), (300, True)):
-        now[0] += seconds
-        notices.failed(OpsError("the store is away"))
-        assert ("fail" in told) is is_told
-    notices.stored(file(5, 6, 0), None)
-    assert told == ["success", "fail", "success"]
+        world.now += seconds
+        world.notices.failed(OpsError("the store is away"))
+        assert ("fail" in world.told) is is_told
+        assert LastTry.read(config(tmp_path)).has_lasted is is_told
+    world.notices.stored("revision 6")
+    assert world.told == ["success", "fail", "success"]
     assert capsys.readouterr().err.count("the store is away") == 1
+
+
+@pytest.mark.parametrize(("kind", "told"), [(DeletionRefused, 0), (OpsError, 1)])
+def test_failed_tidying_does_not_use_up_the_notice(world, kind, told) -> None:
+    for _ in range(3):
+        world.notices.tidied(kind("no"))
+    assert world.told == ["fail"] * told
+    world.now += 61
+    world.notices.failed(OpsError("the store is away"))
+    assert world.told == ["fail"] * (told + 1)
 
 
 @pytest.mark.parametrize(

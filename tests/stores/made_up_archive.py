@@ -1,0 +1,77 @@
+"""A real store with made-up backups and segments, and what the tasks make of it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from etcdops.answers import Answers
+from etcdops.backup.manifest import Manifest
+from etcdops.backup.stores.choose import open_store
+from etcdops.pitr.archive.wal_archive import ArchiveReader, add_segment, archive_files
+from etcdops.pitr.archiver.tidy import tidy
+from etcdops.pitr.listing import read_catalog
+from etcdops.pitr.scrub import scrub
+from etcdops.pitr.store_health import StoreHealth
+from etcdops.runs.run import Run
+from etcdops.status.look_at_store import health_of, list_store
+from tests.unit.snapshots import NOW, config, no_progress
+from tests.unit.stored_log import ID, base, piece
+
+
+@dataclass
+class Archive:
+    """``settings`` are those below ``backup``. Each segment has two entries."""
+
+    folder: Path
+    settings: dict[str, Any]
+    entry: int = 1
+
+    @property
+    def run(self) -> Run:
+        run = Run(self.folder / "config.yaml")
+        run.config = config(
+            self.folder, **{"continuous": {"keep": "24h"}} | self.settings
+        )
+        run.now = lambda: NOW
+        return run
+
+    def back_up(self, hours_ago: float) -> Manifest:
+        source = self.folder / "snapshot"
+        source.write_bytes(b"keys")
+        manifest = base(self.entry, hours_ago, data=b"keys")
+        with open_store(self.run.config) as store:
+            return store.add(source, manifest, no_progress)
+
+    def write(self, *hours_ago: float) -> None:
+        config = self.run.config
+        with open_store(config) as store:
+            for age in hours_ago:
+                add_segment(config, store, piece(self.entry + 1, self.entry + 2, age))
+                self.entry += 2
+
+    def tidy(self) -> None:
+        status = SimpleNamespace(version="3.6.16")
+        tidy(self.run, SimpleNamespace(cluster_id=ID, status=status, time=NOW))
+
+    def scrub(self) -> None:
+        run = self.run
+        with open_store(run.config) as store:
+            scrub(run, store, read_catalog(run, store))
+
+    def health(self) -> StoreHealth:
+        run = self.run
+        return health_of(run, list_store(run.config), Answers({}))
+
+    def findings(self) -> str:
+        """What status complains of."""
+        reasons = self.health().reasons(self.run.config.backup.continuous)
+        return "\n".join(map(str, reasons))
+
+    def entries(self) -> set[int]:
+        config = self.run.config
+        with open_store(config) as store:
+            reader = ArchiveReader(config, store, archive_files(store), set())
+            return {entry.index for entry in reader.entries_from(1)}

@@ -1,0 +1,203 @@
+"""status is green only if the store, read with the keys of this machine, gives what the
+settings promise."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.backup.manifest import Manifest
+from etcdops.pitr import expire
+from etcdops.pitr.known_window import forget_window
+from etcdops.pitr.retention import why_backup_is_due
+from etcdops.runs.archiver_record import LastTry
+from etcdops.store_tasks.prune import prune
+from tests.stores.conftest import age
+from tests.stores.made_up_archive import Archive
+from tests.unit.snapshots import NOW
+from tests.unit.stored_log import ID
+
+
+@pytest.fixture
+def archive(tmp_path: Path) -> Archive:
+    return Archive(tmp_path, {"age": age(tmp_path).model_dump()})
+
+
+def change_key(archive: Archive) -> str:
+    """Returns the old secret key, which is no longer in its file."""
+    old = (archive.folder / "identity.txt").read_text()
+    archive.settings["age"] = age(archive.folder).model_dump()
+    return old
+
+
+def add_key(archive: Archive, key: str) -> None:
+    with (archive.folder / "identity.txt").open("a") as identity:
+        identity.write(key)
+
+
+def delete(archive: Archive, backup: Manifest) -> None:
+    for name in (backup.file, backup.document):
+        (archive.folder / "backups" / name).unlink()
+
+
+def is_backup_due(archive: Archive) -> bool:
+    """The archiver and upkeep agree on it."""
+    health = archive.health()
+    is_due = bool(why_backup_is_due(health.catalog, health.damage, ID, "3.6.16"))
+    assert is_due == (health.needs_backup or health.has_other_recipients)
+    return is_due
+
+
+def test_recipients_whose_key_is_not_here(archive: Archive) -> None:
+    readable = archive.back_up(2)
+    (archive.folder / "identity.txt").write_text(change_key(archive))
+    archive.entry += 1
+    archive.back_up(1)
+    archive.write(0)
+    assert "secret key of none of backup.age.recipients" in archive.findings()
+    assert "would be refused" in archive.health().cost
+    assert not is_backup_due(archive)
+    prune(archive.run, ID, keep=1)
+    assert readable in archive.health().catalog.own_backups
+
+
+def test_a_machine_without_the_secret_key(archive: Archive) -> None:
+    archive.back_up(1)
+    archive.write(0)
+    (archive.folder / "identity.txt").unlink()
+    assert "the secret key of age cannot be read" in archive.findings()
+    del archive.settings["age"]["identity"]
+    assert archive.findings() == ""
+
+
+@pytest.mark.parametrize("was_encrypted", [True, False])
+def test_other_recipients_make_a_backup_due(
+    archive: Archive, was_encrypted: bool
+) -> None:
+    if not was_encrypted:
+        del archive.settings["age"]
+    archive.back_up(2)
+    archive.write(0)
+    add_key(archive, change_key(archive))
+    assert "not encrypted for backup.age.recipients; inv backup" in archive.findings()
+    assert is_backup_due(archive)
+    archive.back_up(0)
+    assert (archive.findings(), is_backup_due(archive)) == ("", False)
+
+
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_the_old_key_is_not_here(archive: Archive, is_lost: bool) -> None:
+    """One bundle has segments for both keys."""
+    old = archive.back_up(4)
+    archive.write(3.5, 1.9)
+    key = change_key(archive)
+    new = archive.back_up(1.8)
+    archive.write(1.7, 0)
+    archive.tidy()
+    archive.scrub()
+    (finding,) = archive.findings().splitlines()
+    assert f"cannot read 1 backup, the newest {old.name}" in finding
+    assert archive.health().window == [(new.taken, NOW)]
+    if is_lost:
+        delete(archive, old)
+        forget_window(archive.run.config, str(archive.folder / "backups"))
+    else:
+        add_key(archive, key)
+    archive.scrub()
+    assert archive.findings() == ""
+
+
+def test_backups_for_an_old_key_expire(archive: Archive) -> None:
+    archive.back_up(4)
+    archive.back_up(3)
+    change_key(archive)
+    new = archive.back_up(2)
+    prune(archive.run, ID, keep=2)
+    assert len(archive.health().catalog.own_backups) == 3
+    prune(archive.run, ID, keep=1)
+    assert archive.health().catalog.own_backups == [new]
+
+
+def test_a_later_segment_for_another_key_is_found(archive: Archive) -> None:
+    archive.back_up(2)
+    ours = archive.settings["age"]
+    (archive.folder / "identity.txt").write_text(change_key(archive))
+    archive.write(0)
+    archive.settings["age"] = ours
+    archive.scrub()
+    assert "cannot be decrypted" in archive.findings()
+
+
+@pytest.mark.parametrize("for_old_key", range(5))
+def test_backups_that_note_no_recipients(archive: Archive, for_old_key: int) -> None:
+    old = [archive.back_up(20 - hour) for hour in range(for_old_key)]
+    change_key(archive)
+    new = [archive.back_up(10 - hour) for hour in range(4 - for_old_key)]
+    for backup in (*old, *new):
+        as_then = backup.model_copy(update={"recipients": ()})
+        (archive.folder / "backups" / backup.document).write_bytes(as_then.dump())
+    assert archive.health().damage.files.keys() == {backup.name for backup in old}
+
+
+@pytest.fixture
+def backups(archive: Archive) -> list[Manifest]:
+    """Of 40, 30 and 6 hours ago, with all of the WAL since."""
+    made = []
+    for hours in (40, 30, 6):
+        made.append(archive.back_up(hours))
+        archive.write(hours - 6)
+    return made
+
+
+def test_somebody_else_deletes_what_keep_promises(
+    archive: Archive, backups: list[Manifest]
+) -> None:
+    archive.tidy()
+    assert archive.findings() == ""
+    delete(archive, backups[1])
+    archive.tidy()
+    assert "the store no longer goes back to" in archive.findings()
+
+
+def test_a_longer_keep_promises_nothing_that_has_expired(
+    archive: Archive, backups: list[Manifest]
+) -> None:
+    archive.tidy()
+    archive.settings["continuous"] = {"keep": "2h"}
+    prune(archive.run, ID)
+    archive.settings["continuous"] = {"keep": "7d"}
+    assert archive.health().window == [(backups[2].taken, NOW)]
+    assert archive.findings() == ""
+
+
+def test_clocks_of_hosts_that_jump_ahead_expire_nothing(
+    archive: Archive, backups: list[Manifest], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    here = SimpleNamespace(now=lambda zone: NOW - timedelta(hours=20))
+    monkeypatch.setattr(expire, "datetime", here)
+    archive.tidy()
+    assert archive.health().window == [(backups[0].taken, NOW)]
+
+
+@pytest.mark.parametrize(
+    ("hours_behind", "seconds_ago", "has_lasted", "is_shown"),
+    [
+        (1, 3000, False, True),
+        (0, 0, True, True),  # upkeep has archived in its place
+        (0, 0, False, False),
+        (0, 3000, True, False),  # it runs on another machine by now
+    ],
+)
+def test_the_last_error_of_the_archiver(
+    archive: Archive, hours_behind, seconds_ago, has_lasted, is_shown
+) -> None:
+    archive.back_up(2)
+    archive.write(hours_behind)
+    ended = datetime.now(UTC) - timedelta(seconds=seconds_ago)
+    LastTry(ended=ended, error="no key", has_lasted=has_lasted).write(
+        archive.run.config
+    )
+    assert ("ago: no key" in archive.findings()) is is_shown
