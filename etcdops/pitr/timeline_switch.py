@@ -123,6 +123,7 @@ def send_records(run: Run, store: Store) -> None:
     catalog = read_catalog(run, store, [record.cluster_id for record in records])
     if not catalog.listing.backups:
         return
+    names = tuple(record.name for record in records)
     present = store.files(FOLDER)
     for record in records:
         # A deploy is chosen if it replaces nothing, whatever is stored afterwards.
@@ -130,5 +131,8 @@ def send_records(run: Run, store: Store) -> None:
         text = record.model_copy(update={"chosen": is_chosen}).model_dump_json(indent=2)
         if record.name not in present:
             store.put(f"{FOLDER}/{record.name}", f"{text}\n".encode())
+    for name in present:  # of a run that was killed
+        if name.endswith(".part") and name.startswith(names):
+            store.delete(f"{FOLDER}/{name}")
     newer = [one for one in UnsentRecords.of(run.config) if one not in records]
     UnsentRecords(records=tuple(newer)).write(run.config)

@@ -9,10 +9,11 @@ anything fails after that, the old data is put back and the old cluster started.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Self
 
 from etcdops import paths
@@ -259,15 +260,14 @@ class DataSwap:
         """Set the old data aside, and record the new timeline. After this the swap
         cannot be undone."""
         try:
-            set_old_data_aside(self.run, self.id, self.run.names)
+            record = partial(begin_timeline, self.run, task, self.source)
+            set_old_data_aside(self.run, self.id, self.run.names, record)
         except HostsFailed as error:
             hint = (
                 "the new cluster serves; run the same command again to set the old data"
                 " aside"
             )
             raise HostsFailed(error.reasons, hint=hint) from None
-        with self.run.interrupts.defer():
-            begin_timeline(self.run, task, self.source)
 
     def _stop_old_cluster(self) -> None:
         """Stop the leader last.
@@ -382,14 +382,20 @@ def put_old_data_back(run: Run, id_: str) -> Answers[str]:
     return run.fleet.try_all(lambda host: on_host.step(host, "undo", id_))
 
 
-def set_old_data_aside(run: Run, id_: str, names: Sequence[str]) -> None:
+def set_old_data_aside(
+    run: Run,
+    id_: str,
+    names: Sequence[str],
+    when_sealed: Callable[[], None] = lambda: None,
+) -> None:
     """Finish restore ``id_``: the data that it has replaced is set aside.
 
     Every host is sealed first: one that had no data keeps no trace of a commit. If it
     was the only one to commit, the next run must still know that the others are not to
-    be undone.
+    be undone. If the run is killed in ``when_sealed``, the next one still finds it.
     """
     run.fleet.all(lambda host: on_host.step(host, "seal", id_), names)
+    when_sealed()
     run.fleet.all(lambda host: on_host.step(host, "commit", id_), names)
 
 

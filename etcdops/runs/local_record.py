@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar, Self
 
@@ -9,6 +10,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from etcdops import atomic_file
 from etcdops.config.settings import Config
+from etcdops.errors import OpsError
 
 
 class LocalRecord(BaseModel):
@@ -38,3 +40,12 @@ class LocalRecord(BaseModel):
         with atomic_file.locked(path.parent):
             # root may write it, from a timer or cron, and the user of the folder reads
             atomic_file.write([atomic_file.NewFile(path, data, 0o644)])
+
+
+def delete_unfinished(config: Config) -> None:
+    """Delete the temporary files of records whose runs were killed."""
+    folder = config.resolve(".etcdops")
+    if unfinished := list(folder.glob(".*.json.new")):
+        with suppress(OpsError), atomic_file.locked(folder):
+            for path in unfinished:
+                atomic_file.remove(path)

@@ -22,6 +22,7 @@ from etcdops.etcd import credentials
 from etcdops.etcd.credentials import Credentials
 from etcdops.hosts.facts import HostFacts, changes_since, read_facts
 from etcdops.output import Reporter, sign_of_life
+from etcdops.runs import local_record
 from etcdops.runs.effects import Effect
 from etcdops.runs.interrupts import Interrupts
 from etcdops.runs.operation import Operation
@@ -121,6 +122,7 @@ class Run:
                 file = config.shown(self.path.name)
                 self.ui.heading(f"Cluster {config.cluster.name}, described by {file}")
             operation.take_lock(fleet, self.names)
+            local_record.delete_unfinished(config)
             if self._loaded is config and not again:
                 self._refuse_changed_config(
                     "was changed while this run waited for the lock"

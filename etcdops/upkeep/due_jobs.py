@@ -125,17 +125,21 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
 
 
 def timeline_due(state: UpkeepState) -> str:
-    if not state.store_health:
-        return ""
-    if reasons := list(state.store_health.timeline_reasons()):
+    if state.stored and UnsentRecords.of(state.config):
+        return "the store has no record of the timeline yet"
+    _require_choice(state)
+    return ""
+
+
+def _require_choice(state: UpkeepState) -> None:
+    if reasons := state.store_health and list(state.store_health.timeline_reasons()):
         raise Unhealthy(join_reasons(reasons))
-    is_due = state.stored and UnsentRecords.of(state.config)
-    return "the store has no record of the timeline yet" if is_due else ""
 
 
 def _send_records(run: Run, state: UpkeepState) -> None:
     with open_store(run.config) as store:
         send_records(run, store)
+    _require_choice(state)
 
 
 def certificates_due(state: UpkeepState) -> str:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import json
+import re
+import shlex
 import signal
 import time
+from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Self
 
 from etcdops.pitr.archive.file_names import ArchiveFile, files_in
-from tests.hosts import Project
+from tests.hosts import NAMES, Project
 from tests.launcher import CLOCK
 
 CONTINUOUS = {"keep": "7d", "every": "1s"}
@@ -66,3 +70,23 @@ class Follower:
             self.project.hosts.eventually(lambda: words in self.process.complaints, 120)
         except AssertionError as error:
             raise AssertionError(self.process.complaints) from error
+
+
+def deployed(project: Callable[..., Project], **sections: object) -> Project:
+    new = project(
+        backup={"continuous": CONTINUOUS}, ssh={"connect_timeout": 1}, **sections
+    )
+    new.inv("deploy").ok()
+    return new
+
+
+def everything(project: Project, name: str = NAMES[0]) -> list[dict[str, object]]:
+    """Each key with its value, revisions, version and lease."""
+    answer = project.etcdctl(name, "get --prefix '' --write-out=json")
+    return json.loads(answer).get("kvs", [])
+
+
+def hinted(said: str, start: str) -> list[str]:
+    """The words of the command that was printed last, and begins with ``start``."""
+    *_, command = re.findall(rf"inv ({start}[^;\n]*)", said)
+    return shlex.split(command)

@@ -42,11 +42,13 @@ def store(cluster: Project, tmp_path: Path) -> Iterator[Path]:
 
 
 def backups(store: Path) -> list[Manifest]:
-    """Every backup there, whole and private; and nothing else is there, but the file
-    that keeps them out of git."""
+    """Every backup there, whole and private; and nothing else is there, but the records
+    of timelines and the file that keeps them out of git."""
     if not store.exists():
         return []
-    files = [path for path in store.iterdir() if path.name != ".gitignore"]
+    files = [
+        path for path in store.iterdir() if path.name not in (".gitignore", "timelines")
+    ]
     names = sorted(path.name for path in files)
     manifests = [
         Manifest.read(store / name) for name in names if name.endswith(".json")

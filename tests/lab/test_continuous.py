@@ -4,8 +4,6 @@ back from there alone."""
 from __future__ import annotations
 
 import json
-import re
-import shlex
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,7 +14,14 @@ from tests.hosts import NAMES, OLD, PATCH, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.authentication import WORD
 from tests.lab.conftest import NewProject
-from tests.lab.follower import CONTINUOUS, Follower, stored_files
+from tests.lab.follower import (
+    CONTINUOUS,
+    Follower,
+    deployed,
+    everything,
+    hinted,
+    stored_files,
+)
 from tests.lab.members import address
 from tests.lab.releases import archives
 from tests.lab.writer import Writer
@@ -38,26 +43,6 @@ COPY = "/var/tmp/copy"
 FILL_A_FILE = """put /large <<END >/dev/null
 $(head -c 900000 /dev/urandom | base64 -w0)
 END"""
-
-
-def deployed(project: NewProject, **sections: object) -> Project:
-    new = project(
-        backup={"continuous": CONTINUOUS}, ssh={"connect_timeout": 1}, **sections
-    )
-    new.inv("deploy").ok()
-    return new
-
-
-def everything(project: Project, name: str = NAMES[0]) -> list[dict[str, object]]:
-    """Each key with its value, revisions, version and lease."""
-    answer = project.etcdctl(name, "get --prefix '' --write-out=json")
-    return json.loads(answer).get("kvs", [])
-
-
-def hinted(said: str, start: str) -> list[str]:
-    """The words of the command that was printed last, and begins with ``start``."""
-    *_, command = re.findall(rf"inv ({start}[^;\n]*)", said)
-    return shlex.split(command)
 
 
 @pytest.mark.timeout(400)

@@ -264,7 +264,7 @@ def back_beyond_the_history(ours: Project, hosts: Hosts) -> None:
     assert client["writes"] >= 2
     ours.inv("compact", "--keep=0").ok()
     done = ours.inv("restore-keys", "/a", f"--at={moment}", "--yes").ok()
-    assert "Repeat the log since" in done.stderr
+    assert "Replay the WAL since" in done.stderr
     assert ours.inv("get", "/a").ok().lines == ["precious"]
     ours.inv("snapshot.unschedule").ok()
     assert set(hosts.each(KEPT_LOG).values()) == {""}

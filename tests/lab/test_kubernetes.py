@@ -137,7 +137,7 @@ def test_what_kubectl_has_deleted_comes_back_and_stays(
     ours.inv("compact", "--keep=0").ok()
 
     by_itself = ours.inv("restore-keys", "--namespace=shop", "--dry-run").ok()
-    assert "Repeat the log since" in by_itself.stderr
+    assert "Replay the WAL since" in by_itself.stderr
     assert by_itself.stderr.count("Take a snapshot") == 1
     printed, _ = ways_back(ours, "--since=1h")
     assert ours.inv(*printed, "--dry-run").ok().lines == by_itself.lines

@@ -72,7 +72,7 @@ def test_it_runs_upkeep_and_leaves_nothing(
     turn_on = 's/^{/{"backup": {"continuous": {"keep": "7d"}}, /'
     sh(f"sed -i '{turn_on}' '{HOME}/operator.yaml'")
     assert "a service stores the log" in sh(f"{operator} upkeep.schedule")
-    hosts.eventually(lambda: "the store reaches" in sh(f"{operator} snapshot.list"))
+    hosts.eventually(lambda: "recovery window" in sh(f"{operator} snapshot.list"))
     process = f"systemctl {option} show -P MainPID 'etcdops-log-*'"
     first = sh(process)
     sh(f"kill {first}")

@@ -1,0 +1,268 @@
+"""The store gives back the right timeline, with every write that it has."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+import signal
+import time
+from pathlib import Path
+
+import pytest
+
+from etcdops.paths import ROOT
+from tests.hosts import NAMES, VERSION, Hosts, Project, members
+from tests.lab import kept
+from tests.lab.conftest import NewProject
+from tests.lab.follower import (
+    CONTINUOUS,
+    Follower,
+    deployed,
+    everything,
+    hinted,
+    stored_files,
+)
+from tests.lab.members import address
+from tests.stores.conftest import age
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+OLD = NAMES[:2]
+BY_UPKEEP = {"keep": "7d", "every": "6h"}
+
+
+def spoil(path: Path) -> None:
+    content = bytearray(path.read_bytes())
+    content[len(content) // 2] ^= 0xFF
+    path.write_bytes(content)
+
+
+def records(store: Path) -> list[dict]:
+    return [json.loads(path.read_text()) for path in sorted(store.glob("timelines/*"))]
+
+
+def recipe_for_a_lost_folder(replacements: dict[str, str]) -> list[list[str]]:
+    page = (ROOT / "docs/restore.md").read_text()
+    block = page.partition("**If the folder is lost, too**")[2].split("\n\n")[1]
+    for example, real in replacements.items():
+        assert example in block
+        block = block.replace(example, real)
+    return [shlex.split(line)[1:] for line in block.splitlines()]
+
+
+def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    store = tmp_path / "store"
+    key = age(tmp_path)
+    backup = {"dir": str(store), "continuous": CONTINUOUS, "age": key.model_dump()}
+    old = project(backup=backup, cluster={"name": "prod"})
+    old.inv("deploy").ok()
+    kept.fill(old, "before")
+    older = old.inv("backup", "--json").ok().json()
+    with Follower(old, store) as archiver:
+        archiver.catches_up()
+        kept.fill(old, "between")
+        between = f"--at={archiver.catches_up():%FT%TZ}"
+        newest = old.inv("backup", "--json").ok().json()
+        kept.fill(old, "after")
+        archiver.catches_up()
+        archiver.process.signal(signal.SIGTERM)
+        archiver.process.end().failed(130)
+    promised = old.inv("status", "--json").ok().json()
+    assert promised["recovery_point"]["revision"] == kept.revision(old)
+    last = everything(old)
+    spoil(store / newest["file"])
+    hosts.bare()
+
+    (tmp_path / "empty").mkdir()
+    new = Project(hosts, tmp_path / "empty")
+    (new.folder / "config.yaml").unlink()
+    shutil.copy(key.identity, new.folder / "age.txt")
+    *set_up, restore = recipe_for_a_lost_folder(
+        {
+            **{f"10.0.0.1{name[-1]}": address(name) for name in NAMES},
+            "sftp '{host: backup.example.net, path: prod}'": f"dir {store}",
+            "PUBLIC_KEY": key.recipients[0],
+        }
+    )
+    for words in set_up:
+        new.inv(*words).ok()
+    # The lab has an SSH key of its own, and cannot download a release.
+    for section in ("ssh", "release"):
+        for name, value in new.config[section].items():
+            new.inv("config", f"{section}.{name}", str(value)).ok()
+    new.inv("config", "cluster.version", VERSION).ok()
+    for task in (["status"], ["doctor"], ["deploy", "--dry-run"]):
+        said = new.inv(*task)
+        assert re.findall(r"inv (\w+)", said.stderr)[0] == "restore", said
+
+    by_name = new.inv("restore", older["name"], "--dry-run").ok().stderr
+    assert "leaves out 8 stored writes" in by_name
+    assert hinted(by_name, "restore") == restore
+    assert "revision 9 " in new.inv(*restore, between, "--dry-run").ok().stderr
+    end = f"--at={promised['stored_log'][-1]['to']}"
+    assert "revision 13 " in new.inv("restore", end, "--dry-run").ok().stderr
+    done = new.inv(*restore, "--yes").ok()
+    print(done.stderr, new.inv("status").ok().stdout)
+    assert f"going on without {newest['name']}" in done.stderr
+    assert "backup.continuous.keep" in done.stderr
+    assert everything(new) == last
+    first, second = records(store)
+    assert (first["cause"], first["chosen"]) == ("deploy", True)
+    assert (second["parent"], second["fork_revision"]) == (first["cluster_id"], 13)
+
+
+def test_an_empty_cluster_replaces_nothing_until_the_operator_says_so(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    notices = tmp_path / "notices"
+    store = tmp_path / "backups"
+    cluster = project(
+        members=members("etcd01"),
+        backup={"continuous": BY_UPKEEP, "keep": {"last": 1}},
+        notify={"command": f"cat >>{notices}"},
+    )
+    cluster.inv("deploy").ok()
+    for mark in ("early", "late"):
+        kept.fill(cluster, mark)
+        cluster.inv("upkeep").ok()
+    last = everything(cluster)
+    hosts.bare()
+
+    store.rename(tmp_path / "away")
+    assert "no record of the new timeline" in cluster.inv("deploy").ok().stderr
+    (tmp_path / "away").rename(store)
+    before = {*store.glob("*.json"), *store.glob("log/*")}
+    cluster.inv("snapshot.schedule").ok()
+    choices = ("inv restore latest", "inv backup --new-timeline")
+    cluster.inv("backup").failed(3, *choices)
+    cluster.inv("upkeep").failed(5, *choices)
+    assert [record["chosen"] for record in records(store)] == [True, False]
+    said = cluster.inv("status").failed(5, *choices).stderr
+    doctor = cluster.inv("doctor", "--json").failed(5).stdout
+    assert all(one in notices.read_text() and one in doctor for one in choices)
+    assert {*store.glob("*.json"), *store.glob("log/*")} == before
+    assert "66 keys" in cluster.inv("restore", "latest", "--dry-run").ok().stderr
+
+    chosen = cluster.inv(*hinted(said, "backup --new")).ok().stderr
+    cluster.inv("upkeep").ok()
+    cluster.inv("status").ok()
+    assert " 0 keys" in cluster.inv("restore", "latest", "--dry-run").ok().stderr
+    cluster.inv(*hinted(chosen, "restore"), "--yes").ok()
+    assert everything(cluster) == last
+
+
+def test_recover_asks_the_store_and_old_hosts_take_nothing_over(
+    project: NewProject, hosts: Hosts
+) -> None:
+    cluster = deployed(project)
+    with Follower(cluster) as archiver:
+        archiver.catches_up()
+        hosts.sh("etcd03", "systemctl stop etcd")
+        hosts.eventually(lambda: cluster.etcdctl("etcd01", "put /a 1 || :") == "OK")
+        kept.fill(cluster, "missed")
+        archiver.catches_up()
+    stored = everything(cluster)
+    for name in OLD:
+        hosts.lab.off(name)
+    assert "the store has later writes" in cluster.inv("recover", "--yes").ok().stderr
+    assert everything(cluster, "etcd03") == stored
+
+    for name in OLD:
+        hosts.lab.on(name)
+    hosts.eventually(lambda: cluster.etcdctl("etcd01", "put /stray 1 || :") == "OK")
+    with Follower(cluster) as archiver:
+        archiver.says("the WAL comes from etcd03")
+        said = cluster.inv("status").failed(5, "inv add-member etcd01").stderr
+        cluster.inv(*hinted(said, "restore etcd01"), "--dry-run").ok()
+        hosts.sh("etcd03", "systemctl stop etcd")
+        archiver.says("was replaced, and has come back")
+        cluster.inv("backup").failed(3, "--new-timeline")
+        hosts.sh("etcd03", "systemctl start etcd")
+        kept.fill(cluster, "new", name="etcd03")
+        at = f"--at={archiver.catches_up():%FT%TZ}"
+    last = everything(cluster, "etcd03")
+    hosts.bare()
+    then = cluster.inv("get", "/", "--prefix", at).ok().stdout
+    assert "new0" in then
+    assert "/stray" not in then
+    cluster.inv("restore", "latest", "--yes").ok()
+    assert everything(cluster) == last
+
+
+def test_recover_without_the_store_and_back_to_the_old_cluster(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    store = tmp_path / "backups"
+    cluster = project(ssh={"connect_timeout": 1}).deployed()
+    kept.fill(cluster, "early")
+    cluster.inv("backup").ok()
+    for name in OLD:
+        hosts.lab.off(name)
+    store.rename(tmp_path / "away")
+    said = cluster.inv("recover", "--yes").ok().stderr
+    assert "going on without the store" in said
+    (tmp_path / "away").rename(store)
+    cluster.inv("backup").ok()
+    assert [record["cause"] for record in records(store)] == ["deploy", "recover"]
+
+    for name in OLD:
+        hosts.lab.on(name)
+    hosts.eventually(lambda: cluster.etcdctl("etcd01", "put /old 1 || :") == "OK")
+    cluster.inv(*hinted(said, "restore latest")).ok()
+    cluster.inv(*hinted(cluster.inv("status").stderr, "restore etcd01"), "--yes").ok()
+    assert kept.keys(cluster, "etcd03")["/old"] == "1"
+    cluster.inv("status").ok()
+
+
+def test_upkeep_and_the_drill_find_damage_in_an_old_segment(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    store = tmp_path / "backups"
+    cluster = project(members=members("etcd01"), backup={"continuous": BY_UPKEEP})
+    cluster.inv("deploy").ok()
+    for mark in "abc":
+        cluster.inv("upkeep").ok()
+        kept.fill(cluster, mark)
+        cluster.inv("backup").ok()
+    damaged = next(file for file in stored_files(store) if file.end.revision > 1)
+    spoil(store / damaged.path)
+    cluster.inv("upkeep").failed(5, damaged.name)
+    cluster.inv("status").failed(5, damaged.name)
+    cluster.inv("snapshot.verify", "--drill").failed(3, damaged.name)
+    assert " deleted" not in cluster.inv("snapshot.prune", "--keep=1").ok().stdout
+    (store / damaged.path).unlink()
+    cluster.inv("upkeep").ok()
+    assert "the store has revision 13" in cluster.inv("status").ok().stdout
+
+    hosts.lab.off("etcd01")
+    assert "etcd01" in cluster.inv("snapshot.changes").stderr
+    cluster.inv("snapshot.verify", "test-20260101T000000Z-r1").failed(4, "etcd01")
+    hosts.lab.on("etcd01")
+
+
+def test_no_signal_leaves_a_plain_database(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    backup = {"age": age(tmp_path).model_dump()}
+    cluster = project(members=members("etcd01"), backup=backup)
+    cluster.inv("deploy").ok()
+    work = tmp_path / ".etcdops/work"
+    cluster.inv("backup").ok()
+    for task, number in (
+        ("backup", signal.SIGTERM),
+        ("backup", signal.SIGHUP),
+        ("snapshot.changes", signal.SIGHUP),
+        ("snapshot.verify --drill", signal.SIGTERM),
+    ):
+        kept.fill(cluster, "secret")
+        process = cluster.start(*task.split())
+        until = time.monotonic() + 60
+        while not any(work.glob("*/*.db")):  # the file is there for a short time only
+            assert process.runs and time.monotonic() < until, process.end()
+        process.signal(number)
+        process.end().failed(130)
+        assert list(work.iterdir()) == []
