@@ -115,7 +115,7 @@ class Backups(Bench):
 
     def backup(self) -> None:
         """The same, proven."""
-        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "backup"])
+        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "backup", "--new-timeline"])
 
     def restore(self) -> None:
         """From what the first backup holds."""

@@ -10,6 +10,7 @@ from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup import last_backup, revision_times, workspace
 from etcdops.backup.fetch_file import require_room
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.retention_settings import RetentionSettings
 from etcdops.backup.stores.age_keys import key_misfit
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.store import Store, part_of
@@ -66,7 +67,8 @@ def store_snapshot(
         path = work / "snapshot.db"
         manifest = snapshot_cluster(run, views, path)
         with run.ui.transfer("store") as progress:
-            stored = store.add(path, manifest, progress)
+            retention = {"retention": RetentionSettings.of(run.config)}
+            stored = store.add(path, manifest.model_copy(update=retention), progress)
         if copy:
             own = store.read(stored.file) if stored.encrypted else read_chunks(path)
             _copy(own, copy)

@@ -21,6 +21,7 @@ from pydantic import (
 
 from etcdops import file_encoding
 from etcdops.atomic_file import file_errors
+from etcdops.backup.retention_settings import RetentionSettings
 from etcdops.cluster.compare_data import DataByMember, compare
 from etcdops.config.types import Name
 from etcdops.errors import OpsError
@@ -82,6 +83,7 @@ class Manifest(BaseModel):
     # when the cluster was at which revision: '2026-12-20T14:31:02Z 81240', one a minute
     times: tuple[str, ...] = ()
     scheduled: bool = False  # the member's host made backups by itself then
+    retention: RetentionSettings | None = None  # of the folder that stored it
     size: int = Field(ge=0)
     sha256: HexDigest
     tool_version: str
@@ -163,6 +165,7 @@ class Manifest(BaseModel):
         left_out = {
             key for key in ("compressed", "recipients") if not getattr(self, key)
         }
+        left_out |= set() if self.retention else {"retention"}
         values = self.model_dump(mode="json", exclude=left_out)
         return json.dumps(values, indent=2).encode() + b"\n"
 

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 from etcdops.backup.missing_writes import backups_to_keep
+from etcdops.backup.retention_settings import RetentionSettings
 from etcdops.backup.stores.store import Store
 from etcdops.config.settings import Config, KeepSection
 from etcdops.output import count
@@ -14,18 +15,28 @@ from etcdops.pitr.catalog import Catalog
 from etcdops.pitr.known_window import forget_expired
 from etcdops.pitr.retention import Retention, retention_of
 from etcdops.pitr.scrub import check_files, known_damage
+from etcdops.pitr.shared_retention import longest_retention
 from etcdops.pitr.unreadable_files import for_other_keys, in_cold_storage
 from etcdops.runs.run import Run
 
 
 def retention_here(
-    config: Config, catalog: Catalog, keep: KeepSection, now: datetime
+    config: Config,
+    catalog: Catalog,
+    keep: KeepSection,
+    now: datetime,
+    is_typed: bool = False,
 ) -> Retention:
-    """With what this machine knows of damaged files and of lost writes."""
-    continuous = config.backup.continuous
+    """With what this machine knows of damaged files and of lost writes.
+
+    ``is_typed``: a person has asked for ``keep``, whatever other machines keep.
+    """
+    own = RetentionSettings.of(config, keep)
+    longest, of_others = longest_retention(own, catalog.own_backups, now)
+    keep = keep if is_typed else longest.keep
     # If the clocks of the hosts jump ahead, that of this machine counts.
     ahead = max(now - datetime.now(UTC), timedelta())
-    window = continuous.keep + ahead if continuous else None
+    window = timedelta(seconds=longest.wal_s) + ahead if longest.wal_s else None
     # Whole files that cannot be read here stop it until they have expired themselves.
     locked = for_other_keys(catalog)
     damage = known_damage(config, catalog).without(locked | in_cold_storage(catalog))
@@ -37,7 +48,8 @@ def retention_here(
         return Retention(doubt=next(iter(staying.values())))
     lost = backups_to_keep(config, catalog.own_backups)
     kept = {backup.name: "it has writes that the cluster has lost" for backup in lost}
-    old = [backup for backup in retention.expired_backups if backup not in lost]
+    kept |= {backup.name: "its folder keeps more than this one" for backup in of_others}
+    old = [backup for backup in retention.expired_backups if backup.name not in kept]
     return replace(retention, kept=kept | retention.kept, expired_backups=old)
 
 

@@ -13,7 +13,7 @@ from etcdops.backup import revision_times
 from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.revision_times import RevisionTime
-from etcdops.backup.stored import Backup, Latest, LocalFile
+from etcdops.backup.stored import Latest
 from etcdops.errors import OpsError, Refused
 from etcdops.etcd_files.verify import RecordedMember, verify_snapshot
 from etcdops.etcd_state import snapshots
@@ -42,9 +42,8 @@ def snapshot_at(backups: Backups, target: Wanted) -> Snapshot:
     return snapshot
 
 
-def named_snapshot(backups: Backups, stored: LocalFile | Backup) -> Snapshot:
-    """One snapshot as it is."""
-    snapshot = backups.find(stored)
+def without_wal(backups: Backups, snapshot: Snapshot) -> Snapshot:
+    """One snapshot without any WAL, after a warning of what that leaves out."""
     _show_left_out(Executor.of_store(backups), snapshot, backups.run.ui.warn)
     return snapshot
 
@@ -67,10 +66,10 @@ def _show_left_out(
 ) -> None:
     catalog = executor.stored
     manifest = snapshot.manifest
-    if not manifest or manifest.cluster != catalog.cluster:
-        return
-    id_ = manifest.cluster_id
-    for reason in writes_left_out(catalog, id_, manifest.revision, executor.damage):
+    id_ = manifest.cluster_id if manifest else "unknown"
+    for reason in writes_left_out(
+        catalog, id_, snapshot.info.revision, executor.damage
+    ):
         show(reason.text)
 
 

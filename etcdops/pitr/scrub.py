@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from contextlib import suppress
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import ClassVar
 
 from etcdops.backup.manifest import Manifest
@@ -31,6 +31,7 @@ from etcdops.runs.run import Run
 
 File = Manifest | ArchiveFile
 READ_AGAIN = 256 * MIB  # bytes that one scrub reads of files that were whole before
+LARGE_AGAIN = timedelta(days=7)
 
 
 class Scrubbed(LocalRecord):
@@ -83,7 +84,9 @@ def scrub(run: Run, store: Store, catalog: Catalog) -> None:
         seen |= names
         files = [present[name] for name in sorted(names - whole.keys())]
         for name in sorted(names & whole.keys(), key=whole.__getitem__):
-            if budget > 0:
+            # A large backup costs time and traffic, so it waits for longer.
+            is_overdue = budget > 0 and run.now() - whole[name] > LARGE_AGAIN
+            if present[name].size <= budget or is_overdue:
                 files.append(present[name])
                 budget -= present[name].size
         check_files(run, store, files, catalog)

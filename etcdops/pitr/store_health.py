@@ -33,6 +33,8 @@ FOLLOW = (
     "inv backup --follow archives it, or says why not; inv upkeep.schedule makes a"
     " service of that, or restarts it"
 )
+# Refusals of `latest` that no missing or damaged file has caused
+NO_DAMAGE_KINDS = ("no-backup", "timeline-unknown", "latest-unknown")
 KEEP_RUNNING = "to go on with the running cluster: inv backup --new-timeline"
 REPAIR = (
     "nothing old is deleted until you put a good copy in its place, or delete it from"
@@ -111,7 +113,7 @@ class StoreHealth:
         keys = self.catalog.listing.keys
         if keys.misfit and keys.for_other_keys:  # a new one could not be read either
             return False
-        return isinstance(latest, Refusal) and latest.kind == "stored-log-broken"
+        return isinstance(latest, Refusal) and latest.kind not in NO_DAMAGE_KINDS
 
     @property
     def has_other_recipients(self) -> bool:
@@ -205,9 +207,19 @@ class StoreHealth:
                 f"to keep it so: inv add-member {name}; to go on with the data of"
                 f" {name} instead: inv restore {name}",
             )
+        timeline = self.timeline
+        if timeline and timeline.archive_end and self._is_rolled_back(timeline):
+            yield lost_writes(
+                timeline.archive_end, member_of.get(timeline.id, "MEMBER")
+            )
         if isinstance(latest, Refusal) and latest.kind == "timeline-unknown":
             hints = [KEEP_RUNNING, latest.hint] if self.running else [latest.hint]
             yield Reason(f"restore latest is refused: {latest}", "; or ".join(hints))
+
+    def _is_rolled_back(self, timeline: Timeline) -> bool:
+        """The catalog leaves out the backups from after a rollback."""
+        stored = sum(one.cluster_id == timeline.id for one in self.catalog.own_backups)
+        return is_stopped(timeline.archive) or stored > len(timeline.backups)
 
     def damage_reasons(self) -> Iterator[Reason]:
         latest = self.latest
@@ -231,9 +243,9 @@ class StoreHealth:
             yield Reason(f"the store has no WAL of this cluster yet{since}", FOLLOW)
             return
         age = self.now - end.time
-        if is_stopped(timeline.archive):
-            yield lost_writes(end, next(iter(self.running), "MEMBER"))
-        elif age < -CLOCK_SKEW:
+        if self._is_rolled_back(timeline):
+            return
+        if age < -CLOCK_SKEW:
             yield Reason(
                 f"the WAL archive is dated {format_duration(-age)} ahead, so it is not"
                 " known whether it still grows",

@@ -40,6 +40,19 @@ def warn_of_lost_cluster(run: Run) -> None:
             run.ui.warn(f"{reason.message}; {reason.hint}")
 
 
+def warn_of_cluster_elsewhere(run: Run, catalog: Catalog) -> None:
+    """A restore on other hosts may be a rehearsal, while production goes on."""
+    for timeline in map(catalog.timeline, catalog.history.chosen):
+        addresses = timeline.bases[-1].addresses if timeline.bases else set()
+        if addresses and not addresses & run.config.peer_hosts:
+            run.ui.warn(
+                "in the store, this replaces the cluster at"
+                f" {', '.join(sorted(addresses))}: if that still runs, its backups"
+                " stop; for a copy beside it, use another cluster.name, and"
+                f" --of-cluster={catalog.cluster}"
+            )
+
+
 def begin_timeline(run: Run, cause: str, source: Manifest | None = None) -> None:
     """Record that the task ``cause`` has just started a cluster with a new id.
 

@@ -13,10 +13,12 @@ from etcdops.backup import last_backup
 from etcdops.backup.find import Backups, Snapshot, open_backups
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stored import Latest
+from etcdops.backup.stores.age_keys import AgeKeys
 from etcdops.backup.stores.choose import open_store
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, UsageError
 from etcdops.etcd_files.wal import Position
 from etcdops.etcd_state.snapshots import users_in
+from etcdops.output import count
 from etcdops.pitr.executor import Executor
 from etcdops.pitr.left_out import writes_left_out
 from etcdops.pitr.planner import Refusal, describe
@@ -58,9 +60,23 @@ def show_stored(executor: Executor, hosts: OldCluster) -> None:
     id_ = hosts.recorded_id
     if catalog.timeline(id_).bases:
         stored = describe(catalog.timeline(id_))
-        ui.line(f"the store counts as one more survivor: timeline {stored}")
+        try:
+            _require_key(executor, catalog.timeline(id_).bases[-1])
+        except UsageError as error:
+            ui.warn(
+                f"writes that only the store has are left out, of timeline {stored}:"
+                f" {error}; {error.hint}"
+            )
+        else:
+            ui.line(f"the store counts as one more survivor: timeline {stored}")
     for reason in writes_left_out(catalog, id_, END, executor.damage):
         ui.warn(reason.text)
+
+
+def _require_key(executor: Executor, backup: Manifest) -> None:
+    config = executor.backups.run.config
+    if backup.encrypted:
+        AgeKeys(config.backup.age, config.resolve).identities(backup.name)
 
 
 def try_to_rescue(backups: Backups, path: Path, manifest: Manifest) -> Manifest:
@@ -102,6 +118,8 @@ def beyond(
         is_overtaken = _archive_end(store, stored) > (position.term, position.index)
         if is_overtaken or stored.stored_revision > saved.info.revision:
             sources.append("the store")
+            more = max(stored.stored_revision - saved.info.revision, 0)
+            ui.line(f"the store has {count(more, 'revision')} more than any survivor")
         if not sources:
             return None
         executor = Executor.with_hosts(backups, id_)

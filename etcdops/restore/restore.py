@@ -30,8 +30,8 @@ from etcdops.output import count, format_size
 from etcdops.pitr import unique_writes
 from etcdops.pitr.executor import Executor
 from etcdops.pitr.recovery_target import AtRevision, AtTime
-from etcdops.pitr.restored_snapshot import latest_in_store, named_snapshot, snapshot_at
-from etcdops.pitr.timeline_switch import begin_timeline
+from etcdops.pitr.restored_snapshot import latest_in_store, snapshot_at, without_wal
+from etcdops.pitr.timeline_switch import begin_timeline, warn_of_cluster_elsewhere
 from etcdops.restore import (
     afterwards,
     hosts_with_old_data,
@@ -95,7 +95,7 @@ def restore(
 
         match source:
             case LocalFile() | Backup():
-                restore_from(named_snapshot(backups, source))
+                restore_from(without_wal(backups, backups.find(source)))
             case Latest():
                 restore_from(_latest_backup(backups, source))
             case OfMember(name):
@@ -127,7 +127,12 @@ def _with_data_of_member(
     lines += [f"{host}  {replace_data}" for host in run.names]
     carry_out(
         run,
-        [Step(lines, lambda: then(_data_of_member(backups, old, name)))],
+        [
+            Step(
+                lines,
+                lambda: then(without_wal(backups, _data_of_member(backups, old, name))),
+            )
+        ],
         effects=(),
     )
 
@@ -167,6 +172,8 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     restore_refusals.check(run, old, snapshot, of_cluster)
     refusals.refuse(handover.reasons_against())
     _show(run, old, snapshot)
+    stored = Executor.of_store(backups).stored
+    warn_of_cluster_elsewhere(run, stored)
     for line in handover.lines:
         run.ui.line(f"it will {line}")
     restoration = Restoration(backups, old, snapshot, handover)
@@ -174,7 +181,7 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     later = afterwards.steps(
         run,
         old.facts,
-        Executor.of_store(backups).stored,
+        stored,
         lambda: restoration.handover.finish(waits=not is_copy),
     )
     # the handover asks the applications

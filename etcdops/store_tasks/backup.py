@@ -21,6 +21,7 @@ from etcdops.pitr.expire import expire, retention_here
 from etcdops.pitr.known_window import forget_window
 from etcdops.pitr.listing import read_catalog
 from etcdops.pitr.metric import record_recovery_point
+from etcdops.pitr.store_health import unchosen
 from etcdops.pitr.timeline_switch import choose_timeline, require_chosen, send_records
 from etcdops.runs.run import Run
 
@@ -52,7 +53,7 @@ def backup(
         if not new_store:
             last_backup.refuse_other_store(run.config, store)
         id_ = quorum_and_leader.cluster_id_of(views)
-        if id_ and not (new_timeline or any_timeline):
+        if id_ and not (new_timeline or any_timeline or copy):
             require_chosen(read_catalog(run, store, [id_]), id_)
         manifest = store_snapshot(run, views, store, copy)
         if new_timeline:
@@ -63,7 +64,12 @@ def backup(
         catalog = read_catalog(run, store, [manifest.cluster_id])
         deleted: list[str] = []
         prune_error = None
-        if quorum_and_leader.is_corrupt(views):
+        if not catalog.history.accepts(manifest.cluster_id):
+            run.ui.warn(
+                f"this backup does not become the latest, because nobody has chosen"
+                f" its timeline; {unchosen(catalog, id_).hint}"
+            )
+        elif quorum_and_leader.is_corrupt(views):
             run.ui.warn(
                 "no old backup was deleted: one from before the alarm CORRUPT may be"
                 " needed"

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from etcdops.backup import backups_on_hosts, last_backup, workspace
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.retention_settings import RetentionSettings
 from etcdops.backup.stores.choose import open_store
 from etcdops.errors import HostsFailed, OpsError, raise_local
 from etcdops.etcd_files.log_entries import last_entry_in
@@ -31,8 +32,11 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
                     raise_local(error.reasons)
                     failed += error.reasons
                     continue
-                entry = {"entry": last_entry_in(path)}  # which a host cannot read
-                stored = store.add(path, manifest.model_copy(update=entry), progress)
+                added = {
+                    "entry": last_entry_in(path),  # which a host cannot read
+                    "retention": RetentionSettings.of(run.config),
+                }
+                stored = store.add(path, manifest.model_copy(update=added), progress)
                 last = last_backup.LastBackup.read(run.config)
                 if not last or last.manifest.taken < stored.taken:
                     last_backup.remember(run.config, store, stored)

@@ -26,7 +26,7 @@ def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
     rule = KeepSection(last=keep) if keep else run.config.backup.keep
     with open_store(run.config) as store:
         catalog = read_catalog(run, store, [id_])
-        retention = retention_here(run.config, catalog, rule, run.now())
+        retention = retention_here(run.config, catalog, rule, run.now(), bool(keep))
         deleted = []
         for name in expire(run, store, retention):
             deleted.append(name)

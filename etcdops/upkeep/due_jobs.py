@@ -57,6 +57,8 @@ from etcdops.upkeep.schedule import Units, needs_follower
 
 # until space is made again, if the keys themselves fill the quota
 DAY = timedelta(days=1)
+# Why a job is due that every run does. It is reported only if it fails.
+ROUTINE = "read and check the stored files"
 WEEK = timedelta(days=7)  # until somebody is reminded again
 
 
@@ -333,8 +335,7 @@ def scrub_due(state: UpkeepState) -> str:
     health = state.store_health
     if health and health.damage.files:
         return "files of the store were damaged"
-    has_archive = health and any(one.archive for one in health.catalog.followed)
-    return "the WAL archive is to be read and checked" if has_archive else ""
+    return ROUTINE if health and health.catalog.own_backups else ""
 
 
 def _scrub(run: Run, state: UpkeepState) -> None:

@@ -33,7 +33,14 @@ from etcdops.runs.notify import notify, title
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status.status import backup_line
-from etcdops.upkeep.due_jobs import JOBS, Job, UpkeepState, read_state, recipients_of
+from etcdops.upkeep.due_jobs import (
+    JOBS,
+    ROUTINE,
+    Job,
+    UpkeepState,
+    read_state,
+    recipients_of,
+)
 
 PATIENCE = 300.0  # seconds to wait for another run that has the lock
 POLL = 5.0  # seconds
@@ -102,7 +109,7 @@ def _plan(run: Run, state: UpkeepState) -> None:
             why = f"cannot be done: {Reason(str(error), error.hint).text}"
         except OSError as error:  # as in ``_do_if_due``
             why = f"cannot be done: {error}"
-        if why:
+        if why not in ("", ROUTINE):
             lines.append(f"{job.name}  {why}")
     run.record_plan(lines)
 
@@ -201,6 +208,8 @@ def _do_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
         run.ui.step(f"{job.name}: {why}")
         with redirect_stdout(sys.stderr):
             job.do(run, state)
+        if why == ROUTINE:
+            return None
         code = Unhealthy.exit_code if job.left else 0  # so that somebody hears of it
         return JobResult(job.name, why, "done", job.left, code)
     except LockLost:

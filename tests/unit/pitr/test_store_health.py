@@ -124,3 +124,15 @@ def test_a_cluster_that_nobody_chose_is_the_one_finding(settings) -> None:
 def test_what_a_disaster_would_cost(files, backups, words) -> None:
     store = health([file(*one) for one in files], [base(*one) for one in backups])
     assert words in store.cost
+
+
+def test_a_rollback_is_reported_on_a_machine_without_the_setting() -> None:
+    store = health([file(11, 100, 5)], [base(10, 6), base(50, 4), base(900, 1)])
+    (reason,) = store.reasons(None)
+    assert "has lost writes that the store has, up to revision 100" in reason.message
+
+
+def test_a_recovery_of_which_the_store_has_nothing_needs_a_backup() -> None:
+    recovered = record("c2", "recover", NOW, parent=ID, fork_revision=120)
+    (reason,) = health([], [base(100, 1)], [recovered], "c2").reasons(None)
+    assert reason.hint == "inv backup"

@@ -104,7 +104,7 @@ def restore_again(
             find=lambda stored: source,
         )
         monkeypatch.setattr(restore, "latest_in_store", lambda *_: source)
-        monkeypatch.setattr(restore, "named_snapshot", lambda *_: source)
+        monkeypatch.setattr(restore, "without_wal", lambda *_: source)
         monkeypatch.setattr(restore, "begin_timeline", lambda *_: None)
         stored = SimpleNamespace(stored=catalog())
         monkeypatch.setattr(restore.Executor, "of_store", lambda _: stored)

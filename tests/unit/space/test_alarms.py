@@ -428,6 +428,7 @@ def test_with_corrupt_raised_no_old_backup_is_deleted(
     monkeypatch.setattr(backup, "read_catalog", lambda *_: catalog())
     monkeypatch.setattr(backup, "expire", lambda *_: iter(["old"]))
     run.now = lambda: manifest.taken
+    manifest.model_copy = lambda update: manifest
     backup.backup(run)
     assert document["pruned"] == pruned
 

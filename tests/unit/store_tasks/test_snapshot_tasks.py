@@ -21,7 +21,7 @@ from etcdops.backup.workspace import workspace
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.etcd.cluster_health import RAISED
 from etcdops.etcd_files.verify import verify_snapshot
-from etcdops.pitr.restored_snapshot import latest_in_store, named_snapshot
+from etcdops.pitr.restored_snapshot import latest_in_store, without_wal
 from etcdops.pitr.timeline_switch import warn_of_lost_cluster
 from etcdops.runs.run import Run
 from etcdops.store_tasks.backup import backup as back_up
@@ -309,7 +309,7 @@ def test_restore_warns_that_hosts_may_have_newer_backups(
     latest_in_store(backups(run), Latest())
     assert f"warning: {old.name} is 7 h old; " in (said := capsys.readouterr().err)
     assert HOSTS in said
-    named_snapshot(backups(run), Backup(old.name))
+    without_wal(backups(run), backups(run).find(Backup(old.name)))
     # without that warning: it changes nothing, and may run every night
     verify(run, "latest")
     store(run, 5)

@@ -19,7 +19,7 @@ from etcdops.pki.keystore import FileAction
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.space.space import STILL_FULL
 from etcdops.upkeep import due_jobs
-from etcdops.upkeep.due_jobs import JOBS, UpkeepState
+from etcdops.upkeep.due_jobs import JOBS, ROUTINE, UpkeepState
 from tests.unit.build import NAMES, config, examined, serving, status, view
 from tests.unit.fleet import FakeFleet, run_of
 from tests.unit.snapshots import NOW, manifest
@@ -151,7 +151,9 @@ EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
 
 @pytest.mark.parametrize(("state", "expected"), EXAMPLES.values(), ids=EXAMPLES)
 def test_what_is_due(state: UpkeepState, expected: dict[str, str]) -> None:
-    assert {job.name: why for job in JOBS if (why := job.due(state))} == expected
+    assert {
+        job.name: why for job in JOBS if (why := job.due(state)) not in ("", ROUTINE)
+    } == expected
 
 
 def test_a_store_that_cannot_be_read_is_an_error_once() -> None:
@@ -169,9 +171,11 @@ def test_a_store_that_cannot_be_read_is_an_error_once() -> None:
 
 def test_without_the_secret_key_somebody_is_told() -> None:
     state = look({"backup": {"age": {"recipients": [RECIPIENT]}}}, done={})
-    assert ["backup.age.identity" in job.left for job in JOBS if job.due(state)] == [
-        True
-    ]
+    assert [
+        "backup.age.identity" in job.left
+        for job in JOBS
+        if job.due(state) not in ("", ROUTINE)
+    ] == [True]
 
 
 def test_one_of_two_backups_of_the_same_second_is_enough(
