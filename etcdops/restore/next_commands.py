@@ -6,7 +6,7 @@ import shlex
 from dataclasses import dataclass
 
 from etcdops.etcd.key_format import as_argument
-from etcdops.kubernetes.keys import IN_EACH_NAMESPACE
+from etcdops.kubernetes.keys import CLAIMS, IN_EACH_NAMESPACE
 from etcdops.kubernetes.objects import Object
 from etcdops.kubernetes.target import target_of
 from etcdops.kubernetes.way_back import Objects, Relations, is_there
@@ -63,14 +63,12 @@ class Commands:
             return f"this also looks at its owners: {self.with_family(top)}"
         if top.key not in present:
             return f"restore its owner first: {self.with_family(top)}"
-        volumes = [volume for _, volume in old.volumes(old.family(top))]
-        has_data = all(is_there(volume, present) for volume in volumes)
-        although = "" if has_data else ", although the old volume is gone"
+        caution = _about_old_volumes(top, old, present)
         where = [f"--namespace={namespace}"] if namespace else []
         delete = shlex.join(["kubectl", "delete", *where, f"{resource}/{name}"])
         return (
             f"to give up the present {top.kind} with all that it owns and"
-            f" stores{although}: {delete}; then {self.with_family(top)}"
+            f" stores{caution}: {delete}; then {self.with_family(top)}"
         )
 
     def _restore_keys(self, selection: str) -> str:
@@ -83,6 +81,16 @@ class Commands:
             case AtTime(time):
                 flags.append(f"--at={time.isoformat(timespec='seconds')}")
         return f"inv restore-keys {selection} {shlex.join(flags)}".rstrip()
+
+
+def _about_old_volumes(top: Object, old: Relations, present: Objects) -> str:
+    """So that nobody gives up a volume for a claim that has none any more."""
+    volumes = [volume for _, volume in old.volumes(old.family(top))]
+    if not all(is_there(volume, present) for volume in volumes):
+        return ", although the old volume is gone"
+    if top.place.resource == CLAIMS and not volumes:  # they are outside of the prefix
+        return ", if kubectl get pv still shows the old volume"
+    return ""
 
 
 def key_argument(key: bytes, in_hex: bool) -> str:

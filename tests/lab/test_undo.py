@@ -10,6 +10,7 @@ import os
 import random
 import re
 import shlex
+import time
 import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -316,12 +317,16 @@ def test_a_bad_apply_is_undone(shop: Shop, hosts: Hosts) -> None:
         return {pod["spec"]["containers"][0]["image"] for pod in pods}
 
     before = shop.moment()
+    shop.inv("backup").ok()  # it records a time, as the schedule does each minute
+    good = int(time.time()) + 1
+    hosts.eventually(lambda: time.time() > good + 1)
     shop.cluster.with_file("apply", *shop.manifest("bad"))
     hosts.eventually(lambda: images() == {"web:bad"})
     form = line_with("inv restore", changes_since(shop, before))
-    form = form.replace("NS", shop.name).replace("--at=TIME", before)
-    for part in ("configmap/settings", "deployment/web"):
-        shop.type(form.replace("KIND/NAME", part))
+    form = form.replace("NS", shop.name)
+    moments = {"configmap/settings": before, "deployment/web": f"--at=@{good}"}
+    for part, moment in moments.items():
+        shop.type(form.replace("KIND/NAME", part).replace("--at=TIME", moment))
     assert shop.contents() == old
     hosts.eventually(lambda: images() == {"web:1"})
 
