@@ -6,6 +6,7 @@ The random test prints its seed. To repeat it, set ETCDOPS_WALK_SEED.
 
 from __future__ import annotations
 
+import math
 import os
 import random
 import re
@@ -317,9 +318,9 @@ def test_a_bad_apply_is_undone(shop: Shop, hosts: Hosts) -> None:
         return {pod["spec"]["containers"][0]["image"] for pod in pods}
 
     before = shop.moment()
-    shop.inv("backup").ok()  # it records a time, as the schedule does each minute
-    good = int(time.time()) + 1
-    hosts.eventually(lambda: time.time() > good + 1)
+    # A host records the revision at each full minute, a busy one a bit later.
+    good = math.ceil(time.time() / 60) * 60 + 15
+    hosts.eventually(lambda: time.time() > good + 1, 90)
     shop.cluster.with_file("apply", *shop.manifest("bad"))
     hosts.eventually(lambda: images() == {"web:bad"})
     form = line_with("inv restore", changes_since(shop, before))
