@@ -1330,7 +1330,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         [
             "error -: Patroni /a/b: nothing was heard of any node; it is paused; patronictl -c /etc/patroni/config.yml list b",
             "warning -: Patroni /a/b: restart Patroni on every node, which may have the"
-            " newest commits; then inv doctor says what follows; ",
+            " newest commits; then, or if a node is lost for good, inv doctor says what"
+            " follows; ",
         ],
     ),
     "a client leaks watchers": (
