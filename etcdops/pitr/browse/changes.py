@@ -297,10 +297,15 @@ def ways_back(mistake: Group, backup: str) -> Iterator[str]:
     """The commands that bring back what was there before the ``mistake``: only these
     keys, or everything."""
     name = f"{shlex.quote(backup)} " if backup else ""
-    for part in _parts(mistake):
-        yield _restore_keys(part, f"--snapshot={name}" if backup else "")
+    yield from ways_back_of_keys(mistake, backup)
     if (before := _revision_before(mistake)) is not None:
         yield f"{with_typed_name('inv restore ')}{name}--revision={before}"
+
+
+def ways_back_of_keys(mistake: Group, backup: str) -> list[str]:
+    """A command for each part of the ``mistake``, in the order to type them."""
+    snapshot = f"--snapshot={shlex.quote(backup)} " if backup else ""
+    return [_restore_keys(part, snapshot) for part in _parts(mistake)]
 
 
 def _restore_keys(part: Group, snapshot: str) -> str:

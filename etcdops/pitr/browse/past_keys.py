@@ -26,7 +26,7 @@ from etcdops.keys.key_client import KeyClient
 from etcdops.keys.key_tasks import may_be_binary, show_all, show_value
 from etcdops.output import MIB
 from etcdops.pitr.browse import kept_changes
-from etcdops.pitr.browse.changes import find_mistake, largest_changes, ways_back
+from etcdops.pitr.browse.changes import find_mistake, largest_changes, ways_back_of_keys
 from etcdops.pitr.browse.seen_changes import KeyFilter, sort_out
 from etcdops.pitr.executor import Executor, PlanFailed, has_keys_of
 from etcdops.pitr.latest import latest_backup, warn_of_doubts
@@ -211,8 +211,8 @@ def _before_backup(snapshot: Snapshot, name: str, prefix: bytes) -> str:
     mistake = find_mistake(largest_changes(groups, deletions, prefix, after))
     if not mistake or mistake.kind != "deleted":
         return ELSEWHERE
-    command = next(ways_back(mistake, name))
-    return f"to take them from before they were deleted: {command}"
+    commands = "; ".join(ways_back_of_keys(mistake, name))
+    return f"to take them from before they were deleted: {commands}"
 
 
 def newest(changes: Iterable[KeyValue]) -> dict[bytes, KeyValue]:
