@@ -14,6 +14,7 @@ from etcdops.cluster.start_order import (
     restart_hanging,
     start_members,
 )
+from etcdops.config.settings import Config
 from etcdops.deploy.deploy import (
     change_hosts,
     check_cluster,
@@ -63,6 +64,15 @@ def start(run: Run, members: Collection[str] = ()) -> None:
                 " deploy replaces it"
             )
         return
+    if _is_down_between_releases(run.config, facts):
+        start_others(run, ())
+        if not run.dry_run:
+            health_gate.wait_healthy(run)
+        run.ui.warn(
+            "not all members have the release of config.yaml; inv upgrade or inv"
+            " downgrade finishes a change that was cut short"
+        )
+        return
     refusals.refuse(refusals.for_deploy(run.config, facts))
     plan = decide(run, facts, desired.start)
     refusals.refuse_hosts(
@@ -82,6 +92,17 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     start_stopped_members(run, plan)
     check_cluster(run, plan, keep_settings=True)
     report(run, plan, began, is_checked=True)
+
+
+def _is_down_between_releases(config: Config, facts: Facts) -> bool:
+    """Whether a member is down after an upgrade or a downgrade was cut short. It starts
+    with the release that it has, because the change can only go on with it."""
+    hosts = facts.values()
+    return (
+        any(any(refusals.host.runs_other_minor(config, fact)) for fact in hosts)
+        and any(fact.may_serve and not fact.is_running for fact in hosts)
+        and len({fact.token for fact in hosts}) == 1
+    )
 
 
 def _require_data(facts: Facts) -> None:
@@ -262,7 +283,7 @@ def _require_deployed(run: Run, facts: Facts) -> None:
 def require_running(run: Run, facts: Facts, version: str) -> None:
     """``Unhealthy`` if a killed upgrade has left a member down with ``version``.
 
-    config.yaml does not have that version yet, so `inv start` would refuse it.
+    config.yaml does not have that version yet.
     """
     down = [name for name, fact in facts.items() if not fact.is_running]
     if down:

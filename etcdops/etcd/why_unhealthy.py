@@ -89,7 +89,8 @@ def _why_service_is_down(name: str, service: ServiceFacts, views: Views) -> Reas
     reason = find_cause(service, name, view.restore)
     hint = reason.hint
     members = member_list(views)
-    if disk_trouble(service, name):
+    # in the middle of a restore, its data may be away for a moment
+    if disk_trouble(service, name) or view.restore.blocked_by:
         return reason
     if service.lost_data:
         hint = f"mount its disk; if the data is lost: {_way_to_new_data(name, views)}"

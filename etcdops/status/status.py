@@ -19,7 +19,14 @@ from etcdops.backup.missing_writes import known_loss
 from etcdops.backup.schedule_status import ScheduleStatus
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.settings import Member
-from etcdops.errors import OpsError, Reason, Unhealthy, UsageError, reason_lines
+from etcdops.errors import (
+    OpsError,
+    Reason,
+    Unhealthy,
+    UsageError,
+    join_reasons,
+    reason_lines,
+)
 from etcdops.etcd import quota_and_defrag, restore_state
 from etcdops.etcd.cluster_health import (
     check_health,
@@ -93,10 +100,7 @@ def status(run: Run) -> None:
     views = ask_members(run, also=PROBES)
     facts = run.fleet.try_all(read_facts) if find_split(views) else {}
     views = _with_older_clusters(views, facts)
-    split = [
-        Reason(refusal.message, refusal.hint)
-        for refusal in refusals.split.separate_clusters(facts)
-    ]
+    split = _why_not_one_cluster(run, facts)
     if not split:
         _mark_given_up(views)
     newest_index = max(
@@ -166,7 +170,7 @@ def status(run: Run) -> None:
 
     run.emit(document, show)
     if split:
-        raise Unhealthy(str(split[0]))
+        raise Unhealthy(join_reasons(split))
     for line in reason_lines(quota.nearly_full(views)):
         run.ui.warn(line)
     if is_without_quorum(views):
@@ -263,6 +267,18 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
     if versions:
         parts.append(f"etcd {' and '.join(versions)}")
     return f"{document['cluster']} {state}: {', '.join([*parts, backup])}"
+
+
+def _why_not_one_cluster(run: Run, facts: Facts) -> list[Reason]:
+    """Hosts that have only missed a restore are marked in their rows instead."""
+    if refusals.member_list.hosts_of_older_cluster(facts):
+        return []
+    causes = [
+        cause
+        for fact in facts.values()
+        for cause in refusals.host.is_other_member(run.config, fact)
+    ] or refusals.data.members_in_different_clusters(facts)
+    return [Reason(cause.message, cause.hint, cause.host) for cause in causes]
 
 
 def _with_older_clusters(views: Views, facts: Facts) -> Views:

@@ -17,7 +17,7 @@ from tests.lab.certificates import end, old_authorities
 from tests.lab.held_commands import AT_RESTART, reached
 from tests.lab.members import address
 from tests.lab.releases import archives
-from tests.lab.restores import KILL_SCRIPTS, killed
+from tests.lab.restores import killed
 
 Happening = Callable[[Project], object]
 OTHERS = ("etcd01", "etcd03")
@@ -105,9 +105,11 @@ def kill_upgrade(project: Project) -> None:
     name = reached(project, [*NAMES])
     run.signal(signal.SIGKILL)
     run.end()
-    project.hosts.sh(name, f"{KILL_SCRIPTS}; systemctl stop etcd")
     for held in holds:
         held.release()
+    status = partial(project.etcdctl, name, "endpoint status || :")
+    project.hosts.eventually(lambda: NEW in status())
+    project.hosts.sh(name, "systemctl stop etcd")
 
 
 DEPLOY = inv("deploy")
@@ -164,7 +166,9 @@ STATES = {
         ["add-member etcd01", "add-member etcd03"],
     ),
     "one is restored with flags": AfterFault(
-        (19,), (DEPLOY, restore_older_snapshot, crashes), ["replace-member etcd02"]
+        (19,),
+        (DEPLOY, restore_older_snapshot, crashes),
+        ["start", "replace-member etcd02"],
     ),
     "the quota is full": AfterFault(
         (20,),

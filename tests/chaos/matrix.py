@@ -1,7 +1,7 @@
 """Which tests prove that etcdops behaves right in each of 25 faults.
 
 ``tests/unit/test_matrix.py`` looks that they are there. A test of chaos/ that stands in
-no line is missing in one.
+no line is missing in one. after_faults.py has the state that each fault leaves.
 """
 
 from __future__ import annotations

@@ -20,7 +20,10 @@ def test_it_is_not_refused(project: NewProject, state: AfterFault) -> None:
     for _ in range(MOST):
         status = new.inv("status")
         print(status.stderr)
+        assert "the same command does not help" not in status.stderr
         command = advice(status.stderr)
+        if "inv start" in status.stderr and command != ["start"]:  # for another member
+            assert new.inv("start", "--dry-run").code != 3
         line = re.sub("[0-9a-f]{12,}", "ID", " ".join(command))
         if not command or line in typed:
             break

@@ -28,6 +28,8 @@ def advice(text: str, done: Collection[str] = ()) -> list[str]:
         name, words = match[1], match[2].split()
         if name in {LOOK, *done} or name not in tasks.ns.task_names:
             continue
+        if text[: match.start()].endswith("the same "):  # not a whole command
+            continue
         count = len(tasks.ns[name].positional)
         return [
             name,
