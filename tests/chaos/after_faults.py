@@ -73,8 +73,9 @@ def restore_older_snapshot(project: Project) -> None:
 def fill_disk(project: Project) -> None:
     mount = f"mount -t tmpfs -o size=300m,mode=700 tmpfs {paths.STATE_DIR}"
     project.hosts.change_disk("etcd02", mount)
-    fill = f"systemctl stop etcd; cat /dev/zero >{paths.STATE_DIR}/filler"
-    project.hosts.sh("etcd02", fill, check=False)
+    # With no byte left, it would be chance whether etcd starts.
+    fill = f"cd {paths.STATE_DIR}; cat /dev/zero >filler; truncate -s -2M filler"
+    project.hosts.sh("etcd02", f"systemctl stop etcd; {fill}")
 
 
 def corrupt(project: Project) -> None:
@@ -179,7 +180,9 @@ STATES = {
         ),
         ["space"],
     ),
-    "a disk is full": AfterFault((21,), (DEPLOY, fill_disk), ["start"], 5),
+    "a disk is full": AfterFault(
+        (21,), (DEPLOY, fill_disk), ["start", "snapshot.list --set-aside"], 5
+    ),
     "corrupt": AfterFault((22,), (corrupt,), ["check-data"], 5),
     "certificates have expired": AfterFault((23,), (expire,), ["distribute"]),
     "an upgrade is cut short": AfterFault((24,), (DEPLOY, kill_upgrade), ["start"]),

@@ -66,9 +66,9 @@ def test_whole_disks_come_back_and_clients_go_on(
     cluster.inv("upkeep").failed(5, *advice)
     cluster.inv("backup").ok()
     cluster.inv("snapshot.prune", "--keep=1").ok()
-    cluster.inv("restore", name, "--yes").ok()
+    said = cluster.inv("restore", name, "--yes").ok().stderr
+    assert "everything that is not in this snapshot will be lost" in said
     assert cluster.etcdctl("etcd01", "get /late") == "/late\n1"
-    cluster.inv("upkeep").ok()  # status shows that the last one has failed
     cluster.inv("status").ok()
 
 

@@ -602,6 +602,7 @@ def test_raw_database_from_a_dead_members_disk(
     assert "--raw" in done.stderr
     nothing_staged(hosts)
     done = restore(ours, str(raw), "--raw").ok()
+    assert "SHA-256 is right" not in done.stderr
     assert (
         "a raw database without a SHA-256, so some damage cannot be found"
         in done.stderr
