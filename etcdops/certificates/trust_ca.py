@@ -29,9 +29,9 @@ def trust_ca(run: Run, source: str) -> None:
     cas = _of_member(run, source) if source in run.names else _of_file(Path(source))
     own = [ca for _, files in keystore.cas() if files for ca in files.bundle]
     steps = []
-    for folder, found in cas.items():
+    for folder, for_folder in cas.items():
         trusted = [*own, *other_cas.read_all(keystore, folder)]
-        for ca in dict.fromkeys(found):
+        for ca in dict.fromkeys(for_folder):
             if ca not in trusted:
                 name = f"{folder}/{other_cas.file_name(ca)}"
                 line = f"here  write {run.config.pki.dir}/{name}"

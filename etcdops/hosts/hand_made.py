@@ -50,12 +50,12 @@ class HandMade:
 def find(want: DesiredHost, now: datetime) -> list[HandMade]:
     """All that was made by hand on this host, in the files of any task."""
     changes = diff(desired.resources(want), want.facts)
-    found = in_changes(want, changes, now)
+    by_hand = in_changes(want, changes, now)
     for task, files in paths.TIMER_FILES.items():
         for path in files:
             if want.facts.is_changed_by_hand(path):
-                found.append(_changed(want, path, task))
-    return [*{made.reason.message: made for made in found}.values()]
+                by_hand.append(_changed(want, path, task))
+    return [*{made.reason.message: made for made in by_hand}.values()]
 
 
 def in_changes(
@@ -66,21 +66,21 @@ def in_changes(
     facts = want.facts
     if facts.runtime.is_adopted or not facts.identity:
         return []
-    found: list[HandMade] = []
+    by_hand: list[HandMade] = []
     if want.pki:
         if any(trusted_cas.unfit(facts, want.pki)):  # then pki.dir is what is wrong
             return []
-        found += _lost_cas(want, want.pki)
-    explained = {made.path for made in found}
+        by_hand += _lost_cas(want, want.pki)
+    explained = {made.path for made in by_hand}
     for change in changes:
         if change.resource.path in facts.paths.keys() - explained:
-            found += _in_change(want, change, now)
-    return found
+            by_hand += _in_change(want, change, now)
+    return by_hand
 
 
-def sparing(changes: Sequence[Change], found: Iterable[HandMade]) -> list[Change]:
+def sparing(changes: Sequence[Change], by_hand: Iterable[HandMade]) -> list[Change]:
     """The changes that nobody has to be asked about."""
-    spared = {made.path for made in found}
+    spared = {made.path for made in by_hand}
     for group in TOGETHER:
         if group & spared:
             spared |= group
@@ -204,10 +204,10 @@ def _certificate(
         yield _changed(want, path)
 
 
-def reasons(found: Iterable[HandMade]) -> list[Reason]:
+def reasons(by_hand: Iterable[HandMade]) -> list[Reason]:
     """Hosts with the same loss get the hint of the first, so that they share a line."""
     hints: dict[str, str] = {}
     return [
         replace(reason, hint=hints.setdefault(reason.message, reason.hint))
-        for reason in (made.reason for made in found)
+        for reason in (made.reason for made in by_hand)
     ]
