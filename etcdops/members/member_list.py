@@ -154,9 +154,11 @@ def look(run: Run, changed: str) -> Survey:
         )
     if quorum_and_leader.is_corrupt(views):
         _check_same_data(run, changed)
-    # a new member would not have these
-    needed = [made for made in host_changes.made_by_hand(run, facts) if made.locks_out]
-    host_changes.warn_of_hand_edits(run, {}, needed)
+    # a new member would lack the CAs and names that somebody has added on the others
+    if any(fact.ca_files for fact in facts.values()):
+        by_hand = host_changes.made_by_hand(run, facts)
+        needed = [made for made in by_hand if made.locks_out]
+        host_changes.warn_of_hand_edits(run, {}, needed)
     return survey
 
 
