@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
@@ -11,7 +12,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from etcdops.backup import revision_times
-from etcdops.backup.manifest import Manifest, by_age, is_ahead
+from etcdops.backup.manifest import FILE_NAME, Manifest, by_age, is_ahead
 from etcdops.backup.missing_writes import Reached
 from etcdops.backup.revision_times import RevisionTime
 from etcdops.backup.stores.key_fit import KeyFit
@@ -40,6 +41,16 @@ class Listing:
     unreadable: Sequence[str] = ()  # such as 'NAME.json: is not a manifest'; likewise
     archived: Mapping[str, str] = field(default_factory=dict)  # as ``Store.archived``
     keys: KeyFit = field(default_factory=KeyFit)
+
+    @property
+    def unreadable_backups(self) -> list[RevisionTime]:
+        """What the names of the ``unreadable`` backups tell."""
+        known = []
+        for name in filter(None, map(FILE_NAME.search, self.unreadable)):
+            with suppress(ValueError):  # somebody else's file, with a date that is none
+                taken = datetime.fromisoformat(name["taken"])
+                known.append(RevisionTime(taken, int(name["revision"])))
+        return known
 
 
 class Period(NamedTuple):
@@ -115,6 +126,9 @@ class Catalog:
             id_ = record.cluster_id
             is_first = id_ not in dict(begins)
             first_known = self.timeline(id_).began if is_first else FOREVER
+            if begins and record.cause == "backup":  # both may have run side by side
+                replaced = self.timeline(begins[-1][0]).until(record.began)
+                first_known = max(first_known, replaced.last_stored + OVERLAP)
             begins.append((id_, min(record.began, first_known)))
         return begins
 
@@ -134,9 +148,9 @@ def catalog_of(
     stored = _by_timeline(backups, listing.archive)
     recorded = {record.cluster_id for record in listing.records}
     named = {id_: one for id_, one in stored.items() if one.backups or id_ in recorded}
-    history = history_of(
-        listing.records, named, config.peer_hosts, [*filter(None, ids)]
-    )
+    marks = {*config.peer_hosts, *filter(None, ids)}
+    unreadable = [one.time for one in listing.unreadable_backups if one.revision > 1]
+    history = history_of(listing.records, named, marks, unreadable)
     own = sorted(named.keys() & {record.cluster_id for record in history.records})
     timelines = {id_: _keep_apart(named[id_]) for id_ in own}
     from_future = {backup.name for backup in backups if is_ahead(backup, now)}

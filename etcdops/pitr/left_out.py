@@ -10,9 +10,10 @@ from etcdops.errors import Reason
 from etcdops.output import count
 from etcdops.pitr.catalog import Catalog
 from etcdops.pitr.coverage import Damage
-from etcdops.pitr.planner import OTHERS, Refusal, plan
+from etcdops.pitr.planner import OTHERS, Refusal, describe, plan
 from etcdops.pitr.recovery_target import command_for
 from etcdops.pitr.timeline import Timeline
+from etcdops.pitr.timeline_history import LONGEST_RESTORE
 
 
 def writes_left_out(
@@ -23,26 +24,47 @@ def writes_left_out(
 
     The ``catalog`` is that of the store alone. A write is one revision.
     """
-    began = catalog.timeline(id_).began
+    if all(record.cluster_id != id_ for record in catalog.history.records):
+        yield from _writes_perhaps_left_out(catalog, damage)
+        return
     for timeline in catalog.timelines.values():
         if timeline.id == id_:
-            writes = timeline.stored_revision - revision
+            writes = _writes_after(timeline, revision)
             where = f"after revision {revision}"
         else:
-            writes = timeline.stored_revision - (
-                timeline.until(began).stored_revision or _first_revision(timeline)
-            )
+            writes = _writes_beside(catalog, timeline, id_)
             where = f"of timeline {timeline.id}"
-        if writes > 0:
-            yield Reason(
-                f"this leaves out {count(writes, 'stored write')} {where}",
-                _way_to_end(catalog, timeline, damage),
-            )
+        if writes:
+            way = _way_to_end(catalog, timeline, damage)
+            yield Reason(f"this leaves out {writes} {where}", way)
 
 
-def _first_revision(timeline: Timeline) -> int:
-    first = timeline.bases[0].revision if timeline.bases else timeline.stored_revision
-    return first if timeline.distance_to(1) else 1
+def _writes_perhaps_left_out(catalog: Catalog, damage: Damage) -> Iterator[Reason]:
+    """Nobody knows which of them a snapshot of unknown origin has."""
+    for timeline in map(catalog.timeline, catalog.history.chosen):
+        if timeline.has_data:
+            way = _way_to_end(catalog, timeline, damage)
+            yield Reason(f"this may lack writes of timeline {describe(timeline)}", way)
+
+
+def _writes_after(timeline: Timeline, revision: int) -> str:
+    writes = timeline.stored_revision - revision
+    return count(writes, "stored write") if writes > 0 else ""
+
+
+def _writes_beside(catalog: Catalog, other: Timeline, id_: str) -> str:
+    """The writes of an ``other`` timeline that the one with this id does not have."""
+    history = catalog.history
+    before = other.until(catalog.timeline(id_).began).stored_revision
+    # A timeline that nobody has chosen did not begin with the data of the chosen one.
+    is_stranger = all(one.cluster_id != id_ for one in history.switches)
+    if before and not (is_stranger and other.id in history.chosen):
+        return _writes_after(other, before)
+    first, _ = other.known_revisions()
+    began = min(one.order for one in history.records if one.cluster_id == other.id)
+    if other.bases and first > 1 and other.began - began > LONGEST_RESTORE:
+        return "all stored writes"  # retention has deleted what told its first revision
+    return _writes_after(other, first)
 
 
 def _way_to_end(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:

@@ -6,13 +6,13 @@ arguments, so the same store gives the same plan on any machine.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 
 from etcdops.backup import revision_times
-from etcdops.backup.manifest import CLOCK_SKEW, FILE_NAME, Manifest
+from etcdops.backup.manifest import CLOCK_SKEW, Manifest
 from etcdops.backup.revision_times import RevisionTime, by_revision
 from etcdops.backup.stored import Latest
 from etcdops.errors import Refused
@@ -73,7 +73,7 @@ def plan(catalog: Catalog, target: Target, damage: Damage = NO_DAMAGE) -> Plan:
     if isinstance(target, Latest):
         return _plan_latest(catalog, target, damage)
     if isinstance(target, Wanted):
-        return _plan_on_fitting_timeline(catalog, target, damage)
+        return _plan_wanted(catalog, target, damage)
     coverage = Coverage(target.timeline, damage)
     match target:
         case AtPoint():
@@ -96,9 +96,7 @@ def chosen_timeline(catalog: Catalog, damage: Damage = NO_DAMAGE) -> Timeline:
     """``Refusal`` if the store leaves in doubt which one that is."""
     timelines = [catalog.timeline(id_) for id_ in catalog.history.chosen]
     if len(timelines) > 1:
-        targets = [Latest(timeline.id) for timeline in timelines]
-        working = [one for one in targets if plan_or_none(catalog, one, damage)]
-        raise _in_doubt(timelines, working)
+        raise _in_doubt(catalog, timelines, Latest(), damage)
     return timelines[0] if timelines else Timeline("")
 
 
@@ -128,16 +126,18 @@ def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
     """To the last write that the store has of a timeline, and never to less."""
     timeline = _named(catalog, target) or chosen_timeline(catalog, damage)
     coverage = Coverage(timeline, damage)
-    if not coverage.bases and (at_fork := _plan_fork(catalog, coverage)):
+    if at_fork := _plan_fork(catalog, coverage):
         return at_fork
     newest = end_of(latest_backup(catalog, timeline))
     stored = max(newest, timeline.archive_end or newest, key=progress)
-    ends = [(base, coverage.end_from(base)) for base in reversed(coverage.bases)]
-    base, end = max(ends, key=lambda pair: progress(pair[1]), default=(None, None))
     revision = max([stored.revision, *_unreadable_revisions(catalog, target, newest)])
-    if not base or not end or end.revision < revision:
-        raise _falls_short(catalog, coverage, end, revision)
-    if stored != newest and end.entry < stored.entry:  # such as changes of users
+    if not coverage.bases:
+        raise _falls_short(catalog, coverage, None, revision)
+    ends = [(base, coverage.end_from(base)) for base in reversed(coverage.bases)]
+    base, end = max(ends, key=lambda pair: progress(pair[1]))
+    # Users and leases change without a new revision.
+    lacks_entries = stored != newest and end.entry < stored.entry
+    if end.revision < revision or lacks_entries:
         raise _falls_short(catalog, coverage, end, revision)
     point = RecoveryPoint(end.revision, end.time, end.entry, is_end=True)
     replays = end.entry > end_of(base).entry
@@ -146,12 +146,8 @@ def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
 
 def _unreadable_revisions(catalog: Catalog, target: Latest, newest: End) -> list[int]:
     """The revisions in the names of later backups whose manifests cannot be read."""
-    names = filter(None, map(FILE_NAME.search, catalog.listing.unreadable))
-    return [
-        int(name["revision"])
-        for name in names
-        if not target.timeline and name["taken"] >= f"{newest.time:%Y%m%dT%H%M%SZ}"
-    ]
+    named = () if target.timeline else catalog.listing.unreadable_backups
+    return [one.revision for one in named if one.time >= newest.time]
 
 
 def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
@@ -161,32 +157,42 @@ def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
         return None
     parent = Coverage(catalog.timeline(fork.parent).until(fork.began), coverage.damage)
     point = RecoveryPoint(fork.fork_revision, fork.began)
-    for backup in reversed(parent.backups):
+    # The rescue of a restore is what it has replaced, perhaps with other users.
+    for backup in reversed(parent.backups if fork.cause == "recover" else parent.bases):
         if backup.revision == point.revision:
             return Plan(parent.timeline, point, backup, replays=False)
-    return _plan_point(catalog, parent, point)
+    with suppress(Refusal):
+        return _plan_point(catalog, parent, point)
+    before = filter(None, _bases_before(parent, point))
+    end = max(map(parent.end_from, before), key=progress, default=None)
+    raise _falls_short(catalog, parent, end, point.revision)
 
 
-def _plan_on_fitting_timeline(catalog: Catalog, target: Wanted, damage: Damage) -> Plan:
-    """``Refusal`` also if a timeline that the operator may mean has the same target."""
-    named = _named(catalog, target)
-    timeline = named or _timeline_with(catalog, target)
-    plans = []
-    refusal = None
-    for candidate in [timeline, *([] if named else _rivals(catalog, timeline, target))]:
-        coverage = Coverage(candidate, damage)
-        try:
-            plans.append(_plan_point(catalog, coverage, _point(coverage, target)))
-        except Refused as why:
-            refusal = refusal or why
-    if refusal and not plans:
-        raise _with_alternatives(refusal, catalog, Coverage(timeline, damage), target)
-    first = plans[0].timeline
-    if len(plans) == 1 and (first is timeline or first.id in catalog.history.chosen):
-        return plans[0]
-    timelines = [timeline, *(one.timeline for one in plans if one.timeline != timeline)]
-    targets = [replace(target, timeline=one.timeline.id) for one in plans]
-    raise _in_doubt(timelines, targets)
+def _plan_wanted(catalog: Catalog, target: Wanted, damage: Damage) -> Plan:
+    timeline = _named(catalog, target) or _meant_timeline(catalog, target, damage)
+    coverage = Coverage(timeline, damage)
+    try:
+        return _plan_point(catalog, coverage, _point(coverage, target))
+    except Refused as why:
+        raise _with_alternatives(why, catalog, coverage, target) from None
+
+
+def _meant_timeline(catalog: Catalog, target: Wanted, damage: Damage) -> Timeline:
+    """``Refusal`` if the operator may as well mean another one. A missing file does not
+    decide that."""
+    timeline = _timeline_with(catalog, target)
+    chosen = catalog.history.chosen
+    in_doubt = map(catalog.timeline, chosen if timeline.id in chosen else ())
+    rivals = [
+        rival
+        for rival in (*in_doubt, *catalog.unchosen_running)
+        if rival.id != timeline.id and _spans(rival, target)
+    ]
+    if not rivals:
+        return timeline
+    if len(rivals) == 1 and rivals[0].id in chosen and not _spans(timeline, target):
+        return rivals[0]
+    raise _in_doubt(catalog, [timeline, *rivals], target, damage)
 
 
 def _named(catalog: Catalog, target: Typed) -> Timeline | None:
@@ -218,13 +224,10 @@ def _timeline_with(catalog: Catalog, target: Wanted) -> Timeline:
     return (begun[-1] if begun else catalog.periods[0]).timeline
 
 
-def _rivals(catalog: Catalog, timeline: Timeline, target: Wanted) -> Iterator[Timeline]:
-    chosen = catalog.history.chosen
-    in_doubt = map(catalog.timeline, chosen if timeline.id in chosen else ())
-    for rival in (*in_doubt, *catalog.unchosen_running):
-        is_far = isinstance(target, AtRevision) and rival.distance_to(target.revision)
-        if rival.id != timeline.id and not is_far:
-            yield rival
+def _spans(timeline: Timeline, target: Wanted) -> bool:
+    if isinstance(target, AtRevision):
+        return timeline.distance_to(target.revision) == 0
+    return timeline.began <= target.time <= timeline.ended
 
 
 def _point(coverage: Coverage, target: Wanted) -> RecoveryPoint:
@@ -373,7 +376,10 @@ def _no_backup(catalog: Catalog, timeline: Timeline) -> Refusal:
     message = f"{catalog.listing.where}: has no backup of '{catalog.cluster}'"
     hint = "inv backup makes one"
     names = sorted({backup.cluster for backup in catalog.listing.backups})
-    if catalog.cluster in names:
+    if unreadable := catalog.listing.unreadable:
+        message += f" that can be used: {unreadable[0]}"
+        hint = f"put a good copy in its place; {OTHERS}"
+    elif catalog.cluster in names:
         message += f" on timeline {timeline.id}"
         hint = OTHERS
     elif names:
@@ -382,7 +388,12 @@ def _no_backup(catalog: Catalog, timeline: Timeline) -> Refusal:
     return Refusal(message, hint=hint, kind="no-backup")
 
 
-def _in_doubt(timelines: Iterable[Timeline], targets: Sequence[Typed]) -> Refusal:
+def _in_doubt(
+    catalog: Catalog, timelines: Sequence[Timeline], target: Typed, damage: Damage
+) -> Refusal:
+    # No flag names the timeline of backups that do not tell their id.
+    named = [replace(target, timeline=one.id) for one in timelines if one.id]
+    targets = [one for one in named if plan_or_none(catalog, one, damage)]
     commands = "; or ".join(map(command_for, targets))
     return Refusal(
         "it is unknown which timeline is meant:"
@@ -395,7 +406,7 @@ def _in_doubt(timelines: Iterable[Timeline], targets: Sequence[Typed]) -> Refusa
 
 def describe(timeline: Timeline) -> str:
     """Such as '8e9e05c5 (stored up to revision 73 at 2026-12-20 14:31:02 CET)'."""
-    ends = [*map(end_of, timeline.bases[-1:]), *filter(None, [timeline.archive_end])]
+    ends = [*map(end_of, timeline.bases), *filter(None, [timeline.archive_end])]
     if not ends:
         return f"{timeline.id} (without a backup)"
     return f"{timeline.id} (stored up to {max(ends, key=progress).record})"

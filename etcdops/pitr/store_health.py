@@ -74,9 +74,10 @@ def unchosen(catalog: Catalog, id_: str) -> Reason:
     was_replaced = any(record.cluster_id == id_ for record in history.switches)
     what = "was replaced, and has come back" if was_replaced else "is new"
     stored = " or ".join(describe(catalog.timeline(one)) for one in history.chosen)
+    kept = f"timeline {stored}" if stored else "a backup that cannot be read"
     return Reason(
         f"this cluster {what} (timeline {id_}), so it is not backed up: the store keeps"
-        f" to timeline {stored}",
+        f" to {kept}",
         f"to bring the stored data back: inv restore latest; {KEEP_RUNNING}",
     )
 

@@ -16,10 +16,10 @@ from operator import attrgetter
 
 from etcdops.backup import revision_times
 from etcdops.backup.manifest import Manifest
-from etcdops.backup.revision_times import RevisionTime, by_revision
+from etcdops.backup.revision_times import EARLIEST, RevisionTime, by_revision
 from etcdops.etcd.cluster_health import RAISED
 from etcdops.etcd.etcdctl_output import View
-from etcdops.pitr.archive.file_names import BUNDLE, ArchiveFile, End
+from etcdops.pitr.archive.file_names import BUNDLE, ArchiveFile, End, hour_of
 from etcdops.pitr.member_wal import FOREVER, MemberWal
 
 NEARBY = 12  # backups on each side of a time whose records are searched for it
@@ -66,6 +66,18 @@ class Timeline:
         backed_up = self.bases[-1].revision if self.bases else 0
         return max(backed_up, self.archive_end.revision if self.archive_end else 0)
 
+    @property
+    def has_data(self) -> bool:
+        """Whether a write is stored. An empty cluster has revision 1."""
+        return self.stored_revision > 1
+
+    @property
+    def last_stored(self) -> datetime:
+        """The time of its last backup or segment. Rescues do not count."""
+        times = [backup.taken for backup in self.bases]
+        times += [file.end.time for file in self.archive]
+        return max(times, default=EARLIEST.time)
+
     @cached_property
     def began(self) -> datetime:
         """The earliest time that is known of it."""
@@ -98,24 +110,27 @@ class Timeline:
     def until(self, time: datetime) -> Timeline:
         """It without the files that were stored after ``time``."""
         archive = [file for file in self.archive if file.end.time <= time]
-        later = [file for file in self.archive if file.end.time > time]
-        if later and later[0].kind == BUNDLE:  # it may begin before that time
-            archive.append(later[0])
+        later = next((file for file in self.archive if file.end.time > time), None)
+        # A bundle has segments of one hour, so it may begin before that time.
+        if later and later.kind == BUNDLE and hour_of(later.end.time) <= time:
+            archive.append(later)
         backups = [backup for backup in self.backups if backup.taken <= time]
         return replace(self, backups=backups, archive=archive)
 
     def distance_to(self, revision: int) -> int:
         """How far a revision is from those that this timeline is known to have."""
-        revisions = [
-            self.revision,
-            *(one.revision for one in self.times_near(self.began)),
-        ]
+        first, last = self.known_revisions()
+        return max(first - revision, revision - last, 0)
+
+    def known_revisions(self) -> tuple[int, int]:
+        """The first and the last. Unless it was restored, it has begun at 1."""
+        revisions = [self.revision, *map(by_revision, self.times_near(self.began))]
         beginnings = [wal.beginning for _, wal in self.wals]
         is_restored = max(revisions) >= RAISED or any(
             one.has_first_entry and not one.is_empty for one in beginnings
         )
         first = min(filter(None, revisions), default=1) if is_restored else 1
-        return max(first - revision, revision - max(revisions), 0)
+        return first, max(revisions)
 
     def times_near(self, time: datetime) -> list[RevisionTime]:
         """``times``, with the records of the backups around ``time`` only."""

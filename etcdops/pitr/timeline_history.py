@@ -78,27 +78,31 @@ class TimelineHistory:
 def history_of(
     records: Collection[TimelineRecord],
     stored: Mapping[str, Timeline],
-    addresses: Collection[str],
-    ids: Collection[str] = (),
+    own_marks: Collection[str],
+    unreadable: Collection[datetime],
 ) -> TimelineHistory:
-    """The history of the cluster that has members at these ``addresses``, or has had
-    one of these ``ids``.
+    """The history of the cluster that has had one of the addresses and ids in
+    ``own_marks``. ``unreadable``: the times of backups that have writes, and whose
+    timeline is unknown.
 
     Several clusters in one store may have the same name. If none fits, each of them may
     be this one, which has got new hosts.
     """
     recorded = {record.cluster_id for record in records if record.cause != "backup"}
-    inferred = [_infer(stored[id_]) for id_ in stored.keys() - recorded]
+    unrecorded = (stored[id_] for id_ in stored.keys() - recorded)
+    inferred = [_infer(timeline) for timeline in unrecorded if timeline.backups]
     ordered = sorted([*records, *inferred], key=attrgetter("order", "cluster_id"))
     clusters = _by_cluster(ordered, stored)
-    ours = [one for marks, one in clusters if not marks.isdisjoint({*addresses, *ids})]
-    is_ours = any(_is_established(one, stored) for one in ours)
+    ours = [one for marks, one in clusters if not marks.isdisjoint(own_marks)]
+    is_ours = any(
+        _is_established(one, stored) and not _may_stand_in(one, stored) for one in ours
+    )
     possible = ours if is_ours else [one for _, one in clusters]
     established = [one for one in possible if _is_established(one, stored)]
     history = TimelineHistory(is_ours=is_ours or (bool(ours) and not established))
     history.records = [record for one in possible for record in one]
     for one in established or ours or possible:
-        part = _follow(one, stored)
+        part = _follow(one, stored, unreadable)
         history.switches += part.switches
         history.chosen += part.chosen
         history.has_data |= part.has_data
@@ -151,21 +155,42 @@ def _is_established(
     )
 
 
+def _may_stand_in(
+    records: Sequence[TimelineRecord], stored: Mapping[str, Timeline]
+) -> bool:
+    """Whether an earlier release has deployed this cluster after the last file of
+    another one, which may have been lost."""
+    if any(
+        one.cause != INFERRED or stored[one.cluster_id].revision >= RAISED
+        for one in records
+    ):
+        return False
+    others = (
+        stored[id_] for id_ in stored.keys() - {one.cluster_id for one in records}
+    )
+    return any(one.has_data and one.last_stored < records[0].order for one in others)
+
+
 def _has_data(record: TimelineRecord, stored: Mapping[str, Timeline]) -> bool:
     timeline = stored.get(record.cluster_id)
-    return timeline is not None and timeline.stored_revision > 1
+    return timeline is not None and timeline.has_data
 
 
 def _follow(
-    records: Sequence[TimelineRecord], stored: Mapping[str, Timeline]
+    records: Sequence[TimelineRecord],
+    stored: Mapping[str, Timeline],
+    unreadable: Collection[datetime],
 ) -> TimelineHistory:
     history = TimelineHistory()
     for record in records:
+        if record.cause == "deploy" and any(time < record.began for time in unreadable):
+            history.has_data = True
         rivals = _rivals_of(record, history, stored)
         if rivals is not None:
             history.chosen = list(dict.fromkeys([*rivals, record.cluster_id]))
             history.switches.append(record)
             history.has_data |= _has_data(record, stored)
+    history.has_data |= bool(unreadable)
     return history
 
 
@@ -181,23 +206,18 @@ def _rivals_of(
     if record.cause != INFERRED or not _has_data(record, stored):
         return None
     earlier = [stored[id_] for id_ in before.chosen if id_ in stored]
-    if _was_restored(stored[record.cluster_id], earlier):
+    # A restore raises the revisions if etcd can, and saves the data before it.
+    if stored[record.cluster_id].revision >= RAISED or _has_rescue(earlier, record):
         # Old hosts have come back, or the restore was undone: the files look the same.
-        return [one.id for one in earlier if _goes_on(one, record.began + OVERLAP)]
-    return None if before.switches[-1].chosen else before.chosen
+        return [one.id for one in earlier if one.last_stored > record.began + OVERLAP]
+    return None if before.switches and before.switches[-1].chosen else before.chosen
 
 
-def _was_restored(timeline: Timeline, earlier: Iterable[Timeline]) -> bool:
-    """A restore raises the revisions if etcd can, and saves the data before it."""
-    return timeline.revision >= RAISED or any(
-        backup.purpose == "rescue"
-        and timedelta() <= timeline.began - backup.taken <= LONGEST_RESTORE
-        for one in earlier
-        for backup in one.backups
+def _has_rescue(earlier: Iterable[Timeline], record: TimelineRecord) -> bool:
+    """It goes by ``order``, which stays when retention deletes the first backups."""
+    return any(
+        abs(record.order - backup.taken) <= LONGEST_RESTORE
+        for timeline in earlier
+        for backup in timeline.backups
+        if backup.purpose == "rescue"
     )
-
-
-def _goes_on(timeline: Timeline, after: datetime) -> bool:
-    times = [backup.taken for backup in timeline.bases]
-    times += [file.end.time for file in timeline.archive]
-    return any(time > after for time in times)

@@ -9,13 +9,19 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from datetime import datetime
 from itertools import chain, groupby
 
 from etcdops.backup.stores.store import Store
 from etcdops.errors import OpsError
 from etcdops.output import MIB
-from etcdops.pitr.archive.file_names import BUNDLE, FOLDER, STOP, ArchiveFile, WalRange
+from etcdops.pitr.archive.file_names import (
+    BUNDLE,
+    FOLDER,
+    STOP,
+    ArchiveFile,
+    WalRange,
+    hour_of,
+)
 from etcdops.pitr.archive.segments import MAX_SIZE
 
 BUNDLE_SIZE = 16 * MIB  # bytes, which are in memory at once
@@ -75,12 +81,12 @@ def left_beside_bundles(wal: WalRange) -> list[tuple[ArchiveFile, list[ArchiveFi
     any."""
     by_hour = defaultdict(list)
     for segment in _segments_of(wal):
-        by_hour[_hour_of(segment.end.time)].append(segment)
+        by_hour[hour_of(segment.end.time)].append(segment)
     pairs = []
     for bundle in (file for file in wal.files if file.kind == BUNDLE):
         inside = [
             segment
-            for segment in by_hour[_hour_of(bundle.end.time)]
+            for segment in by_hour[hour_of(bundle.end.time)]
             if bundle.first <= segment.first and segment.end <= bundle.end
         ]
         if inside:
@@ -94,10 +100,10 @@ def _segments_of(wal: WalRange) -> list[ArchiveFile]:
 
 def to_bundle(wal: WalRange) -> Iterator[Sequence[ArchiveFile]]:
     """The segments of each bundle to make, of the hours that are over."""
-    present = _hour_of(wal.end.time)
+    present = hour_of(wal.end.time)
     bundled = {file for _, files in left_beside_bundles(wal) for file in files}
     segments = [file for file in _segments_of(wal) if file not in bundled]
-    for hour, of_hour in groupby(segments, key=lambda file: _hour_of(file.end.time)):
+    for hour, of_hour in groupby(segments, key=lambda file: hour_of(file.end.time)):
         if hour < present:
             yield from (files for files in _up_to_size(of_hour) if len(files) > 1)
 
@@ -115,10 +121,6 @@ def _up_to_size(segments: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile]]:
         size += segment.size
         last = max(last, segment.end.entry)
     yield files
-
-
-def _hour_of(time: datetime) -> datetime:
-    return time.replace(minute=0, second=0)
 
 
 def read_whole(store: Store, file: ArchiveFile) -> bytes:

@@ -105,6 +105,10 @@ class ArchiveFile:
         return None
 
 
+def hour_of(time: datetime) -> datetime:
+    return time.replace(minute=0, second=0)
+
+
 def files_in(listing: Mapping[str, int]) -> list[ArchiveFile]:
     """By cluster, and then in the order of the WAL."""
     return sorted(filter(None, map(ArchiveFile.parse, listing, listing.values())))

@@ -21,9 +21,10 @@ from etcdops.pitr.planner import backup_after, plan
 from etcdops.pitr.recovery_target import AtPoint, AtRevision, AtTime, RecoveryPoint
 from etcdops.pitr.recovery_window import how_far_back
 from etcdops.pitr.timeline import Timeline
+from tests.unit.pitr.situations import ARCHIVE, BACKUPS, ago
 from tests.unit.probes import answer_lines, asked
 from tests.unit.snapshots import manifest
-from tests.unit.stored_log import catalog, record
+from tests.unit.stored_log import ID, base, catalog, file, record
 
 RAISED = 1_800_000_000_000_000
 
@@ -210,6 +211,35 @@ def test_a_replay_begins_with_nothing_from_after_the_moment():
         backup(6, revision=8),
     ]
     timeline = Timeline("a", backups, wals=[("a", log(0))])
-    points = [RecoveryPoint(7, time) for time in (None, hour(1.5), hour(4.5))]
+    points = [RecoveryPoint(7, time) for time in (None, hour(1.5), hour(4))]
     bases = [plan(catalog(), AtPoint(timeline, point)).base for point in points]
     assert bases == [early, old, late]
+
+
+@pytest.mark.parametrize(("hours", "revision"), [(5.1, 50), (5, 40)])
+def test_of_later_bundles_a_replaced_timeline_has_only_that_of_its_last_hour(
+    hours, revision
+):
+    files = [*ARCHIVE, file(41, 50, hours, kind="tar"), file(51, 60, 2, kind="tar")]
+    store = catalog(files, BACKUPS, [record("c2", "recover", ago(5.5), parent=ID)])
+    assert store.followed[-1].stored_revision == revision
+
+
+def test_a_timeline_that_ran_beside_the_chosen_one_does_not_take_its_past():
+    times = [f"{ago(hours).isoformat()} 3" for hours in (8.5, 6, 2, 1)]
+    beside = base(3, 1, cluster_id="c2", times=times)
+    records = [record("c2", "deploy", ago(8.5)), record("c2", "backup", ago(1))]
+    store = catalog(ARCHIVE, [*BACKUPS, beside], records)
+    ids = [plan(store, AtTime(ago(hours))).timeline.id for hours in (8, 6, 2)]
+    assert ids == [ID, ID, "c2"]
+
+
+@pytest.mark.parametrize(
+    ("marks", "later"),
+    [([], base(35, 1)), ([file(41, 40, 6, kind="stop", size=0)], base(45, 1))],
+)
+def test_the_archive_is_never_mixed_with_what_came_after_a_rollback(marks, later):
+    store = catalog([*ARCHIVE, *marks], [*BACKUPS, later])
+    assert store.timeline(ID).backups == [*BACKUPS]
+    seen = with_hosts(store, {"a": view(runs=0xC1)}, [], None, ago(0)).timeline(ID)
+    assert (seen.backups, seen.archive) == ([*BACKUPS, later], [])

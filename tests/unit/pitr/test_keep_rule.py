@@ -184,3 +184,13 @@ def test_the_order_does_not_matter(
 @settings(deadline=None)
 def test_an_empty_keep_deletes_nothing(manifests: list[Manifest]) -> None:
     assert not gone(manifests, NONE)
+
+
+def test_the_reasons_that_keep_does_not_ask_for() -> None:
+    manifests = [at("11-22 02", "b"), at("11-21 02"), at("11-20 02", "b", 40)]
+    assert [*kept(manifests, KeepSection(last=1)).values()][1:] == [
+        "the newest of timeline unknown",
+        "the highest revision of timeline b",
+    ]
+    why = "backup.keep is not set, so no backup is deleted"
+    assert {*kept(manifests, NONE).values()} == {why}

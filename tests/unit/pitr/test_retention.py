@@ -2,16 +2,36 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from etcdops.backup.stores.key_fit import OTHER_RECIPIENTS, KeyFit
 from etcdops.config.settings import KeepSection
+from etcdops.errors import Reason
 from etcdops.pitr.archive.file_names import ranges_of
 from etcdops.pitr.coverage import NO_DAMAGE, Damage
-from etcdops.pitr.retention import LONGEST_WAL, retention_of, why_backup_is_due
+from etcdops.pitr.retention import (
+    LONGEST_WAL,
+    Retention,
+    retention_of,
+    why_backup_is_due,
+)
+from tests.unit.pitr.situations import (
+    ARCHIVE,
+    BACKUPS,
+    NEW,
+    OLD,
+    TO_20,
+    TO_30,
+    TO_40,
+    ago,
+    damaged,
+)
 from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HOUR, ID, base, catalog, file, record
+from tests.unit.stored_log import HOUR, ID, THERE, base, catalog, file, record
 
 KEEP = 48 * HOUR
 
@@ -138,3 +158,114 @@ def test_when_the_log_needs_a_backup(entry, size, version, words) -> None:
 def test_a_quiet_log_gets_backups_too_or_none_of_it_could_be_deleted() -> None:
     backups = [backup_at(0, 31)]
     assert why_backup_is_due(catalog(hourly(31), backups), NO_DAMAGE, ID, "3.6.16")
+
+
+@pytest.mark.parametrize(
+    ("files", "backups", "why"),
+    [
+        ([file(11, 20, 0)], [base(10, 30)], ""),
+        ([file(11, 20, 0)], [base(10, 31)], "the WAL since the newest backup is long"),
+        ([], [base(None, 1)], "no backup leads into the WAL archive"),
+        ([], [NEW, base(20, 1)], ""),  # another one would not correct the dates
+        ([], [NEW, base(20, 1, cluster_id="c2")], ""),
+    ],
+)
+def test_why_a_backup_is_due(files, backups, why) -> None:
+    assert why_backup_is_due(catalog(files, backups), NO_DAMAGE, ID, "3.6.16") == why
+
+
+def test_a_backup_is_due_after_damage_and_after_a_restore() -> None:
+    fork = record("c2", "restore", NOW, parent=ID, fork_revision=30)
+    store = catalog(ARCHIVE, BACKUPS, [fork])
+    assert "damage 1" in why_backup_is_due(store, damaged(TO_40), ID, "3.6.16")
+    assert "no backup leads" in why_backup_is_due(store, NO_DAMAGE, "c2", "3.6.16")
+
+
+def test_nothing_is_said_of_an_empty_store_or_deleted_of_another_cluster() -> None:
+    for store in (
+        catalog(records=[record(ID, "deploy", NOW)]),
+        catalog(ARCHIVE, BACKUPS, address=THERE),
+    ):
+        retention = retention_of(store, NO_DAMAGE, KeepSection(last=1), HOUR, NOW)
+        assert retention == Retention()
+
+
+def test_each_backup_that_stays_has_a_reason() -> None:
+    middle, spare = base(20, 8), base(15, 8.5)
+    fork = record("c2", "restore", NOW, parent=ID, fork_revision=25)
+    retention = retain(ARCHIVE, [*BACKUPS, middle, spare], [fork])
+    assert retention == Retention(
+        kept={
+            OLD.name: "the WAL archive leads on from it",
+            middle.name: "restore latest needs it",
+            NEW.name: "one of the newest 1",
+        },
+        expired_backups=[spare],
+        expired_segments=[],
+        successors=[middle, NEW],
+    )
+
+
+@pytest.mark.parametrize(
+    ("hours", "segments", "backups"), [(1, [TO_20], [OLD]), (1.01, [], [])]
+)
+def test_a_backup_right_at_the_beginning_of_the_window_is_enough(
+    hours, segments, backups
+) -> None:
+    retention = retain(ARCHIVE, BACKUPS, keep=hours * HOUR)
+    assert retention.expired_segments == segments
+    assert retention.expired_backups == backups
+
+
+def test_a_segment_from_the_future_does_not_move_the_window() -> None:
+    files = [*ARCHIVE, file(41, 50, -999)]
+    assert retain(files, BACKUPS).expired_segments == []
+
+
+def test_the_segments_up_to_a_fork_stay_until_the_new_timeline_has_a_backup() -> None:
+    fork = record("c2", "restore", NOW, parent=ID, fork_revision=15)
+    assert retain(ARCHIVE, BACKUPS, [fork], keep=HOUR).expired_segments == []
+
+
+@pytest.mark.parametrize(
+    ("hours", "backups", "expired"),
+    [(7, [OLD], []), (6.9, [OLD], [TO_20, TO_30]), (7, [], [TO_20])],
+)
+def test_the_wal_before_a_gap(hours, backups, expired) -> None:
+    files = [TO_20, TO_30, file(51, 60, 0)]
+    retention = retain(files, [*backups, base(50, 1)], keep=hours * HOUR)
+    assert retention.expired_segments == expired
+
+
+@pytest.mark.parametrize(("hours", "goes"), [(7, False), (5, True)])
+def test_the_mark_of_lost_writes_goes_only_with_the_last_segment(hours, goes) -> None:
+    old = [TO_40, file(41, 40, 6, kind="stop", size=0)]
+    files = [*old, file(6, 9, 0, cluster_id="c2")]
+    backups = [NEW, base(5, 1, cluster_id="c2")]
+    retention = retain(files, backups, [record("c2", "restore", ago(2))], hours * HOUR)
+    assert retention.expired_segments == (old if goes else [])
+
+
+def test_backups_that_are_twenty_hours_apart_stay() -> None:
+    backups = [backup_at(hour, 22) for hour in (0, 19, 20, 22)]
+    assert kept_entries(retain(hourly(22), backups), backups) == [0, 200, 220]
+
+
+@pytest.mark.parametrize(
+    ("keys", "why"),
+    [
+        (KeyFit(("age1new",)), OTHER_RECIPIENTS),
+        (KeyFit(("age1old",), None, [NEW.name]), "damage 1"),
+        (KeyFit(("age1old",), Reason("wrong identity"), [NEW.name]), ""),
+    ],
+)
+def test_a_backup_is_due_for_a_new_key_unless_it_would_not_help(keys, why) -> None:
+    newest = base(30, 7, encrypted=True, recipients=["age1old"])
+    store = catalog([], [OLD, base(20, 8), newest])
+    store = replace(store, listing=replace(store.listing, keys=keys))
+    assert why_backup_is_due(store, damaged(NEW), ID, "3.6.16").split(": ")[-1] == why
+
+
+def test_a_window_without_an_archive_and_an_archive_without_a_window() -> None:
+    assert retain([], BACKUPS).expired_backups == [OLD]
+    assert retain(ARCHIVE, [NEW], keep=None).expired_segments == []

@@ -8,7 +8,7 @@ from etcdops.backup.stored import Latest
 from etcdops.etcd.cluster_health import RAISED
 from etcdops.pitr.planner import Refusal, plan
 from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HERE, HOUR, THERE, at, base, catalog, record
+from tests.unit.stored_log import HERE, HOUR, THERE, at, base, catalog, file, record
 
 PLACES = {"": HERE, "there": THERE, "v6": "2001:db8::1", "new": "203.0.113.1"}
 REVISIONS = {"data": 36, "empty": 1, "restored": RAISED, "rescue": 40}
@@ -58,9 +58,15 @@ CASES = {
     "old: an empty cluster": ("a:data b:empty", "", "a"),
     "old: an empty one elsewhere": ("a:data b:empty@new", "new", "a"),
     "old: a new one with some writes": ("a:data b:data", "", "a b"),
+    "old: and at new addresses": ("a:data b:data@new", "new", "a b"),
+    "old: unless the first goes on": ("a:data b:data@new a:data", "new", "b"),
+    "old: or was empty": ("a:empty b:data@new", "new", "b"),
+    "old: or it is chosen": ("a:data b:data@new b:backup@new", "new", "b"),
+    "old: or restored": ("a:data b:data@new c:restored@new", "new", "c"),
     "old: undone, or old hosts came back": ("a:data b:restored a:data", "", "a b"),
     "old: and restored again": ("a:data b:restored a:data c:restored", "", "c"),
     "old: it has moved": ("a:data a:data@there b:restored@there", "", "b"),
+    "two without writes": ("a:empty b:empty@there", "", "a"),
     "another cluster of this name": ("a:data b:data@there", "", "a"),
     "seen from that one": ("a:data@v6 b:data@there", "v6", "a"),
     "new hosts, and one cluster": ("a:data b:restored", "new", "b"),
@@ -74,6 +80,7 @@ def test_the_chosen_timeline(events, place, chosen):
 
 
 def test_only_an_address_or_an_id_proves_that_backups_are_ours():
+    assert store("a:empty").history.is_ours
     assert store("a:data").history.is_ours
     assert store("a:data", "new", "a").history.is_ours
     assert not store("a:data", "new", "b").history.is_ours
@@ -95,3 +102,71 @@ def test_in_doubt_latest_names_both_and_each_may_be_backed_up():
 def test_a_timeline_without_a_backup_has_the_data_of_its_fork():
     latest = plan(store("a:data a:rescue b:recover<a"), Latest())
     assert (latest.base.purpose, latest.replays) == ("rescue", False)
+
+
+def test_a_timeline_may_be_chosen_although_its_only_backup_is_lost():
+    chosen = record("c1", "backup", NOW - 2 * HOUR)
+    assert catalog([file(1, 5, 1)], [], [chosen]).history.chosen == ["c1"]
+
+
+def test_a_restore_by_etcd_3_4_is_still_known_when_its_first_backups_are_deleted():
+    old = [base(5, 99), base(9, 98, purpose="rescue")]
+    token = f"prod-{NOW - 98.01 * HOUR:%Y%m%dT%H%M%SZ}-0a1b"
+    restored = base(20, 1, cluster_id="c2", token=token)
+    assert catalog([], [*old, restored]).history.chosen == ["c2"]
+
+
+@pytest.mark.parametrize(("seconds", "chosen"), [(2, ["c2"]), (3, ["c1", "c2"])])
+def test_the_last_segment_before_a_restore_may_be_dated_a_little_late(seconds, chosen):
+    backups = [base(5, 9), base(RAISED, seconds / 3600, cluster_id="c2")]
+    assert catalog([file(6, 7, 0)], backups).history.chosen == chosen
+
+
+def test_the_name_of_a_record():
+    assert record("a", "deploy", NOW).name == "prod-20261122T200000Z-a.json"
+
+
+@pytest.mark.parametrize("records", [[], [record("c1", "restore", NOW - 9 * HOUR)]])
+@pytest.mark.parametrize(
+    ("backup", "is_accepted"),
+    [(base(2, 5), False), (base(1, 5), True), (base(2, 0), True)],
+)
+def test_a_deploy_does_not_replace_earlier_writes_whose_manifest_is_damaged(
+    records, backup, is_accepted
+):
+    records = [*records, record("c2", "deploy", NOW)]
+    history = catalog([], [], records, unreadable=[f"{backup.document}: bad"]).history
+    assert history.accepts("c2") == is_accepted
+    assert history.has_data == (backup.revision > 1)
+
+
+def test_a_damaged_manifest_does_not_stop_the_backups_of_an_earlier_release():
+    unreadable = [f"{base(2, 5).document}: bad"]
+    for backups in ([], [base(1, 1)]):
+        assert catalog([], backups, unreadable=unreadable).history.accepts("c1")
+
+
+def test_going_back_to_a_timeline_keeps_its_first_period():
+    periods = store("a:data b:restore<a b:restored a:backup").periods
+    assert [period.timeline.id for period in periods] == ["a", "b", "a"]
+
+
+def test_records_of_the_same_second_count_alike_in_any_listing():
+    records = [record(id_, "restore", NOW) for id_ in "ab"]
+    for listed in (records, records[::-1]):
+        assert catalog(records=listed).history.chosen == ["b"]
+
+
+def test_new_hosts_see_the_history_of_each_cluster_that_may_be_theirs():
+    history = store("a:data b:backup@there", "new").history
+    assert [one.cluster_id for one in history.switches] == ["a", "b"]
+    assert not history.accepts("c")
+
+
+def test_a_single_write_is_data():
+    assert not catalog([], [base(2, 1)]).history.accepts("c2")
+
+
+def test_two_clusters_that_were_backed_up_at_once_are_apart():
+    backups = [base(5, 1), base(5, 1, cluster_id="c2", members=at(THERE))]
+    assert catalog([], backups).history.chosen == ["c1"]

@@ -1,0 +1,71 @@
+"""The bytes of a segment, and what counts as damage."""
+
+from __future__ import annotations
+
+import gzip
+
+import pytest
+
+from etcdops.backup.revision_times import RevisionTime
+from etcdops.errors import OpsError
+from etcdops.etcd_files.log_entries import LogEntry
+from etcdops.pitr.archive import segments
+from etcdops.pitr.archive.segments import Segment, unpack
+from tests.unit.snapshots import NOW
+from tests.unit.stored_log import ID, end_at
+
+ENTRIES = [LogEntry(7, 2, b""), LogEntry(8, 3, b"a\nb")]
+SEGMENT = Segment(ID, end_at(8, 0), ENTRIES, [RevisionTime(NOW, 5, 8)])
+HEAD = b'{"format": 1, "times": ["2026-11-22T20:00:00Z 5 8"]}\n'
+CONTENT = HEAD + bytes.fromhex(
+    "0000000000000007 0000000000000002 00000000"
+    "0000000000000008 0000000000000003 00000003 610a62"
+)
+PACKED = gzip.compress(CONTENT)
+
+
+def error_of(packed: bytes) -> OpsError:
+    with pytest.raises(OpsError) as caught:
+        unpack("a.gz", packed)
+    return caught.value
+
+
+def test_the_bytes_of_a_segment():
+    assert SEGMENT.first == 7
+    assert gzip.decompress(SEGMENT.packed()) == CONTENT
+    assert unpack("a.gz", PACKED)[1] == ENTRIES
+
+
+DAMAGE = {
+    "empty": (b"", "is empty"),
+    "no gzip": (CONTENT, "is damaged"),
+    "cut off": (PACKED[:-1], "is damaged"),
+    "another checksum": (PACKED[:-8] + bytes(4) + PACKED[-4:], "is damaged"),
+    "no JSON": (gzip.compress(b"?\n"), "is damaged"),
+    "no object": (gzip.compress(b"[]\n"), "is damaged"),
+    "no times": (gzip.compress(b'{"format": 1}\n'), "is damaged"),
+    "half an index": (gzip.compress(HEAD + bytes(4)), "is damaged"),
+    "half the data": (gzip.compress(CONTENT[:-1]), "is damaged: entry 8 is cut off"),
+}
+
+
+@pytest.mark.parametrize(("packed", "words"), DAMAGE.values(), ids=DAMAGE)
+def test_damage_is_found(packed, words):
+    assert error_of(packed).message.startswith(f"a.gz: {words}")
+
+
+def test_a_later_format_is_not_guessed_at():
+    error = error_of(gzip.compress(b'{"format": 2}\n'))
+    assert (error.message, error.hint) == (
+        "a.gz: has the format 2",
+        "use a newer etcdops",
+    )
+
+
+def test_no_more_is_unpacked_than_a_segment_may_have(monkeypatch):
+    monkeypatch.setattr(segments, "MIB", 10)
+    monkeypatch.setattr(segments, "MAX_SIZE", len(CONTENT))
+    assert unpack("a.gz", PACKED)[1] == ENTRIES
+    # Whoever read it to its end would find that it is cut off.
+    large = gzip.compress(CONTENT + bytes(1 << 20))[:-1]
+    assert error_of(large).message == "a.gz: is damaged: it is too large for a segment"
