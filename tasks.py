@@ -23,7 +23,15 @@ spec.loader.exec_module(dev)
 
 ns.add_task(dev.test)
 ns.add_collection(
-    Collection("dev", dev.bench, dev.lock, dev.format_, dev.pictures_, dev.releases_)
+    Collection(
+        "dev",
+        dev.bench,
+        dev.mutants,
+        dev.lock,
+        dev.format_,
+        dev.pictures_,
+        dev.releases_,
+    )
 )
 
 __all__ = ["ns"]

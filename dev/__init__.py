@@ -39,7 +39,7 @@ def lock(run: Run, upgrade: bool = False) -> None:
 
 @task(
     help={
-        "what": "deploy, backup, file, past or follow [deploy]",
+        "what": "deploy, backup, file, past, plan or follow [deploy]",
         "rounds": "How often each is measured [5]",
     }
 )
@@ -53,6 +53,23 @@ def bench(run: Run, what: str = "deploy", rounds: int = 5) -> None:
     from .tools import bench
 
     bench(run, what, rounds)
+
+
+@task(
+    help={
+        "only": "Only the functions whose names begin so, such as planner._point",
+        "again": "Leave out the mutants that earlier runs have caught",
+    }
+)
+def mutants(run: Run, only: str = "", again: bool = False) -> None:
+    """Plant small bugs, and see whether the tests notice.
+
+    mutmut changes the planner, retention and the formats of the WAL archive. Each
+    mutant that survives needs a test, or a reason in tests/mutants/survivors.toml.
+    """
+    from .tools import mutants
+
+    mutants(run, only, again)
 
 
 @task(

@@ -1,5 +1,5 @@
-"""dev.bench, dev.lock and dev.format: each starts a program of requirements-dev.lock or
-bench/."""
+"""dev.bench, dev.mutants, dev.lock and dev.format: each starts a program of a lock file
+or of bench/."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-from etcdops.doctor.dev_packages import DEV_LOCK, UV, call, install
+from etcdops.doctor.dev_packages import DEV_LOCK, LOCKED, UV, call, install
 from etcdops.errors import UsageError
 from etcdops.paths import ROOT
 
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 LOCK = ROOT / "requirements.lock"
 EXTRAS_LOCK = ROOT / "requirements-extras.lock"
 WITHOUT_AGE_LOCK = ROOT / "requirements-without-age.lock"
+MUTANTS_LOCK = ROOT / "requirements-mutants.lock"
 # The machines of users, as uv names them. Each must find a wheel of every package: few
 # can compile one.
 PLATFORMS = (
@@ -38,6 +39,14 @@ def bench(run: Run, what: str, rounds: int) -> None:
             hint=f"there are: {', '.join(known)}",
         )
     call([sys.executable, str(ROOT / "bench" / f"{what}.py"), str(rounds)], stdout=None)
+
+
+def mutants(run: Run, only: str, again: bool) -> None:
+    """Run the quick tests against each mutant: see tests/mutants/plugin.py."""
+    install(run)
+    call([*UV, "install", "--python", sys.executable, *LOCKED, str(MUTANTS_LOCK)])
+    pytest = [sys.executable, "-m", "pytest", "-q", "-p", "tests.mutants.plugin"]
+    call([*pytest, f"--only={only}", *(["--again"] if again else [])], stdout=None)
 
 
 def lock(run: Run, upgrade: bool) -> None:
@@ -79,6 +88,8 @@ def lock(run: Run, upgrade: bool) -> None:
     )
     extras = ["--extra=s3", "--extra=verify", "--no-annotate"]
     call([*compile_, *extras, "-c", EXTRAS_LOCK.name, "-o", WITHOUT_AGE_LOCK.name])
+    group = [*compile_[:-1], "--group=mutants"]  # without what the product needs
+    call([*group, "--no-annotate", "-c", DEV_LOCK.name, "-o", MUTANTS_LOCK.name])
     run.ui.step(f"Look for wheels of {WITHOUT_AGE_LOCK.name}")
     wheels = [
         *UV,

@@ -167,7 +167,7 @@ def test_every_lock_is_written_and_those_after_the_first_agree_with_it(
     run: Run, tools: Tools, upgrade: bool
 ) -> None:
     dev.lock(run, upgrade)
-    first, second, third, fourth = [
+    first, second, third, fourth, fifth = [
         call for call in tools.calls if "--universal" in call
     ]
     assert fourth[-3:] == [
@@ -175,7 +175,8 @@ def test_every_lock_is_written_and_those_after_the_first_agree_with_it(
         "-o",
         "requirements-without-age.lock",
     ]
-    for call in (first, second, third, fourth):
+    assert fifth[-3:] == ["requirements-dev.lock", "-o", "requirements-mutants.lock"]
+    for call in (first, second, third, fourth, fifth):
         assert call[2:5] == ["uv", "pip", "compile"]
         assert {
             "--universal",

@@ -1,0 +1,77 @@
+"""The mutants that mutmut makes of a file, and how one gets into this process."""
+
+from __future__ import annotations
+
+import importlib
+import re
+import textwrap
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from types import FunctionType
+
+import libcst
+from mutmut.mutation.file_mutation import create_mutations
+
+DECORATOR = re.compile(r"^ *@[\w.]+$", re.MULTILINE)
+
+
+@dataclass(frozen=True)
+class Mutant:
+    """``name`` has the function and the changed lines, but no line numbers, so it
+    outlasts other changes of the file."""
+
+    name: str
+    function: FunctionType
+    line: int
+    source: str
+
+    def plant(self) -> None:
+        """It changes the function itself, which other modules have imported."""
+        names = dict(self.function.__globals__)
+        # in a class, for the sake of super()
+        exec(f"class Holder:\n{textwrap.indent(self.source, ' ')}", names)
+        mutated = getattr(names["Holder"], self.function.__name__)
+        self.function.__code__ = mutated.__code__
+        self.function.__defaults__ = mutated.__defaults__
+        self.function.__kwdefaults__ = mutated.__kwdefaults__
+
+
+def mutants_of(path: Path) -> Iterator[Mutant]:
+    # mutmut would leave out every function with a decorator, such as a property.
+    text = DECORATOR.sub("", path.read_text())
+    tree, mutations, *_ = create_mutations(str(path), text)
+    module = importlib.import_module(".".join(path.with_suffix("").parts))
+    functions = list(_functions(module, tree.body))
+    for mutation in mutations:
+        node = mutation.contained_by_top_level_function
+        if not isinstance(node, libcst.FunctionDef):
+            continue
+        function = next(one for other, one in functions if other.deep_equals(node))
+        mutated = node.deep_replace(mutation.original_node, mutation.mutated_node)
+        source = tree.code_for_node(mutated)
+        change = _change(tree.code_for_node(node), source)
+        name = f"{path.stem}.{function.__qualname__}: {change}"
+        span = mutation.source_span
+        yield Mutant(name, function, span.start_line if span else 0, source)
+
+
+def _functions(owner, nodes) -> Iterator[tuple[libcst.FunctionDef, FunctionType]]:
+    for node in nodes:
+        if isinstance(node, libcst.ClassDef):
+            yield from _functions(vars(owner)[node.name.value], node.body.body)
+        elif isinstance(node, libcst.FunctionDef):
+            function = vars(owner)[node.name.value]
+            for inside in ("fget", "func", "__wrapped__"):
+                function = getattr(function, inside, function)
+            yield node, function
+
+
+def _change(before: str, after: str) -> str:
+    """The lines that are new, or else those that are gone."""
+    old = [line.strip() for line in before.splitlines()]
+    new = [line.strip() for line in after.splitlines()]
+    for end in (0, -1):
+        while old and new and old[end] == new[end]:
+            del old[end], new[end]
+    return " ".join(new or ["without", *old])
