@@ -11,19 +11,23 @@ import json
 import os
 import shutil
 import statistics
-import struct
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))
 
-from etcdops.etcd_files.protobuf import message  # noqa: E402
-from etcdops.etcd_files.write_snapshot import write_snapshot  # noqa: E402
+from etcdops.config.settings import ReleaseSection  # noqa: E402
+from etcdops.lab import archives  # noqa: E402
+from etcdops.pitr.replay.by_etcd import etcd_replayer  # noqa: E402
+from etcdops.pitr.replay.etcd_requests import own_request  # noqa: E402
+from etcdops.pitr.replay.sites import Sites  # noqa: E402
+from etcdops.runs.run import Run  # noqa: E402
 
 OBJECTS = 524_288  # two in each page of 4 KiB
 FOLDER = "/registry/example.com/widgets/shop/"
@@ -34,7 +38,7 @@ COMMANDS = (
 )
 
 
-def revisions() -> Iterator[tuple[bytes, bytes]]:
+def puts() -> Iterator[bytes]:
     for number in range(2, OBJECTS + 2):
         widget = {
             "apiVersion": "example.com/v1",
@@ -44,8 +48,19 @@ def revisions() -> Iterator[tuple[bytes, bytes]]:
         }
         key = f"{FOLDER}w{number}".encode()
         value = json.dumps(widget).encode()
-        record = message((1, key), (2, number), (3, number), (4, 1), (5, value))
-        yield struct.pack(">QcQ", number, b"_", 0), record
+        yield own_request("put", (1, key), (2, value))
+
+
+def write_snapshot(file: Path) -> None:
+    version, archive = archives.newest(print)
+    run = Run(ROOT / "config.yaml")
+    release = ReleaseSection(archive=str(archive))
+    run.config = run.config.model_copy(update={"release": release})
+    requests = puts()
+    with etcd_replayer(Sites(run, file.parent), None, version) as etcd:
+        while batch := list(islice(requests, 1000)):
+            etcd.send(batch)
+        etcd.save(file)
 
 
 def measure(command: str, folder: str) -> tuple[float, float, float]:
@@ -65,7 +80,7 @@ def main(rounds: int) -> None:
     with tempfile.TemporaryDirectory() as folder:
         shutil.copy(ROOT / "config.yaml", folder)  # for snapshot.verify
         file = Path(folder, "large.db")
-        write_snapshot(file, {b"key": revisions(), b"meta": (), b"members": ()})
+        write_snapshot(file)
         print(f"{file.stat().st_size >> 20} MiB")
         baseline = 0.0
         for command in COMMANDS:

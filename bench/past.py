@@ -1,11 +1,13 @@
-"""What does it cost this machine to find a deletion that only the log has, and undo it?
+"""What does it cost this machine to find a deletion that only the WAL has, to undo it,
+and to restore a cluster from the WAL archive?
 
     ./inv dev.bench --what=past      # or: python bench/past.py
 
-One member gets 215,000 puts of 200 bytes in 95,500 requests, which is a log of about 51
-MiB. With ETCDOPS_BENCH_TIMES=10, large transactions make it ten times as long. Then
-keys are deleted, and the history is compacted. It measures the processor time and the
-memory of each command once.
+One member gets 430,000 puts of 200 bytes in 97,000 requests, which is a WAL of about
+100 MiB. With ETCDOPS_BENCH_TIMES=10, large transactions make it ten times as long. Then
+keys are deleted, and the history is compacted. At last the database grows to 300 MiB,
+and gets a backup and a short WAL. It measures each command once: the processor time and
+the memory of all its processes. Beside each restore stands what etcd itself needs.
 """
 
 from __future__ import annotations
@@ -14,12 +16,15 @@ import base64
 import http.client
 import json
 import os
+import shutil
 import ssl
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -28,7 +33,19 @@ sys.path[:0] = [str(ROOT), str(ROOT / "bench")]
 
 from deploy import Bench  # noqa: E402
 
+from etcdops.backup.manifest import by_age  # noqa: E402
+from etcdops.backup.stores.folder import FolderStore  # noqa: E402
+from etcdops.etcd_files import wal  # noqa: E402
+from etcdops.etcd_files.crc32c import crc32c  # noqa: E402
+from etcdops.etcd_files.log_entries import parse_request  # noqa: E402
+from etcdops.etcd_files.protobuf import message  # noqa: E402
 from etcdops.lab import lab_tasks  # noqa: E402
+from etcdops.output import MIB  # noqa: E402
+from etcdops.pitr.archive.wal_archive import ArchiveReader, archive_files  # noqa: E402
+from etcdops.pitr.archiver.archiver import Archiver  # noqa: E402
+from etcdops.pitr.replay.etcd_requests import CHANGES_DATA  # noqa: E402
+from etcdops.pitr.replay.sites import Sites  # noqa: E402
+from etcdops.runs.run import Run  # noqa: E402
 
 REQUESTS = 95_500
 PUTS = 215_000
@@ -36,6 +53,10 @@ LARGE = 125  # puts in a transaction
 CLIENTS = 8
 KEYS = 200_000  # then the same ones are written again
 VALUE = b"v" * 200
+LARGE_VALUES = 64_000  # of 3,600 bytes, which fill the database to 300 MiB
+# sockets in its working directory
+PEER = "unix://localhost:1"
+CLIENT = "unix://localhost:2"
 
 
 def coded(data: bytes) -> str:
@@ -58,12 +79,12 @@ class Past(Bench):
         address = self.config.members[0].address
         return http.client.HTTPSConnection(address, 2379, context=tls, timeout=600)
 
-    def write(self, requests: Sequence[range]) -> None:
+    def write(self, requests: Sequence[range], value: bytes = VALUE) -> None:
         """Each request puts the keys with these numbers."""
         connection = self.connect()
         for keys in requests:
             puts = [
-                {"key": coded(b"/fill/%07d" % (key % KEYS)), "value": coded(VALUE)}
+                {"key": coded(b"/fill/%07d" % (key % KEYS)), "value": coded(value)}
                 for key in keys
             ]
             if len(puts) == 1:
@@ -72,20 +93,31 @@ class Past(Bench):
                 steps = [{"request_put": put} for put in puts]
                 ask(connection, "txn", {"success": steps})
 
-    def fill(self, times: int) -> int:
+    def fill(self, times: int, archive: Callable[[], None]) -> int:
         """Returns the last revision before the deletion."""
         requests = list(map(keys_of, range(REQUESTS)))
-        requests += [
-            range(first, first + LARGE) for first in range(PUTS, PUTS * times, LARGE)
-        ]
         parts = [requests[first::CLIENTS] for first in range(CLIENTS)]
         with ThreadPoolExecutor(CLIENTS) as pool:
             list(pool.map(self.write, parts))
+        for part in range(1, 2 * times):
+            self.write(in_transactions(part * PUTS, PUTS))
+            self.compact()
+            archive()
         connection = self.connect()
         deleted = {"key": coded(b"/fill/0000"), "range_end": coded(b"/fill/0001")}
         revision = ask(connection, "deleterange", deleted)
-        ask(connection, "compaction", {"revision": revision, "physical": True})
+        self.compact()
+        archive()
         return revision - 1
+
+    def compact(self) -> None:
+        connection = self.connect()
+        revision = ask(connection, "range", {"key": coded(b"/")})
+        ask(connection, "compaction", {"revision": revision, "physical": True})
+
+
+def in_transactions(first: int, count: int) -> list[range]:
+    return [range(key, key + LARGE) for key in range(first, first + count, LARGE)]
 
 
 def ask(
@@ -96,19 +128,124 @@ def ask(
     return int(json.load(connection.getresponse())["header"]["revision"])
 
 
-def measure(*words: str) -> float:
-    """Print the processor time and the memory of one command, and return the first."""
-    argv = [str(ROOT / "inv"), "-f", str(lab_tasks.CONFIG), *words]
-    with tempfile.TemporaryFile() as said:
-        process = subprocess.Popen(argv, stdout=said, stderr=said)
-        _, status, used = os.wait4(process.pid, 0)
-        process.returncode = os.waitstatus_to_exitcode(status)
-        if process.returncode:
-            said.seek(0)
-            raise SystemExit(f"{' '.join(words)} has failed:\n{said.read().decode()}")
+def memory_of(pid: int) -> int:
+    """KiB that a process and all below it have in memory, with the mapped files."""
+    with suppress(OSError, IndexError):
+        own = Path(f"/proc/{pid}/status").read_text().split("VmRSS:")[1].split()[0]
+        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+        return int(own) + sum(memory_of(int(child)) for child in children)
+    return 0
+
+
+def measure_program(
+    name: str, argv: Sequence[str | Path], folder: Path, until: bytes = b""
+) -> float:
+    """Print the processor time and the memory of a program, and return the first. It is
+    killed when it has said ``until``."""
+    memory = 0
+    with tempfile.NamedTemporaryFile() as file:
+        said = Path(file.name)
+        process = subprocess.Popen(argv, stdout=file, stderr=file, cwd=folder)
+        is_done = False
+        while not (ended := os.wait4(process.pid, os.WNOHANG))[0]:
+            memory = max(memory, memory_of(process.pid))
+            if until and not is_done and (is_done := until in said.read_bytes()):
+                process.kill()
+            time.sleep(0.05)
+        _, process.returncode, used = ended
+        if process.returncode and not is_done:
+            raise SystemExit(f"{name} has failed:\n{said.read_text()}")
     seconds = used.ru_utime + used.ru_stime
-    print(f"{seconds:6.1f} s  {used.ru_maxrss / 1024:4.0f} MiB  {' '.join(words)}")
+    print(f"{seconds:6.1f} s  {memory / 1024:4.0f} MiB  {name}", flush=True)
     return seconds
+
+
+def measure(*words: str) -> float:
+    argv = [ROOT / "inv", "-f", str(lab_tasks.CONFIG), *words]
+    return measure_program(" ".join(words), [str(word) for word in argv], ROOT)
+
+
+def append_to_wal(data: Path, requests: Iterable[bytes]) -> int:
+    """Add committed entries to the WAL of a restored member, and return its size."""
+    (path,) = data.glob("member/wal/*.wal")
+    with path.open("r+b") as file:
+        log = wal.read(file)
+        file.seek(log.end)
+        crc = log.crc
+        index = log.position.index
+        for request in requests:
+            index += 1
+            entry = message((1, 0), (2, log.term), (3, index), (4, request))
+            crc = crc32c(crc, entry)
+            file.write(wal.encode_record(wal.ENTRY, entry, crc))
+        state = message((1, log.term), (2, log.vote), (3, index))
+        file.write(wal.encode_record(wal.STATE, state, crc32c(crc, state)))
+        return file.tell()
+
+
+def compare_with_etcd(run: Run, store: FolderStore, folder: Path) -> None:
+    """Restore the newest backup and the WAL after it: with etcd alone, and with us."""
+    programs = Path(Sites(run, folder).find(run.config.cluster.version).programs)
+    backup = max(store.manifests(), key=by_age)
+    data = folder / "default.etcd"
+    flags = [
+        f"--initial-cluster=default={PEER}",
+        f"--initial-advertise-peer-urls={PEER}",
+    ]
+    restore = [
+        f"{programs}/etcdutl",
+        "snapshot",
+        "restore",
+        f"{store.where}/{backup.file}",
+    ]
+    name = f"etcdutl snapshot restore, {backup.size // MIB} MiB"
+    restoring = measure_program(name, [*restore, *flags], folder)
+    archive = ArchiveReader(run.config, store, archive_files(store), set())
+    first = (backup.entry or 0) + 1
+    size = append_to_wal(
+        data,
+        (
+            entry.data
+            for entry in archive.entries_from(first)
+            if entry.index >= first
+            and (request := parse_request(entry))
+            and request.kind in CHANGES_DATA
+        ),
+    )
+    flags += [f"--listen-peer-urls={PEER}", f"--listen-client-urls={CLIENT}"]
+    start = [f"{programs}/etcd", *flags, f"--advertise-client-urls={CLIENT}"]
+    name = f"etcd's own start on {size // MIB} MiB of WAL"
+    starting = measure_program(name, start, folder, until=b"ready to serve client")
+    shutil.rmtree(data)
+    ours = measure("restore", "latest", "--dry-run")
+    print(
+        f"{ours / (restoring + starting):6.1f} times both, {ours / restoring:.1f} times etcdutl"
+    )
+
+
+def measure_all(bench: Past, folder: Path, times: int) -> None:
+    store = FolderStore(folder / "store")
+    measure("config", "backup.dir", store.where)
+    measure("config", "backup.continuous.keep", "7d")
+    run = Run(lab_tasks.CONFIG)
+
+    def archive() -> None:
+        with closing(Archiver(run, store, print)) as archiver:
+            archiver.copy()
+
+    measure("backup", "--new-timeline")  # the lab may have had another cluster
+    archive()  # which begins with a backup
+    before = f"--revision={bench.fill(times, archive)}"
+    compare_with_etcd(run, store, folder)
+    measure("snapshot.changes", "--since=2")
+    measure("restore-keys", "/fill/0000", before, "--dry-run")
+    measure("restore-keys", "/fill/0000", before, "--yes")
+    bench.write(in_transactions(0, LARGE_VALUES), VALUE * 18)
+    archive()
+    measure("backup")
+    bench.write(list(map(keys_of, range(100))))
+    archive()
+    compare_with_etcd(run, store, folder)
 
 
 def main() -> None:
@@ -118,13 +255,7 @@ def main() -> None:
         bench = Past(Path(name), 1)
         bench.reset()
         bench.deploy()
-        measure("backup")
-        before = f"--revision={bench.fill(times)}"
-        night = measure("snapshot.changes", "--since=2")
-        night += measure("restore-keys", "/fill/0000", before, "--dry-run")
-        night += measure("restore-keys", "/fill/0000", before, "--yes")
-        print(f"{night:6.1f} s  these three together; memory at most 150 MiB")
-        measure("restore", before, "--dry-run")
+        measure_all(bench, Path(name), times)
         bench.reset()
 
 

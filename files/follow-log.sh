@@ -22,6 +22,11 @@ look() {
     cd -- "$member_wal" 2>/dev/null || give_up 'its log is not there'
 }
 
+hash_keys() { # at the newest revision, for which etcd always reads its data
+    report hash "$(client --command-timeout=10s endpoint hashkv --write-out=json \
+        2>/dev/null </dev/null | base64 -w0)"
+}
+
 find_entry() { # ENTRY
     number=''
     for name in $(log_names); do
@@ -55,6 +60,7 @@ command -v gzip >/dev/null || give_up 'it has no gzip, which packs the log; inst
 while read -r question first second third; do
     case $question in
     look) look ;;
+    hash) hash_keys ;;
     find) find_entry "$first" ;;
     read) read_file "$first" "$second" "$third" ;;
     times) send_times "$first" ;;

@@ -1,5 +1,5 @@
-# Defines start_temporary_etcd(), which starts a temporary etcd of one member on 127.0.0.1, for a drill or to save a
-# stopped member.
+# Defines start_temporary_etcd(), which starts a temporary etcd of one member on 127.0.0.1, for a drill, a replay, or to
+# save a stopped member.
 #   $programs  folder of etcd's programs   $work  a private folder   $seconds  that etcd may take to start
 # Standard input begins with its certificates (etcdops/backup/temporary_certificates.py). They name root, so that it does not matter
 # which users the data holds. When the script ends, this etcd is killed and $work deleted.
@@ -14,6 +14,8 @@ end() {
 }
 trap end EXIT
 trap 'exit 129' HUP INT TERM PIPE
+ends_with_us='setpriv --pdeathsig KILL' # no trap sees a SIGKILL
+$ends_with_us true 2>/dev/null || ends_with_us=
 IFS= read -r ca || give_up 'no certificates came for the temporary etcd'
 IFS= read -r pair || give_up 'no certificates came for the temporary etcd'
 
@@ -33,18 +35,18 @@ restore_snapshot() { # FILE FLAG ...
 start_temporary_etcd() {
     echo "$ca" | base64 -d >"$work/ca.pem" && echo "$pair" | base64 -d >"$work/pair.pem" || exit 1
     tries=0
-    while :; do # a port may be in use, and cannot be reserved: then try two others
-        port=$((20000 + ($(od -An -N2 -tu2 /dev/urandom)) % 12000 * 2))
+    while :; do # a port may be in use, and cannot be reserved: then try three others
+        port=$((20000 + ($(od -An -N2 -tu2 /dev/urandom)) % 4000 * 3))
         url=https://127.0.0.1:$port
-        nice "$programs/etcd" --data-dir "$work/data" --listen-client-urls "$url" --advertise-client-urls "$url" \
+        nice $ends_with_us "$programs/etcd" --data-dir "$work/data" --listen-client-urls "$url" --advertise-client-urls "$url" \
             --listen-peer-urls "https://127.0.0.1:$((port + 1))" --initial-advertise-peer-urls https://127.0.0.1:1 \
             --cert-file "$work/pair.pem" --key-file "$work/pair.pem" --trusted-ca-file "$work/ca.pem" --client-cert-auth \
             --peer-cert-file "$work/pair.pem" --peer-key-file "$work/pair.pem" --peer-trusted-ca-file "$work/ca.pem" \
-            --peer-client-cert-auth \
+            --peer-client-cert-auth --listen-metrics-urls "https://127.0.0.1:$((port + 2))" \
             --quota-backend-bytes 107374182400 --log-outputs stderr --logger zap "$@" >"$work/said" 2>&1 &
         etcd=$!
         began=$(date +%s)
-        until client --command-timeout=2s endpoint status --write-out=json >"$work/status" 2>/dev/null; do
+        until has_started >"$work/status" 2>/dev/null; do
             kill -0 "$etcd" 2>/dev/null || {
                 : >"$work/status" # etcdctl writes "null" when nobody answers
                 break
@@ -64,5 +66,6 @@ start_temporary_etcd() {
         fi
     done
 }
+has_started() { client --command-timeout=2s endpoint status --write-out=json; }
 client() { "$programs/etcdctl" --endpoints "$url" --cacert "$work/ca.pem" --cert "$work/pair.pem" --key "$work/pair.pem" "$@"; }
 ask() { client --command-timeout=60s "$@" 2>/dev/null; }

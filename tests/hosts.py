@@ -271,7 +271,8 @@ class Hosts:
         """What must not change on any host when a run refuses."""
         return self.each(LISTING, names)
 
-    def eventually(self, check: Callable[[], object], seconds: float = WAIT) -> None:
+    @staticmethod
+    def eventually(check: Callable[[], object], seconds: float = WAIT) -> None:
         """Wait until ``check`` is true."""
         until = time.monotonic() + seconds
         while not check():

@@ -5,19 +5,15 @@ from __future__ import annotations
 
 import contextlib
 import os
-import platform
 import re
-import shutil
 import signal
 import subprocess
-import sys
-import tarfile
 from datetime import UTC, datetime
 from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from etcdops import atomic_file, programs
+from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.atomic_file import read_chunks
 from etcdops.backup.find import Snapshot
@@ -29,7 +25,7 @@ from etcdops.cluster import compare_data
 from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, OpsError, Unhealthy
-from etcdops.etcd.releases import architecture
+from etcdops.hosts.local_programs import ENVIRONMENT, local_programs
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.runs.run import Run
 
@@ -131,36 +127,18 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
 def _local_programs(run: Run) -> Path | None:
     """A folder with etcd's programs for this machine, or None if there is no release
     archive for it."""
-    arch = architecture(platform.machine())
-    if sys.platform != "linux" or not arch or not run.config.release.archive:
+    if not run.config.release.archive:
         return None
+    releases = ReleaseArchives(run.config.release, run.config.resolve, run.cache)
     try:
-        releases = ReleaseArchives(run.config.release, run.config.resolve, run.cache)
-        archive = releases.obtain(run.config.cluster.version, arch)
+        return local_programs(run.cache, run.config.cluster.version, releases.obtain)
     except OpsError:
         # for example an archive for another architecture: then a member runs the drill
         return None
-    folder = run.cache / archive.sha256 / "programs"
-    if not (folder / "complete").exists():
-        atomic_file.private_folder(folder)
-        with tarfile.open(archive.path) as tar:
-            for name in archive.members:
-                program = folder / Path(name).name
-                # Not with extract: before Python 3.11.4 it does not know how to leave
-                # out owners and odd modes.
-                with tar.extractfile(name) as packed, program.open("wb") as file:  # type: ignore[union-attr]
-                    shutil.copyfileobj(packed, file)
-                program.chmod(0o755)
-        (folder / "complete").touch()
-    return folder
 
 
 def _run_here(folder: Path, snapshot: Path, work: Path, arguments: list[str]) -> str:
     script = programs.DRILL.text
-    environment = {
-        "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-        "LC_ALL": "C",
-    }
     with subprocess.Popen(
         ["sh", "-c", script, "drill", folder, snapshot.absolute(), work, *arguments],
         stdin=subprocess.PIPE,
@@ -168,7 +146,7 @@ def _run_here(folder: Path, snapshot: Path, work: Path, arguments: list[str]) ->
         stderr=subprocess.PIPE,
         text=True,
         errors="replace",
-        env=environment,
+        env=ENVIRONMENT,
         start_new_session=True,
     ) as process:
         try:

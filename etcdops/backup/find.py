@@ -3,6 +3,7 @@ host."""
 
 from __future__ import annotations
 
+import hashlib
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -34,6 +35,20 @@ class Snapshot:
     path: Path
     info: SnapshotInfo
     manifest: Manifest | None
+    made_for: int = 0  # if an etcd has made it in this run: for which revision
+
+    @property
+    def revision(self) -> int:
+        """That whose keys it has. To take keys back, etcd makes newer revisions."""
+        return self.made_for or self.info.revision
+
+    @property
+    def fingerprint(self) -> str:
+        """The same in each run. But no etcd writes the same bytes twice."""
+        if not self.made_for:
+            return self.info.sha256[:8]
+        origin = self.manifest.cluster_id if self.manifest else self.name
+        return hashlib.sha256(f"{origin} {self.made_for}".encode()).hexdigest()[:8]
 
 
 @dataclass

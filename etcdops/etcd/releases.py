@@ -75,3 +75,8 @@ def adds_members_only_if_all_run(version: str) -> bool:
     """
     number = parse_version(version)
     return number < (3, 5, 30) or (3, 6) <= number < (3, 6, 11)
+
+
+def saves_index_too_early(version: str) -> bool:
+    """Whether a snapshot may name an entry whose write it does not have yet."""
+    return version in ("3.5.0", "3.5.1", "3.5.2")

@@ -95,12 +95,6 @@ class Meta:
         """The size of the database in bytes; the file may be longer."""
         return self.pages * self.page_size
 
-    def encode(self) -> bytes:
-        """As the file has it, after the header of a page."""
-        where = (self.root, 0, self.freelist, self.pages, self.transaction, 0)
-        data = _META.pack(MAGIC, VERSION, self.page_size, 0, *where)[:-8]
-        return data + struct.pack("<Q", fnv64a(data))
-
 
 class Database:
     """A bbolt file, open for reading. If it is damaged, ``DamagedData`` says where."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from etcdops.etcd_files.schema import DecodeError, Message, declared, field
 
-__all__ = ["DecodeError", "HardState", "InternalRequest", "RaftEntry"]
+__all__ = ["DecodeError", "HardState", "InternalRequest", "RaftEntry", "RaftMessage"]
 
 
 @declared
@@ -14,6 +14,20 @@ class RaftEntry(Message):
     term: int = field(2)
     index: int = field(3)
     data: bytes = field(4)
+
+
+@declared
+class RaftMessage(Message):
+    """``entries`` follow the one with ``index`` and ``log_term``."""
+
+    type: int = field(1)
+    receiver: int = field(2)
+    sender: int = field(3)
+    term: int = field(4)
+    log_term: int = field(5)
+    index: int = field(6)
+    entries: list[RaftEntry] = field(7)
+    committed: int = field(8)
 
 
 @declared

@@ -81,6 +81,18 @@ def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
         return _read_info(db, size, sha256, raw)
 
 
+def seal(path: Path) -> SnapshotInfo:
+    """Make a snapshot of a database that an etcd has just written, as etcd would: cut
+    off the room that it does not use, and add the SHA-256."""
+    with Database(path) as db, file_errors(path), path.open("r+b") as file:
+        file.truncate(db.meta.size)
+        digest = hashlib.file_digest(file, "sha256")
+        end = digest.digest()
+        file.write(end)
+        digest.update(end)
+        return _read_info(db, file.tell(), digest.hexdigest(), raw=False)
+
+
 def _refuse_other_files(path: Path) -> None:
     """``OpsError`` if ``path`` cannot be read, or is encrypted or a text."""
     start = next(read_chunks(path, 300), b"")

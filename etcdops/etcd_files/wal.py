@@ -9,6 +9,7 @@ contains zeros after its last record.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import BinaryIO
@@ -22,7 +23,20 @@ ENTRY = 2
 STATE = 3
 CHECKSUM = 4
 SNAPSHOT = 5
-DAMAGED = -1  # not etcd's: ``records`` gives it to a record with a wrong checksum
+DAMAGED = -1  # not etcd's: ``records`` gives it to a wrong checksum or type
+# The checksum does not cover the type. But each type has other fields: here are their
+# tags, and N for a number. A state has a term; an entry that changes members has data.
+_FIELDS = {
+    METADATA: rb"(\x08N)?(\x10N)?\Z",
+    ENTRY: rb"(\x08\x00)?\x10N\x18N(\x22|\Z)|\x08[\x01\x02]\x10N\x18N\x22",
+    STATE: rb"\x08(?!\x00)N(\x10N)?(\x18N)+\Z",
+    CHECKSUM: rb"\Z",
+    SNAPSHOT: rb"(\x08N|\x10N)*(\x1a|\Z)",
+}
+_CONTENTS = {
+    kind: re.compile(fields.replace(b"N", rb"[\x80-\xff]*[\x00-\x7f]"))
+    for kind, fields in _FIELDS.items()
+}
 MAX_RECORD = 512 << 20  # bytes; a larger length is no length
 # after a power failure, a sector that was not written contains zeros
 SECTOR = bytes(512)
@@ -46,7 +60,7 @@ class Log:
 
     ``term`` and ``vote`` are the member's own: raft calls them its hard state.
     ``member_id`` and ``cluster_id`` are 0 if the log is empty. ``is_damaged``: one of
-    these records has a wrong checksum, and its content does not count.
+    these records has a wrong checksum or type, and its content does not count.
     """
 
     position: Position
@@ -157,6 +171,10 @@ def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
         # Each file begins with the checksum of the files before it, which may be gone.
         if kind != CHECKSUM and crc32c(previous_crc, content) != crc:
             if _may_be_torn(record):
+                return
+            kind = DAMAGED
+        elif kind not in _CONTENTS or not _CONTENTS[kind].match(content):
+            if not crc and _may_be_torn(record):
                 return
             kind = DAMAGED
         previous_crc = crc

@@ -1,7 +1,6 @@
-"""What a member holds, and how each request of its log changes that.
+"""What a member holds, and how each request of its WAL changes that.
 
-This repeats a log on the operator's machine, without an etcd: a real one needs several
-times the size of the log in memory, and ends leases while it runs. The rules are those
-of etcd's server/etcdserver/apply. tests/lab/test_state.py compares them with real
-releases.
+It has the rules of etcd's server/etcdserver/apply that all releases share, and raises
+``Doubt`` at any other request. It serves to look at the past, and writes no database.
+tests/lab/test_state.py compares it with real releases.
 """

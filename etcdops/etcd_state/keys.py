@@ -9,12 +9,15 @@ from __future__ import annotations
 import sqlite3
 import struct
 from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
 from etcdops.etcd.key_format import KeyValue, range_end
-from etcdops.etcd_files.protobuf import varint
+from etcdops.etcd_files.protobuf import message, varint
 from etcdops.etcd_files.schema import DecodeError, Message, declared, field
+from etcdops.etcd_state.history_hash import HistoryHash
 
 # The file lives as long as one run, so it needs no protection against a crash.
 SCHEMA = """
@@ -109,8 +112,11 @@ class Keys:
         self._connection = sqlite3.connect(path)
         self._connection.executescript(SCHEMA)
         self._one_key = self._connection.cursor()  # a new one for each key takes longer
-        # each with its number in its revision
-        self._waiting: dict[bytes, tuple[Stored, int]] = {}
+        self.history = HistoryHash()
+        # `snapshot restore --bump-revision` writes a revision without a key
+        self._bump: list[tuple[bytes, bytes]] = []
+        # each with its place and its record
+        self._waiting: dict[bytes, tuple[Stored, bytes, bytes]] = {}
         self._waiting_size = 0
         # 1 for the hash of each key so far; it tells most new keys without a query
         self._hashes = bytearray(HASHES)
@@ -124,8 +130,8 @@ class Keys:
 
     def _write_waiting(self) -> None:
         rows = [
-            _row(new.key, new.lease, place_of(new.changed, number), new.encode())
-            for new, number in self._waiting.values()
+            _row(new.key, new.lease, place, record)
+            for new, place, record in self._waiting.values()
         ]
         self._connection.executemany(PUT, rows)
         self._waiting.clear()
@@ -141,6 +147,10 @@ class Keys:
 
         def rows() -> Iterator[tuple[object, ...]]:
             for place, record in elements:
+                self.history.add(int.from_bytes(place[:8]), place + record)
+                if not record:
+                    self._bump = [(place, record)]
+                    continue
                 key, _, _, version, _, lease = Stored.decode(record)
                 self._hashes[hash(key) % HASHES] = 1
                 yield _row(key, lease, place, record if version else b"")
@@ -152,15 +162,18 @@ class Keys:
         """The content of etcd's bucket, as it is after a compaction."""
         return self._db.execute("SELECT place, record FROM keys ORDER BY rowid")
 
-    def count(self) -> int:
-        number: int = self._db.execute("SELECT count(*) FROM keys").fetchone()[0]
-        return number
+    def hash(self, compacted: int) -> int:
+        """etcd's HashKV, if its history begins after the revision ``compacted``."""
+        end = place_of(compacted + 1)
+        elements = merge(self.elements(), self._bump)
+        older = takewhile(lambda element: element[0] < end, elements)
+        return self.history.after(map(b"".join, older), compacted)
 
     def get(self, key: bytes) -> Stored | None:
         if not self._hashes[hash(key) % HASHES]:
             return None
         if waiting := self._waiting.get(key):
-            stored, _ = waiting
+            stored, _, _ = waiting
             return stored
         query = "SELECT record FROM keys WHERE key = ?"
         row = self._one_key.execute(query, (bytearray(key),)).fetchone()
@@ -197,12 +210,17 @@ class Keys:
         key, _, changed, version, value, lease = new
         self._hashes[hash(key) % HASHES] = 1
         self._waiting.pop(key, None)  # the order is that of the last changes
-        self._waiting[key] = new, number
+        place = place_of(changed, number)
+        record = new.encode()
+        self.history.add(changed, place + record)
+        self._waiting[key] = new, place, record
         self._waiting_size += len(key) + len(value) + OVERHEAD
         if self._waiting_size > MOST_WAITING:
             self._write_waiting()
         return KeyValue(key, value, changed, lease, version)
 
-    def delete(self, key: bytes, revision: int) -> KeyValue:
+    def delete(self, key: bytes, revision: int, number: int = 0) -> KeyValue:
+        tombstone = place_of(revision, number) + b"t"
+        self.history.add(revision, tombstone + message((1, key)))
         self._db.execute("DELETE FROM keys WHERE key = ?", (key,))
         return KeyValue(key, b"", revision, version=0)

@@ -6,8 +6,12 @@ from collections.abc import Callable, Iterator
 from operator import eq, gt, lt, ne
 from typing import Any
 
+from etcdops.etcd_files.log_entries import HEADER, Request
+from etcdops.etcd_files.protobuf import read_fields
+from etcdops.etcd_files.raft_messages import InternalRequest
 from etcdops.etcd_files.schema import Message, declared, field
 from etcdops.etcd_state.keys import Stored
+from etcdops.etcd_state.users import Doubt
 
 # of a condition, by their numbers
 RELATIONS = dict(enumerate((eq, gt, lt, ne)))
@@ -19,6 +23,17 @@ class Get(Message):
     key: bytes = field(1)
     end: bytes = field(2)
     revision: int = field(4)
+    # these only shape the answer
+    limit: int = field(3)
+    sort_order: int = field(5)
+    sort_target: int = field(6)
+    serializable: int = field(7)
+    keys_only: int = field(8)
+    count_only: int = field(9)
+    changed_from: int = field(10)
+    changed_until: int = field(11)
+    created_from: int = field(12)
+    created_until: int = field(13)
 
 
 @declared
@@ -78,6 +93,48 @@ DECODERS: dict[str, Callable[[bytes], Operation]] = {
 }
 
 
+# How many fields the other requests have. Those that are not here have one.
+FIELD_COUNTS = {
+    "compact": 2,
+    "lease grant": 2,
+    "alarm": 3,
+    "auth enable": 0,
+    "auth disable": 0,
+    "user add": 4,
+    "user password": 3,
+    "user grant role": 2,
+    "user revoke role": 2,
+    "role grant permission": 2,
+    "role revoke permission": 3,
+}
+
+
+def check_fields(decoded: Message, size: int) -> None:
+    """``Doubt`` unless all ``size`` bytes of a message were fields that we know."""
+    decoded.DiscardUnknownFields()
+    if decoded.ByteSize() != size:
+        raise Doubt("a request with an unknown field or operation")
+
+
+def decode(kind: str, content: bytes) -> Operation:
+    operation = DECODERS[kind](content)
+    check_fields(operation, len(content))
+    return operation
+
+
+def check_envelope(data: bytes, request: Request) -> None:
+    """``Doubt`` if the entry with this ``data`` has more than we know."""
+    if request.kind in DECODERS:
+        check_fields(InternalRequest.FromString(data), len(data))
+        return
+    numbers, strings = read_fields(data)
+    beside = {*numbers, *strings} - {1, HEADER}
+    numbers, strings = read_fields(request.content)
+    last = max([0, *numbers, *strings])
+    if len(beside) > 1 or last > FIELD_COUNTS.get(request.kind, 1):
+        raise Doubt(f"an unknown field in a request of the kind {request.kind}")
+
+
 def signed(number: int) -> int:
     """What an int64 of protobuf stands for."""
     return number - (1 << 64) if number >> 63 else number
@@ -102,7 +159,7 @@ def operations_in(branch: list[RequestOp]) -> Iterator[Operation]:
     for step in branch:
         kind = step.WhichOneof("kind")
         if kind == "txn":
-            yield Transaction.FromString(step.txn)
+            yield decode(kind, step.txn)
         elif kind:
             yield getattr(step, kind)
 

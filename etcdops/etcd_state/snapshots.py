@@ -1,4 +1,4 @@
-"""Reads a ``State`` from a snapshot, and writes it as a new one."""
+"""Reads a ``State`` from a snapshot, and compares it with one."""
 
 from __future__ import annotations
 
@@ -6,27 +6,17 @@ import sqlite3
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from itertools import starmap, zip_longest
+from operator import eq
 from pathlib import Path
 
 from etcdops.errors import DamagedData, OpsError
 from etcdops.etcd_files.bbolt import Database
-from etcdops.etcd_files.protobuf import message, read_fields
+from etcdops.etcd_files.protobuf import read_fields
 from etcdops.etcd_files.verify import compaction
-from etcdops.etcd_files.write_snapshot import write_snapshot
 from etcdops.etcd_state.keys import Keys, Stored, place_of
-from etcdops.etcd_state.state import Lease, State
-from etcdops.etcd_state.users import Bucket, Users
-
-# that a lease lives which is added again, unless its application renews it
-LEASE_SECONDS = 30
-# A restore replaces these values, but etcd 3.6 and 3.7 tell the format of a database by
-# the names: this is that of 3.5, which every release reads.
-META = {
-    b"consistent_index": (1).to_bytes(8),
-    b"term": (1).to_bytes(8),
-    b"confState": b'{"voters":[1],"auto_leave":false}',
-}
-EMPTY_BUCKETS = (b"cluster", b"members", b"members_removed")
+from etcdops.etcd_state.state import State
+from etcdops.etcd_state.users import Users
 
 
 @contextmanager
@@ -57,30 +47,21 @@ def load(state: State, snapshot: Path, revision: int) -> None:
         state.revision = revision
         state.compacted = max(compaction(dict(db.bucket(b"meta"))))
         state.users = users_in(snapshot)
-        for _, data in db.bucket(b"lease"):
-            numbers, _ = read_fields(data)
-            state.leases[numbers[1]] = Lease(numbers[2], numbers[3])
-        for data, _ in db.bucket(b"alarm"):
-            numbers, _ = read_fields(data)
-            state.alarms.add((numbers[1], numbers[2]))
+        state.leases = {int.from_bytes(id_) for id_, _ in db.bucket(b"lease")}
+        state.alarms = alarms_in(snapshot)
+
+
+def alarms_in(snapshot: Path) -> set[tuple[int, int]]:
+    """The member and the kind of each."""
+    with Database(snapshot) as db:
+        alarms = [read_fields(data)[0] for data, _ in db.bucket(b"alarm")]
+    return {(numbers[1], numbers[2]) for numbers in alarms}
 
 
 def users_in(snapshot: Path) -> Users:
     with Database(snapshot) as db:
         names = (b"auth", b"authUsers", b"authRoles")
         return Users.from_buckets(*(dict(db.bucket(name)) for name in names))
-
-
-def add_ended_leases(state: State) -> int:
-    """Add the leases that keys have and ``state`` lacks, and return how many keys.
-
-    Without its lease a key would stay for ever, and PostgreSQL, for example, would
-    never elect a new primary.
-    """
-    keys = state.keys.count_by_lease()
-    ended = keys.keys() - state.leases.keys()
-    state.leases |= {id_: Lease(LEASE_SECONDS) for id_ in ended}
-    return sum(keys[id_] for id_ in ended)
 
 
 def has_keys_of(state: State, snapshot: Path) -> bool:
@@ -95,6 +76,8 @@ def has_keys_of(state: State, snapshot: Path) -> bool:
     missing = set()
     with Database(snapshot) as db, _damage_in(snapshot):
         for place, record in _elements_until(db, state.revision):
+            if not record:  # `snapshot restore --bump-revision` has written it
+                continue
             if (place, record) == expected:
                 expected = next(own, None)
                 continue
@@ -107,6 +90,18 @@ def has_keys_of(state: State, snapshot: Path) -> bool:
             else:
                 missing.discard(change.key)
     return expected is None and not missing
+
+
+def have_same_keys(first: Path, second: Path, revision: int) -> bool:
+    """Whether two snapshots had the same keys at a ``revision`` of both histories."""
+    with Database(first) as one, Database(second) as other:
+        histories = (_elements_until(db, revision) for db in (one, other))
+        if all(starmap(eq, zip_longest(*histories))):
+            return True
+    # they may be compacted to different revisions
+    with empty_state(first.parent) as state:
+        load(state, first, revision)
+        return has_keys_of(state, second)
 
 
 @contextmanager
@@ -123,29 +118,4 @@ def _elements_until(db: Database, revision: int) -> Iterator[tuple[bytes, bytes]
     for place, record in db.bucket(b"key"):
         if place >= end:
             return
-        # `snapshot restore --bump-revision` writes a revision without a key
-        if record:
-            yield place, record
-
-
-def save(state: State, target: Path) -> None:
-    """Write the new snapshot ``target``. It has no history and no free pages."""
-    meta = dict(META)
-    if state.revision > 1:
-        # The newest revision may be a deletion. Then only this tells etcd of it.
-        compacted = place_of(state.revision)
-        meta |= {b"scheduledCompactRev": compacted, b"finishedCompactRev": compacted}
-    small: dict[bytes, Bucket] = {
-        **{name: {} for name in EMPTY_BUCKETS},
-        **state.users.buckets(),
-        b"meta": meta,
-        b"alarm": {message((1, id_), (2, kind)): b"" for id_, kind in state.alarms},
-        b"lease": {
-            id_.to_bytes(8): message(
-                (1, id_), (2, lease.seconds), (3, lease.seconds_left)
-            )
-            for id_, lease in state.leases.items()
-        },
-    }
-    in_order = {name: sorted(bucket.items()) for name, bucket in small.items()}
-    write_snapshot(target, {**in_order, b"key": state.keys.elements()})
+        yield place, record

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from itertools import chain
 
-from etcdops.errors import DamagedData, Refused
+from etcdops.errors import DamagedData
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.log_entries import KINDS, WITHOUT_LOG, Request
-from etcdops.etcd_files.protobuf import all_strings, read_fields
+from etcdops.etcd_files.protobuf import read_fields
 from etcdops.etcd_files.schema import DecodeError
 from etcdops.etcd_state.keys import Keys, Stored
 from etcdops.etcd_state.operations import (
@@ -19,17 +19,16 @@ from etcdops.etcd_state.operations import (
     Operation,
     Put,
     Transaction,
+    decode,
     holds_for,
     operations_in,
     parts_of,
     signed,
 )
-from etcdops.etcd_state.users import READ, WRITE, Rejected, Users, require
+from etcdops.etcd_state.users import READ, WRITE, Doubt, Rejected, Users, require
 
 LONGEST_LEASE = 9_000_000_000  # seconds
-# kinds of alarms, and what a request does with one
-NOSPACE = 1
-CORRUPT = 2
+# what a request does with an alarm
 RAISE = 1
 DISARM = 2
 CHANGES_USERS = {
@@ -38,14 +37,6 @@ CHANGES_USERS = {
     if kind.startswith(("auth ", "user ", "role "))
     and not kind.endswith((" get", " list", " status"))
 }
-
-
-@dataclass
-class Lease:
-    """``seconds_left`` is 0 unless etcd has stored it, which few clusters do."""
-
-    seconds: int
-    seconds_left: int = 0
 
 
 @dataclass
@@ -58,15 +49,15 @@ class State:
     keys: Keys
     revision: int = 1
     compacted: int = 0
-    leases: dict[int, Lease] = field(default_factory=dict)
+    leases: set[int] = field(default_factory=set)
     users: Users = field(default_factory=Users)
     alarms: set[tuple[int, int]] = field(default_factory=set)
 
     def apply(self, request: Request) -> list[KeyValue]:
         """Do what etcd has done with a request, and return the changes of keys.
 
-        ``Refused`` if no known release writes such a request; ``DamagedData`` if it
-        cannot be read.
+        ``Doubt`` if only etcd can tell, and then nothing has changed. ``DamagedData``
+        if the request cannot be read.
         """
         try:
             changes = self._apply(request)
@@ -84,38 +75,39 @@ class State:
 
     def _apply(self, request: Request) -> list[KeyValue]:
         kind = request.kind
+        if self.alarms and kind != "alarm":
+            raise Doubt("a request while an alarm is on")
         if kind in DECODERS:
-            return self._write(request, DECODERS[kind](request.content))
+            return self._write(request, decode(kind, request.content))
         numbers, _ = read_fields(request.content)
         if kind == "lease revoke":
             return self._revoke(request, numbers[1])
         if kind == "lease grant":
-            self._grant(numbers[2], signed(numbers[1]))
-        elif kind == "lease checkpoint":
-            self._note_seconds_left(request.content)
+            require(numbers[2] and signed(numbers[1]) <= LONGEST_LEASE)
+            self.leases.add(numbers[2])
         elif kind == "compact":
-            require(not self._has(CORRUPT) and numbers[1] <= self.revision)
-            self.compacted = max(self.compacted, numbers[1])
+            require(self.compacted < numbers[1] <= self.revision)
+            self.compacted = numbers[1]
+            self.keys.history.compact(self.compacted)
         elif kind == "alarm":
             self._change_alarm(numbers[1], (numbers[2], numbers[3]))
         elif kind in CHANGES_USERS:
             self.users.apply(request)
         elif kind not in KINDS.values():
-            raise Refused(
-                f"the log has a request of the unknown kind {kind}",
-                hint="a newer etcdops may know it",
-                kind="unknown-request",
-            )
+            raise Doubt(f"a request of the unknown kind {kind}")
         return []
 
     # Keys
 
     def _write(self, request: Request, operation: Operation) -> list[KeyValue]:
-        if self.alarms:
-            require(not self._has(CORRUPT) and not _needs_room(operation))
         if self.users.is_enabled:
-            for part in parts_of(operation):
-                self._check_rights(request, part)
+            try:
+                for part in parts_of(operation):
+                    self._check_rights(request, part)
+            except Rejected:
+                if isinstance(operation, Transaction):  # older releases check less
+                    raise Doubt("a transaction of a user who lacks a right") from None
+                raise
         # etcd decides everything before it changes anything
         steps: list[Put | Delete] = []
         self._add_steps(operation, steps)
@@ -126,8 +118,15 @@ class State:
                 changes.append(self.keys.put(self._new(step, revision), len(changes)))
             else:
                 names = self.keys.names_in_range(step.key, step.end)
-                changes += [self.keys.delete(name, revision) for name in names]
+                changes += self._delete(names, len(changes))
         return changes
+
+    def _delete(self, names: list[bytes], first: int = 0) -> list[KeyValue]:
+        """``first``: how many changes the new revision has already."""
+        return [
+            self.keys.delete(name, self.revision + 1, number)
+            for number, name in enumerate(names, first)
+        ]
 
     def _add_steps(self, operation: Operation, steps: list[Put | Delete]) -> None:
         """Add what an operation writes now. ``Rejected`` if any part of it fails."""
@@ -144,9 +143,10 @@ class State:
                 self._add_steps(inner, steps)
         elif isinstance(operation, Delete):
             steps.append(operation)
-        else:
-            revision = operation.revision
-            require(not revision or self.compacted <= revision <= self.revision)
+        elif (
+            not self.compacted <= (operation.revision or self.revision) <= self.revision
+        ):
+            raise Doubt("a transaction that reads outside of the history")
 
     def _holds(self, condition: Condition) -> bool:
         if not condition.end:
@@ -179,45 +179,24 @@ class State:
 
     def _check_lease_rights(self, request: Request, lease: int) -> None:
         """Whoever uses a lease must have the right to write all of its keys."""
-        if not self.users.is_admin(request):
+        if self.users.is_admin(request):
+            return
+        try:
             for name in self.keys.names_with(lease):
                 self.users.check(request, WRITE, name)
-
-    def _grant(self, id_: int, seconds: int) -> None:
-        require(not self.alarms and id_ and id_ not in self.leases)
-        require(seconds <= LONGEST_LEASE)
-        self.leases[id_] = Lease(max(seconds, 0))  # etcd raises it to its minimum
+        except Rejected:
+            raise Doubt("a request with a lease that has another user's key") from None
 
     def _revoke(self, request: Request, id_: int) -> list[KeyValue]:
-        require(id_ in self.leases and not self._has(CORRUPT))
+        require(id_ in self.leases)
         self._check_lease_rights(request, id_)
-        del self.leases[id_]
-        names = self.keys.names_with(id_)
-        return [self.keys.delete(name, self.revision + 1) for name in names]
-
-    def _note_seconds_left(self, checkpoints: bytes) -> None:
-        for _, checkpoint in all_strings(checkpoints):
-            numbers, _ = read_fields(checkpoint)
-            if lease := self.leases.get(numbers[1]):
-                lease.seconds_left = numbers[2]
+        self.leases.remove(id_)
+        return self._delete(self.keys.names_with(id_))
 
     # Alarms
 
-    def _has(self, kind: int) -> bool:
-        return any(raised == kind for _, raised in self.alarms)
-
     def _change_alarm(self, action: int, alarm: tuple[int, int]) -> None:
-        _, kind = alarm
-        if action == RAISE and kind in (NOSPACE, CORRUPT):
+        if action == RAISE:
             self.alarms.add(alarm)
         elif action == DISARM:
             self.alarms.discard(alarm)
-
-
-def _needs_room(operation: Operation) -> bool:
-    """Whether etcd rejects it while its quota is full. It does not look into the
-    transactions of a transaction."""
-    if isinstance(operation, Transaction):
-        steps = (*operation.then, *operation.otherwise)
-        return any(step.WhichOneof("kind") == "put" for step in steps)
-    return isinstance(operation, Put)

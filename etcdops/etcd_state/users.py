@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from etcdops.etcd_files.log_entries import Request
-from etcdops.etcd_files.protobuf import all_strings, message, read_fields
+from etcdops.etcd_files.protobuf import all_strings, read_fields
 from etcdops.etcd_state.keys import ALL_THAT_FOLLOW
 
 ROOT = b"root"
@@ -18,13 +17,19 @@ READ = 0
 WRITE = 1
 READ_WRITE = 2
 BEYOND_ALL = b"\xff" * 256  # sorts after every key that a role names
-BCRYPT_BYTES = 72  # of a password count
+STABLE_SORT = 12  # Go keeps equal elements in order only in a list up to this length
+BASE64 = re.compile(rb"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
 
 Bucket = Mapping[bytes, bytes]
 
 
 class Rejected(Exception):
     """etcd has answered a request with an error, and changed nothing."""
+
+
+class Doubt(Exception):
+    """Releases of etcd treat this request differently, or we do not know it. The text
+    says what it is."""
 
 
 def require(condition: object) -> None:
@@ -42,26 +47,14 @@ class StoredRight(NamedTuple):
         numbers, strings = read_fields(data)
         return cls(strings[2], strings[3], numbers[1])
 
-    def encode(self) -> bytes:
-        return message((1, self.type), (2, self.key), (3, self.end))
-
 
 @dataclass
 class StoredUser:
-    password: bytes  # its hash
-    has_no_password: bool
     roles: set[bytes] = field(default_factory=set)
 
     @classmethod
     def decode(cls, data: bytes) -> StoredUser:
-        _, strings = read_fields(data)
-        options, _ = read_fields(strings[4])
-        return cls(strings[2], bool(options[1]), set(_repeated(data, 3)))
-
-    def encode(self, name: bytes) -> bytes:
-        roles = [(3, role) for role in sorted(self.roles)]
-        options = message((1, int(self.has_no_password)))
-        return message((1, name), (2, self.password), *roles, (4, options))
+        return cls(set(_repeated(data, 3)))
 
 
 @dataclass
@@ -86,21 +79,6 @@ class Users:
             },
         )
 
-    def buckets(self) -> dict[bytes, Bucket]:
-        return {
-            b"auth": {
-                b"authEnabled": bytes([self.is_enabled]),
-                b"authRevision": self.revision.to_bytes(8),
-            },
-            b"authUsers": {
-                name: user.encode(name) for name, user in self.users.items()
-            },
-            b"authRoles": {
-                name: message((1, name), *((2, right.encode()) for right in rights))
-                for name, rights in self.roles.items()
-            },
-        }
-
     def is_admin(self, request: Request) -> bool:
         user = self.users.get(request.client.encode())
         return not self.is_enabled or (user is not None and ROOT in user.roles)
@@ -119,6 +97,8 @@ class Users:
             if right.type in (type_, READ_WRITE)
         ]
         require(_covers(rights, key, end))
+        if _is_backwards(key, end):  # then it counts how etcd's tree of rights is built
+            raise Doubt("a range that ends before it begins")
 
     def apply(self, request: Request) -> None:
         """Change users or roles, or turn authentication on or off."""
@@ -144,9 +124,7 @@ class Users:
     ) -> None:
         if action == "add":
             require(name and name not in self.users)
-            options, _ = read_fields(fields[3])
-            password = b"" if options[1] else self._hashed(name, fields[2], fields[4])
-            self.users[name] = StoredUser(password, bool(options[1]))
+            self.users[name] = StoredUser()
             return
         user = self._user(name)
         is_needed = self.is_enabled and name == ROOT
@@ -155,8 +133,8 @@ class Users:
             case "delete":
                 require(not is_needed)
                 del self.users[name]
-            case "password" if not user.has_no_password:
-                user.password = self._hashed(name, fields[2], fields[3])
+            case "password" if not BASE64.fullmatch(fields[3]):
+                raise Doubt("a password whose hash is not base64")
             case "grant role":
                 require(role not in user.roles and role in (ROOT, *self.roles))
                 user.roles.add(role)
@@ -187,19 +165,6 @@ class Users:
                 require(kept != rights)
                 self.roles[name] = kept
 
-    def _hashed(self, name: bytes, plain: bytes, encoded_hash: bytes) -> bytes:
-        """etcd 3.4 has the password itself in its log, and newer releases its hash.
-
-        The salt is not random: a restore that was cut short knows its snapshot by the
-        SHA-256.
-        """
-        if encoded_hash or not plain:
-            return base64.b64decode(encoded_hash)
-        import bcrypt
-
-        salt = hashlib.sha256(b"%d %b" % (self.revision, name)).hexdigest()[:21]
-        return bcrypt.hashpw(plain[:BCRYPT_BYTES], f"$2b$10${salt}.".encode())
-
     def _user(self, name: bytes) -> StoredUser:
         require(name in self.users)
         return self.users[name]
@@ -207,8 +172,11 @@ class Users:
 
 def _grant(rights: list[StoredRight], new: StoredRight) -> None:
     """As etcd does it: ``new`` replaces only the first right with its key."""
-    require(new.key and new.key < _end_of(new.key, new.end))
+    if not new.key or _is_backwards(new.key, new.end):
+        raise Doubt("a permission for an empty range")
     same_key = [right for right in rights if right.key == new.key]
+    if same_key and len(rights) >= STABLE_SORT:
+        raise Doubt("a role with many permissions, and several for one key")
     if same_key and same_key[0].end == new.end:
         rights[rights.index(same_key[0])] = new
     else:
@@ -223,6 +191,10 @@ def _covers(rights: Iterable[StoredRight], key: bytes, end: bytes) -> bool:
         if right.key <= covered:
             covered = max(covered, _end_of(right.key, right.end))
     return covered > key and covered >= _end_of(key, end)
+
+
+def _is_backwards(key: bytes, end: bytes) -> bool:
+    return _end_of(key, end) <= key
 
 
 def _end_of(key: bytes, end: bytes) -> bytes:

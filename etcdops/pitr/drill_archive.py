@@ -10,8 +10,11 @@ from etcdops.backup.stored import Latest
 from etcdops.errors import Refused
 from etcdops.pitr.archive.file_names import STOP, ranges_of
 from etcdops.pitr.executor import Executor
+from etcdops.pitr.plan_replay import PlanReplay, witness_of
 from etcdops.pitr.planner import Plan
 from etcdops.pitr.recovery_target import AtPoint, RecoveryPoint
+from etcdops.pitr.replay.by_etcd import EtcdReplayer
+from etcdops.pitr.replay.replay import WalReplay
 from etcdops.pitr.scrub import check_files
 from etcdops.pitr.store_health import REPAIR
 from etcdops.pitr.unreadable_files import bases_for_present_key
@@ -42,20 +45,31 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     result = {"from": later.name, "same_keys_as": None, "revision": later.revision}
 
     def compare(plan: Plan) -> None:
-        with executor.replay(plan) as replay:
-            replay.go_to(plan.end)
-            result["from"] = replay.origin
-            if replay.confirm(executor.snapshot_after(only_later, later.revision)):
+        second = executor.snapshot_after(only_later, later.revision)
+        replay = PlanReplay(executor, plan, second)
+
+        def work(wal: WalReplay[EtcdReplayer]) -> None:
+            replay.go_to_end(wal)
+            result["from"] = wal.origin
+            if second and wal.compare(second):
                 result["same_keys_as"] = later.name
 
+        replay.by_etcd(work)
+
     def to_end(plan: Plan) -> None:
-        with executor.replay(plan) as replay:
-            replay.go_to(plan.end)
-            result["revision"] = replay.state.revision
+        replay = PlanReplay(executor, plan)
+
+        def work(wal: WalReplay[EtcdReplayer]) -> int:
+            replay.go_to_end(wal)
+            replay.confirm(wal)
+            return wal.revision
+
+        if plan.replays:
+            result["revision"] = replay.by_etcd(work)
 
     only_later = replace(timeline, backups=[later])
     if earlier:
-        point = RecoveryPoint(later.revision)
+        point = RecoveryPoint(later.revision, entry=witness_of(later).entry)
         executor.carry_out(AtPoint(replace(timeline, backups=earlier), point), compare)
     if until_it == bases:
         executor.carry_out(Latest(timeline.id), to_end)

@@ -1,11 +1,11 @@
-"""Carries out a plan: fetches its backups, and replays the WAL. If a file turns out to
-be damaged, it plans again without that file."""
+"""Carries out a plan: fetches its backups, from which plan_replay.py goes on. If a
+file turns out to be damaged, it plans again without that file."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import cached_property
 from itertools import chain
 from typing import TypeVar
 
@@ -24,17 +24,8 @@ from etcdops.errors import (
     cause,
     reason_lines,
 )
-from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd.quorum_and_leader import cluster_ids_of
-from etcdops.etcd_files.log_entries import (
-    LogEntry,
-    Request,
-    last_entry_in,
-    parse_request,
-)
 from etcdops.etcd_files.verify import verify_snapshot
-from etcdops.etcd_state import snapshots
-from etcdops.etcd_state.state import State
 from etcdops.pitr import planner
 from etcdops.pitr.archive.wal_archive import ArchiveReader
 from etcdops.pitr.catalog import Catalog, catalog_of, with_hosts
@@ -43,21 +34,15 @@ from etcdops.pitr.listing import read_listing
 from etcdops.pitr.member_wal import LOGS, TIMES
 from etcdops.pitr.planner import Plan, Refusal
 from etcdops.pitr.recovery_target import (
-    END,
     AtPoint,
     AtTime,
-    RecoveryPoint,
     Target,
     Wanted,
 )
+from etcdops.pitr.replay.sites import Sites
 from etcdops.pitr.timeline import Timeline
-from etcdops.pitr.wal_reader import WalReader
 
 T = TypeVar("T")
-UNCONFIRMED = (
-    "the result is unconfirmed: the WAL leads to no later backup and to no running"
-    " member to compare it with"
-)
 
 
 class PlanFailed(Exception):
@@ -196,39 +181,10 @@ class Executor:
             taken[timeline.id] = Snapshot(manifest.name, path, info, manifest)
         return taken.get(timeline.id)
 
-    @contextmanager
-    def replay(self, plan: Plan) -> Iterator[Replay]:
-        """A replay that stands at the base of a plan."""
-        if plan.no_wal:
-            raise plan.no_wal
-        backups = self.backups
-        base = self.fetch(plan.base) if plan.base else None
-        origin = base.name if base else "the beginning of the cluster"
-        backups.run.ui.step(f"Replay the WAL since {origin}")
-        first = last_entry_in(base.path) + 1 if base else 1
-        archive = replace(self.archive_of(plan.timeline), files=plan.segments)
-        wal = WalReader(backups.run, plan.timeline, backups.work, first, archive)
-        with snapshots.empty_state(backups.work) as state:
-            if base:
-                snapshots.load(state, base.path, base.info.revision)
-            yield Replay(state, base, origin, wal, wal.entries())
-
-    def read_at_end(
-        self, plan: Plan, later: Snapshot | None, read: Callable[[State], T]
-    ) -> T:
-        """Replay a plan, ``read`` the state at its end, and compare with ``later``."""
-        ui = self.backups.run.ui
-        with self.replay(plan) as replay:
-            replay.go_to(plan.end)
-            result = read(replay.state)
-            if replay.base and _may_have_later_users(replay.base, plan.end):
-                ui.warn(
-                    f"users and roles are those of {replay.origin}: they change without"
-                    " a new revision; for an earlier time, use --at"
-                )
-            if not replay.confirm(later):
-                ui.warn(UNCONFIRMED)
-        return result
+    @cached_property
+    def sites(self) -> Sites:
+        """Where a real etcd can replay."""
+        return Sites(self.backups.run, self.backups.work)
 
     def warn_of_old_timeline(self, plan: Plan) -> None:
         newest = [timeline.id for timeline in self.catalog.followed[:1]]
@@ -239,79 +195,6 @@ class Executor:
             )
 
 
-def _may_have_later_users(base: Snapshot, end: RecoveryPoint) -> bool:
-    info = base.info
-    return info.auth_enabled and info.revision == end.revision and not end.time
-
-
 def has_keys_of(snapshot: Snapshot, revision: int) -> bool:
     """Whether the history in a snapshot has this revision."""
     return (snapshot.info.compact_revision or 0) <= revision <= snapshot.info.revision
-
-
-@dataclass
-class Replay:
-    """``state`` is the cluster after the entries that were replayed so far.
-
-    It has begun at ``base``; ``origin`` says that in words.
-    """
-
-    state: State
-    base: Snapshot | None
-    origin: str
-    wal: WalReader
-    _entries: Iterator[LogEntry]
-
-    def writes(
-        self, revision: int, entry: int = 0
-    ) -> Iterator[tuple[Request, list[KeyValue]]]:
-        """Go on until right after ``revision``, and then to ``entry``; or until the
-        WAL ends. Yields each request that changes keys, with its changes."""
-        while self.state.revision < revision or self.wal.next_entry <= entry:
-            next_entry = next(self._entries, None)
-            if next_entry is None:
-                return
-            request = parse_request(next_entry)
-            if request and (changes := self.state.apply(request)):
-                yield request, changes
-
-    def go_to(self, point: RecoveryPoint) -> None:
-        """As ``writes``; but ``PlanFailed`` if the WAL does not lead there."""
-        revision = point.revision
-        for _ in self.writes(revision, point.entry):
-            pass
-        self.require(revision, point.entry if point.is_end else 0)
-        if self.state.revision > revision and not point.is_end:
-            raise Refused(
-                f"the WAL is beyond revision {revision} at entry {point.entry}, where a"
-                " host has recorded that revision",
-                hint=f"use --revision={revision} instead of a time",
-                kind="revision-unknown",
-            )
-
-    def require(self, revision: int, entry: int = 0) -> None:
-        """``PlanFailed`` unless the WAL has led to ``revision`` and ``entry``."""
-        if self.state.revision < revision < END or self.wal.next_entry <= entry:
-            raise PlanFailed(Damage(gaps=[self.wal.gap_after(self.state.revision)]))
-
-    def confirm(self, later: Snapshot | None) -> bool:
-        """Go on until the history of a ``later`` snapshot begins, and compare all keys
-        with it. Returns whether that was possible; ``Refused`` if they differ."""
-        if not later:
-            return False
-        for _ in self.writes(later.info.compact_revision or 0):
-            pass
-        revision = self.state.revision
-        if not has_keys_of(later, revision):
-            return False
-        if not snapshots.has_keys_of(self.state, later.path):
-            raise Refused(
-                f"the WAL leads from {self.origin} to other keys than {later.name} has"
-                f" at revision {revision}",
-                hint=(
-                    "inv check-data compares the members; to trust a backup and not the"
-                    " WAL, name it: inv snapshot.list"
-                ),
-                kind="data-differs",
-            )
-        return True

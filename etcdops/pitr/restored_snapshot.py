@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from pathlib import Path
 
 from etcdops import __version__
 from etcdops.backup import revision_times
@@ -14,24 +13,30 @@ from etcdops.backup.find import Backups, Snapshot
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.revision_times import RevisionTime
 from etcdops.backup.stored import Latest
-from etcdops.errors import OpsError, Refused
-from etcdops.etcd_files.verify import RecordedMember, verify_snapshot
+from etcdops.errors import OpsError
+from etcdops.etcd.quota_and_defrag import quota_in_config
+from etcdops.etcd_files.verify import RecordedMember
 from etcdops.etcd_state import snapshots
-from etcdops.etcd_state.snapshots import LEASE_SECONDS
-from etcdops.etcd_state.state import State
 from etcdops.etcd_state.users import Users
 from etcdops.output import count, printable
-from etcdops.pitr.executor import UNCONFIRMED, Executor, Replay, has_keys_of
+from etcdops.pitr.executor import Executor, has_keys_of
 from etcdops.pitr.latest import carry_out_latest, warn_of_doubts
 from etcdops.pitr.left_out import backups_passed_over, writes_left_out
 from etcdops.pitr.member_wal import FOREVER
+from etcdops.pitr.plan_replay import PlanReplay
 from etcdops.pitr.planner import Plan
-from etcdops.pitr.recovery_target import EndOfWal, Wanted
+from etcdops.pitr.recovery_target import EndOfWal, RecoveryPoint, Wanted
+from etcdops.pitr.replay.by_etcd import EtcdReplayer, SavedData
+from etcdops.pitr.replay.edit import LEASE_SECONDS, editing
+from etcdops.pitr.replay.replay import WalReplay
+from etcdops.pitr.replay.sites import EtcdFailed
+from etcdops.pitr.replay.witnesses import Contradiction
 from etcdops.pitr.timeline import Timeline
 from etcdops.runs import typed_times
 from etcdops.runs.run import Run
 
 MOST_TIMES = 5000  # records in a manifest, whose size is limited
+NEARLY_FULL = 0.8  # of the quota
 
 
 def snapshot_at(backups: Backups, target: Wanted) -> Snapshot:
@@ -79,11 +84,9 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
     assert plan.base and plan.end.time
     ui = executor.backups.run.ui
     if plan.replays:
-        path = executor.backups.work / "end-of-archive.db"
-        with executor.replay(plan) as replay:
-            replay.go_to(plan.end)
-            ui.warn(UNCONFIRMED)
-            snapshot = _saved(replay, path, plan.base, plan.end.time)
+        saved = _replayed(executor, plan, None)
+        name = _name_at_end(plan.base.name, saved)
+        snapshot = _described(name, saved, plan.base, plan.end.time)
     else:
         snapshot = executor.fetch(plan.base)
     if plan.end.is_end and plan.end.time > plan.base.taken:
@@ -96,50 +99,81 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
     return snapshot
 
 
+def _replayed(executor: Executor, plan: Plan, later: Snapshot | None) -> SavedData:
+    """The cluster at the end of a plan, as a real etcd makes it."""
+    backups = executor.backups
+    replay = PlanReplay(executor, plan, later)
+
+    def work(wal: WalReplay[EtcdReplayer]) -> SavedData:
+        replay.go_to_end(wal)
+        saved = wal.replayer.save(backups.work / f"revision-{wal.revision}.db")
+        replay.confirm(wal)
+        if wal.base and _may_have_later_users(wal.base, plan.end):
+            backups.run.ui.warn(
+                f"users and roles are those of {wal.origin}: they change without a new"
+                " revision; for an earlier time, use --at"
+            )
+        return saved
+
+    return _within_quota(executor, replay.by_etcd(work))
+
+
+def _may_have_later_users(base: Snapshot, end: RecoveryPoint) -> bool:
+    info = base.info
+    return info.auth_enabled and info.revision == end.revision and not end.time
+
+
+def _within_quota(executor: Executor, saved: SavedData) -> SavedData:
+    """Without the history of its keys, if that would nearly fill the quota."""
+    quota = quota_in_config(executor.backups.run.config.cluster.all_settings)
+    if not quota or saved.info.size < NEARLY_FULL * quota:
+        return saved
+    snapshot = _described(saved.path.name, saved, None, None)
+    with editing(executor.sites, snapshot, saved.release) as editor:
+        editor.drop_history()
+        return editor.save(saved.path)
+
+
 def _at_point(executor: Executor, plan: Plan) -> Snapshot:
     """Only the WAL tells the users and leases of that point. Without it they are those
     of a later snapshot, and a warning says so."""
     backups = executor.backups
     run = backups.run
     end = plan.end
-    path = backups.work / f"revision-{end.revision}.db"
-
-    def save(state: State) -> int:
-        snapshots.save(state, path)
-        return state.keys.count()
-
     later = executor.later(plan)  # first, so that the WAL has all of it
     try:
-        keys = executor.read_at_end(plan, later, save)
+        saved = _replayed(executor, plan, later)
+        revision = saved.info.revision  # a recorded entry may be a write later
+    except EtcdFailed:
+        raise
     except OpsError as why:
         # One of the two is wrong. Only the user can say that it is the WAL.
-        differs = isinstance(why, Refused) and why.kind == "data-differs"
+        differs = isinstance(why, Contradiction)
         has_keys = later and has_keys_of(later, end.revision)
         if not later or not has_keys or (differs and not executor.named):
             raise
-        path.unlink(missing_ok=True)
-        keys = _without_wal(executor, end.revision, later, path, why)
+        revision = end.revision
+        saved = _without_wal(executor, revision, later, why)
     executor.warn_of_old_timeline(plan)
     run.ui.line(f"back to {end.words}")
     if later:
-        for change in later_changes(*map(snapshots.users_in, (path, later.path))):
+        for change in later_changes(*map(snapshots.users_in, (saved.path, later.path))):
             run.ui.line(f"taken back: {printable(change)}")
     source = later.manifest if later else plan.base or _manifest_of(run, plan.timeline)
     known = plan.timeline.times([plan.later] if plan.later else [])
     taken = end.time or revision_times.time_of(end.revision, known)
     origin = executor.named.name if executor.named else run.config.cluster.name
-    name = f"{origin} at revision {end.revision}"
-    snapshot = _described(name, path, keys, source, taken)
+    name = f"{origin} at revision {revision}"
+    snapshot = _described(name, saved, source, taken, revision)
     # It has a SHA-256 now, but damage in a database without one may have come along.
     raw = later is not None and later.info.raw
     return replace(snapshot, info=replace(snapshot.info, raw=raw))
 
 
 def _without_wal(
-    executor: Executor, revision: int, later: Snapshot, path: Path, why: OpsError
-) -> int:
-    """Write the keys of a revision with the users and leases of ``later``. Returns how
-    many keys."""
+    executor: Executor, revision: int, later: Snapshot, why: OpsError
+) -> SavedData:
+    """The keys of a revision with the users and leases of ``later``."""
     backups = executor.backups
     run = backups.run
     manifest = later.manifest
@@ -147,22 +181,24 @@ def _without_wal(
     # the cluster may drop this history at any time
     if manifest and is_new and not run.dry_run:
         backups.add_rescue(later.path, manifest)
-    with snapshots.empty_state(path.parent) as state:
-        snapshots.load(state, later.path, revision)
-        short_lived = snapshots.add_ended_leases(state)
-        snapshots.save(state, path)
-        when = typed_times.show(manifest.taken) if manifest else later.name
+    with editing(executor.sites, later) as editor:
+        short_lived = editor.take_keys_back(revision)
+        editor.drop_history()
+        saved = editor.save(backups.work / f"revision-{revision}.db")
+    when = typed_times.show(manifest.taken) if manifest else later.name
+    run.ui.warn(
+        f"only the keys go back; users, roles, passwords and leases are those of"
+        f" {when}: {why.message}"
+    )
+    if revision < later.info.revision:
+        run.ui.line("keys that have changed since then get new revisions and versions")
+    if short_lived:
         run.ui.warn(
-            f"only the keys go back; users, roles, passwords and leases are those of"
-            f" {when}: {why.message}"
+            f"{count(short_lived, 'key')} with a lease that has ended since: etcd"
+            f" deletes them {LEASE_SECONDS} s after the restore, unless their"
+            " application renews the lease"
         )
-        if short_lived:
-            run.ui.warn(
-                f"{count(short_lived, 'key')} with a lease that has ended since: etcd"
-                f" deletes them {LEASE_SECONDS} s after the restore, unless their"
-                " application renews the lease"
-            )
-        return state.keys.count()
+    return saved
 
 
 def later_changes(then: Users, later: Users) -> list[str]:
@@ -199,28 +235,33 @@ def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snaps
     written = [wal.written for _, wal in timeline.wals]
     written += [record.time for record in known[-1:]]
 
+    def to_end(
+        replay: PlanReplay, wal: WalReplay[EtcdReplayer]
+    ) -> tuple[str, SavedData]:
+        if survivor:
+            wal.go_to(survivor.info.revision)
+            wal.compare(survivor)
+        replay.go_to_end(wal)
+        replay.confirm(wal)
+        _warn_of_lost_writes(run, wal.revision, replay.trouble, known)
+        saved = wal.replayer.save(executor.backups.work / "end-of-wal.db")
+        return _name_at_end(wal.origin, saved), saved
+
     def work(plan: Plan) -> Snapshot:
-        with executor.replay(plan) as replay:
-            for _ in replay.writes(survivor.info.revision if survivor else 0):
-                pass
-            if not replay.confirm(survivor):
-                run.ui.warn(UNCONFIRMED)
-            replay.go_to(plan.end)
-            _warn_of_lost_writes(run, replay, known)
-            source = plan.base or _manifest_of(run, timeline)
-            times = revision_times.as_lines(known[-MOST_TIMES:])
-            source = source.model_copy(update={"times": times})
-            path = executor.backups.work / "end-of-wal.db"
-            return _saved(replay, path, source, max(written))
+        replay = PlanReplay(executor, plan)
+        name, saved = replay.by_etcd(partial(to_end, replay))
+        source = plan.base or _manifest_of(run, timeline)
+        times = revision_times.as_lines(known[-MOST_TIMES:])
+        source = source.model_copy(update={"times": times})
+        return _described(name, _within_quota(executor, saved), source, max(written))
 
     return executor.carry_out(EndOfWal(timeline), work)
 
 
 def _warn_of_lost_writes(
-    run: Run, replay: Replay, known: Sequence[RevisionTime]
+    run: Run, revision: int, trouble: str, known: Sequence[RevisionTime]
 ) -> None:
-    revision = replay.state.revision
-    if trouble := replay.wal.trouble:
+    if trouble:
         run.ui.warn(f"writes after revision {revision} may be lost: {trouble}")
     if known and known[-1].revision > revision:
         run.ui.warn(
@@ -229,12 +270,8 @@ def _warn_of_lost_writes(
         )
 
 
-def _saved(replay: Replay, path: Path, source: Manifest, taken: datetime) -> Snapshot:
-    """Write the cluster as ``replay`` has it now to ``path``."""
-    state = replay.state
-    snapshots.save(state, path)
-    name = f"{replay.origin} with the WAL up to revision {state.revision}"
-    return _described(name, path, state.keys.count(), source, taken)
+def _name_at_end(origin: str, saved: SavedData) -> str:
+    return f"{origin} with the WAL up to revision {saved.info.revision}"
 
 
 def _manifest_of(run: Run, timeline: Timeline) -> Manifest:
@@ -262,22 +299,29 @@ def _manifest_of(run: Run, timeline: Timeline) -> Manifest:
     )
 
 
-def rewritten(snapshot: Snapshot, path: Path, keys: int) -> Snapshot:
-    """The file ``path``, which was made of ``snapshot``."""
-    return _described(snapshot.name, path, keys, snapshot.manifest, None)
+def rewritten(snapshot: Snapshot, saved: SavedData) -> Snapshot:
+    """What was ``saved`` after a change of ``snapshot``."""
+    return _described(snapshot.name, saved, snapshot.manifest, None)
 
 
 def _described(
-    name: str, path: Path, keys: int, source: Manifest | None, taken: datetime | None
+    name: str,
+    saved: SavedData,
+    source: Manifest | None,
+    taken: datetime | None,
+    revision: int = 0,
 ) -> Snapshot:
-    """The new snapshot ``path``, with a manifest if its ``source`` has one."""
-    info = verify_snapshot(path)
+    """The new snapshot, with a manifest if its ``source`` has one. ``revision``: whose
+    keys it has, if that is not its own."""
+    info = saved.info
+    revision = revision or info.revision
     manifest = source and source.model_copy(
         update={
             "taken": taken or source.taken,
-            "revision": info.revision,
+            "etcd_version": saved.release,
+            "revision": revision,
             "compact_revision": info.compact_revision,
-            "keys": keys,
+            "keys": saved.keys,
             "hash": None,
             "entry": None,
             "compressed": False,
@@ -286,4 +330,4 @@ def _described(
             **dict.fromkeys(("sha256", "stored_sha256"), info.sha256),
         }
     )
-    return Snapshot(name, path, info, manifest)
+    return Snapshot(name, saved.path, info, manifest, revision)

@@ -70,6 +70,10 @@ class WalReader:
         The last ones are those that the furthest WAL has not seen committed. Clients
         may have been told that they are stored.
         """
+        return filter(None, self.entries_with_pauses())
+
+    def entries_with_pauses(self) -> Iterator[LogEntry | None]:
+        """With a None where one WAL ends, and the next one would be fetched."""
         self._sources = [
             _Source(
                 _name_of(host, log),
@@ -88,6 +92,7 @@ class WalReader:
                 term = entry.term
                 self.next_entry += 1
                 yield entry
+            yield None
         newest = max(self._tails, key=_end_of, default=())
         for entry in newest:
             if entry.index == self.next_entry and entry.term >= term:

@@ -21,6 +21,8 @@ from etcdops.clients import application, users_and_roles
 from etcdops.clients.application import Application
 from etcdops.errors import Reason, Refused
 from etcdops.etcd_state import snapshots
+from etcdops.pitr.replay.edit import editing
+from etcdops.pitr.replay.sites import Sites
 from etcdops.pitr.restored_snapshot import rewritten
 from etcdops.restore.hosts_with_old_data import OldCluster
 from etcdops.runs.run import Run
@@ -120,12 +122,11 @@ class Handover:
         snapshot = self.snapshot
         if not self.postgres:
             return snapshot
-        path = work / "for-patroni.db"
-        with snapshots.empty_state(work) as state:
-            snapshots.load(state, snapshot.path, snapshot.info.revision)
-            patroni.put_into(state, self.postgres)
-            snapshots.save(state, path)
-            return rewritten(snapshot, path, state.keys.count())
+        with editing(Sites(self.run, work), snapshot) as editor:
+            for folder, values in patroni.keys_by_folder(self.postgres).items():
+                editor.replace(folder, values)
+            editor.drop_history()  # or a watch could still see an old leader
+            return rewritten(snapshot, editor.save(work / "for-patroni.db"))
 
     def finish(self, *, waits: bool) -> list[Reason]:
         """In the restored cluster. Returns what is left to do.

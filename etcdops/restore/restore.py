@@ -471,7 +471,7 @@ def _is_recorded(run: Run, old: OldCluster) -> bool:
 def _check_is_restored(run: Run, id_: str, snapshot: Snapshot) -> None:
     """Check that restore ``id_``, just finished, was of this snapshot, and that its
     members serve."""
-    if not id_.endswith(snapshot.info.sha256[:8]):
+    if not id_.endswith(snapshot.fingerprint):
         raise Refused(
             f"{snapshot.name} is another snapshot, and was not restored",
             hint="to restore it, run the same command again",
@@ -495,7 +495,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
     """Show what is restored and what is lost, for the user who has to confirm it."""
     info = snapshot.info
     manifest = snapshot.manifest
-    head = f"{snapshot.name}: revision {info.revision}, {format_size(info.size)}"
+    head = f"{snapshot.name}: revision {snapshot.revision}, {format_size(info.size)}"
     if manifest:
         keys = f", {count(manifest.keys, 'key')}" if manifest.keys is not None else ""
         age = describe_age(run.now() - manifest.taken)
@@ -540,7 +540,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
     connected = "no client on another host"
     if clients:
         connected = f"{count(len(clients), 'client host')} connected"
-    newer = old.revision - info.revision
+    newer = old.revision - snapshot.revision
     lost = ""
     if newer > 0:
         lost = f"; {count(newer, 'revision')} newer than the snapshot will be lost"

@@ -82,7 +82,7 @@ class DataSwap:
         data = data or snapshot
         info = data.info
         token = host_changes.new_token(config, old.facts)
-        id_ = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{snapshot.info.sha256[:8]}"
+        id_ = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{snapshot.fingerprint}"
         seen = max(old.revision, seen, info.revision)
         first = on_host.first_revision(
             config.cluster.version, seen, run.now().timestamp()

@@ -50,6 +50,7 @@ class Run:
     dry_run: bool = False
     yes: bool = False
     json: bool = False
+    trusts_wal: bool = False  # a replay goes on although a witness contradicts it
     # the members to leave out, with commas between them; None: the task needs them all
     without: str | None = None
     words: tuple[str, ...] = ()  # of the command line, after `--`

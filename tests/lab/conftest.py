@@ -11,6 +11,8 @@ import pytest
 
 from tests.hosts import BARE, NAMES, Hosts, Project, install, members
 from tests.lab import kept
+from tests.lab.random_requests import Etcd
+from tests.lab.recorded import Recorded, programs_of, sites_in
 
 NewProject = Callable[..., Project]
 
@@ -97,3 +99,15 @@ def disks(hosts: Hosts) -> Iterator[None]:
     yield
     hosts.bare()
     hosts.each("umount /disks/data /disks/log; rm -r /disks")
+
+
+@pytest.fixture
+def live(
+    version: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Recorded]:
+    """An etcd of the parameter ``version`` on this machine."""
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path.parent / "cache"))
+    sites = sites_in(tmp_path, version)
+    etcd = Etcd(programs_of(sites, version), tmp_path / "data")
+    with etcd.running():
+        yield Recorded(etcd, version, sites)

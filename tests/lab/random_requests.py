@@ -1,8 +1,4 @@
-"""A real etcd on 127.0.0.1, and random requests of every kind for it, also wrong ones.
-
-To record the files of tests/golden/states anew, where FOLDER/VERSION has the programs
-of a release: python -m tests.lab.random_requests FOLDER
-"""
+"""A real etcd on 127.0.0.1, and random requests of every kind, also wrong ones."""
 
 from __future__ import annotations
 
@@ -10,20 +6,17 @@ import base64
 import contextlib
 import http.client
 import json
-import lzma
 import random
+import re
 import socket
 import subprocess
-import sys
-import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from etcdops.etcd.releases import parse_version
+from etcdops.etcd_files.log_entries import LogEntry, read_entries
 
-GOLDEN = Path(__file__).parents[1] / "golden" / "states"
 KEYS = [f"/{folder}/{name}" for folder in "abc" for name in "123"]
 ENDS = ["", "", "", "/a0", "/b/2", "/c0", "\0"]
 LEASES = [0, 0, 0, 1, 2, 2**62, -5]
@@ -93,6 +86,14 @@ class Etcd:
             answer: Body = json.load(link.getresponse())
         return answer
 
+    def ask_as(self, user: str, path: str, body: Body) -> Body:
+        """It logs in only if it must, because that takes long."""
+        answer = self.ask(path, body, user)
+        if re.search("auth token|user name is empty", answer.get("message", "")):
+            self.log_in(user)
+            return self.ask(path, body, user)
+        return answer
+
     def log_in(self, user: str) -> bool:
         self.tokens.pop(user, None)
         body = {"name": user, "password": PASSWORD}
@@ -106,23 +107,29 @@ class Etcd:
         return list(answer.get("kvs", []))
 
     def save(self, target: Path) -> None:
+        self._etcdctl("snapshot", "save", target)
+
+    def endpoint(self, question: str) -> Any:
+        return json.loads(self._etcdctl("endpoint", question, "--write-out=json"))[0]
+
+    def _etcdctl(self, *words: str | Path) -> bytes:
         user = ["--user", f"root:{PASSWORD}"] if self.log_in("root") else []
-        self._run(
-            "etcdctl", f"--endpoints={self.url}", *user, "snapshot", "save", target
-        )
+        return self._run("etcdctl", f"--endpoints={self.url}", *user, *words)
 
     def restore(self, snapshot: Path) -> None:
         tool = "etcdutl" if (self.programs / "etcdutl").exists() else "etcdctl"
         self._run(tool, "snapshot", "restore", snapshot, *self.flags)
 
-    def log(self) -> bytes:
+    def entries(self) -> list[LogEntry]:
         (file,) = self.data.glob("member/wal/*.wal")
-        return file.read_bytes().rstrip(b"\0") + bytes(64)
+        with file.open("rb") as stream:
+            return list(read_entries(stream))
 
-    def _run(self, program: str, *words: str | Path) -> None:
+    def _run(self, program: str, *words: str | Path) -> bytes:
         argv = [self.programs / program, *words]
         done = subprocess.run(argv, capture_output=True, timeout=60, check=False)
         assert done.returncode == 0, done.stderr
+        return done.stdout
 
 
 class RandomClient:
@@ -132,10 +139,6 @@ class RandomClient:
         self.etcd = etcd
         self.chance = random.Random(seed)
         self.revision = 1
-        self.has_alarm = False
-        etcd.log_in("root")
-        version = etcd.ask("maintenance/status", {})["version"]
-        self.is_old = parse_version(version) < (3, 5, 30)
 
     def send(self, count: int) -> None:
         kinds = {
@@ -144,21 +147,18 @@ class RandomClient:
             lambda: ("kv/txn", self._transaction(depth=2)): 25,
             lambda: ("kv/compaction", {"revision": self._near()}): 1,
             self._lease: 8,
-            self._alarm: 1,
+            self._alarm: 4,
             self._user: 8,
             self._role: 12,
         }
         for _ in range(count):
+            if self._one_in(12):
+                self.end_alarms()
             (make,) = self.chance.choices(list(kinds), list(kinds.values()))
             path, body = make()
             is_admin = self._one_in(2) or path.startswith(("auth/", "maintenance/"))
             user = "root" if is_admin and not self._one_in(20) else self._any(USERS)
-            # Old releases check no rights while the quota is full, and too few in a
-            # transaction. A replay does not repeat these faults.
-            if self.is_old and (self.has_alarm or path == "kv/txn"):
-                user = "root"
-            self.etcd.log_in(user)
-            header = self.etcd.ask(path, body, user).get("header", {})
+            header = self.etcd.ask_as(user, path, body).get("header", {})
             self.revision = max(self.revision, int(header.get("revision", 0)))
 
     def set_authentication(self, action: str) -> None:
@@ -170,8 +170,10 @@ class RandomClient:
         assert "header" in self.etcd.ask(f"auth/{action}", {})
 
     def end_alarms(self) -> None:
-        self.etcd.log_in("root")
-        self.etcd.ask("maintenance/alarm", {"action": 2, "memberID": 7, "alarm": 1})
+        for alarm in self.etcd.ask_as("root", "maintenance/alarm", {}).get(
+            "alarms", []
+        ):
+            self.etcd.ask_as("root", "maintenance/alarm", alarm | {"action": 2})
 
     def _any(self, values: list[Any]) -> Any:
         return self.chance.choice(values)
@@ -225,7 +227,7 @@ class RandomClient:
         }
 
     def _revision(self) -> int:
-        return self._any([0, self._near()])
+        return self._any([0, 0, 0, self._near(), self._near(), -1])
 
     def _lease(self) -> tuple[str, Body]:
         id_ = self._any(LEASES[3:])
@@ -234,9 +236,11 @@ class RandomClient:
         return "lease/grant", {"ID": id_, "TTL": self._any([3600, 86_400, 10**10])}
 
     def _alarm(self) -> tuple[str, Body]:
-        self.has_alarm = self._one_in(6)
-        action = 1 if self.has_alarm else 2
-        return "maintenance/alarm", {"action": action, "memberID": 7, "alarm": 1}
+        return "maintenance/alarm", {
+            "action": self._any([1, 1, 2]),
+            "memberID": self._any([7, 8]),
+            "alarm": self._any([1, 2]),
+        }
 
     def _user(self) -> tuple[str, Body]:
         name = self._any(USERS[1:])
@@ -254,15 +258,15 @@ class RandomClient:
                 *[("auth/user/grant", {"user": name, "role": role})] * 8,
                 ("auth/user/revoke", {"name": name, "role": role}),
                 ("auth/user/changepw", {"name": name, "password": PASSWORD}),
+                ("auth/user/changepw", {"name": name, "hashedPassword": "abc"}),
                 ("auth/user/delete", {"name": self._any(USERS)}),
             ]
         )
 
     def _role(self) -> tuple[str, Body]:
         name = self._any(ROLES[1:])
-        # not an end before the key: only old releases accept that
         key = self._any([*KEYS, "/", "/", "/", "/"])
-        end = self._any([end for end in ENDS if not "\0" < end <= key])
+        end = self._any(ENDS)
         keys = {"key": coded(key), "range_end": coded(end)}
         right = keys | {"permType": self._any([0, 1, 2, 2])}
         return self._any(
@@ -273,42 +277,3 @@ class RandomClient:
                 ("auth/role/delete", {"role": self._any(ROLES)}),
             ]
         )
-
-
-def record(etcd: Etcd, seed: int, count: int) -> tuple[Path, Path]:
-    """Send four times ``count`` requests, most with authentication on, and return a
-    snapshot from the middle and one from the end."""
-    middle = etcd.data.with_name("middle.db")
-    end = etcd.data.with_name("end.db")
-    client = RandomClient(etcd, seed)
-    client.send(count)
-    client.set_authentication("enable")
-    client.send(count)
-    etcd.save(middle)
-    client.set_authentication("disable")
-    client.send(count // 2)
-    client.set_authentication("enable")
-    client.send(count * 3 // 2)
-    client.end_alarms()
-    etcd.save(end)
-    return middle, end
-
-
-def main(folder: Path) -> None:
-    GOLDEN.mkdir(exist_ok=True)
-    for programs in sorted(folder.iterdir()):
-        with tempfile.TemporaryDirectory() as work:
-            etcd = Etcd(programs, Path(work, "data"))
-            with etcd.running():
-                middle, end = record(etcd, seed=1, count=300)
-            files = {
-                "wal": etcd.log(),
-                "middle.db": middle.read_bytes(),
-                "end.db": end.read_bytes(),
-            }
-        for name, content in files.items():
-            (GOLDEN / f"{programs.name}.{name}.xz").write_bytes(lzma.compress(content))
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))

@@ -1,49 +1,210 @@
-"""etcdops/etcd_state against real releases: a log leads to what etcd itself holds, and
-etcd serves the snapshot that is written of it."""
+"""Both kinds of replay against real releases: requests that they treat differently, and
+random ones."""
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
-from etcdops.etcd_state.snapshots import save
+from etcdops.etcd_files.bbolt import Database
+from etcdops.etcd_files.log_entries import last_entry_in, parse_request
+from etcdops.etcd_state.users import Doubt
+from etcdops.pitr.replay.by_python import PythonReplayer
+from etcdops.pitr.replay.etcd_requests import LEFT_OUT
+from etcdops.pitr.replay.recording import Logged
 from tests.hosts import NEW, OLD, PATCH
-from tests.lab.random_requests import Etcd, RandomClient, record
-from tests.lab.releases import unpack
-from tests.unit.states import repeated, state_in, whole
+from tests.lab.random_requests import RandomClient, coded
+from tests.lab.recorded import Recorded, held_in, put, txn
+from tests.unit.states import state_in, whole
+
+pytestmark = pytest.mark.slow
+# between each two, a rule has changed
+RELEASES = ["3.4.23", "3.5.1", "3.5.16", "3.5.30", "3.6.14", "3.7.1"]
 
 
-def compare(programs: Path, work: Path, seed: int, count: int) -> None:
-    etcd = Etcd(programs, work / "old")
-    with etcd.running():
-        middle, end = record(etcd, seed, count)
-        keys = etcd.all_keys()
-    with state_in(end) as expected:
-        assert expected.revision > count // 2
-        with repeated(etcd.log(), middle, work) as state:
-            assert whole(state) == whole(expected)
-        with repeated(etcd.log(), None, work) as state:
-            assert whole(state) == whole(expected)
-            save(state, work / "saved.db")
+def nested_put_while_full(live: Recorded) -> None:
+    with live.full():
+        is_written = live.send("kv/txn", txn(txn=txn(put=put("/x"))))
+    assert is_written == (live.version in RELEASES[:4])
+    live.put("/balance", "100")
+    revision = live.etcd.endpoint("status")["Status"]["header"]["revision"]
+    unchanged = {"key": coded("/balance"), "target": "MOD", "mod_revision": revision}
+    assert live.send(
+        "kv/txn", txn(put=put("/balance", "80")) | {"compare": [unchanged]}
+    )
 
-        new = Etcd(programs, work / "new")
-        new.restore(work / "saved.db")
-        with new.running():
-            assert new.log_in("root")
-            assert new.all_keys() == keys
-            leases = new.ask("lease/leases", {}).get("leases", [])
-            assert len(leases) == len(expected.leases)
-            RandomClient(new, seed).send(count // 2)
-            new.save(work / "later.db")
-    with (
-        repeated(new.log(), work / "saved.db", work) as state,
-        state_in(work / "later.db") as later,
+
+def get_at_minus_one(live: Recorded) -> None:
+    get = {"key": coded("/a"), "revision": -1}
+    assert live.send("kv/txn", txn(range=get, put=put("/x")))
+
+
+def get_of_compacted_revision(live: Recorded) -> None:
+    assert live.send("kv/compaction", {"revision": 3})
+    get = {"key": coded("/a"), "revision": 2}
+    assert not live.send("kv/txn", txn(range=get, put=put("/x")))
+
+
+def hashes_that_are_not_base64(live: Recorded) -> None:
+    assert live.send("auth/user/add", {"name": "other", "hashedPassword": "abc"})
+    for hashed in ("abc", "$2a$10$" + "a" * 53, "$2a$10$." + "a" * 52):
+        change = {"name": "other", "hashedPassword": hashed}
+        assert live.send("auth/user/changepw", change) == (live.version == "3.4.23")
+
+
+def forbidden_in_transactions(live: Recorded) -> None:
+    assert live.grant("WRITE", "/app/", "/app0")
+    assert live.send("lease/grant", {"ID": 7, "TTL": 3600})
+    live.put("/leased", lease=7)
+    for body in (
+        txn(txn=txn(put=put("/other"))),
+        txn(put=put("/app/x", prev_kv=True)),
+        txn(put=put("/app/x", lease=7)),
     ):
-        assert whole(state) == whole(later)
+        assert live.send("kv/txn", body, "app") == (live.version in RELEASES[:3])
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("version", ["3.4.23", OLD, PATCH, NEW])
-def test_random_requests(tmp_path: Path, version: str) -> None:
-    compare(unpack(version, tmp_path / "release"), tmp_path, seed=2, count=250)
+def forbidden_while_full(live: Recorded) -> None:
+    live.put("/other")
+    with live.full():
+        is_deleted = live.send("kv/deleterange", {"key": coded("/other")}, "app")
+    assert is_deleted == (live.version in RELEASES[:4])
+
+
+def thirteen_permissions(live: Recorded) -> None:
+    assert live.send("auth/role/delete", {"role": "app"})
+    assert live.send("auth/role/add", {"name": "app"})
+    assert live.send("auth/user/grant", {"user": "app", "role": "app"})
+    for number in range(1, 12):
+        assert live.grant("READWRITE", f"/k{number:02}")
+    assert live.grant("READWRITE", "/a/", "/a0")
+    assert live.grant("READWRITE", "/a/")
+    assert live.grant("READ", "/a/", "/a0")
+    live.send("kv/put", put("/a/x"), "app")  # the answer depends on the version of Go
+
+
+def empty_ranges(live: Recorded) -> None:
+    assert live.grant("READ", "/z", "/a") == (live.version in RELEASES[:2])
+    assert live.grant("READ", "") == (live.version in RELEASES[:2])
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_requests_that_releases_treat_differently(live: Recorded) -> None:
+    """Without any witness, so Python must notice its doubt by itself."""
+    live.put("/balance", "100")
+    for sequence in (
+        nested_put_while_full,
+        get_at_minus_one,
+        get_of_compacted_revision,
+        Recorded.add_users,
+        hashes_that_are_not_base64,
+        forbidden_in_transactions,
+        forbidden_while_full,
+        thirteen_permissions,
+        empty_ranges,
+    ):
+        print(sequence.__name__)
+        live.back_up()
+        sequence(live)
+        live.put("/later", sequence.__name__)
+        live.check()
+
+
+@pytest.mark.parametrize("version", ["3.4.23"])
+def test_a_backup_whose_index_is_too_low(live: Recorded) -> None:
+    live.put("/a")
+    with live.full():
+        assert live.send("kv/deleterange", {"key": coded("/a")})
+        assert not live.send("kv/put", put("/x"))
+    live.back_up()
+    live.put("/b")
+    live.check()
+
+    assert not live.send("kv/put", put("/x", lease=7))
+    assert live.send("lease/grant", {"ID": 7, "TTL": 3600})
+    live.back_up()
+    live.put("/c")
+    live.check()
+
+    # The same two requests after a backup: only a witness tells the difference.
+    live.back_up()
+    live.put("/x", lease=7)
+    assert not live.send("lease/grant", {"ID": 7, "TTL": 3600})
+    live.put("/d")
+    live.look()
+    live.check()
+
+
+@pytest.mark.parametrize("version", ["3.5.1"])
+def test_a_backup_whose_index_is_too_high(live: Recorded) -> None:
+    """About one backup in twenty of a busy cluster is so. Here the index is raised by
+    hand. If the missing write equals the one before it, it takes a witness."""
+    live.put("/a", "first")
+    for needs_witness in (False, True):
+        live.back_up()
+        assert live.base
+        live.put("/a", "second")
+        with Database(live.base.path) as db, live.base.path.open("r+b") as file:
+            file.seek(db.place_of(b"meta", b"consistent_index"))
+            file.write(live.look().entry.to_bytes(8))
+        if not needs_witness:
+            live.witnesses.clear()
+        live.check()
+
+
+@pytest.mark.parametrize("version", ["3.6.14"])
+def test_the_result_is_no_larger_than_etcds_database(live: Recorded) -> None:
+    live.back_up()
+    for first in range(0, 4000, 20):
+        puts = [put(f"/{first + number}", "v" * 4200) for number in range(20)]
+        assert live.send("kv/txn", {"success": [{"request_put": one} for one in puts]})
+    own = live.snapshot("live")
+    replayed = live.replayed()
+    assert held_in(replayed) == held_in(own.path)
+    assert replayed.stat().st_size <= own.info.size
+
+
+def python_agrees_or_doubts(live: Recorded, client: RandomClient, count: int) -> int:
+    """Send requests until Python has a doubt or has agreed with ``count``. Returns with
+    how many."""
+    client.end_alarms()
+    live.put("/start")
+    base = live.snapshot("start")
+    done = last_entry_in(base.path)
+    with state_in(base.path) as state:
+        for number in range(count):
+            client.send(1)
+            new = [entry for entry in live.etcd.entries() if entry.index > done]
+            done += len(new)
+            batch = [
+                Logged(entry.data, request)
+                for entry in new
+                if (request := parse_request(entry)) and request.kind not in LEFT_OUT
+            ]
+            try:
+                PythonReplayer(state).apply(batch)
+            except Doubt:
+                return number
+            status = live.etcd.ask_as("root", "maintenance/status", {})
+            assert state.revision == int(status["header"]["revision"])
+        with state_in(live.snapshot("end").path) as expected:
+            assert whole(state) == whole(expected)
+        if not state.alarms and live.etcd.all_keys():
+            assert state.keys.hash(state.compacted) == live.look().hash
+    return count
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.5.16", OLD, PATCH, NEW])
+def test_random_requests(live: Recorded) -> None:
+    client = RandomClient(live.etcd, seed=2)
+    for action in ("enable", "disable", "enable"):
+        client.send(200)
+        assert sum(python_agrees_or_doubts(live, client, 12) for _ in range(8)) > 20
+        client.end_alarms()
+        live.look()
+        client.set_authentication(action)
+    live.check()
+    live.back_up()
+    client.send(300)
+    client.end_alarms()
+    assert live.look().revision > 200
+    live.check()

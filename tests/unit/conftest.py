@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from etcdops.etcd import known_bugs, releases
+from etcdops.pitr.replay.sites import Sites
 from etcdops.ssh import Fleet
 from tests.unit.fake_host import FakeHosts
 
@@ -40,6 +41,12 @@ def _no_other_host(monkeypatch: pytest.MonkeyPatch) -> None:
         connect(self, address)
 
     monkeypatch.setattr(socket.socket, "connect", only_here)
+
+
+@pytest.fixture(autouse=True)
+def _no_real_etcd(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It would be downloaded. tests/lab has the tests that need one."""
+    monkeypatch.setattr(Sites, "find", lambda *_: pytest.fail("it needs a real etcd"))
 
 
 @pytest.fixture

@@ -40,7 +40,7 @@ def put(index: int, term: int = 1) -> Record:
 
 
 def new_member(index: int) -> Record:
-    return wal.ENTRY, message((1, 1), (2, 1), (3, index))
+    return wal.ENTRY, message((1, 1), (2, 1), (3, index), (4, b"member"))
 
 
 def commit(index: int) -> Record:

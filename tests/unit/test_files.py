@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths, programs
+from etcdops import paths
 from tests.unit.shell import ALL
 
 SCRIPTS = {path.stem: path.read_text() for path in sorted(paths.FILES.glob("*.sh"))}
@@ -61,6 +61,7 @@ def test_no_long_options_that_busybox_lacks(name: str) -> None:
 
 # They belong to systemd, or the scripts do without them.
 OPTIONAL = {
+    "findmnt",
     "awk",
     "bash",
     "curl",
@@ -125,7 +126,7 @@ def test_temporary_files_are_deleted_after_a_signal(name: str) -> None:
     """A shell that dies of a signal runs no trap for EXIT."""
     # that one runs without a line
     signals = "HUP INT TERM" if name == "backup" else "HUP INT TERM PIPE"
-    text = programs.DRILL.text if name == "drill" else SCRIPTS[name]
+    text = SCRIPTS["temporary-etcd" if name in ("drill", "replay") else name]
     assert re.search(rf"trap 'exit \d+' {signals}$", text, flags=re.MULTILINE)
 
 

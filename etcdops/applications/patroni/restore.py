@@ -21,9 +21,7 @@ from etcdops.applications.patroni import postgres
 from etcdops.applications.patroni.patroni import Patroni
 from etcdops.applications.patroni.postgres import Postgres
 from etcdops.errors import OpsError, Reason
-from etcdops.etcd.key_format import range_end, request, unchanged_since
-from etcdops.etcd_state.keys import Stored
-from etcdops.etcd_state.state import State
+from etcdops.etcd.key_format import request, unchanged_since
 from etcdops.keys.key_client import KeyClient
 from etcdops.runs.run import Run
 
@@ -78,17 +76,16 @@ def to_keep(present: KeysByName, restored: KeysByName) -> list[Kept]:
     return list(kept.values())
 
 
-def put_into(state: State, kept: Sequence[Kept]) -> None:
-    """Replace Patroni's keys in the data to restore, in one new revision."""
-    state.revision = revision = state.revision + 1
-    values: dict[bytes, bytes] = {}
-    for one in kept:
-        folder = one.cluster.folder.encode()
-        for name in state.keys.names_in_range(folder, range_end(folder)):
-            state.keys.delete(name, revision)
-        values |= {folder + name.encode(): value for name, value in one.values.items()}
-    for number, (key, value) in enumerate(sorted(values.items())):
-        state.keys.put(Stored(key, revision, revision, 1, value), number)
+def keys_by_folder(kept: Sequence[Kept]) -> dict[bytes, dict[bytes, bytes]]:
+    """The keys that replace those in Patroni's folders of the data to restore. A folder
+    comes before those in it."""
+    values = {one.cluster.folder: one.values for one in kept}
+    return {
+        folder.encode(): {
+            f"{folder}{name}".encode(): value for name, value in values[folder].items()
+        }
+        for folder in sorted(values)
+    }
 
 
 @contextmanager

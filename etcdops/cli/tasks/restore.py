@@ -6,6 +6,8 @@ from etcdops.cli.task import Run, task
 from etcdops.cli.tasks.snapshot import RAW
 from etcdops.errors import UsageError
 
+TRUST_WAL = "Go on if the replayed WAL contradicts what the cluster has recorded."
+
 
 @task(
     "dry_run",
@@ -27,6 +29,7 @@ from etcdops.errors import UsageError
         ),
         "as_it_is": "Restore Patroni's keys, too. Only while no Patroni runs.",
         "timeline": "The id of the timeline to restore [the chosen one]",
+        "trust_wal": TRUST_WAL,
     },
 )
 def restore(
@@ -38,6 +41,7 @@ def restore(
     of_cluster: str = "",
     as_it_is: bool = False,
     timeline: str | None = None,
+    trust_wal: bool = False,
 ) -> None:
     """Restore a backup, or the cluster at any earlier moment.
 
@@ -56,6 +60,7 @@ def restore(
         )
     from etcdops.restore.restore import restore
 
+    run.trusts_wal = trust_wal
     restore(
         run,
         snapshot,
@@ -173,8 +178,8 @@ def restore_undo(run: Run) -> None:
     undo(run)
 
 
-@task("dry_run", "yes")
-def recover(run: Run) -> None:
+@task("dry_run", "yes", help={"trust_wal": TRUST_WAL})
+def recover(run: Run, trust_wal: bool = False) -> None:
     """Make a new cluster if most members are lost for good.
 
     Only if the lost hosts will never come back with their data. Needs no backup:
@@ -183,4 +188,5 @@ def recover(run: Run) -> None:
     """
     from etcdops.restore.recover import recover
 
+    run.trusts_wal = trust_wal
     recover(run)

@@ -1,8 +1,8 @@
 """The content of a segment of the WAL archive.
 
 It is packed with gzip, whose checksum finds damage. Its first line is JSON, such as
-{"format": 1, "times": ["2026-12-20T14:31:02Z 81240 90211"]}. Each entry follows as
-index, term and length, and then the request as etcd has logged it.
+{"format": 1, "times": ["2026-12-20T14:31:02Z 81240 90211"], "etcd": "3.6.14"}. Each
+entry follows as index, term and length, and then the request as etcd has logged it.
 """
 
 from __future__ import annotations
@@ -10,10 +10,13 @@ from __future__ import annotations
 import gzip
 import io
 import json
+import re
 import struct
 import zlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
 
 from etcdops.backup import revision_times
 from etcdops.backup.revision_times import RevisionTime
@@ -21,22 +24,27 @@ from etcdops.errors import OpsError
 from etcdops.etcd_files.log_entries import LogEntry
 from etcdops.output import MIB
 from etcdops.pitr.archive.file_names import End
+from etcdops.pitr.replay.witnesses import Witness
 
 FORMAT = 1
 # Bytes, packed or not. The archiver writes far less, so more means damage.
 MAX_SIZE = 128 * MIB
 ENTRY_HEAD = struct.Struct(">QQI")
+RELEASE = re.compile(r"3\.[0-9]{1,3}\.[0-9]{1,3}")
 
 
 @dataclass(frozen=True)
 class Segment:
     """``times``: when the cluster had which revision since the segment before. One
-    without them is a part of a long way to catch up."""
+    without them is a part of a long way to catch up. ``release``: of the member at its
+    end. ``hashed``: the last HashKV of that member."""
 
     cluster_id: str
     end: End
     entries: Sequence[LogEntry]
     times: Sequence[RevisionTime] = ()
+    release: str = ""
+    hashed: Witness | None = None
 
     @property
     def first(self) -> int:
@@ -47,15 +55,51 @@ class Segment:
         times = [
             f"{line} {one.entry}" for line, one in zip(lines, self.times, strict=True)
         ]
-        parts = [json.dumps({"format": FORMAT, "times": times}).encode() + b"\n"]
+        head: dict[str, object] = {"format": FORMAT, "times": times}
+        if self.release:
+            head["etcd"] = self.release
+        if hashed := self.hashed:
+            head["hashkv"] = {
+                "time": f"{hashed.time:%Y-%m-%dT%H:%M:%SZ}",
+                "revision": hashed.revision,
+                "entry": hashed.entry,
+                "compact_revision": hashed.compacted,
+                "hash": hashed.hash,
+            }
+        parts = [json.dumps(head).encode() + b"\n"]
         for entry in self.entries:
             parts.append(ENTRY_HEAD.pack(entry.index, entry.term, len(entry.data)))
             parts.append(entry.data)
         return gzip.compress(b"".join(parts), compresslevel=6)
 
 
-def unpack(name: str, packed: bytes) -> tuple[list[RevisionTime], list[LogEntry]]:
-    """The times and entries of the segment ``name``."""
+class SegmentHead(NamedTuple):
+    """What the first line says. Earlier releases have written only the times."""
+
+    times: list[RevisionTime]
+    release: str
+    hashed: Witness | None
+
+    @classmethod
+    def parse(cls, head: Any) -> SegmentHead:
+        release = head.get("etcd", "")
+        hashed = None
+        if fields := head.get("hashkv"):
+            hashed = Witness(
+                datetime.fromisoformat(fields["time"]).astimezone(UTC),
+                int(fields["revision"]),
+                int(fields["entry"]),
+                is_exact=True,
+                hash=int(fields["hash"]),
+                compacted=int(fields["compact_revision"]),
+            )
+        times = revision_times.parse_records(head["times"])
+        # it becomes a part of a URL and of a path
+        return cls(times, release if RELEASE.fullmatch(release) else "", hashed)
+
+
+def unpack(name: str, packed: bytes) -> tuple[SegmentHead, list[LogEntry]]:
+    """The first line and the entries of the segment ``name``."""
     if not packed:
         raise OpsError(f"{name}: is empty")
     try:
@@ -65,7 +109,7 @@ def unpack(name: str, packed: bytes) -> tuple[list[RevisionTime], list[LogEntry]
             raise OpsError(
                 f"{name}: has the format {head['format']}", hint="use a newer etcdops"
             )
-        return revision_times.parse_records(head["times"]), list(_entries(records))
+        return SegmentHead.parse(head), list(_entries(records))
     except (
         OSError,
         EOFError,
@@ -74,6 +118,7 @@ def unpack(name: str, packed: bytes) -> tuple[list[RevisionTime], list[LogEntry]
         ValueError,
         LookupError,
         TypeError,
+        OverflowError,
     ) as error:
         raise OpsError(f"{name}: is damaged: {error}") from None
 

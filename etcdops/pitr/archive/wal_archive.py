@@ -19,6 +19,7 @@ from etcdops.pitr.archive import segments
 from etcdops.pitr.archive.bundles import read_whole, segments_in
 from etcdops.pitr.archive.file_names import BUNDLE, FOLDER, ArchiveFile, files_in
 from etcdops.pitr.archive.segments import Segment
+from etcdops.pitr.replay.witnesses import Witness
 
 
 def archive_files(store: Store) -> list[ArchiveFile]:
@@ -41,7 +42,8 @@ def add_segment(config: Config, store: Store, segment: Segment) -> ArchiveFile:
 class ArchiveReader:
     """Reads ``files``, which are of one cluster id.
 
-    It adds the times in them to ``times``, and what it cannot read to ``errors``.
+    It adds what their first lines say to ``times``, ``witnesses`` and ``releases``, and
+    what it cannot read to ``errors``.
     """
 
     config: Config
@@ -49,6 +51,8 @@ class ArchiveReader:
     files: Sequence[ArchiveFile]
     times: set[RevisionTime]
     errors: list[OpsError] = field(default_factory=list)
+    witnesses: list[Witness] = field(default_factory=list)
+    releases: dict[int, str] = field(default_factory=dict)  # each from an entry on
 
     def read_times_around(self, time: datetime) -> None:
         """Read the last file before ``time`` and the first one after it."""
@@ -71,7 +75,13 @@ class ArchiveReader:
         unread = deque(self.files)
         while unread:
             file = unread.popleft()
-            if file.end.entry < max(index, file.first):
+            if file.end.entry < index:
+                continue
+            if file.end.entry < file.first:
+                # Of the segments of a quiet time, the last one tells all.
+                if not unread or unread[0].end.entry > file.end.entry:
+                    with suppress(OpsError):
+                        deque(self._entries_in(file), maxlen=0)
                 continue
             try:
                 yield from self._entries_in(file)
@@ -124,11 +134,16 @@ class ArchiveReader:
     def _unpack(self, name: str, stored: bytes) -> list[LogEntry]:
         keys = AgeKeys(self.config.backup.age, self.config.resolve)
         packed = keys.decrypt(name, stored) if name.endswith(".age") else stored
-        times, entries = segments.unpack(name, packed)
+        head, entries = segments.unpack(name, packed)
         named = ArchiveFile.parse(name, 0)
         if not named or not named.fits(entries):
             raise OpsError(
                 f"{name}: is damaged: it has other entries than its name says"
             )
-        self.times.update(times)
+        self.times.update(head.times)
+        self.witnesses.extend(map(Witness.of, head.times))
+        if head.hashed:
+            self.witnesses.append(head.hashed)
+        if head.release:
+            self.releases[named.end.entry + 1] = head.release
         return entries

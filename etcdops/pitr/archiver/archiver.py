@@ -9,13 +9,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 
 from etcdops.backup import create
 from etcdops.backup.stores.store import Store
 from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused
 from etcdops.etcd.quorum_and_leader import statuses_of
-from etcdops.etcd.releases import minor
+from etcdops.etcd.releases import minor, saves_index_too_early
 from etcdops.pitr.archive.file_names import (
     STOP,
     ArchiveFile,
@@ -230,4 +231,8 @@ def back_up(run: Run, look: Look) -> End:
         for name, status in statuses_of(views).items()
         if (status.cluster_id, minor(status.version)) != kind
     ]
-    return end_of(create.backup_without_pruning(run, views.without(others)))
+    backup = create.backup_without_pruning(run, views.without(others))
+    end = end_of(backup)
+    if saves_index_too_early(backup.etcd_version):  # so the archive needs that entry
+        return replace(end, entry=end.entry - 1)
+    return end

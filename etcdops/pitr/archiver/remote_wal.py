@@ -12,13 +12,20 @@ import queue
 from concurrent.futures import Future
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import Any
 
 from etcdops import programs
 from etcdops.backup import revision_times
 from etcdops.backup.revision_times import RevisionTime
 from etcdops.errors import CommandTimeout, HostError
-from etcdops.etcd.etcdctl_output import EndpointStatus, parse_object, parse_view
+from etcdops.etcd.etcdctl_output import (
+    EndpointStatus,
+    parse_hashkv,
+    parse_object,
+    parse_view,
+)
 from etcdops.hosts.script_report import Report, decode
+from etcdops.pitr.replay.witnesses import Witness
 from etcdops.ssh import Completed, Host
 from etcdops.ssh.background import by_line, in_background
 
@@ -68,6 +75,23 @@ class RemoteWal:
             raise HostError("etcdctl has not told its revision", host=self.name)
         time = datetime.fromtimestamp(int(report["time"]), UTC)
         return Look(time, header["revision"], status)
+
+    def hash_after(self, look: Look) -> Witness | None:
+        """The member's HashKV; None if it gives none in time. If no key was written
+        since ``look`` began, the entry of that is exact."""
+        report = self._ask("hash", LOOK_TIMEOUT)
+        answer: Any = parse_hashkv(report.get("hash", ""))
+        if "hash" not in answer:
+            return None
+        revision = answer["header"]["revision"]
+        return Witness(
+            look.time,
+            revision,
+            look.record.entry if revision == look.revision else 0,
+            is_exact=True,
+            hash=answer["hash"],
+            compacted=max(answer.get("compact_revision", 0), 0),
+        )
 
     def file_with(self, entry: int) -> int | None:
         """The number of the file in which to search for an entry; None if the WAL

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import time
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 
@@ -15,6 +16,7 @@ from etcdops.output import MIB
 from etcdops.pitr.archive.file_names import NO_MARK, End, mark_of
 from etcdops.pitr.archive.segments import Segment
 from etcdops.pitr.archiver.remote_wal import Look, RemoteWal
+from etcdops.pitr.replay.witnesses import Witness
 from etcdops.pitr.store_health import lost_writes
 
 # Bytes that are read at once. A file has 64 MB from the start, most of them zeros.
@@ -25,6 +27,8 @@ TRIES_AT_END = 5
 PAUSE = 0.2  # seconds
 # After a longer pause, the records of the host tell the times in between.
 LONG_PAUSE = timedelta(seconds=60)
+# For its HashKV, a member reads all its data. It does so for this share of the time.
+HASH_SHARE = 0.005
 
 
 class Gap(HostError):
@@ -51,6 +55,8 @@ class WalTail:
         self._file: int | None = None
         self._offset = 0
         self._crc = 0
+        self._hashed: Witness | None = None
+        self._next_hash = 0.0
 
     def next_segment(self, look: Look) -> Segment:
         """The entries up to ``look``, or the next part of them if they are many."""
@@ -62,12 +68,25 @@ class WalTail:
         end = self.end
         if entries:
             end = replace(end, entry=entries[-1].index, mark=mark_of(entries[-1]))
-        times = []
-        if end.entry >= look.status.applied:
-            times = [*self._times_before(look), look.record]
-            end = replace(end, time=look.time, revision=look.revision)
-        self.end = end
-        return Segment(self._cluster_id, end, entries, times)
+        if end.entry < look.status.applied:
+            self.end = end
+            return Segment(self._cluster_id, end, entries)
+        times = [*self._times_before(look), look.record]
+        self.end = replace(end, time=look.time, revision=look.revision)
+        self._hash_if_due(look)
+        release = look.status.version
+        return Segment(
+            self._cluster_id, self.end, entries, times, release, self._hashed
+        )
+
+    def _hash_if_due(self, look: Look) -> None:
+        began = time.monotonic()
+        is_known = self._hashed and self._hashed.revision == look.revision
+        if is_known or began < self._next_hash:
+            return
+        with suppress(HostError):  # the segment must be stored all the same
+            self._hashed = self.log.hash_after(look)
+        self._next_hash = began + (time.monotonic() - began) / HASH_SHARE
 
     def _read_up_to(self, look: Look) -> list[LogEntry]:
         entries: list[LogEntry] = []

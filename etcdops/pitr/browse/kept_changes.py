@@ -1,5 +1,5 @@
-"""Keeps the changes that snapshot.changes has got from a log, for the commands that it
-prints: they need not repeat that log again.
+"""Keeps the changes that snapshot.changes has got from the WAL, so that get --at and a
+dry run of restore-keys need not replay it again.
 
 The file has every value, so it is beside the backups, and there is none if those are
 encrypted. backup/workspace.py deletes it after an hour.

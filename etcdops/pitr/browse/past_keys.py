@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import takewhile
 from pathlib import Path
 
@@ -30,8 +31,10 @@ from etcdops.pitr.browse.changes import find_mistake, largest_changes, ways_back
 from etcdops.pitr.browse.seen_changes import KeyFilter, sort_out
 from etcdops.pitr.executor import Executor, PlanFailed, has_keys_of
 from etcdops.pitr.latest import latest_backup, warn_of_doubts
+from etcdops.pitr.plan_replay import PlanReplay
 from etcdops.pitr.planner import Plan
 from etcdops.pitr.recovery_target import AtRevision, Wanted, parse_wanted
+from etcdops.pitr.replay.replay import Replayer, WalReplay
 from etcdops.runs.run import Run
 
 MAX_SIZE = 256 * MIB  # bytes of keys and values, which this machine has in memory
@@ -178,21 +181,30 @@ def _keys_at(
 ) -> tuple[str, dict[bytes, KeyValue]]:
     """The keys at a time or revision, and in words where they are from."""
     backups = executor.backups
+    # A later snapshot cannot prove a value that was replaced before it. So a value that
+    # goes into a cluster never comes from the replay in Python.
+    only_looks = backups.run.task == "get" or backups.run.dry_run
+
+    def read(replay: PlanReplay, wal: WalReplay[Replayer]) -> dict[bytes, KeyValue]:
+        replay.go_to_end(wal)
+        keys = collect(wal.replayer.changes_below(prefix))
+        replay.confirm(wal)
+        return keys
 
     def work(plan: Plan) -> tuple[str, dict[bytes, KeyValue]]:
         revision = plan.end.revision
         origin = "the WAL"
         kept = kept_changes.find(backups, plan.timeline.id, revision)
-        if kept and not (executor.named or plan.timeline.rolled_back):
+        if kept and only_looks and not (executor.named or plan.timeline.rolled_back):
             keys = collect(_up_to(kept_changes.read(kept, prefix), revision))
         elif (later := executor.later(plan)) and has_keys_of(later, revision):
             is_stored = executor.named or plan.later
             origin = later.name if is_stored else "the running cluster"
             keys = collect(_up_to(read_changes(later.path), revision))
         else:
-            keys = executor.read_at_end(
-                plan, later, lambda state: collect(state.keys.with_prefix(prefix))
-            )
+            replay = PlanReplay(executor, plan, later)
+            way = replay.to_look if only_looks else replay.by_etcd
+            keys = way(partial(read, replay))
         executor.warn_of_old_timeline(plan)
         return f"{origin} at {plan.end.words}", keys
 

@@ -31,8 +31,10 @@ from etcdops.pitr.browse.writers import (
 )
 from etcdops.pitr.executor import Executor
 from etcdops.pitr.latest import find_snapshot
+from etcdops.pitr.plan_replay import PlanReplay
 from etcdops.pitr.planner import Plan
 from etcdops.pitr.recovery_target import END, AtTime, ChangesSince, Wanted
+from etcdops.pitr.replay.replay import Replayer, WalReplay
 from etcdops.pitr.timeline import Timeline
 
 
@@ -187,37 +189,46 @@ def _in_wal(
     timeline = plan.timeline
     members = member_names(timeline.running, timeline.backups)
     end = plan.end.revision
-    # of the newest revisions: those that were read ahead, and the one before them
-    writers: deque[Writer] = deque(maxlen=kept_changes.BATCH + 1)
+    replay = PlanReplay(executor, plan, last)
 
     @cache
     def writer(kind: str, client: str, member: int) -> Writer:
         return find_writer([Request(kind, client, member, b"")], members, run.config)
 
-    with executor.replay(plan) as replay:
-        base = replay.base
+    def work(wal: WalReplay[Replayer]) -> Seen:
+        base = wal.base
         oldest = (base and base.info.compact_revision) or 0
-        after = max(after, oldest)
+        first = max(after, oldest)
+        newest = wal.revision
+        # of the newest revisions: those that were read ahead, and the one before them
+        writers: deque[Writer] = deque(maxlen=kept_changes.BATCH + 1)
 
         def writer_of(revision: int) -> Writer:
-            age = replay.state.revision - revision
+            age = newest - revision
             return writers[-1 - age] if age < len(writers) else UNKNOWN
 
         def changes() -> Iterator[KeyValue]:
+            nonlocal newest
             if base:
                 yield from read_changes(base.path)
-            for request, written in replay.writes(end):
-                writers.append(writer(request.kind, request.client, request.member))
+            for request, written in wal.writes(end):
+                newest = written[0].changed
+                writers.append(
+                    writer(request.kind, request.client, request.member)
+                    if request
+                    else UNKNOWN
+                )
                 yield from written
 
         noted = kept_changes.noting(changes(), backups)
-        groups, deletions = sort_out(noted, keys, after, writer_of)
-        replay.require(end)
-        if replay.confirm(last) and not timeline.rolled_back:
-            kept_changes.keep(backups, timeline.id, oldest, replay.state.revision)
-        if trouble := end == END and replay.wal.trouble:
+        groups, deletions = sort_out(noted, keys, first, writer_of)
+        replay.go_to_end(wal)
+        if last and wal.compare(last) and not timeline.rolled_back:
+            kept_changes.keep(backups, timeline.id, oldest, wal.revision)
+        if trouble := end == END and replay.trouble:
             run.ui.warn(f"later changes may be missing: {trouble}")
-        name = last.name if last else replay.origin
-        revision = replay.state.revision
-    known = _times_since(timeline, after)
-    return Seen(name, "", after, revision, groups, known, True, True, deletions)
+        name = last.name if last else wal.origin
+        known = _times_since(timeline, first)
+        return Seen(name, "", first, wal.revision, groups, known, True, True, deletions)
+
+    return replay.to_look(work)

@@ -4,6 +4,7 @@ operator is told."""
 import json
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
@@ -12,8 +13,6 @@ from etcdops.applications.patroni import patroni, postgres, restore
 from etcdops.applications.patroni.patroni import Locks, Patroni
 from etcdops.errors import Refused
 from etcdops.etcd.key_format import KeyValue
-from etcdops.etcd_state import snapshots
-from etcdops.etcd_state.keys import Stored
 from etcdops.runs.effects import NewLogin, OldValues, OnClients, Revoked
 
 PATRONICTL = "patronictl -c /etc/patroni/config.yml "
@@ -86,17 +85,15 @@ def test_a_standby_cluster_has_a_source(section, is_standby):
 
 def restored(tmp_path: Path, present, past):
     """All keys after a restore of a snapshot with the keys ``past``."""
-    path = tmp_path / "snapshot.db"
-    with snapshots.empty_state(tmp_path) as state:
-        state.revision = 5
-        for number, key in enumerate([*past.values(), KeyValue(b"/shop", b"1", 5)]):
-            state.keys.put(Stored(key.key, 5, 5, 1, key.value, key.lease), number)
-        snapshots.save(state, path)
-        restore.put_into(state, restore.to_keep(present, own_keys.in_snapshot(path)))
-        return {
-            key.key.decode().removeprefix(DEMO): key.value.decode()
-            for key in state.keys.with_prefix(b"")
-        }
+    changes = [*past.values(), KeyValue(b"/shop", b"1", 5)]
+    with patch.object(own_keys, "read_changes", return_value=changes):
+        kept = restore.to_keep(present, own_keys.in_snapshot(tmp_path))
+    values = {change.key: change.value for change in changes}
+    for folder, new in restore.keys_by_folder(kept).items():
+        values = {
+            key: values[key] for key in values if not key.startswith(folder)
+        } | new
+    return {key.decode().removeprefix(DEMO): values[key].decode() for key in values}
 
 
 def test_without_the_old_cluster_only_settings_come_back_paused(tmp_path):

@@ -7,7 +7,7 @@ from etcdops.etcd_files import raft_index, wal
 from etcdops.etcd_files.bbolt import Database
 from etcdops.etcd_files.crc32c import crc32c
 from etcdops.etcd_files.protobuf import message
-from etcdops.etcd_state import snapshots
+from tests.unit import snapshots
 
 INDEX = 1_798_296_111_604_084
 
@@ -28,13 +28,12 @@ def test_the_log_ends_at_the_new_index():
 
 
 def test_the_place_of_a_value_in_the_database(tmp_path):
-    path = tmp_path / "db"
-    with snapshots.empty_state(tmp_path) as state:
-        snapshots.save(state, path)
+    path = snapshots.put(tmp_path / "db", snapshots.content("3.6.16"))
     with Database(path) as db, path.open("r+b") as file:
+        before = dict(db.bucket(b"meta"))
         file.seek(db.place_of(b"meta", b"consistent_index"))
         file.write(INDEX.to_bytes(8))
     with Database(path) as db:
-        assert dict(db.bucket(b"meta")) == snapshots.META | {
+        assert dict(db.bucket(b"meta")) == before | {
             b"consistent_index": INDEX.to_bytes(8)
         }

@@ -272,3 +272,16 @@ def test_commit_record_commits_all_entries() -> None:
     parsed = wal.read(io.BytesIO(torn))
     data = torn[: parsed.end] + parsed.commit_record() + ZEROS
     assert of(data).committed == of(data).index
+
+
+@pytest.mark.parametrize("kind", [wal.ENTRY, wal.STATE])
+@pytest.mark.parametrize("name", NAMES)
+def test_a_changed_type_is_damage(name, kind):
+    """The checksum does not cover it."""
+    records = list(wal.records(io.BytesIO(log(name) + ZEROS)))
+    assert wal.DAMAGED not in [record[0] for record in records]
+    own = [content for other, content, _, _ in records if other == kind]
+    for content in (*own[:5], own[-1]):
+        for other in {*range(8)} - {kind}:
+            changed = wal.encode_record(other, content, crc32c(0, content))
+            assert wal.read(io.BytesIO(changed + ZEROS)).is_damaged

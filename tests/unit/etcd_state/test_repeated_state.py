@@ -1,5 +1,5 @@
-"""A log leads to what real releases held after random requests, and a state is read and
-written without loss."""
+"""A log leads to what real releases held after random requests, and what releases
+treat differently is left to etcd."""
 
 from __future__ import annotations
 
@@ -7,15 +7,18 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.errors import DamagedData, Refused
-from etcdops.etcd_files.log_entries import Request
+from etcdops.errors import DamagedData
+from etcdops.etcd_files.log_entries import LogEntry, Request, parse_request
 from etcdops.etcd_files.protobuf import message
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.etcd_state import keys
 from etcdops.etcd_state import snapshots as states
 from etcdops.etcd_state.keys import Stored
-from etcdops.etcd_state.state import CORRUPT, DISARM, RAISE, Lease, State
+from etcdops.etcd_state.state import DISARM, RAISE, State
+from etcdops.etcd_state.users import Doubt
+from etcdops.pitr.replay.by_python import PythonReplayer
+from etcdops.pitr.replay.recording import Logged
 from tests.unit import snapshots
 from tests.unit.states import VERSIONS, content, put, repeated, state_in, whole
 
@@ -55,17 +58,6 @@ def test_releases_are_covered():
     assert [version[:3] for version in VERSIONS] == ["3.4", "3.5", "3.6", "3.7"]
 
 
-@pytest.mark.parametrize("version", VERSIONS)
-def test_a_state_is_written_whole_and_always_the_same(version, tmp_path):
-    with state_in(put(f"{version}.end.db", tmp_path)) as state:
-        for name in "ab":
-            states.save(state, tmp_path / name)
-        with state_in(tmp_path / "a") as read:
-            assert whole(read) == whole(state)
-            assert read.users == state.users
-    assert (tmp_path / "a").read_bytes() == (tmp_path / "b").read_bytes()
-
-
 @pytest.mark.parametrize("name", snapshots.NAMES)
 def test_the_keys_of_a_revision_in_the_history(name, tmp_path):
     source = snapshots.put(tmp_path / "source.db", snapshots.content(name))
@@ -73,12 +65,10 @@ def test_the_keys_of_a_revision_in_the_history(name, tmp_path):
     revisions = range(info.compact_revision or 1, info.revision + 1)
     for revision in revisions[:: max(1, len(revisions) // 4)]:
         last = {c.key: c for c in read_changes(source) if c.changed <= revision}
-        target = tmp_path / f"{revision}.db"
         with states.empty_state(tmp_path) as state:
             states.load(state, source, revision)
-            states.save(state, target)
-        assert set(read_changes(target)) == {c for c in last.values() if c.version}
-        assert verify_snapshot(target).revision == revision
+            loaded = set(state.keys.with_prefix(b""))
+        assert loaded == {change for change in last.values() if change.version}
 
 
 @pytest.mark.parametrize("fault", ["missing", "added", "value", "stale", "deleted"])
@@ -100,36 +90,36 @@ def test_any_other_key_is_noticed(fault, tmp_path):
         assert not states.has_keys_of(state, source)
 
 
-def test_a_lease_that_has_ended_is_added_again(state):
-    send(state, "lease grant", (1, 600), (2, 7))
-    send(state, "lease grant", (1, 600), (2, 8))
-    for key, lease in ((b"a", 7), (b"b", 7), (b"c", 8), (b"d", 0)):
-        send(state, "put", (1, key), (3, lease))
-    del state.leases[7]
-    assert states.add_ended_leases(state) == 2
-    assert state.leases == {7: Lease(30), 8: Lease(600)}
-
-
-def test_what_is_left_of_a_lease(state):
-    send(state, "lease grant", (1, 600), (2, 7))
-    checkpoints = [(1, message((1, id_), (2, 50))) for id_ in (7, 8)]
-    send(state, "lease checkpoint", *checkpoints)
-    assert state.leases == {7: Lease(600, 50)}
-
-
-def test_nothing_changes_while_the_data_is_corrupt(state):
+@pytest.mark.parametrize("kind", [1, 2])
+def test_a_request_while_an_alarm_is_on(state, kind):
     send(state, "put", (1, b"a"))
-    send(state, "alarm", (1, RAISE), (2, 5), (3, CORRUPT))
-    assert send(state, "delete", (1, b"a")) == 0
-    send(state, "alarm", (1, DISARM), (2, 5), (3, CORRUPT))
+    send(state, "alarm", (1, RAISE), (2, 5), (3, kind))
+    with pytest.raises(Doubt, match="alarm"):
+        send(state, "delete", (1, b"a"))
+    send(state, "alarm", (1, DISARM), (2, 5), (3, kind))
     assert send(state, "delete", (1, b"a")) == 1
 
 
-def test_the_password_in_a_log_of_3_4_is_hashed(state):
-    import bcrypt
+PUT = message((1, b"a"))
+UNKNOWN = message((50, 1))
 
-    send(state, "user add", (1, b"anna"), (2, b"secret"))
-    assert bcrypt.checkpw(b"secret", state.users.users[b"anna"].password)
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        pytest.param(message((4, PUT + UNKNOWN)), id="in a put"),
+        pytest.param(message((4, PUT)) + UNKNOWN, id="beside a put"),
+        pytest.param(message((4, PUT), (100, UNKNOWN)), id="in the header"),
+        pytest.param(message((6, message((2, message((5, PUT)))))), id="operation"),
+        pytest.param(message((6, message((2, message((4, UNKNOWN)))))), id="nested"),
+        pytest.param(message((8, UNKNOWN)), id="in a grant"),
+        pytest.param(message((8, b"")) + UNKNOWN, id="beside a grant"),
+    ],
+)
+def test_an_unknown_field_is_not_passed_over(state, entry):
+    logged = Logged(entry, parse_request(LogEntry(1, 1, entry)))
+    with pytest.raises(Doubt, match="unknown"):
+        PythonReplayer(state).apply([logged])
 
 
 def test_as_many_levels_of_transactions_as_etcd_allows(state):
@@ -161,5 +151,5 @@ def test_a_key_of_a_snapshot_that_cannot_be_read(state, tmp_path):
 
 
 def test_a_request_of_a_newer_etcd_is_not_passed_over(state):
-    with pytest.raises(Refused, match="unknown kind 77"):
+    with pytest.raises(Doubt, match="unknown kind 77"):
         send(state, "77")

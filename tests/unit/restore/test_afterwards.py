@@ -75,9 +75,7 @@ def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
 
 def test_later_changes_of_users_and_roles():
     def users(right: int, **roles: set[bytes]) -> Users:
-        named = {
-            name.encode(): StoredUser(b"", False, own) for name, own in roles.items()
-        }
+        named = {name.encode(): StoredUser(own) for name, own in roles.items()}
         return Users(users=named, roles={b"read": [StoredRight(b"/", b"", right)]})
 
     then = users(READ, anna=set(), blog=set(), shop=set())

@@ -7,6 +7,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,8 +19,10 @@ from etcdops.errors import HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.etcd.restore_state import RestoreState
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.hosts.facts import HostFacts, PathFact
-from etcdops.pitr import executor
+from etcdops.pitr import executor, restored_snapshot
 from etcdops.pitr.recovery_target import AtRevision
+from etcdops.pitr.replay.by_etcd import SavedData
+from etcdops.pitr.replay.edit import SnapshotEditor
 from etcdops.pitr.restored_snapshot import snapshot_at
 from etcdops.restore import restore, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
@@ -75,9 +78,7 @@ def restore_again(
         passes_check: bool = False,
         which: str = "latest",
     ) -> None:
-        source = SimpleNamespace(
-            name="asked", info=SimpleNamespace(sha256=sha), manifest=None
-        )
+        source = Snapshot("asked", Path(), SimpleNamespace(sha256=sha), None)
 
         def wait_for_quorum(run: Run, names: Sequence[str]) -> None:
             if unhealthy:
@@ -456,6 +457,12 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             snapshots.put(target, path.read_bytes())
             return snapshots.manifest()
 
+        editor = Mock(spec=SnapshotEditor)
+        editor.take_keys_back.return_value = 0
+        editor.save.return_value = SavedData(path, snapshots.info(NAME), 1, "3.6.16")
+        monkeypatch.setattr(
+            restored_snapshot, "editing", lambda *_: nullcontext(editor)
+        )
         monkeypatch.setattr(Backups, "find", find)
         monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
         answer = view(status=status(cluster_id=0xB, revision=present))
@@ -468,11 +475,13 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             where="store",
             files=lambda folder: {},
             damaged=[],
+            archived={},
         )
         (tmp_path / "work").mkdir()
         chosen = Backups(run, store, tmp_path / "work", "b")
         moment = AtRevision(wanted, Backup("source") if raw else None)
         snapshot = snapshot_at(chosen, moment)
+        editor.take_keys_back.assert_called_once_with(wanted)
         return asked[0], snapshot
 
     return choose
@@ -501,7 +510,7 @@ def test_the_backup_that_has_a_revision(
     name, snapshot = chosen(5, present, *backups)
     assert name.endswith(f"-r{expected}-rescue" if expected else "")
     assert bool(name) == bool(expected)
-    assert snapshot.info.revision == 5
+    assert snapshot.revision == 5
 
 
 def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(

@@ -40,7 +40,8 @@ from tests.unit.snapshots import NOW, make, no_progress
 
 DAMAGED = (wal.DAMAGED, put(3)[1])
 ETCDCTL = """
-case "$*" in *" get "*) cat /run/read ;; *) cat /run/status ;; esac 2>/dev/null ||
+case "$*" in *" get "*) cat /run/read ;; *hashkv*) cat /run/hash ;;
+*) cat /run/status ;; esac 2>/dev/null ||
     { echo 'Error: context deadline exceeded'; exit 1; }
 """
 
@@ -303,3 +304,26 @@ def test_an_empty_cluster_on_new_hosts_gets_no_backup(cluster: Cluster) -> None:
     with pytest.raises(Refused, match="this cluster is new"):
         cluster.archiver().copy()
     assert len(cluster.store.manifests()) == 2
+
+
+def test_segments_have_the_release_and_seldom_a_new_hash(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def copy(applied: int, hashed: int) -> None:
+        cluster.member(1, [*map(put, range(1, applied + 1))], applied)
+        answer = {"header": {"revision": hashed}, "hash": 77, "compact_revision": -1}
+        cluster.hosts["etcd01"].put("/run/hash", json.dumps([{"HashKV": answer}]))
+        archiver.copy()
+
+    archiver = cluster.archiver()
+    monkeypatch.setattr(tail, "HASH_SHARE", 1)
+    copy(3, hashed=4)  # a write has come in between
+    copy(3, hashed=3)  # a segment without entries
+    monkeypatch.setattr(tail, "HASH_SHARE", 1e-9)
+    copy(5, hashed=5)
+    copy(6, hashed=6)
+    log = cluster.log()
+    assert len(list(log.entries_from(1))) == 5
+    hashes = [one for one in log.witnesses if (one.hash, one.compacted) == (77, 0)]
+    assert {(one.revision, one.entry) for one in hashes} == {(4, 0), (3, 3), (5, 5)}
+    assert log.releases == dict.fromkeys([4, 6, 7], "3.6.16")

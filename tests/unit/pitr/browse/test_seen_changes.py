@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
-from types import SimpleNamespace
-
 import pytest
 
 from etcdops.backup.find import open_backups
 from etcdops.etcd_files.log_entries import HEADER, LogEntry
 from etcdops.etcd_files.protobuf import message
-from etcdops.etcd_state.snapshots import empty_state
 from etcdops.pitr.browse import kept_changes, seen_changes
-from etcdops.pitr.executor import Replay
+from etcdops.pitr.executor import Executor
 from etcdops.pitr.planner import Plan
 from etcdops.pitr.recovery_target import END, RecoveryPoint
 from etcdops.pitr.timeline import Timeline
+from etcdops.pitr.wal_reader import WalReader
 from etcdops.runs.run import Run
 from tests.unit import snapshots
 
@@ -34,12 +31,9 @@ def test_the_writers_of_changes_that_were_read_ahead(batch, tmp_path, monkeypatc
     revisions = range(2, 12)
     entries = map(written_by_its_own_client, revisions)
     plan = Plan(Timeline("a"), RecoveryPoint(END))
-    with open_backups(run) as backups, empty_state(tmp_path) as state:
-        chain = SimpleNamespace(next_entry=1, trouble="")
-        replay = Replay(state, None, "the beginning", chain, entries)
-        executor = SimpleNamespace(
-            backups=backups, replay=lambda _: nullcontext(replay)
-        )
+    monkeypatch.setattr(WalReader, "entries_with_pauses", lambda _: entries)
+    with open_backups(run) as backups:
+        executor = Executor.of_store(backups)
         keys = seen_changes.KeyFilter(b"")
         seen = seen_changes._in_wal(executor, None, 0, keys, plan)
     clients = {group.first: group.writers.pop().client for group in seen.groups.all}

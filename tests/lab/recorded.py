@@ -1,0 +1,166 @@
+"""A real etcd on 127.0.0.1 with a backup, its WAL and witnesses, to replay them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+
+from dev import go_modules
+from etcdops.backup.find import Snapshot
+from etcdops.etcd.key_format import KeyValue
+from etcdops.etcd_files.bbolt import Database
+from etcdops.etcd_files.protobuf import read_fields
+from etcdops.etcd_files.read_keys import read_changes
+from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.lab.archives import RELEASES
+from etcdops.pitr.replay import replay
+from etcdops.pitr.replay.by_etcd import EtcdReplayer
+from etcdops.pitr.replay.recording import Recording
+from etcdops.pitr.replay.replay import END, Replayer, WalReplay
+from etcdops.pitr.replay.sites import Sites
+from etcdops.pitr.replay.witnesses import Witness
+from etcdops.runs.run import Run
+from tests.lab.random_requests import PASSWORD, Body, Etcd, coded
+from tests.namespaces import outside
+from tests.unit.build import config
+from tests.unit.fleet import Answering
+from tests.unit.states import state_in, whole
+
+
+def put(key: str, value: str = "1", **more: object) -> Body:
+    return {"key": coded(key), "value": coded(value), **more}
+
+
+def txn(**steps: Body) -> Body:
+    return {"success": [{f"request_{kind}": body} for kind, body in steps.items()]}
+
+
+def held_in(snapshot: Path) -> dict[str, object]:
+    """Keys with their versions and revisions, leases, alarms, users and roles. Of a
+    password only whether there is one: each etcd 3.4 takes another salt."""
+    with state_in(snapshot) as state, Database(snapshot) as db:
+        users = db.bucket(b"authUsers")
+        return whole(state) | {
+            "leases": dict(db.bucket(b"lease")),
+            "passwords": {name: bool(read_fields(data)[1][2]) for name, data in users},
+        }
+
+
+def programs_of(sites: Sites, version: str) -> Path:
+    with outside():
+        go_modules.obtain_etcd(version, print)
+    return Path(sites.find(version).programs)
+
+
+@dataclass
+class Recorded:
+    etcd: Etcd
+    version: str
+    sites: Sites
+    base: Snapshot | None = None
+    witnesses: list[Witness] = field(default_factory=list)
+
+    def send(self, path: str, body: Body, user: str = "root") -> bool:
+        """Whether etcd has accepted it."""
+        return "code" not in self.etcd.ask_as(user, path, body)
+
+    def put(self, key: str, value: str = "1", **more: object) -> None:
+        assert self.send("kv/put", put(key, value, **more))
+
+    @contextmanager
+    def full(self) -> Iterator[None]:
+        """The alarm NOSPACE is on during the block."""
+        alarm = {"memberID": 7, "alarm": 1}
+        assert self.send("maintenance/alarm", alarm | {"action": 1})
+        yield
+        assert self.send("maintenance/alarm", alarm | {"action": 2})
+
+    def add_users(self) -> None:
+        """root, and app with a role of that name; and turn authentication on."""
+        for name in ("root", "app"):
+            assert self.send("auth/user/add", {"name": name, "password": PASSWORD})
+            assert self.send("auth/role/add", {"name": name})
+            assert self.send("auth/user/grant", {"user": name, "role": name})
+        assert self.send("auth/enable", {})
+
+    def grant(self, type_: str, key: str, end: str = "") -> bool:
+        right = {"permType": type_, "key": coded(key), "range_end": coded(end)}
+        return self.send("auth/role/grant", {"name": "app", "perm": right})
+
+    def snapshot(self, name: str) -> Snapshot:
+        path = self.etcd.data.with_name(f"{name}.db")
+        self.etcd.save(path)
+        return Snapshot(name, path, verify_snapshot(path), None)
+
+    def back_up(self) -> None:
+        self.base = self.snapshot("backup")
+
+    def look(self) -> Witness:
+        status = self.etcd.endpoint("status")["Status"]
+        hashed = self.etcd.endpoint("hashkv")["HashKV"]
+        witness = Witness(
+            datetime.now(UTC),
+            status["header"]["revision"],
+            status["raftIndex"],
+            is_exact=True,
+            hash=hashed["hash"],
+            compacted=max(hashed.get("compact_revision", 0), 0),
+        )
+        self.witnesses.append(witness)
+        return witness
+
+    @property
+    def recording(self) -> Recording:
+        entries = self.etcd.entries()
+        return Recording(
+            self.base,
+            self.version,
+            lambda first: (entry for entry in entries if entry.index >= first),
+            self.witnesses,
+            has_one_member=True,
+        )
+
+    def replayed(self, revision: int = END, recording: Recording | None = None) -> Path:
+        """The snapshot that a real etcd makes."""
+        target = self.etcd.data.with_name("replayed.db")
+
+        def save(wal: WalReplay[EtcdReplayer]) -> None:
+            wal.go_to(revision)
+            wal.replayer.save(target)
+            wal.confirm(None)
+
+        replay.by_etcd(self.sites, recording or self.recording, save)
+        return target
+
+    def browsed(self) -> list[KeyValue]:
+        """The changes after the backup, as snapshot.changes gets them."""
+
+        def read(wal: WalReplay[Replayer]) -> list[KeyValue]:
+            return [change for _, changes in wal.writes(END) for change in changes]
+
+        return replay.to_look(self.sites, self.recording, read)
+
+    def check(self) -> None:
+        """Both kinds of replay lead to what the live etcd holds."""
+        live = self.snapshot("live")
+        assert held_in(self.replayed()) == held_in(live.path)
+        after = max(
+            self.base.info.revision if self.base else 0, live.info.compact_revision or 0
+        )
+        assert [one for one in self.browsed() if one.changed > after] == [
+            one for one in read_changes(live.path) if one.changed > after
+        ]
+        assert list(self.sites.work.iterdir()) == []
+
+
+def sites_in(folder: Path, version: str) -> Sites:
+    """With the releases of the lab, and no hosts."""
+    run = Run(folder / "config.yaml")
+    archive = f"{RELEASES}/etcd-v{{version}}-linux-{{arch}}.tar.gz"
+    run.config = config(version, release={"archive": archive})
+    run._fleet = Answering({})
+    (folder / "work").mkdir(exist_ok=True)
+    return Sites(run, folder / "work")

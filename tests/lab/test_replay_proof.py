@@ -1,0 +1,144 @@
+"""Who replays the WAL for a restore, and what proves the result."""
+
+from __future__ import annotations
+
+import gzip
+import re
+import shlex
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+
+from etcdops.paths import ROOT
+from tests.hosts import NAMES, VERSION, Hosts, Project, members
+from tests.lab import kept
+from tests.lab.conftest import NewProject
+from tests.lab.follower import CONTINUOUS, Follower
+from tests.lab.random_requests import Etcd, coded
+from tests.lab.recorded import put, txn
+from tests.process import Done, Process
+
+pytestmark = pytest.mark.slow
+CONFIRMED = "confirmed by the cluster's own HashKV up to revision"
+LEFTOVERS = """
+ls -d /var/tmp/.etcdops-replay* /var/lib/etcd/.etcdops-replay* /opt/.etcdops-replay*
+grep -las 'name.repla[y]' /proc/[0-9]*/cmdline || :
+"""
+# A wrong value that the next write replaces leaves no trace in a later snapshot.
+WRONG_RULE = f"""
+import sys
+sys.path.insert(0, {str(ROOT)!r})
+from etcdops.cli import main
+from etcdops.etcd_state.state import State
+right = State._new
+def wrong(*arguments):
+    new = right(*arguments)
+    return new._replace(value=new.value.replace(b"80", b"100"))
+State._new = wrong
+main()
+"""
+
+
+def archive(project: Project) -> None:
+    """A new archiver begins with a hash."""
+    with Follower(project) as follower:
+        follower.catches_up()
+
+
+@pytest.fixture
+def archived(project: NewProject) -> Project:
+    """A backup with /balance = 100."""
+    new = project(tls=False, backup={"continuous": CONTINUOUS})
+    new.inv("deploy").ok()
+    new.etcdctl(NAMES[0], "put /balance 100")
+    archive(new)
+    return new
+
+
+def test_a_rule_that_has_changed_in_a_patch_release(
+    archived: Project, hosts: Hosts, tmp_path: Path
+) -> None:
+    """Also where no etcd runs on this machine: beside a member, and on new hosts."""
+    etcd = Etcd(tmp_path, tmp_path)
+    etcd.url = f"http://{members()[0]['address']}:2379"
+    alarm = {"memberID": 7, "alarm": 1}
+    etcd.ask("maintenance/alarm", alarm | {"action": 1})
+    assert "code" in etcd.ask("kv/txn", txn(txn=txn(put=put("/x"))))
+    etcd.ask("maintenance/alarm", alarm | {"action": 2})
+    revision = etcd.ask("kv/put", put("/balance", "100"))["header"]["revision"]
+    unchanged = {"key": coded("/balance"), "target": "MOD", "mod_revision": revision}
+    etcd.ask("kv/txn", txn(put=put("/balance", "80")) | {"compare": [unchanged]})
+    archive(archived)
+    drill = archived.inv("snapshot.verify", "latest", "--drill").ok().stderr
+    assert f"with etcd {VERSION} on this machine" in drill
+    assert CONFIRMED in drill
+
+    archived.env["XDG_CACHE_HOME"] = str(archived.folder / "config.yaml")
+    on_host = f"with etcd {VERSION} on etcd0"
+    assert on_host in archived.inv("restore", "latest", "--dry-run").ok().stderr
+    assert not any(hosts.each(LEFTOVERS).values())
+    killed = archived.start("restore", "latest", "--dry-run")
+    hosts.eventually(lambda: any(hosts.each(LEFTOVERS).values()))
+    killed.signal(signal.SIGKILL)
+    killed.end()
+    hosts.eventually(lambda: not any(hosts.each(LEFTOVERS).values()))
+    archived.healthy()
+
+    hosts.bare()
+    changes = archived.inv("snapshot.changes", "--since=1h").ok()
+    assert "etcd itself takes over" in changes.stderr
+    assert "/balance" in changes.stdout and "/x" not in changes.stdout
+    said = archived.inv("restore", "latest", "--yes").ok().stderr
+    print(said)
+    assert on_host in said
+    assert f"{CONFIRMED} {int(revision) + 1} (20" in said
+    assert kept.keys(archived) == {"/balance": "80"}
+    assert not any(hosts.each(LEFTOVERS).values())
+
+
+def test_a_contradiction_and_both_ways_on(archived: Project, hosts: Hosts) -> None:
+    archived.etcdctl(NAMES[0], "put /balance 90")
+    archive(archived)
+    archived.etcdctl(NAMES[0], "put /balance the-truth")
+    archived.etcdctl(NAMES[0], "put /last 1")
+    archive(archived)
+    for segment in archived.folder.glob("backups/log/*.gz"):
+        content = gzip.decompress(segment.read_bytes())
+        segment.write_bytes(gzip.compress(content.replace(b"the-truth", b"not-right")))
+    archived.inv("snapshot.verify", "latest", "--drill").failed(3, "HashKV")
+    hosts.bare()
+    refused = archived.inv("restore", "latest", "--yes")
+    refused.failed(3, "the last point that held")
+    print(refused.stderr)
+    back, knowingly = map(
+        shlex.split, re.findall(r"inv (restore[^;\n]*)", refused.stderr)
+    )
+    assert "may be wrong" in archived.inv(*knowingly).ok().stderr
+    assert kept.keys(archived) == {"/balance": "not-right", "/last": "1"}
+    hosts.bare()
+    assert CONFIRMED in archived.inv(*back, "--yes").ok().stderr
+    assert kept.keys(archived) == {"/balance": "90"}
+
+
+def test_a_wrong_rule_in_python_reaches_no_cluster(project: NewProject) -> None:
+    def wrong(*words: str) -> Done:
+        argv = [sys.executable, "-c", WRONG_RULE, *words]
+        return Process(argv, new.environment, b"").end().ok()
+
+    new = project()
+    new.inv("deploy").ok()
+    new.inv("backup").ok()
+    new.etcdctl(NAMES[0], "put /balance 80")
+    then = f"--revision={kept.revision(new)}"
+    new.etcdctl(NAMES[0], "del /balance")
+    new.etcdctl(NAMES[0], "put /other 1")
+    new.inv("compact", "--keep=0").ok()
+    assert "takes over" not in wrong("snapshot.changes", "--since=1").stderr
+    wrong("restore-keys", "/balance", then, "--yes")
+    assert kept.keys(new)["/balance"] == "80"
+    new.inv("compact", "--keep=0").ok()
+    assert "takes over" in wrong("snapshot.changes", "--since=1").stderr
+    wrong("restore", then, "--yes")
+    assert kept.keys(new) == {"/balance": "80"}

@@ -1,0 +1,151 @@
+"""The etcd of a replay, on this machine: where it stops, what it leaves behind, and how
+it changes a snapshot."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from etcdops.etcd_files.read_keys import read_changes
+from etcdops.etcd_state.snapshots import alarms_in
+from etcdops.paths import ROOT
+from etcdops.pitr.replay import temporary_etcd
+from etcdops.pitr.replay.edit import editing
+from etcdops.pitr.replay.etcd_requests import own_request
+from etcdops.pitr.replay.sites import EtcdFailed
+from tests.hosts import VERSION, Hosts
+from tests.lab.random_requests import Etcd
+from tests.lab.recorded import Recorded, held_in, programs_of, put
+
+pytestmark = pytest.mark.slow
+WAITS = """
+import sys
+from pathlib import Path
+from etcdops.pitr.replay.sites import Site
+from etcdops.pitr.replay.temporary_etcd import running
+with running(Site(*sys.argv[1:]), None, Path(sys.argv[-1])):
+    print("runs", flush=True)
+    input()
+"""
+
+
+def processes_in(folder: Path) -> dict[str, int]:
+    """Those whose working directory is below the folder, by name."""
+    pids = {}
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "cwd").readlink().is_relative_to(folder):
+                pids[(process / "comm").read_text().strip()] = int(process.name)
+    return pids
+
+
+@pytest.mark.parametrize("version", [VERSION])
+def test_it_stops_right_after_a_revision(live: Recorded) -> None:
+    live.put("/a")
+    live.back_up()
+    assert live.send("lease/grant", {"ID": 7, "TTL": 600})
+    for _ in range(5):
+        assert not live.send("kv/put", put("/refused", lease=8))
+    live.put("/b", lease=7)
+    then = live.snapshot("then")
+    live.add_users()
+    live.put("/c")
+    live.look()
+    assert held_in(live.replayed(then.info.revision)) == held_in(then.path)
+
+
+@pytest.mark.parametrize(
+    ("version", "other"),
+    [
+        ("3.4.23", "3.5.30"),
+        ("3.5.30", VERSION),
+        (VERSION, "3.5.30"),
+        ("3.7.1", VERSION),
+    ],
+)
+def test_another_release_takes_over(live: Recorded, other: str, capsys) -> None:
+    programs = programs_of(live.sites, other)
+    live.put("/a")
+    live.back_up()
+    live.put("/b")
+    releases = {live.look().entry + 1: other}
+    live.put("/c")
+    live.look()
+    result = live.replayed(recording=replace(live.recording, releases=releases))
+    assert f"with etcd {other} on this machine" in capsys.readouterr().err
+    restored = Etcd(programs, result.with_name("restored"))
+    restored.restore(result)
+    with restored.running():
+        assert restored.all_keys() == live.etcd.all_keys()
+        assert len(restored.ask("cluster/member/list", {})["members"]) == 1
+
+
+@pytest.mark.parametrize("version", [VERSION])
+def test_a_release_that_cannot_be_had(live: Recorded, capsys) -> None:
+    live.put("/a")
+    result = live.replayed(recording=replace(live.recording, release="3.6.999"))
+    assert f"etcd {VERSION} is used in place of 3.6.999" in capsys.readouterr().err
+    assert [change.key for change in read_changes(result)] == [b"/a"]
+
+
+@pytest.mark.parametrize("version", ["3.4.23", VERSION])
+def test_keys_are_changed_despite_users_and_alarms(live: Recorded) -> None:
+    live.add_users()
+    assert live.send("lease/grant", {"ID": 7, "TTL": 600})
+    for key in ("/same", "/changed", "/pg/leader"):
+        live.put(key)
+    live.put("/leased", lease=7)
+    revision = live.look().revision
+    assert live.send("lease/revoke", {"ID": 7})
+    live.put("/changed", "2")
+    live.put("/new")
+    with live.full():
+        later = live.snapshot("later")
+    result = later.path.with_name("result.db")
+    with editing(live.sites, later) as editor:
+        assert editor.take_keys_back(revision) == 1
+        editor.replace(b"/pg/", {b"/pg/config": b"paused"})
+        editor.drop_history()
+        count = editor.save(result).keys
+    assert [(key.key, key.value, key.lease) for key in read_changes(result)] == [
+        (b"/same", b"1", 0),
+        (b"/changed", b"1", 0),
+        (b"/leased", b"1", 7),
+        (b"/pg/config", b"paused", 0),
+    ]
+    assert (count, alarms_in(result)) == (4, {(7, 1)})
+
+
+@pytest.mark.parametrize("version", [VERSION])
+def test_no_lease_ends_and_a_dead_etcd_is_named(live: Recorded) -> None:
+    work = live.sites.work
+    with temporary_etcd.running(live.sites.find(VERSION), None, work) as etcd:
+        grant = own_request("lease grant", (1, 2), (2, 7))
+        etcd.apply([grant, own_request("put", (1, b"/a"), (3, 7))])
+        assert live.send("lease/grant", {"ID": 7, "TTL": 6})
+        Hosts.eventually(lambda: "leases" not in live.etcd.ask("lease/leases", {}))
+        etcd.apply([b""])
+        assert etcd.gauges.keys == 1
+        os.kill(processes_in(work)["etcd"], signal.SIGKILL)
+        with pytest.raises(EtcdFailed, match="on this machine: it has stopped"):
+            etcd.apply([b""])
+
+
+@pytest.mark.parametrize("version", [VERSION])
+def test_it_is_gone_after_any_signal(live: Recorded) -> None:
+    work = live.sites.work
+    argv = [sys.executable, "-c", WAITS, VERSION, live.etcd.programs, work]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    for number in (signal.SIGINT, signal.SIGHUP, signal.SIGKILL):
+        with subprocess.Popen(argv, cwd=ROOT, **pipes) as process:
+            assert process.stdout.readline() == b"runs\n"
+            assert "etcd" in processes_in(work)
+            process.send_signal(number)
+            Hosts.eventually(lambda: not processes_in(work) and not any(work.iterdir()))
