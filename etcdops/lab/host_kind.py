@@ -10,7 +10,8 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-KINDS = ("plain", "hardened", "lived-in")
+KINDS = ("plain", "hardened", "lived-in")  # new hosts get these in turn
+ENTERPRISE = "enterprise"  # only on request, because it needs an image of its own
 _MOUNTS = """\
 [Unit]
 Description=Mounts of this lab host
@@ -30,6 +31,8 @@ def files(kind: str, base: Path, second_address: str) -> Mapping[str, str | Path
     """
     if kind == "hardened":
         return _hardened(base)
+    if kind == ENTERPRISE:
+        return _enterprise()
     return _lived_in(base, second_address) if kind == "lived-in" else {}
 
 
@@ -100,6 +103,15 @@ def _lived_in(base: Path, second_address: str) -> dict[str, str | Path]:
             " /var/lib/etcd",
             "mount --bind /srv/disk /var/lib/etcd",
         ),
+    }
+
+
+def _enterprise() -> dict[str, str | Path]:
+    """A host with the defaults of RHEL. Its image has firewalld, and no tar."""
+    return {
+        "usr/bin/sh": Path("bash"),
+        "etc/sudoers.d/path": "Defaults secure_path=/sbin:/bin:/usr/sbin:/usr/bin\n",
+        **_at_boot("mount -o remount,nosuid,nodev,noexec /tmp"),
     }
 
 

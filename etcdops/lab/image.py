@@ -16,6 +16,7 @@ from pathlib import Path
 
 from etcdops.lab import debian
 from etcdops.lab.cache import CACHE, make_once
+from etcdops.lab.host_kind import ENTERPRISE
 from etcdops.lab.process import run
 
 IMAGES = CACHE / "images"
@@ -123,9 +124,23 @@ done
 ln -sfn /usr/lib/cargo/bin/sudo usr/bin/sudo
 """
 
+# Without netbase, firewalld ends at once. ufw is off until somebody enables it.
+_ENTERPRISE_PACKAGES = ",firewalld,netbase,ufw"
+# A minimal RHEL has no tar. This stand-in for its package manager installs only that.
+_ENTERPRISE_CUSTOMIZE = """\
+mv usr/bin/tar usr/lib/tar
+cat > usr/bin/dnf <<'END'
+#!/bin/sh
+[ "$*" = '-y install tar' ] && exec cp /usr/lib/tar /usr/bin/tar
+echo 'in the lab, dnf only knows: dnf -y install tar' >&2
+exit 1
+END
+chmod 755 usr/bin/dnf
+"""
 
-def ensure(say: Callable[[str], None], codename: str) -> Path:
-    """The folder of the base image of this Debian release.
+
+def ensure(say: Callable[[str], None], codename: str, kind: str = "plain") -> Path:
+    """The folder of the base image of this Debian release, for this kind of host.
 
     If there is none, it is built.
     """
@@ -134,6 +149,9 @@ def ensure(say: Callable[[str], None], codename: str) -> Path:
     if codename == RUST_RELEASE:
         packages += _RUST_PACKAGES
         customize += _RUST_CUSTOMIZE
+    if kind == ENTERPRISE:
+        packages += _ENTERPRISE_PACKAGES
+        customize += _ENTERPRISE_CUSTOMIZE
     recipe = "\n".join([codename, platform.machine(), packages, _EXCLUDE, customize])
     digest = hashlib.sha256(recipe.encode()).hexdigest()
     base = IMAGES / f"{codename}-{digest[:12]}"

@@ -52,7 +52,7 @@ class Nspawn(Engine):
         network.up()
 
     def create(self, number: int, release: str, kind: str, say: Say) -> None:
-        Machine(number, self.folder).create(image.ensure(say, release), kind)
+        Machine(number, self.folder).create(image.ensure(say, release, kind), kind)
 
     def clean_up(self) -> None:
         for unfinished in self.folder.glob(".etcd*"):
