@@ -6,6 +6,7 @@
 #   ok | failed <tab> end, since boot <tab> duration <tab> number of tries <tab> the last error
 # The key has a lease as the lock of Patroni has: 30 s, and renewed all the time. Prints a line when that fails:
 #   lock <tab> time since the last renewal, or 3000 if the lease is gone <tab> the error
+# If the lease is gone, so is the key, and its version begins at 1 again. Then a further line says: expired
 # At the end it deletes the key, and prints how often that was written: version <tab> N.
 exec 8<&- # releases the lock file of check-lock.sh: this runs for long, and only writes its own key
 export GOGC=off GOMAXPROCS=1 # as in etcd-status.sh
@@ -39,7 +40,7 @@ renew() {
 is_gone() {
     case $said in *'lease not found'*) ;; *) return 1 ;; esac
     lease=''
-    printf 'lock\t3000\t%s\n' "$(words)"
+    printf 'lock\t3000\t%s\nexpired\n' "$(words)"
 }
 write() {
     up
@@ -48,11 +49,21 @@ write() {
     is_gone
     return 1
 }
+report_version() {
+    said=$(client get "$key" --write-out=json 2>/dev/null) || return 1
+    version=$(printf %s "$said" | number version)
+    up
+    # The lease may have run out since the last write. Its 30 s begin a little before we hear of a renewal.
+    [ -n "$version" ] || [ $((now - renewed)) -lt 2500 ] || echo expired
+    printf 'version\t%s\n' "$version"
+}
 end() {
     trap '' HUP INT TERM PIPE USR1
     for each; do client del "$each" >/dev/null 2>&1; done
     for _ in 1 2 3; do
-        said=$(client get "$key" --write-out=json 2>/dev/null) && printf 'version\t%s\n' "$(printf %s "$said" | number version)"
+        report_version && break
+    done
+    for _ in 1 2 3; do
         client del "$key" >/dev/null 2>&1 && client lease revoke "${lease:-0}" >/dev/null 2>&1 && break
     done
 }

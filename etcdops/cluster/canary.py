@@ -53,6 +53,7 @@ class Canary:
         # be read while it writes.
         self._writes: list[list[Write]] = []
         self._lost = 0
+        self._acknowledged = 0  # writes since its present key was created
         self._lock_trouble = LockTrouble()  # the worst
         self._unwatched = 0.0  # seconds in which no host wrote
         # when the last write was acknowledged, by the clock of this machine
@@ -162,6 +163,7 @@ class Canary:
     def begin_host(self) -> None:
         """The next output comes from another host."""
         self._writes.append([])
+        self._acknowledged = 0
 
     def read(self, line: str) -> None:
         """Take the next line of the script's output."""
@@ -175,11 +177,12 @@ class Canary:
             case ["lock", ticks, why]:
                 trouble = LockTrouble(int(ticks) / TICKS, why)
                 self._lock_trouble = max(self._lock_trouble, trouble)
+            case ["expired"]:
+                self._acknowledged = 0
             case ["version", number]:
                 # How often the cluster has written the key. That includes writes
                 # that it has not acknowledged, so at least the difference is lost.
-                known = sum(write.acknowledged for write in self._writes[-1])
-                self._lost += max(0, known - int(number or 0))
+                self._lost += max(0, self._acknowledged - int(number or 0))
 
     def _add(self, write: Write) -> None:
         now = time.monotonic()
@@ -187,6 +190,7 @@ class Canary:
             self._unwatched += max(0.0, now - write.took - self._heard)
         self._writes[-1].append(write)
         if write.acknowledged:
+            self._acknowledged += 1
             self._heard = now
             self._first.set()
         elif write.why:

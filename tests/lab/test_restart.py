@@ -142,3 +142,24 @@ def test_killed_run_leaves_no_canary(cluster: Project, hosts: Hosts) -> None:
     hosts.sh("etcd02", "rm /usr/local/sbin/timeout")
     hosts.eventually(lambda: cluster.inv("health").code == 0)
     run.end()
+
+
+@pytest.mark.slow
+def test_the_canary_loses_its_lease_and_no_write(
+    cluster: Project, hosts: Hosts
+) -> None:
+    held = hosts.hold("etcd02", "timeout", when=RESTART)
+    run = cluster.start("restart", "etcd02", "--canary", "--max-gap=60")
+    held.reached()
+
+    def leases() -> list[str]:
+        return cluster.etcdctl("etcd01", "lease list").splitlines()[1:]
+
+    for lease in leases():
+        cluster.etcdctl("etcd01", f"lease revoke {lease}")
+    hosts.eventually(leases)
+    held.release()
+    said = run.end().stderr
+    hosts.sh("etcd02", "rm /usr/local/sbin/timeout")
+    assert "a lock was lost" in said
+    assert "LOST" not in said

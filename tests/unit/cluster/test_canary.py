@@ -121,6 +121,14 @@ def test_output_may_be_cut_anywhere_and_lost_writes_are_counted() -> None:
     assert canary.report() == CanaryReport(2, 0, 0, 1, 0.5, 0.02)
 
 
+@pytest.mark.parametrize(("version", "lost"), [(b"2", 0), (b"1", 1)])
+def test_writes_are_counted_anew_after_the_lease(version: bytes, lost: int) -> None:
+    canary = make_canary()
+    write = b"ok\t100\t2\t1\t\n"
+    feed(canary, 5 * write, b"expired\n", 2 * write, b"version\t%s\n" % version)
+    assert canary.report().lost == lost
+
+
 def test_clocks_of_two_hosts_are_not_compared(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [50.0]
     monkeypatch.setattr(
