@@ -34,12 +34,17 @@ from paramiko.pkey import PublicBlob
 
 from etcdops.errors import HostError
 from etcdops.ssh.ssh_config import expand_path
+from etcdops.ssh.transport import GreetedTransport
 
 # Seconds for the user of an agent to confirm a login, as 1Password, Secretive, `ssh-add
 # -c` and tokens want it. sshd closes the connection after 120.
 SIGNATURE = 60.0
 
 _USUAL = ("id_ed25519", "id_ecdsa", "id_rsa")
+NO_ED25519 = (
+    "the host does not offer Ed25519, as in FIPS mode: set ssh.key to an ECDSA or RSA"
+    " key that it knows; ssh-keygen -t ecdsa makes one"
+)
 
 
 class KeyLogin:
@@ -72,13 +77,15 @@ class KeyLogin:
         self._only = only
         self._agent = agent
 
-    def authenticate(self, transport: Transport) -> None:
+    def authenticate(self, transport: GreetedTransport) -> None:
         """Log in. ``HostError`` says which keys were tried and why that failed."""
         tried: list[str] = []
         locked: list[Path] = []
+        key_types: list[str] = []
         agent = KeyAgent(self._agent)
         try:
             for label, key in self._offers(agent, tried, locked):
+                key_types.append(key.get_name())
                 login = Login(transport)
                 try:
                     rest = login.log_in(self._user, key)
@@ -104,7 +111,11 @@ class KeyLogin:
                 )
         finally:
             agent.close()
-        raise self._refused(tried, locked, agent)
+        refusal = self._refused(tried, locked, agent)
+        only_ed25519 = key_types and all("ed25519" in name for name in key_types)
+        if only_ed25519 and not locked and not transport.offers_ed25519:
+            refusal.hint = NO_ED25519
+        raise refusal
 
     def _offers(
         self, agent: KeyAgent, tried: list[str], locked: list[Path]

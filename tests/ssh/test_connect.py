@@ -160,6 +160,18 @@ def test_key_that_the_host_refuses(ground: Ground, sshd: Sshd) -> None:
     assert "ssh-copy-id" in error.hint
 
 
+def test_host_with_the_algorithms_of_fips(ground: Ground) -> None:
+    host_key = ground.folder / "ecdsa_host_key"
+    argv = ["ssh-keygen", "-q", "-t", "ecdsa", "-N", "", "-f", host_key]
+    subprocess.run(argv, check=True, timeout=60)
+    sshd = ground.sshd(
+        "KexAlgorithms ecdh-sha2-nistp256",
+        "PubkeyAcceptedAlgorithms ecdsa-sha2-nistp256,rsa-sha2-256",
+        host_keys=(host_key,),
+    )
+    assert "does not offer Ed25519" in refused(ground.fleet(sshd.port)).hint
+
+
 def test_no_key_at_all(ground: Ground, sshd: Sshd) -> None:
     error = refused(Fleet(one(sshd), no_key(ground), Path, ask=None))
     reason = "tried no key, because there is none in ~/.ssh; there is no SSH agent"
