@@ -16,7 +16,8 @@ trap 'rm -rf -- "$new"' EXIT
 rm -rf -- "$new"
 install -d -m 755 /opt/etcd "$new"
 for program in $wanted; do install -m 755 -- "$folder/$program" "$new"; done
-"$new/etcd" --version | grep -qxF "etcd Version: $1" ||
+# etcd 3.4 says nothing on aarch64 without this variable
+ETCD_UNSUPPORTED_ARCH=arm64 "$new/etcd" --version | grep -qxF "etcd Version: $1" ||
     give_up "the etcd of its container does not run on the host, or is not $1"
 # in the place of the digest of an archive; it is written last
 digest <"$new/etcd" | cut -d ' ' -f 1 >"$new/archive.sha256"

@@ -168,8 +168,17 @@ def _check_names(archive: Archive) -> None:
             f"{archive.path}: is not a whole tar.gz archive: {error}", hint=_REPLACE
         ) from None
     missing = [name for name in archive.members if name not in names]
-    if missing:
-        raise OpsError(f"{archive.path}: has no {missing[0]}", hint=_REPLACE)
+    if not missing:
+        return
+    hint = _REPLACE
+    folders = {name.partition("/")[0] for name in names}
+    other = "arm64" if archive.arch == "amd64" else "amd64"
+    if top_folder(archive.version, other) in folders:
+        hint = (
+            f"it is for {other}, and a host needs {archive.arch}: put that archive"
+            " beside it, and write {arch} for the architecture in release.archive"
+        )
+    raise OpsError(f"{archive.path}: has no {missing[0]}", hint=hint)
 
 
 def official_sums() -> dict[str, str]:

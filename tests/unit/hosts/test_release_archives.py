@@ -554,10 +554,21 @@ def test_pinned_sha256_of_another_architecture_is_ignored(
 # --- what must be in an archive ---
 
 
+def test_archive_of_another_architecture(
+    site: Site, tmp_path: Path, cache: Path
+) -> None:
+    file = tmp_path / NAME
+    file.write_bytes(tar_gz(official(arch="amd64")))
+    with pytest.raises(OpsError) as caught:
+        releases(site, cache, archive=str(file)).look(VERSION, "arm64")
+    assert caught.value.hint.startswith("it is for amd64, and a host needs arm64: ")
+    assert "write {arch} " in caught.value.hint
+
+
 @pytest.mark.parametrize(
     "content",
-    [official("3.5.9"), official(arch="arm64"), {}],
-    ids=["another version", "another architecture", "empty"],
+    [official("3.5.9"), {}],
+    ids=["another version", "empty"],
 )
 def test_archive_of_another_version(
     site: Site, tmp_path: Path, cache: Path, content: dict[str, bytes]
