@@ -21,7 +21,12 @@ report_service() {
     done
     case $state in
     *ActiveState=active*) ;;
-    *ActiveState=activating* | *Result=[!s]*) report_last_start ;;
+    *ActiveState=activating* | *Result=[!s]*)
+        report_last_start
+        report_assertion
+        report_denial
+        ;;
+    *) ! report_assertion || report_denial ;;
     esac
     if [ -e "/proc/${pid:-0}/fd" ]; then # and does not answer
         fact runs yes
@@ -42,6 +47,22 @@ report_service() {
     [ -w "$dir" ] || fact read_only yes
     [ -z "$(find "$member_data/member/old-wal" -name '*.wal' -links 1 2>/dev/null)" ] || fact old_wal yes
     is_adopted || report_files_of_service # an adopted etcd has its own paths, and needs its drop-ins
+}
+report_assertion() { # the one that has kept the unit from its last start; fails if there is none
+    assertion=$(systemctl status --full --lines=0 "$member_unit" 2>/dev/null |
+        sed -n -e 's/^ *\(Assert.*\) was not met$/\1/p' \
+            -e 's/^ *none of the trigger assertions were met$/its guard/p' -e 's/^ *Assert: .* failed .*/unknown/p' | tail -n 1)
+    [ -n "$assertion" ] && fact assertion "$assertion"
+}
+report_denial() { # the last thing that SELinux has denied to etcd, or to systemd on its files, at its last start
+    [ -r /var/log/audit/audit.log ] || return 0
+    tried=$(TZ=UTC systemctl show "$member_unit" --property=AssertTimestamp --value)
+    [ -n "$tried" ] && tried=$(date -d "$tried" +%s 2>/dev/null) || return 0
+    denial=$(tail -n 5000 /var/log/audit/audit.log | grep -a 'avc: *denied.*permissive=0' |
+        grep -aE 'comm="\(?etcd\)?"|comm="systemd".*[/"](etcd|etcd\.conf|trust\.env|default\.etcd|member|wal|log)[/"]' | tail -n 1)
+    denied=${denial#*audit(} # such as 1767225600.123:45): avc: ...
+    # systemd may have just begun another try
+    [ -z "$denial" ] || [ "${denied%%.*}" -lt $((tried - 10)) ] || fact denial "$denial"
 }
 waits_for_disk() { # PID: whether one of its threads does in five looks within a second
     threads=$(grep -ls '^State:.D' "/proc/$1/task"/*/status)

@@ -59,6 +59,8 @@ class ServiceFacts:
     files: str = ""  # that it has open, if it takes no more connections: 905 of 1024
     manager: str = ""  # the tool that runs its container
     pods_stopped: bool = False  # a restore has taken their manifests from the kubelet
+    assertion: str = ""  # of its unit, which has failed at its last start
+    denial: str = ""  # of SELinux at its last start, as a line of the audit log
 
 
 def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
@@ -96,6 +98,8 @@ def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
         files=known.get("files", ""),
         manager=known.get("manager", ""),
         pods_stopped="pods_stopped" in known,
+        assertion=known.get("assertion", ""),
+        denial=known.get("denial", ""),
     )
 
 
@@ -184,6 +188,14 @@ def _causes(
             f"etcd does not run, and {service.foreign_file} is not its file",
             f"{START} gives it back to etcd",
         )
+    if service.denial:
+        yield _denied(service.denial)
+    if service.assertion:
+        yield (
+            "etcd does not run, because an assertion of its unit failed at its last"
+            f" start ({service.assertion})",
+            f"once that is met: {START}",
+        )
     if service.result in {"signal", "core-dump", "oom-kill"}:
         if service.exit_status == KILLED:
             yield (
@@ -194,6 +206,22 @@ def _causes(
             f"etcd was ended by signal {service.exit_status}",
             on_host("journalctl -u etcd -e", START),
         )
+
+
+def _denied(line: str) -> tuple[str, str]:
+    """``line``: avc:  denied  { read } for  comm="systemd" name="wal" tcontext=..."""
+    fields = dict(re.findall(r'(\w+)="?([^"\s]+)', line))
+    access = line.partition("{")[2].partition("}")[0].strip()
+    program = fields.get("comm", "etcd").strip("()")
+    target = fields.get("path") or fields.get("name") or fields.get("tclass")
+    message = (
+        f"etcd does not start: SELinux has denied {program} '{access}' on {target},"
+        f" which has the label {fields.get('tcontext')}"
+    )
+    if program == "systemd" and target in {"wal", "log"}:
+        return message, f"{DEPLOY} writes a unit in which systemd follows no link"
+    relabel = f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}"
+    return message, f"{on_host(relabel, START)}; ausearch -m avc shows all denials"
 
 
 def disk_trouble(service: ServiceFacts, name: str) -> tuple[str, str] | None:

@@ -188,19 +188,23 @@ def configure(want: DesiredHost) -> list[Resource]:
         *(_scheduled_backups(want) if paths.BACKUP in want.facts.paths else []),
         File(paths.CONF, etcd_conf(want)),
         File(paths.UNIT, _unit(want)),
-        *(_guard(want.config) if want.facts.was_adopted else []),
+        *(_guard(want) if want.facts.was_adopted else []),
         *revision_times.resources(want.config),
         *identity_file(want),
         Reloaded(),
     ]
 
 
-def _guard(config: Config) -> list[Resource]:
+def _guard(want: DesiredHost) -> list[Resource]:
     """A drop-in that keeps the member on its data if its former owner writes a unit
     again. It overrides our own unit, too, so it repeats those keys of cluster.unit."""
-    service = config.cluster.unit.get("Service", {})
+    service = want.config.cluster.unit.get("Service", {})
     own = {key: value for key, value in service.items() if key in GUARDED_KEYS}
-    content = render("etcd-guard.conf.j2", own_lines=_key_lines(own))
+    content = render(
+        "etcd-guard.conf.j2",
+        own_lines=_key_lines(own),
+        log_is_link=bool(log_folder(want.member, want.facts)),
+    )
     return [Directory(paths.DROP_INS, 0o755), File(paths.GUARD, content)]
 
 
@@ -325,7 +329,7 @@ def etcd_conf(want: DesiredHost) -> bytes:
         is_unsupported=(
             cluster.minor == "3.4" and architecture(want.facts.machine) == "arm64"
         ),
-        fingerprint=_fingerprint(_unit(want)),
+        fingerprint=_fingerprint(want),
     )
 
 
@@ -376,25 +380,30 @@ def _unit(want: DesiredHost) -> bytes:
     return unit(want.config, want.facts)
 
 
-def unit(config: Config, facts: HostFacts) -> bytes:
+def unit(config: Config, facts: HostFacts, *, follows_links: bool = False) -> bytes:
+    """``follows_links``: with the guard of earlier releases, in which systemd itself
+    follows the link to the log."""
     cluster = config.cluster
+    folder = log_folder(config.member(facts.name), facts)
     return render(
         "etcd.service.j2",
         cluster=cluster,
-        log_folder=log_folder(config.member(facts.name), facts),
+        log_folder=folder,
+        log_is_link=bool(folder) and not follows_links,
         extra=partial(_unit_lines, cluster.unit),
     )
 
 
-def _fingerprint(unit: bytes) -> str:
-    """What tells whether a member runs with this unit.
+def _fingerprint(want: DesiredHost) -> str:
+    """What tells whether a member runs with its unit.
 
     The guard counts as earlier releases wrote it. systemd only asks it before a start,
-    so a stricter one needs no restart.
+    so another one needs no restart.
     """
     guard = f"AssertPathExistsGlob=|{paths.WAL_DIR}/*.wal".encode()
     earlier = f"AssertPathExists=|{paths.WAL_DIR}".encode()
-    return hashlib.sha256(unit.replace(guard, earlier)).hexdigest()[:16]
+    text = unit(want.config, want.facts, follows_links=True)
+    return hashlib.sha256(text.replace(guard, earlier)).hexdigest()[:16]
 
 
 def _trust_env(pki: MemberPki) -> bytes | None:

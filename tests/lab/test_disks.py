@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
+from etcdops import paths
 from tests.hosts import NAMES, Hosts
 from tests.lab.conftest import NewProject
 from tests.lab.disks import BOTH, DISKS
@@ -51,6 +54,40 @@ def test_from_the_first_deploy(project: NewProject, hosts: Hosts, disks: None) -
     hosts.sh("etcd01", "mount -o loop /disks/data.img /disks/data")
     ours.inv("start").ok()
     ours.healthy()
+
+
+@pytest.mark.slow
+def test_systemd_follows_no_link_to_the_log(
+    project: NewProject, hosts: Hosts, disks: None
+) -> None:
+    """SELinux may forbid that. The guard works all the same, and its change restarts no
+    member."""
+    ours = project(cluster={"wal_dir": "/disks/log"})
+    ours.inv("deploy").ok()
+    unit = hosts.sh("etcd01", f"cat {paths.UNIT}")
+    through_link = re.findall(r"(?m)^(\w+)=.*member/(?:wal|log)", unit)
+    assert through_link == ["ExecStartPre"]
+
+    earlier = re.sub(r"# The rest of the guard.*\n.*\n", "", unit).replace(
+        f"AssertPathExists=|{paths.DATA_DIR}/member/snap",
+        f"AssertPathExistsGlob=|{paths.WAL_DIR}/*.wal",
+    )
+    hosts.put("etcd01", paths.UNIT, earlier, 0o644)
+    hosts.sh("etcd01", "rm /etc/etcd/written.sha256")  # earlier releases had none
+    assert "will be removed" not in ours.inv("deploy", "--dry-run").ok().stderr
+    assert ours.inv("deploy", "--json").ok().json()["restarted"] == []
+    assert hosts.sh("etcd01", f"cat {paths.UNIT}") == unit
+    ours.inv("verify", "--", "-k", "data_is_gone").ok()
+
+    hosts.sh("etcd01", f"systemctl stop etcd; mv {paths.WAL_DIR}/*.wal /disks")
+    hosts.sh("etcd01", f"! systemctl start etcd && ! ls {paths.WAL_DIR}/*.wal")
+    ours.inv("status").failed(5, "etcd01: the files of its write-ahead log are gone")
+    ours.inv("replace-member", "etcd01", "--yes").ok()
+
+    needs = "AssertPathExists=/disks/other"
+    hosts.put("etcd02", f"{paths.DROP_INS}/test.conf", f"[Unit]\n{needs}", 0o644)
+    hosts.sh("etcd02", "systemctl daemon-reload && ! systemctl restart etcd")
+    ours.inv("status").failed(5, f"its unit failed at its last start ({needs})")
 
 
 @pytest.mark.slow

@@ -56,7 +56,8 @@ def test_release(host: Host, config: Config) -> None:
         == f"/opt/etcd/{version}/etcd"
     )
     assert f"etcd Version: {version}" in host.check_output(
-        "/usr/local/bin/etcd --version"
+        # etcd 3.4 says nothing on aarch64 without this variable
+        "env ETCD_UNSUPPORTED_ARCH=arm64 /usr/local/bin/etcd --version"
     )
     assert f"etcdctl version: {version}" in host.check_output(
         "/usr/local/bin/etcdctl version"
@@ -194,8 +195,14 @@ def test_member_whose_data_is_gone_does_not_start(host: Host) -> None:
     """Only the unit is read: systemd starts a member that has joined only if it has its
     write-ahead log, and not during an unfinished restore."""
     unit = host.check_output("systemctl cat etcd.service").splitlines()
-    assert [line for line in unit if line.startswith("Assert")] == [
-        "AssertPathExistsGlob=|/var/lib/etcd/default.etcd/member/wal/*.wal",
+    member = "/var/lib/etcd/default.etcd/member"
+    has_data = f"AssertPathExistsGlob=|{member}/wal/*.wal"
+    commands = [line for line in unit if line.startswith("ExecStartPre=")]
+    if any(f"ls {member}/wal/*.wal" in line for line in commands):  # with wal_dir
+        has_data = f"AssertPathExists=|{member}/snap"
+    # the drop-in of a member that was adopted repeats them
+    assert [line for line in dict.fromkeys(unit) if line.startswith("Assert")] == [
+        has_data,
         "AssertPathExists=|!/etc/etcd/identity.json",
         "AssertPathExists=!/var/lib/etcd/restoring",
     ]

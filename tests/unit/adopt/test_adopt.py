@@ -1265,6 +1265,7 @@ def test_adopt_writes_only_a_lost_config_if_every_member_is_deployed(
     cluster = ClusterSection(name="prod", version="3.5.30", unit=unit)
     unit_text = render(
         "etcd.service.j2",
+        log_is_link=False,
         cluster=cluster,
         log_folder="",
         extra=partial(desired._unit_lines, unit),

@@ -27,6 +27,21 @@ SHADOWED = "environment variable is shadowed by corresponding command-line flag"
 CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     "stopped": ({}, "etcd does not run; inv start"),
     "new": ({"is_new": True}, "nothing is deployed here; inv deploy"),
+    "an assertion has failed": (
+        {"assertion": "AssertPathExists=/mnt/disk"},
+        "etcd does not run, because an assertion of its unit failed at its last start"
+        " (AssertPathExists=/mnt/disk); once that is met: inv start",
+    ),
+    "SELinux keeps systemd from the link to the log": (
+        {
+            "assertion": "its guard",
+            "denial": 'avc:  denied  { read } for  pid=1 comm="systemd" name="wal"'
+            " tcontext=system_u:object_r:default_t:s0 tclass=lnk_file permissive=0",
+        },
+        "etcd does not start: SELinux has denied systemd 'read' on wal, which has the"
+        " label system_u:object_r:default_t:s0; inv deploy writes a unit in which"
+        " systemd follows no link",
+    ),
     "a file is gone": (
         {"missing": ("/etc/etcd/etcd.conf",)},
         "etcd does not run, and /etc/etcd/etcd.conf is missing; inv deploy",

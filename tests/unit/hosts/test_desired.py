@@ -776,3 +776,9 @@ def test_quoted_value_is_read_back_by_a_shell(values: list[str]) -> None:
         "".join(f"{value}\0" for value in values),
         b"",
     )
+
+
+def test_the_guard_for_a_linked_log_restarts_no_member() -> None:
+    """Earlier releases, in which systemd followed the link, had this fingerprint."""
+    conf = desired.etcd_conf(want(config(wal_dir="/data/log")))
+    assert parse_conf(conf.decode())["ETCDOPS_STARTED_WITH"] == "08a0915f84ea428d"
