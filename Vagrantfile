@@ -46,6 +46,8 @@ Vagrant.configure("2") do |config|
   config.ssh.insert_key = false # config.yaml names the one key that Vagrant keeps for all machines
   # It would copy the project into each machine, with the CA's key.
   config.vm.synced_folder ".", "/vagrant", disabled: true
+  # A minimal RHEL or Rocky has no tar.
+  config.vm.provision "shell", inline: "command -v tar >/dev/null || dnf -y install tar"
 
   config.vm.provider :virtualbox do |virtualbox, override|
     override.vm.box, override.vm.box_url = ubuntu unless box || has_debian.call("virtualbox")

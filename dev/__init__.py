@@ -12,7 +12,9 @@ from etcdops.cli.task import Run, end, task
 @task(
     words=True,
     help={
-        "tier": "lint, unit, ssh, stores, cli, guide, infra, lab, chaos or vagrant",
+        "tier": (
+            "lint, unit, ssh, stores, cli, guide, infra, lab, chaos, vagrant or selinux"
+        ),
         "part": "One part of the slow tests: 2/10, or commit (the commit chooses)",
     },
 )

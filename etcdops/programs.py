@@ -18,11 +18,13 @@ HELPERS = {
     "common",
     "data-folder",
     "find-log-file",
+    "firewall",
     "leave-kubeadm",
     "member",
     "next-start",
     "old-wal",
     "pod-log",
+    "reach",
     "report-member",
     "static-pods",
     "takeover",
@@ -93,6 +95,7 @@ CLIENT = _for_member("client")
 ETCDCTL = _for_member("client", "while-connected")
 JOURNAL = _program("pod-log", "while-connected")
 LEAVE_KUBEADM = _for_member("leave-kubeadm").after("set -eu")
+PORTS = _program("reach", "firewall")
 
 # The lock
 LOCK = _program("lock")
@@ -101,6 +104,7 @@ CHECK_LOCK = _program("check-lock")
 # Questions to a host
 FACTS = _for_member(
     "data-folder",
+    "reach",
     "host-facts",
     "wants-reboot",
     "next-start",
@@ -108,7 +112,7 @@ FACTS = _for_member(
     "client",
     "etcd-status",
 )
-CHECKUP = FACTS.including("checkup")
+CHECKUP = FACTS.including("firewall", "checkup")
 METRICS_STATE = FACTS.including("metrics-state")
 STATUS = _for_member("pod-log", "client", "etcd-status")
 SERVICE_STATUS = _for_member("pod-log", "etcd-status")

@@ -10,8 +10,6 @@ report filesystem "$(stat -f -c %T -- "$dir")"
 
 # Which ports of the other members this host can connect to, and from which of its addresses; all are tried at the same
 # time.
-#   TARGETS  a line for each port: NAME ADDRESS PORT
-#   PATIENCE seconds to wait for each
 #
 # A connection that opens is no proof: where the MTU is wrong, only small packets arrive. etcd answers a request that is no
 # TLS, or closes the connection. If it does so for a small one and not for a large one, large packets get lost.
@@ -30,20 +28,9 @@ now
 took=$((took - began))
 ask "$0" "$1" 3000 || ask "$0" "$1" 3000 || took="$took lost"
 echo "$took"'
-reach() {
-    # shellcheck disable=SC2016 # the inner shell expands them
-    said=$(timeout "$PATIENCE" bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$2" "$3" 2>&1)
-    code=$?
-    # bash says first what is wrong; after an unknown name, it only repeats "Invalid argument"
-    report "reach$tab$1$tab$3" "$code$tab$(printf %s "$said" | head -n 1)"
-    [ $code != 0 ] || report "exchange$tab$1$tab$3" "$(timeout 5 bash -c "$exchange" "$2" "$3" 2>/dev/null)"
+examine_port() { # NAME ADDRESS PORT
+    ! reach "$@" || report "exchange$tab$1$tab$3" "$(timeout 5 bash -c "$exchange" "$2" "$3" 2>/dev/null)"
     report "route$tab$1$tab$3" "$(source_to "$2")"
 }
-if [ -n "$TARGETS" ] && command -v bash >/dev/null; then
-    printf '%s\n' "$TARGETS" | {
-        while read -r name address port; do
-            reach "$name" "$address" "$port" </dev/null &
-        done
-        wait
-    }
-fi
+each_port examine_port
+(report_firewall) || report firewall_unread yes

@@ -1,5 +1,5 @@
 # Everything about a host that a decision needs. It only reads, and starts few processes, because a deploy that has
-# nothing to do takes little more time than this. data-folder.sh comes before it.
+# nothing to do takes little more time than this. data-folder.sh and reach.sh come before it.
 #   LISTEN  the addresses and ports at which etcd should listen      NAMES  the DNS names of members
 #   FOLDER, LOG  where its data and its write-ahead log should be; LOG is empty if that is beside the data
 #   $1 the data directory; the rest: the paths that this project manages
@@ -21,6 +21,9 @@ case $home in "~"*) report user '' ;; *) report user etcd ;; esac
 for each in base64 cat chmod chown cp cut date dd du find flock getent grep gzip head id install ln ls mkdir mkfifo mktemp mv od \
     readlink rm rmdir sed sha256sum sleep sort stat sync tail tar timeout tr truncate uname useradd; do
     command -v "$each" >/dev/null || report "missing$tab$each" program
+done
+for each in dnf yum zypper apt-get pacman; do
+    command -v "$each" >/dev/null && report package_manager "$each" && break
 done
 
 find_member
@@ -88,10 +91,7 @@ for path in /opt/etcd/*/archive.sha256; do
     report release "$path$tab$digest"
 done
 
-for name in ${NAMES:-}; do # all at once: a DNS server that does not answer takes seconds
-    report "resolved$tab$name" "$(timeout 5 getent ahosts "$name" | sed 's/ .*//' | sort -u | tr '\n' ' ')" &
-done
-wait
+report_names
 
 # The unit, and the environment that the running process was started with.
 unit=$(systemctl show "$member_unit" --property=ActiveState,MainPID,UnitFileState,FragmentPath,NeedDaemonReload 2>/dev/null)

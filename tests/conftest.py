@@ -22,7 +22,12 @@ ORDER = (*WITH_HOSTS, *WITHOUT_HOSTS)
 SUM = 64  # digits of a SHA-256
 # The first test of real hosts builds their image, and that of virtual machines a box,
 # and waits for three to boot.
-TIME_LIMITS = {"lint": 300, **dict.fromkeys(WITH_HOSTS, 900), "vagrant": 2400}
+TIME_LIMITS = {
+    "lint": 300,
+    **dict.fromkeys(WITH_HOSTS, 900),
+    "vagrant": 2400,
+    "selinux": 5400,
+}
 
 pytest_plugins = ["tests.parts_plugin"]
 

@@ -28,6 +28,7 @@ from dev import go_modules
 from etcdops.etcd.releases import NEWEST
 from etcdops.lab import debian, image, network
 from etcdops.lab.cgroup import ControlGroup
+from etcdops.lab.host_kind import KINDS
 from etcdops.lab.lab import Lab
 from etcdops.lab.machine import Machine
 from etcdops.lab.nspawn import Nspawn
@@ -237,14 +238,15 @@ class Hosts:
 
     @contextlib.contextmanager
     def more(
-        self, count: int, releases: Sequence[str] = ()
+        self, count: int, releases: Sequence[str] = (), kinds: Sequence[str] = KINDS
     ) -> Iterator[list[dict[str, Any]]]:
-        """So many hosts for a while, bare beyond the third, of these Debian releases;
-        the members section for all."""
+        """So many hosts for a while, bare beyond the third, of these Debian releases
+        and kinds; the members section for all."""
         with self.outside():
-            for release in releases:
-                image.ensure(print, release)
-        self.lab.up(count, releases)
+            for release in releases or [debian.default_release()]:
+                for kind in kinds:
+                    image.ensure(print, release, kind)
+        self.lab.up(count, releases, kinds)
         try:
             yield [
                 {"name": f"etcd{n:02d}", "address": network.address(n)}

@@ -141,7 +141,10 @@ OTHER_WORDS = {
     "inv members --json, or the members in config.yaml": "inventory, ansible",
     "inv snapshot.verify FILE": "etcdutl",
     "clients reach the members at port 2379, the members each other at 2380, and this "
-    "machine all of them at 22": "port, firewall, firewall-rules, open-ports",
+    "machine all of them at 22": "port",
+    "inv check finds closed ports, and deploy can open them: docs/hosts.md#firewalls": (
+        "firewall, firewall-rules, open-ports"
+    ),
     "inv client.add NAME writes all that it needs into pki/clients/NAME": (
         "client-export, client-show, client-get, client-config, client-endpoints"
     ),

@@ -17,6 +17,7 @@ from etcdops.etcd.flags import is_setting
 # what brings a changed setting to the hosts, or to the timer on this machine
 TASKS_AFTER = {
     "cluster.": "deploy",
+    "firewall": "deploy",
     "pki.names": "deploy",
     "backup.schedule.": "snapshot.schedule",
     "backup.continuous": "upkeep.schedule",

@@ -241,6 +241,15 @@ class SshSection(Section):
     command_timeout: types.Seconds = Field(default=120, gt=0, le=86400)
 
 
+class FirewallSection(Section):
+    """Lets etcdops keep the rules of firewalld or ufw for etcd's ports.
+
+    ``clients``: who may connect to the client port, beside the members.
+    """
+
+    clients: types.Networks
+
+
 class ReleaseSection(Section):
     """Where to get the etcd archive."""
 
@@ -415,6 +424,7 @@ class Config(Section):
     cluster: ClusterSection
     members: list[Member] = Field(min_length=1)
     ssh: SshSection = SshSection()
+    firewall: Annotated[FirewallSection | None, types.Given] = None
     release: ReleaseSection = ReleaseSection()
     pki: PkiSection = PkiSection()
     auth: AuthSection = AuthSection()

@@ -122,6 +122,25 @@ def _listen_address(value: str) -> str:
     return value if value in SHARED else _ip_address(value)
 
 
+def _network(value: str) -> str:
+    try:
+        interface = ipaddress.ip_interface(value)
+    except ValueError:
+        interface = None
+    if interface is None or "%" in value:
+        raise ValueError(
+            f"{value!r} is neither an IP address nor a network such as 10.0.0.0/24"
+        )
+    if interface.ip != interface.network.network_address:
+        raise ValueError(
+            f"{value!r}: write {interface.network} for the network, or {interface.ip}"
+            " for one host"
+        )
+    if interface.ip.is_unspecified and "/" not in value:
+        raise ValueError(f"{value!r}: write {value}/0 for everybody")
+    return str(interface.network)
+
+
 def certificate_name(value: str) -> str:
     """A name or address for a certificate, as certificates have it; ``ValueError`` if
     it cannot be one."""
@@ -443,6 +462,7 @@ Bucket = Annotated[
 ]
 Prefix = Annotated[str, AfterValidator(_prefix)]
 ListenAddress = Annotated[str, AfterValidator(_listen_address)]
+Networks = list[Annotated[str, AfterValidator(_network)]]
 Port = Annotated[int, Field(ge=1024, le=65535)]  # etcd has no right to open a lower one
 Endpoint = Annotated[str, AfterValidator(_endpoint)]
 NOTICE_URL = (

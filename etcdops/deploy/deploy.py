@@ -33,6 +33,7 @@ from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
 from etcdops.etcd.why_down import changed_unit
 from etcdops.etcd.why_unhealthy import hanging_members
+from etcdops.firewall import ports
 from etcdops.hosts import desired, hand_made, refusals, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.hosts.hand_made import HandMade
@@ -65,6 +66,7 @@ def deploy(
         before_first(run)
     plan = decide(run, facts)
     without_hosts.refuse_if_unsafe(run, facts, plan.restart)
+    plan = check_ports(run, plan)
     plan = issue_certificates(run, plan)
     record_plan(run, plan)
     if run.dry_run:
@@ -76,6 +78,7 @@ def deploy(
         views = ask_members(run)
         raise Unhealthy(str(check_health(run.config.names, views)))
     restart_members(run, plan, rollbacks)
+    plan.firewall.remove.do()
     check_cluster(run, plan)
     report(run, plan, began, is_checked=True)
     without_hosts.remind(run)
@@ -97,6 +100,7 @@ class Plan:
     start: Mapping[str, str]  # as members_to_start
     restart: Mapping[str, str]  # as members_to_restart
     by_hand: Sequence[HandMade] = ()  # what the changes replace
+    firewall: ports.RuleChanges = ports.NO_CHANGES
 
     @property
     def joining(self) -> list[str]:
@@ -151,7 +155,12 @@ class Plan:
     def lines(self) -> list[str]:
         """Everything that happens, each line with its place: 'here', or the name of a
         host."""
-        return host_lines({"here": self.certificates, **self.host_lines()})
+        return [
+            *host_lines({"here": self.certificates}),
+            *self.firewall.add.lines,
+            *host_lines(self.host_lines()),
+            *self.firewall.remove.lines,
+        ]
 
 
 def look_and_check(
@@ -296,6 +305,17 @@ def _has_certificates(run: Run, facts: Facts) -> bool:
     return any(tls_stage.to_keep(fact, tls) for fact in facts.values())
 
 
+def check_ports(run: Run, plan: Plan) -> Plan:
+    """Return the plan with the changes of the firewalls.
+
+    ``Refused`` if a port would stay closed while members join or restart. Other changes
+    may be repairs, which must not wait for that.
+    """
+    if plan.lines():
+        ports.check(run, plan.facts, only_warn=not (plan.joining or plan.restart))
+    return replace(plan, firewall=ports.plan_rules(run, plan.facts))
+
+
 def issue_certificates(run: Run, plan: Plan, *groups: desired.ResourceGroup) -> Plan:
     """Make the certificates that are missing, and return the plan that sends them."""
     facts = plan.facts
@@ -304,7 +324,8 @@ def issue_certificates(run: Run, plan: Plan, *groups: desired.ResourceGroup) -> 
     issuing = host_changes.with_tls(run)
     if not certificates.issue(issuing, facts, is_new=_is_new(facts)):
         return plan
-    return replace(decide(run, facts, *groups), certificates=plan.certificates)
+    sending = decide(run, facts, *groups)
+    return replace(sending, certificates=plan.certificates, firewall=plan.firewall)
 
 
 def record_plan(run: Run, plan: Plan) -> None:
@@ -369,6 +390,7 @@ def change_hosts(run: Run, plan: Plan) -> None:
     not installed yet, that is possible only after the first changes.
     """
     tested = _test_config(run, plan)
+    plan.firewall.add.do()
     run.ui.changes("Change", plan.host_lines())
     late = plan.late
     early = {

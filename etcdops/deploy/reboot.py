@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import wait
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -19,15 +20,24 @@ from etcdops.cluster.rolling_restart import (
     require_third_member,
     wait_until_safe,
 )
-from etcdops.errors import HostError, HostsFailed, Reason, Unhealthy, cause
+from etcdops.errors import (
+    ConnectionLost,
+    HostError,
+    HostsFailed,
+    Reason,
+    Unhealthy,
+    cause,
+)
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.quorum_and_leader import leader_last
+from etcdops.firewall import closed_ports, ports
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import Facts, read_facts, views_of
 from etcdops.output import count
 from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
 from etcdops.runs.steps import Step, carry_out, within
+from etcdops.ssh import Host
 from etcdops.ssh.background import in_background
 
 BOOT = 1800.0  # seconds: a large server tests its memory first
@@ -44,7 +54,7 @@ mkdir -p /var/lib/etcdops &&
 """
 DELETE_NOTE = "rm -f /var/lib/etcdops/reboot"
 READ_BOOT = "cat /proc/sys/kernel/random/boot_id"
-REBOOT = f"{READ_BOOT} && systemctl --no-block reboot"
+REBOOT = "systemctl --no-block reboot"
 
 
 def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
@@ -84,6 +94,7 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
         )
     names = leader_last(names, views)
     require_third_member(run, views, names)
+    _refuse_closed_ports(run, names)
     plan = Reboots(run, facts, if_needed, before)
     seconds = carry_out(run, plan.steps(names), effects=[OnClients.RESTARTS])
     if seconds is None:
@@ -97,6 +108,17 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
         f"{count(len(plan.rebooted), 'host')} rebooted in {seconds:.0f} s; all members"
         " are healthy",
     )
+
+
+def _refuse_closed_ports(run: Run, names: Sequence[str]) -> None:
+    """``Refused`` if a port is closed, or would be after the boot of these hosts."""
+    reasons = ports.harmful(ports.find_closed(run, run.names))
+    hosts = ports.read_firewalls(run, names)
+    for error in hosts.errors.values():
+        run.ui.warn(f"{error}; so nobody knows whether its ports stay open")
+    for name, host in hosts.items():
+        reasons += closed_ports.after_boot(run.config, name, host)
+    ports.refuse(reasons)
 
 
 @dataclass
@@ -183,10 +205,18 @@ def _run_before(run: Run, name: str, command: str) -> None:
         ) from None
 
 
+def _begin_reboot(host: Host) -> str:
+    """Returns the id of the boot that ends now."""
+    boot = host.run(READ_BOOT).stdout.strip()
+    with suppress(ConnectionLost):  # it may go down before it has answered
+        host.run(REBOOT)
+    return boot
+
+
 def _reboot_host(run: Run, name: str) -> None:
     run.ui.step(f"Reboot {name}")
     # it may have booted since the run began
-    boot = run.fleet.on(name, lambda host: host.run(REBOOT).stdout).strip()
+    boot = run.fleet.on(name, _begin_reboot)
 
     def ask() -> str:
         answers = run.fleet.try_all(lambda host: host.run(READ_BOOT).stdout, [name])
@@ -213,7 +243,19 @@ def _reboot_host(run: Run, name: str) -> None:
             seconds=BOOT,
             pause=lambda: PAUSE,
         )
-    health_gate.wait_healthy(run, settle=health_gate.SETTLE)
+    _wait_until_it_serves(run, name)
+
+
+def _wait_until_it_serves(run: Run, name: str) -> None:
+    """The ports are tested last, when its network and its firewall are up."""
+    outcome = f"{name} has booted, and no further host was rebooted"
+    ports.read_firewalls(run, [name])  # firewalld answers when it has loaded its rules
+    try:
+        health_gate.wait_healthy(run, settle=health_gate.SETTLE)
+    except Unhealthy:
+        ports.require_open(run, run.names, name, outcome)  # that may be the cause
+        raise
+    ports.require_open(run, run.names, name, outcome)
 
 
 def _own_boot() -> str:

@@ -18,6 +18,7 @@ from etcdops.config.settings import Config
 from etcdops.deploy.deploy import (
     change_hosts,
     check_cluster,
+    check_ports,
     decide,
     record_plan,
     report,
@@ -83,6 +84,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
     if is_stuck and not plan.start:
         # no restart helps, or there is no quorum for one: it is of no use to wait
         raise Unhealthy(str(check_health(run.config.names, views)))
+    if plan.joining:
+        plan = check_ports(run, plan)
     if plan.start:
         run.announce(OnClients.START)
     record_plan(run, plan)
@@ -90,6 +93,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
         return
     change_hosts(run, plan)
     start_stopped_members(run, plan)
+    plan.firewall.remove.do()
     check_cluster(run, plan, keep_settings=True)
     report(run, plan, began, is_checked=True)
 

@@ -35,6 +35,9 @@ from etcdops.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.etcd.quorum_and_leader import statuses_of
 from etcdops.etcd.releases import architecture
 from etcdops.etcd.runtime import OWN, Runtime
+from etcdops.firewall import host_ports
+from etcdops.firewall.host_ports import Connection, HostPorts
+from etcdops.firewall.rules import Firewall
 from etcdops.hosts import hand_made, refusals, tls_stage
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.facts import HostFacts, read_output_and_facts
@@ -54,39 +57,12 @@ from etcdops.pki.handshake import (
     try_connection,
 )
 from etcdops.pki.keystore import FileAction
-from etcdops.programs import ShellProgram
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.ssh import Host
 from etcdops.status.look_at_store import health_of, list_store
 
-# seconds; a firewall drops packets to a port that does not answer in this time
-CONNECT_TIMEOUT = 2
 LARGEST = 16 << 20  # bytes of metrics
-# What bash says if there is no connection. Anything else is in the way of it.
-STATES = {
-    "Connection refused": "refused",
-    # the rule "machine" reports these names
-    "Name or service not known": "unseen",
-    "Temporary failure in name resolution": "unseen",
-    "No address associated with hostname": "unseen",
-    "No such file or directory": "unseen",  # this bash has no /dev/tcp
-}
-
-
-@dataclass(frozen=True)
-class Connection:
-    """The result of a connection attempt, with the system's own error message.
-
-    ``state``: ``open``, ``refused`` (no process listens, and no firewall is in the
-    way), ``blocked``, ``lossy`` (large packets get lost), or ``unseen`` (the host has
-    no program to try it with). ``seconds``: how long it took to connect and to get an
-    answer, None if that is unknown.
-    """
-
-    state: str
-    why: str = ""
-    seconds: float | None = None
 
 
 @dataclass(frozen=True)
@@ -107,6 +83,12 @@ class HostCheckup(HostFacts):
     connections: Mapping[tuple[str, int], Connection] = field(default_factory=dict)
     # from which address it connects to these
     sources: Mapping[tuple[str, int], str] = field(default_factory=dict)
+    firewall: Firewall | None = None
+    is_firewall_unread: bool = False
+
+    @property
+    def ports(self) -> HostPorts:
+        return HostPorts(self.connections, self.firewall, self.resolved)
 
 
 def _parse_write_seconds(report: Report) -> list[float]:
@@ -120,8 +102,10 @@ WRITE_SECONDS = Probe(_parse_write_seconds, programs.DISK_LATENCY)
 def examine(host: Host, config: Config, also: Probes) -> HostCheckup:
     """Ask the host of a member, with the questions ``also``."""
     member = config.member(host.name)
+    others = [other for other in config.members if other != member]
+    program = host_ports.with_targets(programs.CHECKUP, member, others)
     report, facts = read_output_and_facts(
-        host, config.backup.schedule.dir, also=also, program=_checkup(config, member)
+        host, config.backup.schedule.dir, also=also, program=program
     )
     state = replace(
         parse(report, facts), denied=host.credentials.denial(facts.view.error)
@@ -139,12 +123,7 @@ def examine(host: Host, config: Config, also: Probes) -> HostCheckup:
 
 def parse(report: Report, facts: HostFacts) -> HostCheckup:
     """Read the answer of files/checkup.sh."""
-
-    def by_target(kind: str) -> dict[tuple[str, int], list[str]]:
-        """What was reported of each member and port."""
-        return {(name, int(port)): rest for name, port, *rest in report.of_kind(kind)}
-
-    exchanges = by_target("exchange")
+    routes = host_ports.by_target(report, "route")
     return HostCheckup(
         **vars(facts),
         hostname=report.get("hostname", ""),
@@ -152,38 +131,11 @@ def parse(report: Report, facts: HostFacts) -> HostCheckup:
         has_kubeadm="kubeadm" in report,
         filesystem=report.get("filesystem", ""),
         restarts=int(report.get("restarts") or 0),
-        connections={
-            target: _connection(int(code), output, *exchanges.get(target, ()))
-            for target, (code, output) in by_target("reach").items()
-        },
-        sources={
-            target: source for target, [source] in by_target("route").items() if source
-        },
+        connections=host_ports.parse_connections(report),
+        sources={target: source for target, [source] in routes.items() if source},
+        firewall=host_ports.parse_firewall(report),
+        is_firewall_unread="firewall_unread" in report,
     )
-
-
-def _checkup(config: Config, member: Member) -> ShellProgram:
-    """files/checkup.sh, with the ports that the host tries to reach."""
-    lines = "\n".join(
-        f"{other.name} {at.host} {at.port}"
-        for other in config.members
-        for at in (other.for_clients, other.for_peers)
-        if other != member
-    )
-    return programs.CHECKUP.given(PATIENCE=CONNECT_TIMEOUT, TARGETS=lines)
-
-
-def _connection(exit_code: int, output: str, exchange: str = "") -> Connection:
-    """``exchange``: the microseconds until a small request was answered, and ``lost``
-    if a large one was not."""
-    why = output.rpartition(": ")[2]
-    if exit_code == 0:
-        took, _, lost = exchange.partition(" ")
-        seconds = int(took or 0) / 1e6 or None  # 0: an old bash has no such clock
-        return Connection("lossy" if lost else "open", seconds=seconds)
-    if exit_code == 124:
-        return Connection("blocked", f"no answer within {CONNECT_TIMEOUT} s")
-    return Connection(STATES.get(why, "blocked"), why)
 
 
 def _read_metrics(

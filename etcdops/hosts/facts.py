@@ -158,6 +158,7 @@ class HostFacts:
     read_only: Mapping[str, str]
     wants_reboot: str  # the updates that wait for a reboot
     missing_programs: tuple[str, ...]  # that our scripts call
+    package_manager: str  # such as dnf; '' if it is unknown
     addresses: frozenset[str]
     # members' DNS names, as this host knows them
     resolved: Mapping[str, frozenset[str]]
@@ -505,10 +506,7 @@ def parse(
                 texts.get("/proc/net/fib_trie", ""), texts.get("/proc/net/if_inet6", "")
             )
         ),
-        resolved={
-            name: frozenset(addresses.split())
-            for name, addresses in report.of_kind("resolved")
-        },
+        resolved=report.sets("resolved"),
         listeners=tuple(
             Listener(
                 int(socket.rpartition(":")[2], 16), int(pid or 0), " ".join(program)
@@ -519,6 +517,7 @@ def parse(
         view=parse_answers(report, also),
         next_start=next_start.parse(report),
         replaced_ca_files=report.texts("replaced"),
+        package_manager=report.get("package_manager", ""),
     )
 
 

@@ -26,6 +26,10 @@ class Report(dict[str, str]):
         """The other fields of each line that begins with ``kind``."""
         return [fields for first, *fields in self.rows if first == kind]
 
+    def sets(self, kind: str) -> dict[str, frozenset[str]]:
+        """The words in each line of one kind, by name."""
+        return {name: frozenset(words.split()) for name, words in self.of_kind(kind)}
+
     def texts(self, kind: str) -> dict[str, str]:
         """The texts and files of one kind, by name.
 

@@ -63,7 +63,7 @@ class LabHost(ABC):
     @property
     @abstractmethod
     def kind(self) -> str:
-        """One of ``host_kind.KINDS``."""
+        """One of the kinds of ``host_kind``."""
 
     @property
     @abstractmethod

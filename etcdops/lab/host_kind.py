@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 KINDS = ("plain", "hardened", "lived-in")  # new hosts get these in turn
-ENTERPRISE = "enterprise"  # only on request, because it needs an image of its own
+ENTERPRISE = "enterprise"  # only for tests, because it needs an image of its own
 _MOUNTS = """\
 [Unit]
 Description=Mounts of this lab host

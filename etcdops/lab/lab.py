@@ -59,14 +59,13 @@ class Lab:
         self._say = say
 
     def up(
-        self, hosts: int = 3, releases: Sequence[str] = (), *, plain: bool = False
+        self, hosts: int = 3, releases: Sequence[str] = (), kinds: Sequence[str] = KINDS
     ) -> Sequence[LabHost]:
         """Start the lab with at least this many hosts, and wait until all accept the
         project's SSH key.
 
         Hosts that exist stay as they are. New hosts get these Debian ``releases`` in
-        turn (by default that of the engine) and the kinds of ``host_kind`` in turn,
-        or with ``plain`` only the first kind.
+        turn (by default that of the engine) and these ``kinds`` in turn.
         """
         if not 1 <= hosts <= network.MOST_HOSTS:
             raise UsageError(
@@ -86,7 +85,7 @@ class Lab:
             for index in range(hosts):
                 if index + 1 not in existing:
                     release = releases[index % len(releases)]
-                    kind = KINDS[0 if plain else index % len(KINDS)]
+                    kind = kinds[index % len(kinds)]
                     self.engine.create(index + 1, release, kind, self._say)
             all_hosts = self.status()
             self._start(all_hosts)

@@ -19,6 +19,7 @@ from etcdops.keys import key_tasks
 from etcdops.lab import archives
 from etcdops.lab.choose_engine import choose_engine
 from etcdops.lab.engine import LabHost
+from etcdops.lab.host_kind import KINDS
 from etcdops.lab.lab import Lab, config_text
 from etcdops.pitr.timeline_switch import begin_timeline
 from etcdops.runs.run import Run
@@ -91,7 +92,7 @@ def _up(
 ) -> Sequence[LabHost]:
     run.ui.step(f"Start the lab with {lab.engine.name}")
     fresh = not lab.status()
-    hosts = lab.up(count, releases, plain=plain)
+    hosts = lab.up(count, releases, ["plain"] if plain else KINDS)
     if fresh or not CONFIG.exists():
         _write_config(run, hosts[:count])
     # status would end with the errors of an earlier lab, and the demonstration with it

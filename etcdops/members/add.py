@@ -19,6 +19,7 @@ from etcdops.errors import HostsFailed, Refused, UsageError
 from etcdops.etcd.cluster_health import check_health
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import without_quorum
+from etcdops.firewall import ports
 from etcdops.members import member_list
 from etcdops.members.join import Join
 from etcdops.members.member_list import Survey
@@ -111,11 +112,14 @@ def _steps(join: Join) -> list[Step]:
     revoking = []
     if replaces_keys:
         revoking = revoke_member.steps(join.run, join.name, join.other_hosts)
+    firewall = ports.check_and_plan(join.run, join.survey.facts, join.name)
     return [
+        firewall.add,
         *revoking,
         join.certificates(replaces_keys=replaces_keys),
         join.download(),
         *join.steps(f"the cluster is as before, without {join.name}"),
+        firewall.remove,
     ]
 
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
 from urllib.parse import urlsplit
 
 from etcdops import paths
@@ -20,11 +20,11 @@ from etcdops.cluster import certificates, health_gate, host_changes, revoke_memb
 from etcdops.cluster.ask_members import ask_members
 from etcdops.config.edit_config import Edit
 from etcdops.config.settings import Member
-from etcdops.config.types import HostPort
-from etcdops.errors import HostError, OpsError, cause
+from etcdops.errors import HostError, HostsFailed, OpsError, cause
 from etcdops.etcd import messages
 from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus
 from etcdops.etcd.known_bugs import known_bugs
+from etcdops.firewall import ports
 from etcdops.hosts import apply, desired, refusals, tls_stage
 from etcdops.hosts.facts import Facts, HostFacts, read_facts
 from etcdops.hosts.resources import Change, Enabled, diff
@@ -166,13 +166,15 @@ class Join:
 
     def download(self) -> Step:
         """Download the release. This may fail, so it comes before any change to the
-        cluster."""
-        return Step(
-            [],
-            lambda: host_changes.fetch_archives(
-                self.run, self.survey.facts, {self.name: self.changes()}
-            ),
-        )
+        cluster. A dry run raises the errors that show without a download."""
+
+        def fetch() -> None:
+            changes = {self.name: self.changes()}
+            host_changes.fetch_archives(self.run, self.survey.facts, changes)
+
+        if self.run.dry_run:
+            fetch()
+        return Step([], fetch)
 
     def steps(self, undone: str) -> list[Step]:
         """Make it a voter.
@@ -355,13 +357,11 @@ class Join:
     def _require_reachable(self) -> None:
         """``HostError`` unless every other member reaches its peer port.
 
-        Hosts that cannot test it are skipped.
+        A firewall that answers as if nobody listened shows only now that etcd runs.
         """
-        at = self.member.for_peers
-        errors = self.run.fleet.try_all(partial(connection_error, at=at), self.others)
-        for other, why in errors.items():
-            if why:
-                raise HostError(f"{other} cannot reach {at}: {why}", host=self.name)
+        for port in ports.find_closed(self.run, [*self.others, self.name]):
+            if port.is_for_peers and port.reason.host == self.name:
+                raise HostError(port.reason.text, host=self.name)
 
     def _require_start(self, seconds: int) -> None:
         """``HostError`` with etcd's own error message if it does not start within
@@ -419,6 +419,10 @@ class Join:
             able = [other for other, view in views.items() if view.has_quorum]
             member_list.removal(run, able, listed, name).do()
         clean_host.remove_member(run, name)
+        ports.remove_all_rules(run, name).do()
+        rest = run.only([other for other in run.names if other != name])
+        with suppress(HostsFailed):  # the next deploy removes the rules that are left
+            ports.plan_rules(rest, self.others).remove.do()
         return ""
 
 
@@ -470,17 +474,3 @@ def _look(host: Host) -> tuple[HostFacts, int]:
     database = f"{paths.DATA_DIR}/member/snap"
     size = host.run('du -sk -- "$1" 2>/dev/null || true', database).stdout.split()
     return read_facts(host), int(size[0]) << 10 if size else 0
-
-
-def connection_error(host: Host, at: HostPort) -> str:
-    """Why a host does not reach this port, or ''; also '' if it has no bash to test it
-    with."""
-    script = (
-        "command -v bash >/dev/null || exit 0; timeout 5 bash -c 'exec"
-        ' 3<>"/dev/tcp/$0/$1"\' "$1" "$2" 2>&1'
-    )
-    done = host.run(script, at.host, str(at.port), check=False)
-    if done.rc == 0 or "No such file" in done.stdout:
-        return ""
-    lines = done.stdout.strip().splitlines() or ["no answer within 5 s"]
-    return lines[-1].rpartition(": ")[2]

@@ -24,6 +24,7 @@ from etcdops.config.types import HostPort
 from etcdops.errors import HostsFailed, Refused
 from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.etcd.quorum_and_leader import quorum
+from etcdops.firewall import ports
 from etcdops.hosts import desired, refusals
 from etcdops.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.hosts.resources import Change, diff
@@ -178,7 +179,14 @@ def move_member(run: Run, name: str, address: str) -> None:
 def _move(move: Move) -> None:
     run = move.run
     where = f"{move.name} is at {move.member.address}"
-    steps = move.steps()
+    # other hosts may have moved, too, and config.yaml does not know it yet
+    in_place = [
+        name
+        for name, fact in move.facts.items()
+        if all(map(fact.has_address, run.config.member(name).own_addresses))
+    ]
+    firewall = ports.check_and_plan(run, in_place, move.name)
+    steps = [firewall.add, *move.steps(), firewall.remove]
     if not lines_of(steps):
         run.ui.result(f"nothing to do: {where}, and all members know it")
         return

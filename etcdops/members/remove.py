@@ -17,6 +17,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import Refused, UsageError
 from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.etcd.quorum_and_leader import quorum
+from etcdops.firewall import ports
 from etcdops.hosts.facts import Facts, HostFacts
 from etcdops.members import clean_host, member_list
 from etcdops.output import count
@@ -77,11 +78,13 @@ class Removal:
             fact = self.survey.facts[name]
             lines = clean_host.lines(name, fact)
             steps.append(Step(lines, lambda: clean_host.clean(run, name, fact)))
+            steps.append(ports.remove_all_rules(run, name))
         elif name in self.survey.facts.errors:
             steps.append(Step([], lambda: clean_host.warn_unreachable(run, name)))
-        rest = [other for other in run.names if other != name]
+        rest = run.only([other for other in run.names if other != name])
+        steps.append(ports.plan_rules(rest, self.others).remove)
         steps += member_list.write_everywhere(
-            run.only(rest), self.others, self.edit, f"without {name}"
+            rest, self.others, self.edit, f"without {name}"
         )
         return steps
 

@@ -21,6 +21,7 @@ from etcdops.errors import HostsFailed, Refused
 from etcdops.etcd import why_unhealthy
 from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.etcd.releases import adds_members_only_if_all_run
+from etcdops.firewall import ports
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import HostFacts, read_facts
 from etcdops.members import add, clean_host, member_list
@@ -77,7 +78,7 @@ class Replacement:
             )
         return clean_host.why_not(self.join.run.config, fact)
 
-    def steps(self) -> list[Step]:
+    def steps(self, firewall: ports.RuleChanges = ports.NO_CHANGES) -> list[Step]:
         old = self.old
         own = self.own
         join = self.join
@@ -85,7 +86,7 @@ class Replacement:
         keeps_keys = self.keeps_keys
         # the new member has the same name: its keys are made when the old ones are away
         replaces_keys = not keeps_keys and old.name == join.name
-        steps = []
+        steps = [firewall.add]
         if own and not keeps_keys:
             # before new ones are made: it says which ones are the old member's
             steps.append(Step([], lambda: revoke_member.note_other_copies(run, [own])))
@@ -94,6 +95,7 @@ class Replacement:
         steps.append(join.download())
         if self.listed:
             steps += leaving(run, self.old_run, join.survey, self.listed, old.name, own)
+        steps.append(firewall.remove)
         if not keeps_keys:
             steps += revoke_member.steps(run, old.name, join.other_hosts, own)
         if replaces_keys:
@@ -107,6 +109,8 @@ class Replacement:
         cleaning = Step(self._cleaned(), self.clean)
         if own is None:  # perhaps it is back when the new member has joined
             return [*steps, *joining, cleaning]
+        if not self.why_not_clean(own):
+            steps.append(ports.remove_all_rules(self.old_run, old.name))
         # an interrupted run finds the old host only while config.yaml has its address
         return [*steps, cleaning, *joining]
 
@@ -313,9 +317,10 @@ def _replace(plan: Replacement) -> None:
         f"Replace member {old.name} of cluster {cluster} by {new}, which gets its data"
         " from the others"
     )
+    firewall = ports.check_and_plan(run, join.survey.facts, join.name)
     done = carry_out(
         run,
-        plan.steps(),
+        plan.steps(firewall),
         lambda: run.confirm(question, join.survey.facts),
         effects=[OnClients.INTERRUPTION],
     )

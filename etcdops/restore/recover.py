@@ -42,6 +42,7 @@ from etcdops.etcd.quorum_and_leader import quorum
 from etcdops.etcd.runtime import OWN, Runtime
 from etcdops.etcd_files import wal
 from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.firewall import ports
 from etcdops.hosts import refusals
 from etcdops.hosts.facts import read_facts
 from etcdops.hosts.refusals.settings import exceeds_quota
@@ -83,6 +84,7 @@ def recover(run: Run) -> None:
         _cancel(run, part, hosts, not_lost[0])
         return
     refusals.refuse(_reasons_against(run, part, hosts, not_lost))
+    firewall = ports.for_restore(part, hosts.facts)
     _show(run, hosts)
     host_changes.warn_of_hand_edits(part, hosts.facts)
     with recover_from_wal.open_store_or_spare(part, hosts.recorded_id) as executor:
@@ -92,8 +94,9 @@ def recover(run: Run) -> None:
         if not hosts.survivors:
             recovery.read_logs()
         later = afterwards.steps(part, hosts.facts, executor.stored, recovery.hand_over)
+        steps = [firewall.add, *recovery.steps(), *later]
         # the handover asks the applications
-        carry_out(run, [*recovery.steps(), *later], recovery.ask, effects=())
+        carry_out(run, steps, recovery.ask, effects=())
 
 
 def _reasons_against(

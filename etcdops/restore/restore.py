@@ -24,6 +24,7 @@ from etcdops.etcd.runtime import KubeadmPods
 from etcdops.etcd.separate_clusters import parts_of
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.etcd_state.snapshots import users_in
+from etcdops.firewall import ports
 from etcdops.hosts import connected_clients, desired, refusals
 from etcdops.hosts.facts import read_facts, views_of
 from etcdops.output import count, format_size
@@ -171,6 +172,7 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     snapshot = handover.snapshot
     restore_refusals.check(run, old, snapshot, of_cluster)
     refusals.refuse(handover.reasons_against())
+    firewall = ports.for_restore(run, old.facts)
     _show(run, old, snapshot)
     stored = Executor.of_store(backups).stored
     warn_of_cluster_elsewhere(run, stored)
@@ -184,8 +186,9 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
         stored,
         lambda: restoration.handover.finish(waits=not is_copy),
     )
+    steps = [firewall.add, *restoration.steps(), *later, firewall.remove]
     # the handover asks the applications
-    carry_out(run, [*restoration.steps(), *later], restoration.ask, effects=())
+    carry_out(run, steps, restoration.ask, effects=())
 
 
 def _refuse_other_time(old: OldCluster, source: Source) -> None:

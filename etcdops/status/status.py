@@ -42,6 +42,8 @@ from etcdops.etcd.quorum_and_leader import (
 )
 from etcdops.etcd.separate_clusters import find_split
 from etcdops.etcd.why_unhealthy import OLDER, is_no_member, why_unhealthy
+from etcdops.firewall import ports
+from etcdops.firewall.closed_ports import ClosedPort
 from etcdops.hosts import refusals, tls_stage
 from etcdops.hosts.facts import Facts, read_facts
 from etcdops.hosts.next_start import NEXT_START
@@ -108,9 +110,12 @@ def status(run: Run) -> None:
     )
     now = run.now()
     rows = [_status_row(member, views, newest_index, now) for member in config.members]
+    deployed = [name for name, view in views.items() if not view.is_new]
+    closed = ports.find_closed(run, deployed)
+    _mark_closed_ports(rows, closed)
     reasons = [
         with_fitting_advice(reason, views)
-        for reason in split or _reasons(run, views, rows)
+        for reason in split or [*_reasons(run, views, rows), *ports.harmful(closed)]
     ]
     if split:
         rows = [row | {"healthy": False, "lag": 0, "errors": []} for row in rows]
@@ -213,6 +218,18 @@ def _store_reasons(
     if not settings:
         run.ui.warn(unknown.text)
     return [unknown] if settings else []
+
+
+def _mark_closed_ports(
+    rows: Sequence[dict[str, Any]], closed: Sequence[ClosedPort]
+) -> None:
+    """A member that clients cannot reach is not healthy, whatever it says itself."""
+    row_of = {row["member"]: row for row in rows}
+    for port in closed:
+        row = row_of[port.reason.host]
+        row["errors"].append(port.reason.message)
+        if port.does_harm and not port.is_for_peers:
+            row["healthy"] = False
 
 
 def _advise_restore(

@@ -50,15 +50,13 @@ def test_two_hosts_are_lost_while_the_members_start(
 
 
 def test_members_cannot_call_each_other(project: NewProject, hosts: Hosts) -> None:
-    """1: a firewall between all of them; they come up as soon as it is gone."""
+    """1: a firewall between all of them; nothing begins until it is gone."""
     new = project()
     for name in NAMES:
         hosts.firewall(name, "iifname host0 tcp dport 2380 drop")
     try:
-        done = new.inv("deploy").failed(4, "etcd did not start: not ready after 30 s")
-        assert {
-            name for name in NAMES if name in done.stderr.partition("==> Start")[2]
-        } == set(NAMES)
+        new.refuses(3, "nftables: tcp dport 2380 accept")
+        assert new.refusal_kinds() == {"port-closed": [*NAMES]}
         findings = new.inv("doctor", "--json").failed(5).json()["findings"]
         reach = [
             finding["found"]
@@ -69,7 +67,6 @@ def test_members_cannot_call_each_other(project: NewProject, hosts: Hosts) -> No
             any(f"cannot reach {name} on port 2380" in text for text in reach)
             for name in NAMES
         )
-        assert set(hosts.each(UNSURE).values()) == {"activating"}
     finally:
         for name in NAMES:
             hosts.firewall(name, "")

@@ -31,7 +31,9 @@ def environment(tmp_path: Path) -> dict[str, str]:
         if not name.startswith(FOREIGN)
     }
     home = tmp_path / "home"
-    home.mkdir()
+    (home / ".ssh").mkdir(parents=True)
+    # init looks at its hosts, and the addresses in these tests may be somebody's
+    (home / ".ssh/config").write_text("Host 10.* 192.0.2.*\n  ProxyCommand false\n")
     return {
         **kept,
         "HOME": str(home),

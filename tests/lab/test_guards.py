@@ -264,7 +264,8 @@ def test_first_start_fails_and_then_comes_another_ca(
     to begin anew."""
     new = project(ssh={"command_timeout": 15})
     for name in NAMES:
-        hosts.firewall(name, "tcp dport 2380 drop")
+        # before etcd listens, this cannot be told from an open port
+        hosts.firewall(name, "tcp dport 2380 reject with tcp reset")
     new.inv("deploy").failed(4, "etcd did not start: not ready after 15 s")
     pki = new.folder / "pki"
     pki.rename(new.folder / "away")

@@ -154,6 +154,8 @@ def test_init_leaves_inv_which_a_copy_of_the_folder_keeps(
     installs(user, "uv tool install WHEEL", clone)
     prod = user.home / "prod"
     prod.mkdir()
+    # init looks at the host, and this address is not ours
+    user.types("mkdir -p .ssh && echo 'ProxyCommand false' >.ssh/config").ok()
     assert "./inv check" in user.types("etcdops init ops@192.0.2.1", prod).ok().stdout
     assert "./inv deploy" in user.types("./inv config snapshot-count 7", prod).stdout
     assert user.types("prod/inv config ssh.user").ok().lines == ["ops"]

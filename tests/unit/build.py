@@ -101,6 +101,7 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
         read_only={},
         wants_reboot="",
         missing_programs=(),
+        package_manager="",
         addresses=frozenset({"127.0.0.1", "::1", address(name)}),
         resolved={},
         listeners=(),

@@ -11,7 +11,9 @@ from typing import Any
 
 import pytest
 
+from etcdops.answers import Answers
 from etcdops.etcd import known_bugs, releases
+from etcdops.firewall import ports
 from etcdops.pitr.replay.sites import Sites
 from etcdops.ssh import Fleet
 from tests.unit.fake_host import FakeHosts
@@ -59,3 +61,10 @@ def fake_hosts(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeHosts]:
         with closing(FakeHosts(folder)) as hosts:
             monkeypatch.setattr(Fleet, "connect", staticmethod(hosts.connect))
             yield hosts
+
+
+@pytest.fixture
+def open_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No host has a firewall, and none is asked for it."""
+    monkeypatch.setattr(ports, "find_closed", lambda run, names: [])
+    monkeypatch.setattr(ports, "read_firewalls", lambda run, names: Answers({}))

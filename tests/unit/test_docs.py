@@ -291,6 +291,7 @@ def test_refusals_are_worded_as_in_the_code() -> None:
     [status, health, members],
     ids=["status", "health", "members"],
 )
+@pytest.mark.usefixtures("open_ports")
 def test_every_key_of_json_is_documented(step: Any) -> None:
     seen: list[Any] = []
     views = {

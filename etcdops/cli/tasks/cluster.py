@@ -27,9 +27,11 @@ def init(run: Run, hosts: str = "", name: str = "", yes: bool = False) -> None:
 
     It has comments that say what to fill in. Beside it comes a small script named
     'inv', which runs the tasks for this cluster. Files that are there already are not
-    changed, and no host is touched.
+    changed, and neither is any host. If the hosts answer and run firewalld or ufw, the
+    file lets deploy open etcd's ports.
     """
     from etcdops.config.init import write_new
+    from etcdops.firewall.first_config import add_firewall
 
     script = run.path.with_name("inv")
     is_new = not os.path.lexists(script)
@@ -37,6 +39,8 @@ def init(run: Run, hosts: str = "", name: str = "", yes: bool = False) -> None:
     result = write_new(run.path, hosts, name, ask=is_terminal and not yes)
     if is_new:
         program_name.recommend(script)
+    if hosts.replace(",", "").strip():  # otherwise the addresses are examples
+        add_firewall(run)
     run.ui.result(result)
 
 

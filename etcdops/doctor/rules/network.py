@@ -11,10 +11,13 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 
 from etcdops import paths
-from etcdops.doctor.checkup import Checkup, Connection, HostCheckup
+from etcdops.doctor.checkup import Checkup, HostCheckup
 from etcdops.doctor.rules import certificates
 from etcdops.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.etcd import quorum_and_leader
+from etcdops.firewall import closed_ports
+from etcdops.firewall.host_ports import Connection
+from etcdops.firewall.rules import due_commands
 from etcdops.hosts import refusals
 
 Link = tuple[str, str]  # two members, in the order of their names
@@ -87,25 +90,16 @@ def _connections(cluster: Checkup) -> Iterator[tuple[str, str, Connection]]:
 
 
 def reach(cluster: Checkup) -> FindingsAndSummary:
-    """Ports that another member cannot reach because of a firewall.
+    """Ports that another member cannot reach because of a firewall, now or after a
+    boot.
 
     Whether etcd runs there does not matter.
     """
     settings = cluster.config.cluster
     ports = f"{settings.client_port} and {settings.peer_port}"
     for name, host in cluster.hosts.items():
-        for (other, port), connection in host.connections.items():
-            # the rule "hosts" reports the others
-            if connection.state == "blocked" and other in cluster.hosts:
-                is_peer = port == cluster.config.member(other).for_peers.port
-                yield Finding(
-                    "error" if is_peer else "warning",
-                    f"cannot reach {other} on port {port}: {connection.why}",
-                    name,
-                    f"open port {port} of {other} to the other members in every"
-                    " firewall between them"
-                    f"{until_then(cluster, bad_links(cluster))}",
-                )
+        yield from _blocked(cluster, host)
+        yield from _firewall_rules(cluster, host)
         yield from _unnamed_sources(cluster, host)
         if len(cluster.hosts.names) > 1 and all(
             connection.state == "unseen" for connection in host.connections.values()
@@ -122,6 +116,50 @@ def reach(cluster: Checkup) -> FindingsAndSummary:
         yield f"all hosts reach each other on ports {ports}"
     elif cluster.hosts and len(cluster.config.members) == 1:
         yield "there is no other host to reach"
+
+
+def _blocked(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
+    config = cluster.config
+    for (other, port), connection in host.connections.items():
+        # the rule "hosts" reports those that do not answer
+        if connection.state != "blocked" or other not in cluster.hosts:
+            continue
+        ports = cluster.hosts[other].ports
+        if cluster.is_new and closed_ports.lacks_rules(config, other, ports):
+            continue
+        is_peer = port == config.member(other).for_peers.port
+        way = closed_ports.way_to_open(config, ports, (other, port), [host.name])
+        yield Finding(
+            "error" if is_peer else "warning",
+            f"cannot reach {other} on port {port}: {connection.why}",
+            host.name,
+            way.replace("that host", other) + until_then(cluster, bad_links(cluster)),
+        )
+
+
+def _firewall_rules(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
+    """What only the rules show, and no connection from another member."""
+    config = cluster.config
+    name = host.name
+    if host.is_firewall_unread:
+        hint = "on that host: firewall-cmd --list-all-zones"
+        yield Finding("warning", "firewalld does not list its rules", name, hint)
+    if host.firewall is None:
+        return
+    due = due_commands(config, name, host.firewall, host.resolved)
+    if due.add or due.remove:
+        yield Finding(
+            "note" if cluster.is_new else "warning",
+            f"the rules of {host.firewall.name} are not yet as config.yaml says",
+            name,
+            "inv deploy changes them",
+        )
+        if cluster.is_new:
+            return
+    if len(config.members) == 1:
+        closed = closed_ports.find(config, {name: host.ports})
+        yield from findings(port.reason for port in closed)
+    yield from findings(closed_ports.after_boot(config, name, host.ports))
 
 
 def _unnamed_sources(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:

@@ -13,6 +13,7 @@ from etcdops.etcd.releases import SUPPORTED_MINORS, architecture, minor
 from etcdops.etcd.upgrade_path import VersionStep
 from etcdops.hosts import tls_stage
 from etcdops.hosts.facts import HostFacts
+from etcdops.hosts.packages import way_to_install
 from etcdops.hosts.refusals import tls
 from etcdops.output import format_size
 
@@ -21,18 +22,6 @@ MOVE_DATA_AWAY = f"mv {paths.DATA_DIR} {paths.DATA_DIR}.old, if its data is not 
 OLDEST_SYSTEMD = 239
 # what a run changes on a host that has a member
 REWRITTEN = (paths.CURRENT, paths.CONF, paths.UNIT, paths.DATA_DIR, paths.UNPACKING)
-# of the programs that are not in coreutils; on Fedora and its like, two have another
-# name
-PACKAGES = {
-    "find": "findutils",
-    "flock": "util-linux",
-    "getent": "libc-bin (glibc-common)",
-    "grep": "grep",
-    "gzip": "gzip",
-    "sed": "sed",
-    "tar": "tar",
-    "useradd": "passwd (shadow-utils)",
-}
 
 # bytes; a first start alone preallocates two 64 MB write-ahead logs
 SPACE_FOR_DATA = 512 << 20
@@ -132,11 +121,10 @@ def _ports_taken(member: Member, facts: HostFacts) -> Iterator[Refused]:
 def missing_programs(facts: HostFacts) -> Iterator[Refused]:
     needless = {"useradd"} if facts.has_user else set()
     missing = [name for name in facts.missing_programs if name not in needless]
-    packages = dict.fromkeys(PACKAGES.get(name, "coreutils") for name in missing)
     if missing:
         yield facts.refused(
             f"missing programs: {', '.join(missing)}",
-            f"install {', '.join(packages)}",
+            way_to_install(missing, facts.package_manager),
             kind="missing-programs",
         )
 

@@ -47,7 +47,10 @@ BUCKET = "write the name of a bucket: 3 to 63 letters, digits, '.', '-' and '_'"
 LIFETIME = "write hours or days, such as 8760h or 365d"
 ONE_HOST = "remove the '%' and what follows it, because that is only valid on one host"
 NOTICE_URL = "write an http or https URL without user and '#'; only {job} is replaced; or say where the URL is: env:VARIABLE or file:PATH"
-KEYS = "cluster, members, ssh, release, pki, auth, backup, monitoring, upkeep, notify"
+KEYS = (
+    "cluster, members, ssh, firewall, release, pki, auth, backup, monitoring, upkeep,"
+    " notify"
+)
 PATH = Path("config.yaml")
 CLUSTER = "cluster: {name: c, version: 3.6.14}\n"
 MEMBERS = "members: [{name: a, address: 192.0.2.1}]\n"

@@ -44,6 +44,8 @@ from tests.unit.build import (
 from tests.unit.fleet import Answering
 from tests.unit.keystore import make_ca
 
+pytestmark = pytest.mark.usefixtures("open_ports")
+
 Log = list[tuple[str, Any]]
 WAITING = UnitFact("activating", pid=700)
 

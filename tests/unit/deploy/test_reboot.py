@@ -15,13 +15,15 @@ from etcdops.cluster import rolling_restart
 from etcdops.deploy import reboot
 from etcdops.deploy.reboot import unfinished
 from etcdops.deploy.start_stop_restart import restart
-from etcdops.errors import Refused
+from etcdops.errors import ConnectionLost, Refused
 from etcdops.runs.interrupts import Interrupted
 from etcdops.runs.run import Run
 from etcdops.runs.steps import lines_of
 from etcdops.ssh import Completed
 from tests.unit.build import config, member, serving, three, view
 from tests.unit.fleet import Answering, FakeFleet
+
+pytestmark = pytest.mark.usefixtures("open_ports")
 
 
 @pytest.mark.parametrize(
@@ -59,6 +61,8 @@ def test_a_host_that_has_booted_since_the_run_began_is_waited_for(
 
     def answer(script: str) -> Completed:
         looks.append(script)
+        if script == reboot.REBOOT:
+            raise ConnectionLost("it has gone down before it answered")
         return Completed(0, f"{next(boots)}\n", "", 0.0)
 
     run = Run(Path("config.yaml"))
@@ -67,7 +71,7 @@ def test_a_host_that_has_booted_since_the_run_began_is_waited_for(
     monkeypatch.setattr(reboot, "PAUSE", 0)
     monkeypatch.setattr(reboot.health_gate, "wait_healthy", lambda run, settle: None)
     reboot._reboot_host(run, "etcd01")
-    assert looks == [reboot.REBOOT, *[reboot.READ_BOOT] * 3]
+    assert looks == [reboot.READ_BOOT, reboot.REBOOT, *[reboot.READ_BOOT] * 3]
 
 
 def test_the_first_ctrl_c_ends_the_wait_for_a_silent_host(
@@ -78,7 +82,7 @@ def test_the_first_ctrl_c_ends_the_wait_for_a_silent_host(
 
     def answer(script: str) -> Completed:
         scripts.append(script)
-        if len(scripts) < 3:
+        if len(scripts) < 4:
             return Completed(0, "first\n", "", 0.0)
         os.kill(os.getpid(), signal.SIGINT)
         ended.wait(20)

@@ -465,6 +465,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         [
             "error etcd02: cannot reach etcd01 on port 2380: no answer within 2 s; open"
             " port 2380 of etcd01 to the other members in every firewall between them"
+            " (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp --dport"
+            " 2380 -j ACCEPT)"
         ],
     ),
     "firewall before the client port": (
@@ -473,6 +475,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         [
             "warning etcd02: cannot reach etcd01 on port 2379: No route to host; open"
             " port 2379 of etcd01 to the other members in every firewall between them"
+            " (nftables: tcp dport 2379 accept, or iptables -I INPUT -p tcp --dport"
+            " 2379 -j ACCEPT)"
         ],
     ),
     "only one direction is blocked": (
@@ -480,7 +484,9 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         linked({("etcd02", "etcd01"): Connection("blocked", "no answer within 2 s")}),
         [
             "error etcd02: cannot reach etcd01 on port 2380: no answer within 2 s; open"
-            " port 2380 of etcd01 to the other members in every firewall between them;"
+            " port 2380 of etcd01 to the other members in every firewall between them"
+            " (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp --dport"
+            " 2380 -j ACCEPT);"
             " until then: inv move-leader etcd03"
         ],
     ),
@@ -575,6 +581,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         [
             "error etcd02: cannot reach etcd01 on port 2380: Invalid argument; open"
             " port 2380 of etcd01 to the other members in every firewall between them"
+            " (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp --dport"
+            " 2380 -j ACCEPT)"
         ],
     ),
     "restore cut short": (

@@ -14,6 +14,7 @@ from etcdops import paths
 from etcdops.errors import Refused
 from etcdops.lab import lab_tasks
 from etcdops.lab.containers import Podman
+from etcdops.lab.host_kind import KINDS
 from etcdops.lab.nspawn import allow_inotify
 from etcdops.runs.run import Run
 from tests.unit.build import config
@@ -151,11 +152,11 @@ def test_releases_are_parted_by_commas(
     monkeypatch.setattr(
         Lab,
         "up",
-        lambda lab, *words, plain: lab.done.append((*words, plain)) or [HOST],
+        lambda lab, *words: lab.done.append(words) or [HOST],
         raising=False,
     )
     lab_tasks.up(Run(Path("config.yaml")), 2, releases)
-    assert lab.done == [(2, given, False)]
+    assert lab.done == [(2, given, KINDS)]
     said = capsys.readouterr().out
     assert "to log in to etcd01: " in said
     assert "config.yaml add-member etcd01 --address=192.0.2.1\n" in said

@@ -46,6 +46,8 @@ from tests.unit.fleet import Answering
 from tests.unit.keystore import make_ca, make_leaves
 from tests.unit.members.runs import run_of
 
+pytestmark = pytest.mark.usefixtures("open_ports")
+
 NEW = Member(name="etcd04", address=address("etcd04"))
 EDIT = Edit(Path("config.yaml"), b"", b"", config())
 FULL = view(
@@ -451,14 +453,16 @@ def test_failed_join_cleans_the_host_only_if_the_member_has_no_vote(
     assert cleaned == (["etcd04"] if outcome == "cleaned" else [])
 
 
+@pytest.mark.parametrize("dry_run", [False, True])
 def test_old_member_is_not_removed_if_the_download_fails(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, dry_run: bool
 ) -> None:
-    """A download may fail."""
+    """A dry run shows the error, too."""
     survey = survey_of(runs("etcd01"), runs("etcd02"), fresh("etcd04"))
     voters = tuple(voter for voter in survey.members if voter.name != "etcd03")
     run = run_of("etcd01", "etcd02", "etcd04")
     run.yes = True
+    run.dry_run = dry_run
     join = Join.plan(run, NEW, survey, voters, EDIT)
     old = Member(name="etcd03", address=address("etcd03"))
     plan = Replacement(run, old, plain("etcd03"), None, join)

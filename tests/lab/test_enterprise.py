@@ -1,0 +1,250 @@
+"""Hosts with the defaults of RHEL, above all firewalld; and the same hosts with ufw."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pytest
+
+from etcdops.config.load import load_config
+from etcdops.lab import network
+from etcdops.lab.host_kind import ENTERPRISE
+from tests.hosts import Hosts, Project
+from tests.lab.addresses import CHANGE
+from tests.process import Done
+
+ADDRESS = {f"etcd{number:02d}": network.address(number) for number in (4, 5, 6)}
+ALL = FIRST, SECOND, THIRD = tuple(ADDRESS)
+CLIENT = "etcd01"  # a host in the same network, without a member
+NETWORK = f"{network.IPV4}.0/24"
+INSTALL_TAR = "dnf -y install tar"
+SET_UP = ("gen-ca", "gen-server-cert", "install", "distribute", "configure", "start")
+
+
+@pytest.fixture
+def new(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
+    """A project for three fresh hosts, on which only SSH is open."""
+    hosts.bare()
+    with hosts.more(6, kinds=[ENTERPRISE]):
+        # waits until it has loaded its rules
+        hosts.each("systemctl start firewalld && firewall-cmd --state", ALL)
+        ssh = {"user": "ops", "command_timeout": 120, "connect_timeout": 10}
+        yield Project(hosts, tmp_path, members=members(*ALL), ssh=ssh)
+
+
+def members(*names: str) -> list[dict[str, str]]:
+    return [{"name": name, "address": ADDRESS[name]} for name in names]
+
+
+def configure(project: Project, **sections: object) -> None:
+    project.config |= sections
+    project.write()
+
+
+def open_ports(hosts: Hosts, source: str, name: str) -> list[int]:
+    """The ports of etcd on the host ``name`` that the host ``source`` connects to."""
+    connect = f"timeout 3 bash -c 'exec 3<>/dev/tcp/{ADDRESS[name]}/$0' $port"
+    script = f"for port in 2379 2380; do ! {connect} || echo $port; done"
+    return [*map(int, hosts.sh(source, script).split())]
+
+
+def peers(hosts: Hosts, name: str) -> set[str]:
+    """The addresses for which firewalld has a rule for the peer port."""
+    running, permanent = (
+        set(re.findall(r'"([\d.]+)/32" port port="2380"', hosts.sh(name, command)))
+        for command in (
+            "firewall-cmd --list-rich-rules",
+            "firewall-cmd --permanent --list-rich-rules",
+        )
+    )
+    assert running == permanent
+    return running
+
+
+def refused(project: Project, task: Sequence[str], *words: str) -> Done:
+    """A run that names a closed port, and changes nothing."""
+    before = project.hosts.listing(ALL)
+    done = project.inv(*task).failed(3, *words)
+    print(done.stderr)
+    assert [*project.refusal_kinds()] == ["port-closed"]
+    assert project.hosts.listing(ALL) == before
+    return done
+
+
+def type_advice(hosts: Hosts, done: Done) -> None:
+    pattern = r"(?m)^\w+: ([\w, ]+): .*; on that host: ([^;\n]+)"
+    advice = re.findall(pattern, done.stderr)
+    assert advice, done
+    for names, command in advice:
+        hosts.each(command, names.split(", "))
+
+
+def firewall_of_init(project: Project) -> object:
+    """The section that init writes, for somebody whose ssh reaches the hosts."""
+    home = project.folder / "home"
+    (home / ".ssh").mkdir(parents=True)
+    (home / ".ssh/config").write_text(f"IdentityFile {project.config['ssh']['key']}\n")
+    project.env = {"HOME": str(home), "ETCDOPS_CONFIG": str(home / "config.yaml")}
+    print(project.inv("init", *(f"ops@{ip}" for ip in ADDRESS.values())).ok().stderr)
+    project.env = {}
+    return load_config(home / "config.yaml").model_dump()["firewall"]
+
+
+def test_the_steps_of_the_guide(new: Project, hosts: Hosts) -> None:
+    new.inv("deploy").failed(3, "missing programs: tar", f"ssh all '{INSTALL_TAR}'")
+    new.inv("ssh", "all", INSTALL_TAR).ok()
+    refused(new, ["deploy"], "firewalld keeps port 2380 closed")
+
+    configure(new, firewall=firewall_of_init(new))
+    assert new.config["firewall"] == {"clients": [NETWORK]}
+    hosts.sh(FIRST, "firewall-cmd --add-port=5432/tcp")  # a reload would delete it
+    for step in SET_UP:
+        new.inv(step).ok()
+    assert open_ports(hosts, CLIENT, FIRST) == [2379]
+    assert peers(hosts, FIRST) == {ADDRESS[SECOND], ADDRESS[THIRD]}
+
+    new.inv("move-leader", SECOND).ok()
+    new.inv("remove-member", THIRD, "--yes").ok()
+    assert open_ports(hosts, THIRD, FIRST) == [2379]
+    assert peers(hosts, THIRD) == set()
+    new.inv("add-member", THIRD, ADDRESS[THIRD]).ok()
+    assert open_ports(hosts, THIRD, FIRST) == [2379, 2380]
+
+    new.inv("put", "/kept", "before").ok()
+    new.inv("backup").ok()
+    new.inv("put", "/kept", "after").ok()
+    new.inv("restore", "latest", "--yes").ok()
+    assert new.inv("get", "/kept").ok().lines == ["before"]
+    new.inv("status").ok()
+    assert new.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert hosts.sh(FIRST, "firewall-cmd --list-ports") == "5432/tcp"
+
+
+@pytest.mark.slow
+def test_rules_by_hand_that_do_not_last(new: Project, hosts: Hosts) -> None:
+    hosts.each(f"{INSTALL_TAR}; firewall-cmd --add-port=2379-2380/tcp", ALL)
+    new.inv("deploy").ok()
+    at_boot = "firewalld will close port 2379 at the next boot"
+    assert at_boot in new.inv("doctor", "--json").failed(5).stdout
+    type_advice(hosts, refused(new, ["reboot", SECOND], at_boot))
+    new.inv("reboot", SECOND).ok()
+
+    closed = f"{SECOND}: firewalld keeps port 2379 closed"
+    closing = "--before=firewall-cmd --permanent --remove-port=2379/tcp"
+    print(new.inv("reboot", SECOND, closing).failed(4, closed).stderr)
+    status = new.inv("status").failed(5, closed)
+    assert "2 of 3 members" in status.stdout
+    type_advice(hosts, status)
+    new.inv("status").ok()
+
+    hosts.sh(THIRD, "systemctl stop firewalld")  # and it stays enabled
+    done = new.inv("reboot", THIRD).failed(3, at_boot)
+    type_advice(hosts, done)
+    new.inv("reboot", THIRD).ok()
+
+
+@pytest.mark.slow
+def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) -> None:
+    hosts.each(INSTALL_TAR, ALL)
+    configure(new, members=members(FIRST))
+    closed = "firewalld keeps port 2379 closed"
+    assert closed in new.inv("check", "--json").failed(5).stdout
+    refused(new, ["deploy"], closed)
+    hosts.sh(FIRST, "firewall-cmd --add-service=etcd-client")
+    new.inv("deploy").ok()
+    new.inv("put", "/kept", "yes").ok()
+    new.inv("backup").ok()
+
+    add = ["add-member", SECOND, ADDRESS[SECOND]]
+    type_advice(hosts, refused(new, add, "firewalld keeps port 2380 closed"))
+    new.inv(*add).ok()
+    replace = ["replace-member", SECOND, ADDRESS[THIRD], "--yes"]
+    refused(new, replace, f"at {ADDRESS[THIRD]}, {closed}")
+    assert len(new.inv("members", "--json").ok().json()) == 2
+
+    new.inv("stop", "--yes").ok()
+    configure(new, members=members(THIRD))
+    restore = ["restore", "latest", "--yes"]
+    refused(new, restore, closed)
+    configure(new, firewall={"clients": [NETWORK]})
+    new.as_planned(*restore)
+    assert open_ports(hosts, CLIENT, THIRD) == [2379]
+    assert new.inv("get", "/kept").ok().lines == ["yes"]
+
+
+@pytest.mark.slow
+def test_rules_follow_the_members(new: Project, hosts: Hosts) -> None:
+    hosts.each(INSTALL_TAR, ALL)
+    # packets of the client arrive in another zone than those of the members
+    hosts.sh(FIRST, f"firewall-cmd --zone=work --add-source={network.address(1)}")
+    new.config["ssh"] |= {"host_keys": "accept-new", "known_hosts": "known_hosts"}
+    configure(new, members=members(FIRST, SECOND), firewall={"clients": [NETWORK]})
+    findings = new.inv("check", "--json").json()["findings"]
+    assert {one["level"] for one in findings if one["check"] == "reach"} == {"note"}
+    print(new.as_planned("deploy").stderr)
+    assert open_ports(hosts, CLIENT, FIRST) == [2379]
+
+    new.as_planned("replace-member", SECOND, ADDRESS[THIRD], "--yes")
+    assert peers(hosts, FIRST) == {ADDRESS[THIRD]}
+    assert peers(hosts, SECOND) == set()
+
+    moved = f"{network.IPV4}.116"
+    hosts.sh(THIRD, CHANGE.format(new=moved, old=ADDRESS[THIRD]))
+    new.inv("move-member", SECOND, f"--address={moved}", "--yes").ok()
+    assert peers(hosts, FIRST) == {moved}
+
+    new.inv("config", "firewall.clients", "['fd00:1::/64']").ok()
+    assert new.inv("deploy", "--json").ok().json()["restarted"] == []
+    assert open_ports(hosts, CLIENT, FIRST) == []
+    assert new.inv("deploy").ok().stdout.startswith("nothing to do")
+    new.inv("status").ok()
+
+
+@pytest.mark.slow
+def test_ipv6_a_dns_name_and_a_member_that_fails(new: Project, hosts: Hosts) -> None:
+    first, second, third = map(network.address6, (4, 5, 6))
+    hosts.each(f"{INSTALL_TAR}; echo {second} b.example.lan >>/etc/hosts", ALL)
+    hosts.sh(SECOND, "systemctl stop firewalld")  # it gets permanent rules only
+    two = [
+        {"name": FIRST, "address": first},
+        {"name": SECOND, "address": "b.example.lan", "ssh": second},
+    ]
+    configure(new, members=two, firewall={"clients": []})
+    new.inv("deploy").ok()
+    new.inv("stop", "--yes").ok()  # a firewall that starts cuts older connections
+    hosts.sh(SECOND, "systemctl start firewalld && firewall-cmd --state")
+    new.inv("start").ok()
+    new.inv("status").ok()
+
+    with new.changed("cluster", unit={"Service": {"ExecStartPre": "/bin/false"}}):
+        new.inv("add-member", THIRD, third).failed(4, "Open ports", "is as before")
+    assert hosts.sh(THIRD, "firewall-cmd --list-rich-rules") == ""
+    assert new.inv("deploy").ok().stdout.startswith("nothing to do")
+
+
+@pytest.mark.slow
+def test_ufw(new: Project, hosts: Hosts) -> None:
+    to_ufw = "systemctl disable --now firewalld && ufw allow 22 && ufw --force enable"
+    hosts.each(f"{INSTALL_TAR} && {to_ufw}", ALL)
+    own_rule = f"allow from {ADDRESS[THIRD]} to any port 2380 proto tcp comment 'mine'"
+    hosts.sh(SECOND, f"ufw {own_rule}")
+    refused(new, ["deploy"], "ufw keeps port 2379 closed", "ufw allow 2379/tcp")
+
+    configure(new, firewall=firewall_of_init(new))
+    new.as_planned("deploy")
+    assert open_ports(hosts, CLIENT, FIRST) == [2379]
+    assert new.inv("deploy").ok().stdout.startswith("nothing to do")
+    new.inv("reboot", FIRST).ok()
+    new.as_planned("remove-member", THIRD, "--yes")
+    assert open_ports(hosts, THIRD, FIRST) == [2379]
+    assert own_rule in hosts.sh(SECOND, "ufw show added")
+    assert "etcdops" not in hosts.sh(THIRD, "ufw show added")
+
+    configure(new, members=members(THIRD), pki={"dir": "other"})
+    del new.config["firewall"]
+    new.write()
+    type_advice(hosts, refused(new, ["deploy"], "ufw keeps port 2379 closed"))
+    new.inv("deploy").ok()
+    assert open_ports(hosts, CLIENT, THIRD) == [2379]

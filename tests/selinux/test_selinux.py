@@ -1,0 +1,43 @@
+"""The life of a member on a machine that enforces SELinux."""
+
+from __future__ import annotations
+
+from etcdops import paths
+from tests.selinux.conftest import NEW, Machine
+
+# /var/lib/etcd is left out: it is /data/etcd under a second name, with other labels.
+WRONG_LABELS = (
+    "restorecon -nvR /etc/etcd /etc/systemd/system /opt /usr/local /var/lib/etcdops"
+    " /data"
+)
+# Debian's policy denies some things to its own firewalld.
+DENIALS = (
+    "sed -n '/scontext=[^ ]*firewalld_t/d; /avc: *denied/p' /var/log/audit/audit.log"
+)
+SPARE_THE_PROCESSOR = "systemctl stop etcdops-times.timer"
+# The policy does not let etcd be a program of this domain.
+CONFINE = rf"""
+mkdir -p {paths.DROP_INS}
+printf '[Service]\nSELinuxContext=system_u:system_r:sshd_t:s0\nRestart=no\n' \
+    >{paths.DROP_INS}/test.conf
+systemctl daemon-reload && ! systemctl restart etcd
+"""
+
+
+def test_deploy_backup_restore_and_upgrade(machine: Machine) -> None:
+    state = machine.sh("getenforce; systemctl is-active auditd firewalld")
+    assert state == ["Enforcing", "active", "active"]
+    machine.inv("deploy").ok()
+    machine.sh(SPARE_THE_PROCESSOR)
+
+    machine.inv("put", "/kept", "before").ok()
+    machine.inv("backup").ok()
+    machine.inv("put", "/kept", "after").ok()
+    machine.inv("restore", "latest", "--yes").ok()
+    machine.inv("upgrade", NEW, "--no-canary").ok()
+    assert machine.inv("get", "/kept").ok().lines == ["before"]
+    assert machine.sh(DENIALS) == []
+    assert machine.sh(WRONG_LABELS) == []
+
+    machine.sh(CONFINE)
+    machine.inv("status").failed(5, "etcd does not start: SELinux has denied etcd ")
