@@ -61,7 +61,10 @@ def forget_followed_advice(config: Config, task: str) -> None:
     last = LastRun.read(config)
     if not last or task == "upkeep":
         return
-    advice = re.compile(rf"(inv|etcdops) (-f .+? )?{re.escape(task)}(?![\w-]|\.\w)")
+    followed = re.escape(task)
+    if task in {"restore", "recover"}:  # the data that was in doubt is replaced
+        followed = "restore|recover|check-data"
+    advice = re.compile(rf"(inv|etcdops) (-f .+? )?({followed})(?![\w-]|\.\w)")
     left = {job: text for job, text in last.failed.items() if not advice.search(text)}
     if left != last.failed:
         last.model_copy(update={"failed": left}).write(config)

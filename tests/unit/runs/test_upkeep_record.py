@@ -21,6 +21,7 @@ def test_only_the_advised_task_ends_it_and_only_if_it_succeeds(tmp_path: Path) -
     path.write_text(CONFIG)
     now = datetime.now(UTC)
     failed = {"log": "lost writes; inv restore latest", "backup": "inv restore-undo"}
+    failed["drill"] = "etcd01 holds other data; inv check-data"
     LastRun(began=now, ended=now, exit_code=5, failed=failed).write(Run(path).config)
 
     def left_after(task: str, *, fails: bool = False) -> list[str]:
@@ -33,6 +34,6 @@ def test_only_the_advised_task_ends_it_and_only_if_it_succeeds(tmp_path: Path) -
         assert last
         return [*last.failed]
 
-    assert left_after("deploy") == ["log", "backup"]
-    assert left_after("restore", fails=True) == ["log", "backup"]
+    assert left_after("deploy") == [*failed]
+    assert left_after("restore", fails=True) == [*failed]
     assert left_after("restore") == ["backup"]
