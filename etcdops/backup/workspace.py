@@ -19,6 +19,8 @@ KEPT_CHANGES = ".changes-"  # pitr/browse/kept_changes.py
 KEPT_SECONDS = 3600
 LOCK_TIMEOUT = 60.0  # seconds; another run may be copying its backup to this disk
 
+_in_use: set[Path] = set()  # the workspaces of this process
+
 
 def workspace_for(config: Config) -> AbstractContextManager[Path]:
     """The workspace of a run: on the disk of the backups, because it may need as much
@@ -45,10 +47,18 @@ def workspace(folder: Path) -> Iterator[Path]:
     _delete_unused(folder)
     with ExitStack() as lock:
         own = _new_folder(folder, lock)
+        _in_use.add(own)
         try:
             yield own
         finally:
             shutil.rmtree(own, ignore_errors=True)
+            _in_use.discard(own)
+
+
+def delete_own_workspaces() -> None:
+    """For a process that ends while another of its threads is making a backup."""
+    for own in list(_in_use):
+        shutil.rmtree(own, ignore_errors=True)
 
 
 def _delete_unused(folder: Path) -> None:

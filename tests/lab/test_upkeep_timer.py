@@ -4,6 +4,7 @@ key for the others."""
 from __future__ import annotations
 
 import json
+import re
 import shlex
 from collections.abc import Iterator
 
@@ -81,3 +82,46 @@ def test_it_runs_upkeep_and_leaves_nothing(
     assert sh(f"{operator} upkeep.unschedule").startswith("done: ")
     assert sh(f"{operator} upkeep.unschedule") == "nothing to do"
     assert hosts.sh(OPERATOR, TRACES) == before
+
+
+@pytest.mark.timeout(600)
+def test_a_service_that_does_not_store(operator: str, hosts: Hosts) -> None:
+    def sh(script: str) -> str:
+        return hosts.sh(OPERATOR, f"export HOME=/root; cd '{HOME}'; {script}")
+
+    def inv(task: str) -> str:
+        return sh(f"PATH=$PATH:/root/bin {operator} {task} 2>&1; echo exit $?")
+
+    def configure(**backup: object) -> None:
+        config = json.dumps(json.loads(sh("cat operator.yaml")) | {"backup": backup})
+        sh(f"echo {shlex.quote(config)} >operator.yaml")
+
+    # Only the shell finds the program that gives the credentials.
+    sh("systemctl set-environment AWS_EC2_METADATA_DISABLED=true")
+    hosts.put(OPERATOR, "/root/bin/vault", "#!/bin/sh\nexit 1")
+    hosts.put(OPERATOR, "/root/.aws/config", "[default]\ncredential_process = vault")
+    configure(s3={"bucket": "backups", "endpoint": "http://127.0.0.1:9000"})
+    assert "the whole path of its program" in inv("upkeep.schedule")
+
+    configure(continuous={"keep": "7d", "every": "2s"})
+    assert "a service stores the log" in inv("upkeep.schedule")
+    unit = sh("systemctl show -P Id 'etcdops-log-*'")
+    process = f"systemctl show -P MainPID {unit}"
+    first = sh(process)
+    assert "nothing to do" in inv("upkeep.schedule")
+    assert sh(process) == first
+
+    sh("mount --bind backups/log backups/log; mount -o remount,ro,bind backups/log")
+    hosts.eventually(lambda: '"has_lasted": true' in sh("cat .etcdops/archiver-*"), 120)
+    assert re.search("backup --follow failed .* ago: .*Read-only", inv("status"))
+    said = inv("upkeep.schedule")
+    assert re.search("does not store the log: .*Read-only.*exit 1", said, re.DOTALL)
+    second = sh(process)
+    assert second != first
+
+    drop_in = f"/etc/systemd/system/{unit}.d/keys.conf"
+    hosts.put(OPERATOR, drop_in, "[Service]\nEnvironmentFile=/root/keys.env", 0o644)
+    sh("echo KEY=rotated >/root/keys.env; systemctl daemon-reload")
+    hosts.eventually(lambda: sh(process) not in ("0", second), 120)
+    sh("umount backups/log")
+    hosts.eventually(lambda: inv("status").endswith("exit 0"), 120)

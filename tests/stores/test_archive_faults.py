@@ -38,7 +38,7 @@ from tests.stores.faulty_s3 import (
 from tests.stores.made_up_archive import Archive
 from tests.unit.stored_log import ID, piece
 
-SEEDS = range(int(os.environ.get("ETCDOPS_ARCHIVE_SEEDS", "2")))
+SEEDS = range(int(os.environ.get("ETCDOPS_ARCHIVE_SEEDS", "6")))
 
 
 @pytest.fixture
@@ -88,6 +88,7 @@ def until_it_works(work: Callable[[], object]) -> None:
     work()
 
 
+@pytest.mark.fault
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_faults_cost_no_entry(
     archive: Archive, s3: S3Server, faulty: FaultyS3, seed: int

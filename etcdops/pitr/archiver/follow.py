@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from etcdops.backup.stores.choose import open_store
 from etcdops.backup.stores.store import DeletionRefused, Store
+from etcdops.backup.workspace import delete_own_workspaces
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config, ContinuousSection
 from etcdops.errors import OpsError, UsageError
@@ -50,6 +51,7 @@ def follow(run: Run) -> None:
             Loop(run, settings).until_config_changes(start)
             run = run.anew(_present_config(run))
         run.ui.result("backup.continuous is not set any more, so no WAL is archived")
+    delete_own_workspaces()
     if run.interrupts.is_terminated:  # systemd starts it again only after a failure
         raise KeyboardInterrupt
 
@@ -105,7 +107,8 @@ class Loop:
             gc.collect()  # a client of boto3 leaves megabytes, and tasks collect seldom
             if not self._pause(min(self._every.total_seconds(), LONGEST_PAUSE)):
                 return
-            start.repeat_if_outdated(self._run)
+            if not self._tidying.is_running:  # it may be in the middle of a backup
+                start.repeat_if_outdated(self._run)
 
     def _connect_and_store(self) -> None:
         """Read credentials, keys and known hosts as a new start does. Then store the
@@ -175,6 +178,10 @@ class Tidying:
     _due: float = 0.0
     _size: int = 0
     _release: tuple[str, str] = ("", "")
+
+    @property
+    def is_running(self) -> bool:
+        return self._running is not None and not self._running.done()
 
     def go_on(self, look: Look, stored: list[ArchiveFile]) -> None:
         self._size += sum(file.size for file in stored)

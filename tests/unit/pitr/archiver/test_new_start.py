@@ -9,6 +9,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from etcdops import paths
+from etcdops.backup.workspace import workspace
 from etcdops.errors import HostError, OpsError, UsageError
 from etcdops.pitr.archiver import follow, new_start
 from etcdops.pitr.archiver.new_start import Start
@@ -37,6 +38,7 @@ def run(tmp_path: Path) -> Run:
 def world(monkeypatch: pytest.MonkeyPatch) -> MagicMock:
     """Stands for the store, the archiver and the time."""
     world = MagicMock(now=0.0, asleep=0.0)
+    world.Tidying().is_running = False
 
     def sleep(seconds: float) -> None:
         world.now += seconds + world.asleep
@@ -125,3 +127,13 @@ def test_a_service_ends_to_get_its_new_variables(
     secrets.write_text("B=new\n")
     with pytest.raises(OpsError, match="variables of this service have changed"):
         start.repeat_if_outdated(run)
+
+
+def test_an_end_during_a_backup_leaves_no_plain_database(
+    run: Run, world: MagicMock, tmp_path: Path
+) -> None:
+    world.Archiver().copy.side_effect = KeyboardInterrupt
+    with workspace(tmp_path / "work") as work:
+        (work / "snapshot.db").touch()
+        follow.follow(run)
+        assert not work.exists()
