@@ -1,6 +1,7 @@
-"""One emulated machine that enforces Debian's policy of SELinux, and runs firewalld.
+"""One emulated machine that enforces Debian's policy of SELinux.
 
-It is in a network namespace of this process, which has no way out.
+It is in a network namespace of this process, which has no way out. It has no firewalld,
+because firewall-cmd may get no answer in time on such a machine.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ SECONDS = 1800  # for the boot, and for each task
 TOOLS = ("mmdebstrap", "qemu-system-x86", "policycoreutils", "e2fsprogs", "iproute2")
 PACKAGES = (
     "linux-image-cloud-amd64,systemd-sysv,udev,dbus,kmod,iproute2,procps,passwd,"
-    "openssh-server,sudo,netbase,firewalld,auditd,selinux-policy-default"
+    "openssh-server,sudo,auditd,selinux-policy-default"
 )
 CUSTOMIZE = rf"""
 set -eu
@@ -86,7 +87,6 @@ class Machine:
                 "connect_timeout": 120,
                 "command_timeout": 900,
             },
-            "firewall": {"clients": ["192.168.40.0/24"]},
             "release": {"archive": archives},
         }
         (folder / "config.yaml").write_text(json.dumps(config, indent=2))

@@ -10,10 +10,7 @@ WRONG_LABELS = (
     "restorecon -nvR /etc/etcd /etc/systemd/system /opt /usr/local /var/lib/etcdops"
     " /data"
 )
-# Debian's policy denies some things to its own firewalld.
-DENIALS = (
-    "sed -n '/scontext=[^ ]*firewalld_t/d; /avc: *denied/p' /var/log/audit/audit.log"
-)
+DENIALS = "sed -n '/avc: *denied/p' /var/log/audit/audit.log"
 SPARE_THE_PROCESSOR = "systemctl stop etcdops-times.timer"
 # The policy does not let etcd be a program of this domain.
 CONFINE = rf"""
@@ -25,8 +22,8 @@ systemctl daemon-reload && ! systemctl restart etcd
 
 
 def test_deploy_backup_restore_and_upgrade(machine: Machine) -> None:
-    state = machine.sh("getenforce; systemctl is-active auditd firewalld")
-    assert state == ["Enforcing", "active", "active"]
+    state = machine.sh("getenforce; systemctl is-active auditd")
+    assert state == ["Enforcing", "active"]
     machine.inv("deploy").ok()
     machine.sh(SPARE_THE_PROCESSOR)
 

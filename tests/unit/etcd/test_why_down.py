@@ -17,6 +17,7 @@ from etcdops import programs
 from etcdops.etcd.messages import is_damage
 from etcdops.etcd.why_down import ServiceFacts, find_cause, parse
 from etcdops.hosts.script_report import Report
+from tests.unit.fake_host import FakeHosts
 
 pytestmark = pytest.mark.linux
 
@@ -335,3 +336,33 @@ def test_what_systemd_ignores_does_not_hide_damaged_data() -> None:
     service = reported(state, journal)
     assert service
     assert is_damage(service.failure)
+
+
+@pytest.mark.parametrize(
+    ("time", "program", "permissive", "is_named"),
+    [
+        (1767225600, "(etcd)", 0, True),
+        (1767222000, "(etcd)", 0, False),
+        (1767225600, "httpd", 0, False),
+        (1767225600, "etcd", 1, False),
+    ],
+    ids=["at its last start", "an hour before", "of another program", "only logged"],
+)
+def test_a_denial_in_the_audit_log(
+    fake_hosts: FakeHosts, time: int, program: str, permissive: int, is_named: bool
+) -> None:
+    denial = (
+        f"type=AVC msg=audit({time}.123:45): avc:  denied  {{ execute }} for  pid=7"
+        f' comm="{program}" name="etcd" tclass=file permissive={permissive}'
+    )
+    host = fake_hosts["etcd01"]
+    host.put("/var/log/audit/audit.log", f"{denial}\n")
+    host.program(
+        "systemctl",
+        "case $* in *AssertTimestamp*) echo Thu 2026-01-01 00:00:00 UTC ;;"
+        " *) echo ActiveState=failed Result=exit-code MainPID=0 ;; esac",
+    )
+    asking = programs.SERVICE_STATUS.given(QUERIES="", WAIT=1)
+    service = parse(Report(fake_hosts.run().fleet["etcd01"].run(asking).stdout).rows)
+    assert service
+    assert service.denial == (denial if is_named else "")
