@@ -95,7 +95,6 @@ CLIENT = _for_member("client")
 ETCDCTL = _for_member("client", "while-connected")
 JOURNAL = _program("pod-log", "while-connected")
 LEAVE_KUBEADM = _for_member("leave-kubeadm").after("set -eu")
-PORTS = _program("reach", "firewall")
 
 # The lock
 LOCK = _program("lock")
@@ -120,6 +119,7 @@ DATA_REVISION = _for_member("client", "data-revision")
 FIND_ETCD = _program("find-etcd")
 # without client.sh, which only knows an etcd that is deployed or adopted
 INSPECT_ETCD = _for_member("pod-log", "inspect-etcd", "etcd-status")
+PORTS = _program("reach", "firewall", "ports")
 TEST_CONFIG = _program("test-config")
 WHO_WRITES = _for_member("wal-files", "who-writes")
 

@@ -55,10 +55,10 @@ class HostPorts:
 
 def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPorts:
     """Try the ports of ``targets``. To read firewalld takes about a second."""
-    program = with_targets(programs.PORTS, host.member, targets).then("each_port reach")
-    if with_firewall:
-        program = program.given(NAMES=" ".join(host.dns_names))
-        program = program.then("report_names && report_firewall")
+    program = with_targets(programs.PORTS, host.member, targets).given(
+        NAMES=" ".join(host.dns_names),
+        WITH_FIREWALL="yes" if with_firewall else "",
+    )
     # a firewall that cannot be read must not hide a closed port
     report = Report(retry_if_lost(lambda: host.run(program, check=not targets)).stdout)
     return HostPorts(
