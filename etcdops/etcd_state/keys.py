@@ -97,7 +97,8 @@ def _lease_column(lease: int) -> bytes | int:
 def _row(key: bytes, lease: int, place: bytes, record: bytes) -> tuple[object, ...]:
     """sqlite3 looks for an adapter for each bytes and None, and so takes twice as long
     as with bytearray and 0."""
-    return bytearray(key), _lease_column(lease), bytearray(place), bytearray(record)
+    column = lease and _lease_column(lease)
+    return bytearray(key), column, bytearray(place), bytearray(record)
 
 
 class Keys:
@@ -210,7 +211,7 @@ class Keys:
         key, _, changed, version, value, lease = new
         self._hashes[hash(key) % HASHES] = 1
         self._waiting.pop(key, None)  # the order is that of the last changes
-        place = place_of(changed, number)
+        place = PLACE.pack(changed, b"_", number)
         record = new.encode()
         self.history.add(changed, place + record)
         self._waiting[key] = new, place, record

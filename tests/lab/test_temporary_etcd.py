@@ -10,19 +10,23 @@ import sys
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.etcd_state.snapshots import alarms_in
 from etcdops.paths import ROOT
+from etcdops.pitr import restored_snapshot
 from etcdops.pitr.replay import temporary_etcd
+from etcdops.pitr.replay.by_etcd import SavedData
 from etcdops.pitr.replay.edit import editing
 from etcdops.pitr.replay.etcd_requests import own_request
 from etcdops.pitr.replay.sites import EtcdFailed
 from tests.hosts import VERSION, Hosts
 from tests.lab.random_requests import Etcd
 from tests.lab.recorded import Recorded, held_in, programs_of, put
+from tests.unit.build import config
 
 pytestmark = pytest.mark.slow
 WAITS = """
@@ -149,3 +153,21 @@ def test_it_is_gone_after_any_signal(live: Recorded) -> None:
             assert "etcd" in processes_in(work)
             process.send_signal(number)
             Hosts.eventually(lambda: not processes_in(work) and not any(work.iterdir()))
+
+
+@pytest.mark.parametrize("version", [VERSION])
+def test_history_that_would_fill_the_quota_is_dropped(live: Recorded) -> None:
+    for _ in range(20):
+        live.put("/a", "v" * 1_000_000)
+    full = live.snapshot("full")
+    keys = held_in(full.path)["keys"]
+    run = live.sites.run
+    run.config = config(VERSION, settings={"quota-backend-bytes": 20 << 20})
+    executor = SimpleNamespace(backups=SimpleNamespace(run=run), sites=live.sites)
+    saved = SavedData(full.path, full.info, 1, VERSION)
+    smaller = restored_snapshot._within_quota(executor, saved)
+    assert smaller.info.size < 2_000_000
+    assert held_in(smaller.path)["keys"] == keys
+    # by which a restore that was cut short knows its data again
+    first, second = (restored_snapshot.rewritten(full, one) for one in (saved, smaller))
+    assert first.fingerprint == second.fingerprint

@@ -45,8 +45,9 @@ class PythonReplayer:
     def writes(
         self, batch: Sequence[Logged]
     ) -> Iterator[tuple[Request | None, list[KeyValue]]]:
-        for data, request in batch:
-            check_envelope(data, request)
+        for logged in batch:
+            request = logged.request
+            check_envelope(logged.data, request)
             if changes := self.state.apply(request):
                 yield request, changes
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
 
 from etcdops.backup.find import Snapshot
 from etcdops.etcd_files.log_entries import LogEntry, Request
@@ -13,7 +12,8 @@ from etcdops.pitr.replay.witnesses import Witness
 MAY_WRITE = {"put", "delete", "txn", "lease revoke"}  # these raise the revision by one
 
 
-class Logged(NamedTuple):
+@dataclass(slots=True)
+class Logged:
     """The data of an entry, and the request in it."""
 
     data: bytes

@@ -26,7 +26,7 @@ from etcdops.pitr.replay.sites import Sites
 from etcdops.pitr.replay.witnesses import Contradiction, Witness, Witnesses
 from etcdops.runs.run import Run
 
-BATCH = 4 * MIB
+BATCH = 2 * MIB
 OVERHEAD = 300  # bytes of memory for an entry besides its data
 PROGRESS_SECONDS = 5.0
 
@@ -211,7 +211,7 @@ class WalReplay(Generic[R]):
         releases = self._recording.releases
         release = self._release
         while ahead and writes and self.next_entry <= last:
-            if releases.get(self.next_entry, self._release) != release:
+            if self.next_entry in releases and releases[self.next_entry] != release:
                 break
             entry = ahead.popleft()
             self._ahead_size -= len(entry.data) + OVERHEAD
@@ -220,14 +220,19 @@ class WalReplay(Generic[R]):
             if not request:
                 continue
             logged = Logged(entry.data, request)
-            self._auth_revision = max(self._auth_revision, request.auth_revision)
-            if request.kind in LEFT_OUT:
+            if request.auth_revision:
+                self._auth_revision = max(self._auth_revision, request.auth_revision)
+            if request.kind in MAY_WRITE:
+                batch.append(logged)
+                writes -= 1
+            elif request.kind in LEFT_OUT:
                 self._follow_cluster(new_cluster_version(logged))
-                continue
-            batch.append(logged)
-            writes -= request.kind in MAY_WRITE
-            if request.kind == "compact":
-                break
+                if self._release != release:
+                    break
+            else:
+                batch.append(logged)
+                if request.kind == "compact":
+                    break
         return batch
 
     def _follow_cluster(self, version: str) -> None:

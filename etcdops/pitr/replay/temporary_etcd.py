@@ -42,7 +42,7 @@ FIRST_INDEX = 2
 # After this many entries etcd commits its database (--snapshot-count), and forgets the
 # entries before them. So as many empty ones keep its memory small.
 FLUSH = [b""] * 5001
-CHUNK = 16 * MIB  # bytes of requests between two of these flushes
+CHUNK = 8 * MIB  # bytes of requests between two of these flushes
 METRICS = {
     "applied": "server_proposals_applied_total",
     "revision": "debugging_mvcc_current_revision",
