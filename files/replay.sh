@@ -77,12 +77,19 @@ copy() {
     cp --reflink=auto $database copy/member/snap/db && kill -CONT "$etcd" || exit 1
 }
 
-on_copy() { # WORD ...: a command of etcdutl
-    require_room "$(size_of $database)"
+# As `copy`, for an etcd that is not needed any more.
+move() {
+    { kill -9 "$etcd" && wait "$etcd"; } 2>/dev/null
+    etcd=''
+    mkdir -p copy/member/snap && mv $database copy/member/snap/db || exit 1
+}
+
+defragment() {
+    require_room "$(size_of copy/member/snap/db)"
     tool=$programs/etcdutl
     [ -x "$tool" ] || tool=$programs/etcdctl # etcd 3.4
-    nice "$tool" "$@" --data-dir copy >copy/said 2>&1 ||
-        give_up "$1 has failed: $(last_words copy/said)"
+    nice "$tool" defrag --data-dir copy >copy/said 2>&1 ||
+        give_up "the defragmentation has failed: $(last_words copy/said)"
 }
 
 while read -r command first second; do
@@ -93,7 +100,8 @@ while read -r command first second; do
     tidy) tidy ;;
     why) why_silent ;;
     copy) copy && report folder "${work##*/}" ;;
-    defrag) on_copy defrag ;;
+    move) move && report folder "${work##*/}" ;;
+    defrag) defragment ;;
     esac
     echo
 done

@@ -86,7 +86,8 @@ class PlanReplay:
         revision = wal.revision
         if named := self._executor.named:  # it counts, whatever else agrees
             wal.compare(named)
-        wal.confirm(self._later)
+        if not self._plan.end.is_end:
+            wal.confirm(self._later)
         ui = self._run.ui
         if wal.contradiction:
             ui.warn(f"the result may be wrong: {wal.contradiction.message}")

@@ -106,7 +106,8 @@ def _replayed(executor: Executor, plan: Plan, later: Snapshot | None) -> SavedDa
 
     def work(wal: WalReplay[EtcdReplayer]) -> SavedData:
         replay.go_to_end(wal)
-        saved = wal.replayer.save(backups.work / f"revision-{wal.revision}.db")
+        path = backups.work / f"revision-{wal.revision}.db"
+        saved = wal.replayer.save(path, goes_on=not plan.end.is_end)
         replay.confirm(wal)
         if wal.base and _may_have_later_users(wal.base, plan.end):
             backups.run.ui.warn(

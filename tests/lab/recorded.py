@@ -129,8 +129,9 @@ class Recorded:
 
         def save(wal: WalReplay[EtcdReplayer]) -> None:
             wal.go_to(revision)
-            wal.replayer.save(target)
-            wal.confirm(None)
+            wal.replayer.save(target, goes_on=revision < END)
+            if revision < END:
+                wal.confirm(None)
 
         replay.by_etcd(self.sites, recording or self.recording, save)
         return target

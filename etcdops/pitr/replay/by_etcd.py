@@ -154,11 +154,14 @@ class EtcdReplayer:
         with self._copy() as path:
             yield from (one for one in read_changes(path) if one.key.startswith(prefix))
 
-    def save(self, target: Path) -> SavedData:
+    def save(self, target: Path, *, goes_on: bool = False) -> SavedData:
+        """This ends the etcd, unless it ``goes_on``."""
         base = self._base
         self._etcd.commit()
         has_grown = self._etcd.gauges.size > GROWTH * (base.info.size if base else 0)
-        self._etcd.copy_database(target, defragment=has_grown or self._has_compacted)
+        self._etcd.copy_database(
+            target, defragment=has_grown or self._has_compacted, goes_on=goes_on
+        )
         info = seal(target)
         if info.revision != self.revision:
             raise EtcdFailed(

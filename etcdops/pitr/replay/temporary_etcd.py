@@ -205,9 +205,12 @@ class TemporaryEtcd:
         self.apply(FLUSH)
         self.apply([b""])  # it takes this one only after the commit
 
-    def copy_database(self, target: Path, *, defragment: bool = False) -> None:
-        """Write what it has committed to the file ``target`` on this machine."""
-        folder = self._script.ask("copy")["folder"]
+    def copy_database(
+        self, target: Path, *, defragment: bool = False, goes_on: bool = True
+    ) -> None:
+        """Write what it has committed to the file ``target`` on this machine. Unless it
+        ``goes_on``, it ends first, which saves a copy and its memory."""
+        folder = self._script.ask("copy" if goes_on else "move")["folder"]
         if defragment:
             self._script.ask("defrag")
         copy = f"{self.site.folder}/{folder}/copy/member/snap/db"
