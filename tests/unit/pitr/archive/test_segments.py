@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import gzip
+import json
+from dataclasses import replace
+from datetime import UTC
 
 import pytest
 
@@ -11,6 +14,7 @@ from etcdops.errors import OpsError
 from etcdops.etcd_files.log_entries import LogEntry
 from etcdops.pitr.archive import segments
 from etcdops.pitr.archive.segments import Segment, unpack
+from etcdops.pitr.replay.witnesses import Witness
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import ID, end_at
 
@@ -33,7 +37,30 @@ def error_of(packed: bytes) -> OpsError:
 def test_the_bytes_of_a_segment():
     assert SEGMENT.first == 7
     assert gzip.decompress(SEGMENT.packed()) == CONTENT
-    assert unpack("a.gz", PACKED)[1] == ENTRIES
+    assert unpack("a.gz", PACKED) == ((SEGMENT.times, "", None), ENTRIES)
+
+
+def test_the_release_and_the_hash_in_the_first_line():
+    hashed = Witness(NOW, 5, 8, is_exact=True, hash=77, compacted=3)
+    packed = replace(SEGMENT, entries=[], release="3.6.14", hashed=hashed).packed()
+    assert json.loads(gzip.decompress(packed)) == json.loads(HEAD) | {
+        "etcd": "3.6.14",
+        "hashkv": {
+            "time": "2026-11-22T20:00:00Z",
+            "revision": 5,
+            "entry": 8,
+            "compact_revision": 3,
+            "hash": 77,
+        },
+    }
+    head, _ = unpack("a.gz", packed)
+    assert head == (SEGMENT.times, "3.6.14", hashed)
+    assert head.hashed.time.tzinfo is UTC
+
+
+def test_a_release_that_is_no_version_is_ignored():
+    head, _ = unpack("a.gz", replace(SEGMENT, release="3.6.14/..").packed())
+    assert head.release == ""
 
 
 DAMAGE = {
