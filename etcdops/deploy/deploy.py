@@ -86,7 +86,7 @@ def deploy(
 
 
 @dataclass(frozen=True)
-class Plan:
+class DeployPlan:
     """What a run will do.
 
     ``restart_reasons``: why each running member needs a restart, '' if it does not.
@@ -132,7 +132,7 @@ class Plan:
             ]
         return late
 
-    def sparing_hand_made(self) -> Plan:
+    def sparing_hand_made(self) -> DeployPlan:
         changes = {}
         for name, of_host in self.changes.items():
             files = [made for made in self.by_hand if made.reason.host == name]
@@ -189,7 +189,7 @@ def look_and_check(
     return facts
 
 
-def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Plan:
+def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan:
     """What to change on each host, and which members to start or restart. Reads
     pki.dir, and changes nothing.
 
@@ -230,7 +230,7 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> Plan:
         for made in hand_made.in_changes(want, changes[name], run.now())
         if is_sent or not made.locks_out
     ]
-    return Plan(
+    return DeployPlan(
         facts, token, missing, changes, reasons, start, restart, by_hand=by_hand
     )
 
@@ -305,7 +305,7 @@ def _has_certificates(run: Run, facts: Facts) -> bool:
     return any(tls_stage.to_keep(fact, tls) for fact in facts.values())
 
 
-def check_ports(run: Run, plan: Plan) -> Plan:
+def check_ports(run: Run, plan: DeployPlan) -> DeployPlan:
     """Return the plan with the changes of the firewalls.
 
     ``Refused`` if a port would stay closed while members join or restart. Other changes
@@ -316,7 +316,9 @@ def check_ports(run: Run, plan: Plan) -> Plan:
     return replace(plan, firewall=ports.plan_rules(run, plan.facts))
 
 
-def issue_certificates(run: Run, plan: Plan, *groups: desired.ResourceGroup) -> Plan:
+def issue_certificates(
+    run: Run, plan: DeployPlan, *groups: desired.ResourceGroup
+) -> DeployPlan:
     """Make the certificates that are missing, and return the plan that sends them."""
     facts = plan.facts
     if run.dry_run or not _has_certificates(run, facts):
@@ -328,7 +330,7 @@ def issue_certificates(run: Run, plan: Plan, *groups: desired.ResourceGroup) -> 
     return replace(sending, certificates=plan.certificates, firewall=plan.firewall)
 
 
-def record_plan(run: Run, plan: Plan) -> None:
+def record_plan(run: Run, plan: DeployPlan) -> None:
     """Record the plan, or print it in a dry run.
 
     A dry run also refuses what the run would refuse later: a restart in a cluster of
@@ -356,7 +358,7 @@ def closed_client_ports(config: Config, facts: Facts) -> list[str]:
     return sorted(closed)
 
 
-def _test_config(run: Run, plan: Plan) -> Changes:
+def _test_config(run: Run, plan: DeployPlan) -> Changes:
     """Test the new configuration of the running members whose hosts have the release
     already, and return their changes."""
     etcd = {
@@ -383,7 +385,7 @@ def program_of_release(facts: HostFacts, version: str) -> str:
     return facts.executable if facts.executable.endswith("/etcd") else ""
 
 
-def change_hosts(run: Run, plan: Plan) -> None:
+def change_hosts(run: Run, plan: DeployPlan) -> None:
     """Send every change but those that a member gets right before its restart.
 
     etcd tests its new configuration before any host is changed. Where the release is
@@ -426,7 +428,7 @@ def _may_precede_restart(
     return change.resource.path in {paths.SERVER, paths.PEER, paths.CLIENT}
 
 
-def start_stopped_members(run: Run, plan: Plan) -> None:
+def start_stopped_members(run: Run, plan: DeployPlan) -> None:
     """Start the members that are down, side by side, and then restart those that
     hang."""
     hanging = hanging_members(views_of(plan.facts))
@@ -438,7 +440,9 @@ def start_stopped_members(run: Run, plan: Plan) -> None:
     restart_hanging(run, hanging)
 
 
-def restart_members(run: Run, plan: Plan, rollbacks: Mapping[str, Rollback]) -> None:
+def restart_members(
+    run: Run, plan: DeployPlan, rollbacks: Mapping[str, Rollback]
+) -> None:
     """Restart the members that run with something old, one at a time."""
     if not plan.restart:
         return
@@ -455,7 +459,7 @@ def warn_of_drop_ins(run: Run, facts: Facts) -> None:
             run.ui.warn(str(changed_unit(path, name)))
 
 
-def check_cluster(run: Run, plan: Plan, *, keep_settings: bool = False) -> None:
+def check_cluster(run: Run, plan: DeployPlan, *, keep_settings: bool = False) -> None:
     """Wait until the whole cluster is healthy, then record the members that have
     joined.
 
@@ -481,7 +485,7 @@ def check_cluster(run: Run, plan: Plan, *, keep_settings: bool = False) -> None:
         )
 
 
-def report(run: Run, plan: Plan, began: float, *, is_checked: bool) -> None:
+def report(run: Run, plan: DeployPlan, began: float, *, is_checked: bool) -> None:
     """``is_checked``: the whole cluster is healthy."""
     seconds = time.monotonic() - began
     lines = plan.lines()

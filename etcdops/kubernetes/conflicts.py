@@ -17,7 +17,7 @@ from etcdops.kubernetes.objects import UID, Object, read_object
 from etcdops.kubernetes.way_back import Relations
 
 
-class Replacement(NamedTuple):
+class Overwrite(NamedTuple):
     """``old`` is to take the place of ``now``, whose key exists since the revision
     ``created``."""
 
@@ -76,7 +76,7 @@ class Living:
 
 
 def harmful(
-    replacements: Iterable[Replacement],
+    replacements: Iterable[Overwrite],
     old: Relations,
     coming: Collection[Object],
     living: Living,
@@ -86,7 +86,7 @@ def harmful(
     keys = {one.key for one in coming} | living.encrypted_as_in(old)
     uids = {one.uid for one in coming} | living.by_uid.keys()
 
-    def reasons(replacement: Replacement) -> Iterator[str]:
+    def reasons(replacement: Overwrite) -> Iterator[str]:
         if replacement.may_change_uid:
             for user in _users_of_uid(replacement, living, keys):
                 yield f"it was made anew, and {user}"
@@ -104,7 +104,7 @@ def harmful(
 
 
 def _users_of_uid(
-    replacement: Replacement, living: Living, as_before: Collection[bytes]
+    replacement: Overwrite, living: Living, as_before: Collection[bytes]
 ) -> Iterator[str]:
     """What needs the present UID. The keys ``as_before`` will have old values."""
     now = replacement.now

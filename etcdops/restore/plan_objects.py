@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from etcdops.etcd.key_format import KeyValue, range_end
 from etcdops.keys.key_client import KeyClient
 from etcdops.kubernetes import conflicts, way_back
-from etcdops.kubernetes.conflicts import Living, Replacement
+from etcdops.kubernetes.conflicts import Living, Overwrite
 from etcdops.kubernetes.keys import (
     EVENT_KEYS,
     REGISTRY,
@@ -21,7 +21,7 @@ from etcdops.restore.write_keys import Stage
 
 
 @dataclass(frozen=True)
-class Plan:
+class WritePlan:
     """What is written, and each object that cannot be with the reason."""
 
     stages: Sequence[Stage]
@@ -40,7 +40,7 @@ class Plan:
 
 def make_plan(
     client: KeyClient, old: Relations, wanted: Sequence[KeyValue], asked_for: bytes
-) -> Plan:
+) -> WritePlan:
     """``asked_for``: the key that the user has named."""
     entries = {entry.key: entry for entry in wanted}
     objects = old.in_keys(wanted)
@@ -57,7 +57,7 @@ def make_plan(
         stages.append([[entries[one.key] for one in group] for group in stage])
     # A key that was missing is only written if it still is.
     replacing = [one for one in coming if entries[one.key].changed]
-    return Plan(
+    return WritePlan(
         stages=[stage for stage in stages if stage],
         needs={one.key: _missing_owners(old, one, present) for one in coming},
         present=present,
@@ -92,7 +92,7 @@ def find_harmful(
     if not keys:
         return {}
     replacements = [
-        Replacement(old.objects[key], present[key], created)
+        Overwrite(old.objects[key], present[key], created)
         for key, created in client.created(keys).items()
     ]
     risky = [one for one in replacements if not one.is_harmless]

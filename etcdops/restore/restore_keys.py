@@ -29,7 +29,7 @@ from etcdops.pitr.browse.past_keys import (
 from etcdops.pitr.recovery_target import AtRevision, parse_wanted
 from etcdops.restore import write_objects
 from etcdops.restore.next_commands import Commands, key_argument
-from etcdops.restore.plan_objects import Plan, with_present_owners
+from etcdops.restore.plan_objects import WritePlan, with_present_owners
 from etcdops.restore.write_keys import KeyDifferences, compare
 from etcdops.restore.write_objects import Undo
 from etcdops.runs.run import Run
@@ -183,7 +183,7 @@ def _before_deletion(
     return revision, keys if keys and keys.keys() >= {*names} else None
 
 
-def _restore(undo: Undo, plan: Plan, in_hex: bool) -> None:
+def _restore(undo: Undo, plan: WritePlan, in_hex: bool) -> None:
     run = undo.run
     coming = plan.entries
     lines = [

@@ -22,7 +22,7 @@ from etcdops.pitr.browse.seen_changes import KeyFilter, Seen, seen_until_now
 from etcdops.pitr.recovery_target import AtRevision, AtTime, parse_wanted
 from etcdops.restore import write_objects
 from etcdops.restore.next_commands import Commands
-from etcdops.restore.plan_objects import Plan, find_harmful
+from etcdops.restore.plan_objects import WritePlan, find_harmful
 from etcdops.restore.write_keys import compare
 from etcdops.restore.write_objects import APPLY_AGAIN, Undo
 from etcdops.runs.run import Run
@@ -95,7 +95,7 @@ def restore_objects(
         run.ui.result(f"{root} is back: {count(written, 'object')} restored")
 
 
-def _refuse_without(root: Object, plan: Plan) -> None:
+def _refuse_without(root: Object, plan: WritePlan) -> None:
     """``Refused`` if the plan lacks the very object that was asked for."""
     if why := plan.taken.get(root):
         raise Refused(

@@ -18,7 +18,12 @@ from etcdops.kubernetes.way_back import Objects, Relations, is_there
 from etcdops.output import count
 from etcdops.restore import write_keys
 from etcdops.restore.next_commands import Commands
-from etcdops.restore.plan_objects import Plan, find_harmful, make_plan, read_present
+from etcdops.restore.plan_objects import (
+    WritePlan,
+    find_harmful,
+    make_plan,
+    read_present,
+)
 from etcdops.restore.write_keys import KeyDifferences
 from etcdops.runs.run import Run
 
@@ -41,11 +46,11 @@ class Undo:
     asked_for: bytes
     noun: str
 
-    def _plan(self, wanted: Sequence[KeyValue]) -> Plan:
+    def _plan(self, wanted: Sequence[KeyValue]) -> WritePlan:
         return make_plan(self.client, self.old, wanted, self.asked_for)
 
     def warn_of_kept(
-        self, differences: KeyDifferences, chosen: Plan, kept: str, advice: str
+        self, differences: KeyDifferences, chosen: WritePlan, kept: str, advice: str
     ) -> None:
         """Say what the ``chosen`` plan has ``kept``. Add the ``advice`` to overwrite it
         if that would work, or else why not."""
@@ -59,7 +64,7 @@ class Undo:
         for line in reason_lines(self._refusals(plan.harmful)):
             self.run.ui.line(line)
 
-    def plan(self, wanted: Sequence[KeyValue]) -> Plan:
+    def plan(self, wanted: Sequence[KeyValue]) -> WritePlan:
         """Says what will be missing. ``Refused`` if it would harm a present object."""
         plan = self._plan(wanted)
         self._refuse_harm(plan)
@@ -69,7 +74,7 @@ class Undo:
             self.run.ui.warn(warning)
         return plan
 
-    def _warnings(self, plan: Plan) -> Iterator[str]:
+    def _warnings(self, plan: WritePlan) -> Iterator[str]:
         if plan.has_hidden_addresses:
             yield (
                 "Services are encrypted, so it is unchecked whether two get the same"
@@ -102,7 +107,7 @@ class Undo:
             for one in named
         ]
 
-    def _refuse_harm(self, plan: Plan) -> None:
+    def _refuse_harm(self, plan: WritePlan) -> None:
         if plan.harmful:
             raise Refused(
                 "nothing was written",
@@ -111,7 +116,7 @@ class Undo:
                 reasons=self._refusals(plan.harmful),
             )
 
-    def carry_out(self, plan: Plan, lines: Sequence[str]) -> int:
+    def carry_out(self, plan: WritePlan, lines: Sequence[str]) -> int:
         """Ask, write, and return how many keys were written. ``OpsError`` unless all
         is there in the end. ``lines``: the plan in words."""
         run = self.run
@@ -133,7 +138,7 @@ class Undo:
         _require_no_errors(errors, f"{count(written, self.noun)} written")
         return written
 
-    def _refuse_outdated(self, plan: Plan) -> None:
+    def _refuse_outdated(self, plan: WritePlan) -> None:
         """The cluster has gone on while the question was open."""
         newer = self._plan(plan.entries)
         self._refuse_harm(newer)
@@ -217,7 +222,7 @@ class Undo:
             )
 
 
-def _without_address(plan: Plan) -> list[OpsError]:
+def _without_address(plan: WritePlan) -> list[OpsError]:
     return [
         OpsError(f"{one} cannot be restored: {why}", hint=APPLY_AGAIN)
         for one, why in plan.taken.items()

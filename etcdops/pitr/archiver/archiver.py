@@ -28,7 +28,7 @@ from etcdops.pitr.archive.file_names import (
 from etcdops.pitr.archive.segments import Segment
 from etcdops.pitr.archive.wal_archive import add_segment, archive_files
 from etcdops.pitr.archiver.remote_wal import Look, RemoteWal
-from etcdops.pitr.archiver.tail import Gap, OtherWrites, WalTail
+from etcdops.pitr.archiver.tail import MissingEntry, OtherWrites, WalTail
 from etcdops.pitr.catalog import Catalog
 from etcdops.pitr.listing import read_catalog
 from etcdops.pitr.metric import objective
@@ -128,7 +128,7 @@ class Archiver:
                         raise  # of the store
                     errors.append(error)
                     self._give_up_member()
-            gaps = [error for error in errors if isinstance(error, Gap)]
+            gaps = [error for error in errors if isinstance(error, MissingEntry)]
             if not self.look or not gaps:
                 refusals = (one for one in errors if isinstance(one, NotChosen))
                 raise next(refusals, HostsFailed(errors, hint="inv status"))

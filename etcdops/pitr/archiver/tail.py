@@ -31,7 +31,7 @@ LONG_PAUSE = timedelta(seconds=60)
 HASH_SHARE = 0.005
 
 
-class Gap(HostError):
+class MissingEntry(HostError):
     """The log of this member does not have the next entry."""
 
 
@@ -61,7 +61,7 @@ class WalTail:
     def next_segment(self, look: Look) -> Segment:
         """The entries up to ``look``, or the next part of them if they are many."""
         if look.cluster_id != self._cluster_id:
-            raise Gap("it is in another cluster now", host=self.log.name)
+            raise MissingEntry("it is in another cluster now", host=self.log.name)
         if look.status.applied < self.end.entry:
             raise OtherWrites(self.end, self.log.name)
         entries = self._read_up_to(look)
@@ -175,6 +175,6 @@ class WalTail:
             and self.end.revision <= record.revision <= look.revision
         ]
 
-    def _gap(self, index: int) -> Gap:
+    def _gap(self, index: int) -> MissingEntry:
         message = f"its WAL has no entry {index}, or a damaged one"
-        return Gap(message, host=self.log.name)
+        return MissingEntry(message, host=self.log.name)

@@ -9,7 +9,7 @@ import pytest
 
 from etcdops.etcd.key_format import KeyValue
 from etcdops.kubernetes import way_back
-from etcdops.kubernetes.conflicts import Living, Replacement, harmful
+from etcdops.kubernetes.conflicts import Living, Overwrite, harmful
 from etcdops.kubernetes.objects import read_objects
 from etcdops.pitr.recovery_target import AtTime
 from etcdops.restore.next_commands import Commands
@@ -28,7 +28,7 @@ def why_not(old: Sequence[KeyValue], present: Sequence[KeyValue]) -> str:
     relations = registry.relations(old)
     one = relations.objects[old[0].key]
     now = read_objects(entries)[one.key]
-    replacement = Replacement(one, now, now.revision)
+    replacement = Overwrite(one, now, now.revision)
     assert not replacement.is_harmless
     living = Living(entries, {now.uid})
     return harmful([replacement], relations, [one], living).get(one, "")
