@@ -100,7 +100,7 @@ def _serials(keystore: Keystore, name: str) -> frozenset[int]:
     return revocation.serials_in(folder)
 
 
-def _without_list(plan: deploy.Plan, *, for_members: bool) -> list[str]:
+def _without_list(plan: deploy.DeployPlan, *, for_members: bool) -> list[str]:
     """The hosts whose etcd reads no revocation list yet: it must restart for that."""
     needed = {*REVOCATION_SETTINGS} if for_members else {CLIENTS_LIST}
     return [
@@ -108,7 +108,7 @@ def _without_list(plan: deploy.Plan, *, for_members: bool) -> list[str]:
     ]
 
 
-def _is_as_configured(run: Run, plan: deploy.Plan) -> bool:
+def _is_as_configured(run: Run, plan: deploy.DeployPlan) -> bool:
     """Whether only the list is missing.
 
     What a newer etcdops changes may come with it: the record of times, and the programs
@@ -123,7 +123,7 @@ def _is_as_configured(run: Run, plan: deploy.Plan) -> bool:
 
 
 def _reasons_against(
-    run: Run, plan: deploy.Plan, *, resumes: bool
+    run: Run, plan: deploy.DeployPlan, *, resumes: bool
 ) -> Iterator[Refused]:
     """Why the list must not be sent.
 

@@ -320,6 +320,7 @@ def test_the_task_gets_the_whole_time(line: Line) -> None:
 
 
 NOT_GIVEN = {
+    "timeline": None,
     "at": None,
     "revision": None,
     "raw": False,

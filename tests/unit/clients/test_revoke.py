@@ -17,7 +17,7 @@ from etcdops.clients.application import Application
 from etcdops.clients.users_and_roles import Access
 from etcdops.cluster import tls_checks
 from etcdops.deploy import deploy
-from etcdops.deploy.deploy import Plan
+from etcdops.deploy.deploy import DeployPlan
 from etcdops.errors import Refused, UsageError
 from etcdops.hosts import backup_units, revision_times
 from etcdops.hosts.resources import Change, File, Reloaded, Resource
@@ -81,7 +81,7 @@ def planned(
     monkeypatch.setattr(
         deploy,
         "decide",
-        lambda *known: Plan(facts, "", [], changes, {}, start, restarts),
+        lambda *known: DeployPlan(facts, "", [], changes, {}, start, restarts),
     )
 
     run: Any = SimpleNamespace(
