@@ -72,7 +72,7 @@ while IFS=$tab read -r step a b c d; do
     file)
         staged="$staged $c"
         install -m "$a" -o "${b%:*}" -g "${b#*:}" -- "$work/$d" "$c.etcdops-new"
-        [ "$c" != /etc/etcd/adopted.conf ] || continue # member.sh changes that, too
+        [ "$c" != "$member_record" ] || continue # member.sh changes that, too
         files="$files $c.etcdops-new"
         [ -n "$taken" ] || stage_copy "$c" # a takeover keeps the old files itself
         ;;

@@ -190,7 +190,7 @@ name=$ETCDOPS_CLUSTER-$(date -u -d "@$now" +%Y%m%dT%H%M%SZ)-r$revision
     echo "  \"size\": $size,"
     echo "  \"sha256\": \"$sum\","
     echo "  \"tool_version\": $(json "$ETCDOPS_VERSION"),"
-    echo '  "encrypted": false,'
+    echo '  "encrypted": false, "recipients": [], "retention": null,'
     echo "  \"stored_size\": $size,"
     echo "  \"stored_sha256\": \"$sum\""
     echo '}'

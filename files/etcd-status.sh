@@ -49,6 +49,7 @@ report_service() {
     is_adopted || report_files_of_service # an adopted etcd has its own paths, and needs its drop-ins
 }
 report_assertion() { # the one that has kept the unit from its last start; fails if there is none
+    systemctl show --property=AssertResult "$member_unit" 2>/dev/null | grep -qx AssertResult=no || return 1
     assertion=$(systemctl status --full --lines=0 "$member_unit" 2>/dev/null |
         sed -n -e 's/^ *\(Assert.*\) was not met$/\1/p' \
             -e 's/^ *none of the trigger assertions were met$/its guard/p' -e 's/^ *Assert: .* failed .*/unknown/p' | tail -n 1)

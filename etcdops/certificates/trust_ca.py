@@ -50,7 +50,9 @@ def trust_ca(run: Run, source: str) -> None:
 
 
 def _of_file(path: Path) -> Cas:
-    if not path.is_file():
+    with atomic_file.file_errors(path, "read"):
+        is_file = path.is_file()
+    if not is_file:
         raise UsageError(
             f"{path} is no file here, and no member",
             hint="name the file with the certificate of the CA",

@@ -76,6 +76,7 @@ class Executor:
     def with_hosts(cls, backups: Backups, *ids: str) -> Executor:
         """Ask the store, and every host that answers."""
         run = backups.run
+        run.announce_look()
         views = ask_members(run, also=(LOGS, TIMES, *missing_writes.PROBES))
         for line in reason_lines(views.errors.values()):
             run.ui.warn(f"the WAL and the backups of a host cannot be used: {line}")

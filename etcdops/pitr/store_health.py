@@ -30,7 +30,7 @@ from etcdops.runs.archiver_record import LastTry
 from etcdops.runs.typed_times import show
 
 FOLLOW = (
-    "inv backup --follow archives it, or says why not; inv upkeep.schedule makes a"
+    "inv backup --follow stores it, or says why not; inv upkeep.schedule makes a"
     " service of that, or restarts it"
 )
 # Refusals of `latest` that no missing or damaged file has caused

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.errors import OpsError
+from etcdops.output import sign_of_life
 from etcdops.runs.run import Run
 from etcdops.runs.service_environment import service_environment
 
@@ -45,7 +46,8 @@ class Start:
             )
         run.ui.line("etcdops was updated, and starts again")
         sys.stdout.flush()
-        os.execv(program[0], [*program, "backup", "--follow"])  # noqa: S606
+        with sign_of_life.paused():
+            os.execv(program[0], [*program, "backup", "--follow"])  # noqa: S606
 
 
 def _own_service() -> str:

@@ -14,7 +14,6 @@ from typing import Any
 import pyrage
 import pytest
 
-from etcdops.backup import create
 from etcdops.backup.fetch_file import MIN_FREE
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stores.choose import open_store
@@ -22,6 +21,7 @@ from etcdops.backup.stores.folder import FolderStore
 from etcdops.errors import DamagedData, OpsError
 from etcdops.etcd_files.verify import RecordedMember
 from etcdops.runs.run import Run
+from etcdops.store_tasks.backup import _new_file
 from etcdops.store_tasks.prune import prune
 from etcdops.store_tasks.verify_backup import verify
 from tests.unit import snapshots
@@ -104,12 +104,13 @@ def test_only_a_compressed_backup_has_the_key_in_its_manifest(kind: str) -> None
 
 
 def test_a_release_that_ignores_the_key_neither_lists_nor_prunes_it() -> None:
-    _, old, new = add(".db", 2), add(".db.gz", 1), add(".db")
+    oldest, old, new = add(".db", 2), add(".db.gz", 1), add(".db")
     as_it_reads = old.model_copy(update={"compressed": False})
     put(STORE / old.document, as_it_reads.dump())
-    prune(run_with(), keep=1)
-    assert FolderStore(STORE).manifests() == [new]
-    assert files() == {old.file, old.document, new.file, new.document}
+    before = files()
+    prune(run_with(), keep=1)  # it deletes nothing while a backup cannot be read
+    assert FolderStore(STORE).manifests() == [new, oldest]
+    assert files() == before
 
 
 def test_a_copy_that_somebody_has_packed_is_not_pruned() -> None:
@@ -165,4 +166,4 @@ def test_there_must_be_room_for_the_unpacked_snapshot(
 def test_the_name_of_a_copy_says_what_it_is(
     kind: str, typed: str, written: str
 ) -> None:
-    assert create._new_file(run_with(**KINDS[kind]), typed) == Path(written)
+    assert _new_file(run_with(**KINDS[kind]), typed) == Path(written)
