@@ -123,7 +123,7 @@ def test_disk_that_gets_full_when_a_running_member_is_changed(
     before = hosts.sh("etcd02", files)
     hosts.sh(
         "etcd02",
-        "cp -a /etc/etcd /root/copy && mount -t tmpfs -o size=36k,mode=755 tmpfs"
+        "cp -a /etc/etcd /root/copy && mount -t tmpfs -o size=40k,mode=755 tmpfs"
         " /etc/etcd",
     )
     try:
