@@ -67,6 +67,18 @@ def test_add_list_and_fetch(place: Place, tmp_path: Path) -> None:
     assert not [path.name for path in tmp_path.iterdir() if path.name.startswith(".")]
 
 
+def test_a_second_listing_downloads_nothing(place: Place, tmp_path: Path) -> None:
+    store = place.store
+    added = store.add(tmp_path / "one", make(tmp_path / "one", 100), no_progress)
+    store.manifests()
+    with (
+        patch.object(store, "read", side_effect=AssertionError),
+        patch.object(store, "prefetch", wraps=store.prefetch) as prefetch,
+    ):
+        assert store.manifests() == [added]
+    prefetch.assert_called_once_with({})
+
+
 def test_newest_first_and_remove_deletes_one(place: Place, tmp_path: Path) -> None:
     first, second = make(tmp_path / "one", 100), make(tmp_path / "two", 200, **OTHERS)
     place.store.add(tmp_path / "one", first, no_progress)

@@ -31,10 +31,14 @@ from tests.stores.faulty_s3 import (
 from tests.unit.snapshots import make, no_progress
 
 
+def open_bucket(faulty: FaultyS3) -> Store:
+    """Inside another store, as tasks get it."""
+    return EncryptedStore(S3Store(faulty.section()), None, Path)
+
+
 @pytest.fixture
 def store(faulty: FaultyS3) -> Store:
-    """Inside another one, as tasks get it."""
-    return EncryptedStore(S3Store(faulty.section()), None, Path)
+    return open_bucket(faulty)
 
 
 @pytest.fixture
@@ -43,9 +47,10 @@ def backup(store: Store, tmp_path: Path) -> Manifest:
 
 
 def test_a_passing_error_is_no_damage(
-    store: Store, backup: Manifest, faulty: FaultyS3, tmp_path: Path
+    backup: Manifest, faulty: FaultyS3, tmp_path: Path
 ) -> None:
     for name, fault in PASSING.items():
+        store = open_bucket(faulty)
         faulty.faults = [only("GET .+", fault)]
         with pytest.raises(HostError):
             store.manifests()

@@ -52,6 +52,8 @@ class Store(ABC):
         # the paths that ``files`` has found in cold storage, each with the command that
         # makes it readable
         self.archived: dict[str, str] = {}
+        # A manifest never changes, so a run that lists twice downloads it once.
+        self._downloaded: dict[str, bytes] = {}
 
     @abstractmethod
     def files(self, folder: str = "") -> dict[str, int]:
@@ -131,10 +133,11 @@ class Store(ABC):
         """Each of ``names`` with its content; with b'' if that is still to be read."""
         for start in range(0, len(names), AT_ONCE):
             batch = names[start : start + AT_ONCE]
-            small = {name: sizes[name] for name in batch if sizes[name] <= MAX_SIZE}
+            new = [name for name in batch if name not in self._downloaded]
+            small = {name: sizes[name] for name in new if sizes[name] <= MAX_SIZE}
             contents = self.prefetch(small)
             for name in batch:
-                yield name, contents.get(name, b"")
+                yield name, contents.get(name) or self._downloaded.get(name, b"")
 
     def _manifest(
         self, name: str, content: bytes, files: Mapping[str, int]
@@ -151,6 +154,7 @@ class Store(ABC):
                 f"{manifest.file}: has {files[manifest.file]} bytes instead of"
                 f" {manifest.stored_size}"
             )
+        self._downloaded[name] = content
         return manifest
 
     def fetch(self, manifest: Manifest, target: Path, progress: Progress) -> None:
