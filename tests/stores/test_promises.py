@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from etcdops.backup.last_backup import LastBackup
 from etcdops.backup.manifest import Manifest
 from etcdops.pitr import expire
 from etcdops.pitr.known_window import forget_window
@@ -62,6 +63,21 @@ def test_recipients_whose_key_is_not_here(archive: Archive) -> None:
     assert not is_backup_due(archive)
     prune(archive.run, ID, keep=1)
     assert readable in archive.health().catalog.own_backups
+
+
+def test_the_last_backup_is_gone(archive: Archive) -> None:
+    """An older one leads to all writes, but the next backup would be refused."""
+    archive.back_up(3)
+    archive.write(2)
+    last = archive.back_up(1)
+    archive.write(0)
+    store = archive.folder / "backups"
+    LastBackup(store=str(store), manifest=last).write(archive.run.config)
+    assert archive.findings() == ""
+    (store / last.file).unlink()
+    assert "--new-store" not in archive.findings()
+    (store / last.document).unlink()
+    assert f"is no longer in {store}; mount its disk" in archive.findings()
 
 
 def test_a_machine_without_the_secret_key(archive: Archive) -> None:

@@ -101,7 +101,8 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
         )
     if health := cluster.store_health:
         reasons = health.reasons(cluster.config.backup.continuous)
-        yield from findings(reasons, level="warning")
+        others = (reason for reason in reasons if reason.message != cluster.why_gone)
+        yield from findings(others, level="warning")
         archived = health.catalog.listing.archived
         if cold := [one for one in health.catalog.own_backups if one.file in archived]:
             yield Finding(
