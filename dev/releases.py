@@ -82,7 +82,7 @@ def review(run: Run, *, update: bool) -> None:
         run.ui.step(f"Test upgrades; the same again: inv test -- {' '.join(TESTS)}")
         call([sys.executable, "-m", "pytest", *TESTS, *run.words])
         run.ui.result(
-            "the tests passed; name the new releases in docs/tested.md, then inv test"
+            "the tests passed; name the new releases in docs/limits.md, then inv test"
         )
     else:
         run.ui.result(f"new: {', '.join(new)}; inv dev.releases --update takes them")

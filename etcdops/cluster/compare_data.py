@@ -21,7 +21,7 @@ from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
-DIFFERS_HINT = "change nothing yet; see docs/check-data.md"
+DIFFERS_HINT = "change nothing yet; see docs/night.md#check-data"
 SCRIPT = r"""
 ask() { client --command-timeout=60s "$@" 2>/dev/null; }
 revision=$(ask endpoint status --write-out=json | number revision)

@@ -97,7 +97,7 @@ HINTS = {
         "inv replace-member {name}, because this member has lost a part of its log"
     ),
     HAS_OTHER_DATA: (
-        "inv check-data shows which member has other data; see docs/check-data.md"
+        "inv check-data shows which member has other data; see docs/night.md#check-data"
     ),
     MEMBER_LOST_ITS_DATA: (
         "the cluster knows this member, but its data is lost: inv replace-member {name}"

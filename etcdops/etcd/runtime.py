@@ -41,7 +41,7 @@ class Runtime:
     @property
     def advice(self) -> str:
         """A short ``way_to_change``, for a line among others."""
-        return f"{self.manager} runs this etcd, so change it there: docs/kubeadm.md"
+        return f"{self.manager} runs this etcd, so change it there: docs/kubernetes.md"
 
     def programs(self, version: str) -> str:
         """The folder with the programs that work on its data while it is stopped.

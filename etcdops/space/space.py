@@ -91,7 +91,7 @@ def _end_alarm(run: Run) -> None:
             f"{STILL_FULL}{stays}: {sizes}",
             hint=(
                 "inv snapshot.sizes latest shows which keys take it; delete some, then"
-                " inv space again: docs/space.md"
+                " inv space again: docs/upkeep.md#space"
             ),
         )
     if raised:

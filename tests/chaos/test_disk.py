@@ -113,7 +113,7 @@ def test_flipped_byte_and_its_member_replaced(ours: Project, five: Hosts) -> Non
                 "etcd02 holds other data than etcd01, etcd03, the majority, at"
                 " revision "
             )
-            ours.inv("check-data").failed(5, words, "docs/check-data.md")
+            ours.inv("check-data").failed(5, words, "docs/night.md#check-data")
             ours.inv("restart").failed(5, words)
             five.sh("etcd02", "systemctl stop etcd")
             assert ours.inv("backup", "--json").ok().json()["member"] != "etcd02"

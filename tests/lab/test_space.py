@@ -399,7 +399,7 @@ def test_one_flipped_byte_is_found_and_its_member_named(
         5,
         "error: etcd02 holds other data than etcd01, etcd03, the majority, at"
         " revision ",
-        "docs/check-data.md",
+        "docs/night.md#check-data",
     )
     document = done.json()
     assert not document["same"]
@@ -408,7 +408,7 @@ def test_one_flipped_byte_is_found_and_its_member_named(
     assert json.dumps(document).count(str(document["members"][0]["hash"])) == 2
     assert "NO" in new.inv("check-data").failed(5).stdout
 
-    # The way out that docs/check-data.md tells.
+    # The way out that docs/night.md#check-data tells.
     hosts.sh("etcd02", "systemctl stop etcd")
     assert new.inv("backup", "--json").ok().json()["member"] != "etcd02"
     new.inv("restore", "latest", "--yes").ok()

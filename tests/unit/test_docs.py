@@ -62,13 +62,13 @@ def anchors(page: Path) -> set[str]:
 
 @pytest.mark.parametrize("version", NEWEST)
 def test_the_newest_releases_of_etcd_are_named_as_tested(version: str) -> None:
-    assert version in (ROOT / "docs/tested.md").read_text()
+    assert version in (ROOT / "docs/limits.md").read_text()
 
 
 def test_the_readme_leads_to_every_page() -> None:
     readme, *pages = MANUAL
     index = readme.read_text().partition("## Documentation")[2]
-    assert [page.name for page in pages if f"(docs/{page.name})" not in index] == []
+    assert [page.name for page in pages if f"(docs/{page.name}" not in index] == []
 
 
 @pytest.mark.parametrize("page", MANUAL, ids=lambda page: page.name)
