@@ -60,6 +60,7 @@ command -v gzip >/dev/null || give_up 'it has no gzip, which packs the log; inst
 while read -r question first second third; do
     case $question in
     look) look ;;
+    members) ask members member list ;;
     hash) hash_keys ;;
     find) find_entry "$first" ;;
     read) read_file "$first" "$second" "$third" ;;

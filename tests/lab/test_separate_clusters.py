@@ -11,6 +11,7 @@ from tests.hosts import NAMES, Project, members
 from tests.lab.advice import follow
 from tests.lab.by_hand import force_new_cluster, restore_without_flags
 from tests.lab.conftest import NewProject
+from tests.lab.follower import Follower, deployed
 
 pytestmark = pytest.mark.slow
 
@@ -94,3 +95,19 @@ def test_the_only_member_is_restored_by_hand(project: NewProject) -> None:
     restore_without_flags(new, ["etcd01"])
     assert follow(new, "deploy") == ["restore etcd01"]
     new.inv("deploy").ok()
+
+
+def test_the_archiver_stops_until_there_is_one_cluster(project: NewProject) -> None:
+    new = deployed(project)
+    with Follower(new) as follower:
+        follower.catches_up()
+        force_new_cluster(new)
+        follower.says(SEPARATE)
+        write_to_each(new)
+        new.inv("restore", "etcd02", "--yes").ok()
+        new.inv("put", "/after", "restore").ok()
+        follower.catches_up()
+        new.inv("status").ok()
+    new.inv("restore", "latest", "--yes").ok()
+    values = new.etcdctl("etcd03", "get / --prefix --print-value-only")
+    assert values.split() == ["restore", "only-on-etcd02"]

@@ -36,7 +36,7 @@ from tests.stores.faulty_s3 import (
     slow,
 )
 from tests.stores.made_up_archive import Archive
-from tests.unit.stored_log import ID, piece
+from tests.unit.stored_log import piece
 
 SEEDS = range(int(os.environ.get("ETCDOPS_ARCHIVE_SEEDS", "6")))
 
@@ -55,12 +55,14 @@ class MadeUpArchiver(Archiver):
     """It asks no member: the cluster has ``last`` entries, as of ``hours_ago``."""
 
     last = 1
+    read = 1
     hours_ago = 0.0
 
     def _next_segment(self) -> Segment:
-        stored = self._ends[ID].entry if self._ends else 1
+        first = self.read + 1
+        self.read = self.last
         self.hours_ago -= 1 / 3600
-        return piece(stored + 1, self.last, self.hours_ago)
+        return piece(first, self.last, self.hours_ago)
 
     def copy_after_error(self) -> None:
         self.resume(self._run, self._store)

@@ -15,8 +15,9 @@ from etcdops.backup import create
 from etcdops.backup.stores.store import Store
 from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused
-from etcdops.etcd.quorum_and_leader import statuses_of
+from etcdops.etcd.quorum_and_leader import quorum, statuses_of
 from etcdops.etcd.releases import minor, saves_index_too_early
+from etcdops.etcd.separate_clusters import find_split
 from etcdops.pitr.archive.file_names import (
     STOP,
     ArchiveFile,
@@ -55,8 +56,10 @@ class Archiver:
         self._names = list(run.names)  # one that has failed goes to the end
         self._tail: WalTail | None = None
         self._unsent: Segment | None = None
-        self._ends: dict[str, End] = {}  # by cluster id
-        self._stopped: set[str] = set()  # ids of clusters that have lost stored writes
+        # by cluster id: the backup from which the next segment leads on
+        self._begins: dict[str, End] = {}
+        # the member and its term, when it was last found not to be split off
+        self._not_split: tuple[str, int] | None = None
         self._next_backup = 0.0
         self._next_listing = 0.0
         self._listed: set[str] = set()
@@ -91,7 +94,6 @@ class Archiver:
             wanted = (segment.cluster_id, segment.first, segment.end)
             for file in archive_files(store):
                 if file.size and (file.cluster_id, file.first, file.end) == wanted:
-                    self._ends[segment.cluster_id] = segment.end
                     self._unsent = None
 
     def close(self) -> None:
@@ -101,9 +103,9 @@ class Archiver:
 
     def _send(self, segment: Segment) -> ArchiveFile:
         self._unsent = segment  # while the store is away, the hosts are left alone
+        self._begins.pop(segment.cluster_id, None)
         file = add_segment(self._run.config, self._store, segment)
         self._unsent = None
-        self._ends[segment.cluster_id] = segment.end
         return file
 
     def _next_segment(self) -> Segment:
@@ -112,8 +114,7 @@ class Archiver:
         if self._tail:
             # a new search says what is wrong
             with suppress(HostError, OtherWrites, NotChosen):
-                self.look = self._tail.log.look()
-                self._require_chosen(self.look.cluster_id)
+                self.look = self._look_at(self._tail.log)
                 return self._tail.next_segment(self.look)
             self._give_up_member()
         self._list_again()
@@ -146,26 +147,35 @@ class Archiver:
         log = RemoteWal(self._run.fleet[name])
         with ExitStack() as on_error:
             on_error.callback(log.close)
-            look = log.look()
-            self._require_chosen(look.cluster_id)
+            look = self._look_at(log)
             self._refuse_passwords(look)
-            end = self._end_of(look)
-            if look.cluster_id in self._stopped:
+            files = self._files_of(look)
+            end = self._end_of(look, files)
+            if is_stopped(files):
                 raise OtherWrites(end, name)
             tail = WalTail(log, look.cluster_id, end)
             # again, because the store may have got more from another run since then
-            self.look = log.look()
+            self.look = self._look_at(log)
             try:
                 segment = tail.next_segment(self.look)
             except OtherWrites:
                 stop = ArchiveFile(look.cluster_id, end.entry + 1, end, STOP)
                 self._store.put(stop.path, b"")
-                self._stopped.add(look.cluster_id)
                 raise
             on_error.pop_all()
         self._run.ui.line(f"the WAL comes from {name}")
         self._tail = tail
         return segment
+
+    def _look_at(self, log: RemoteWal) -> Look:
+        """Ask a member how far it is. Raises if its WAL must not be archived."""
+        look = log.look()
+        # A member that is made a cluster of its own elects itself, in a new term.
+        if self._not_split != (log.name, look.status.term):
+            _refuse_split_off(self._run, log, look)
+            self._not_split = (log.name, look.status.term)
+        self._require_chosen(look.cluster_id)
+        return look
 
     def _refuse_passwords(self, look: Look) -> None:
         if minor(look.status.version) == "3.4" and not self._run.config.backup.age:
@@ -176,21 +186,25 @@ class Archiver:
                 kind="log-has-passwords",
             )
 
-    def _end_of(self, look: Look) -> End:
+    def _files_of(self, look: Look) -> list[ArchiveFile]:
+        """List them for each search: upkeep may have archived since the last one."""
+        files = archive_files(self._store)
+        return [file for file in files if file.cluster_id == look.cluster_id]
+
+    def _end_of(self, look: Look, files: list[ArchiveFile]) -> End:
         """Where the WAL archive of this cluster ends; without one, at a new backup."""
         id_ = look.cluster_id
-        if id_ not in self._ends:
-            files = archive_files(self._store)
-            own = [file for file in files if file.cluster_id == id_]
-            ends = [file.end for file in own] or [back_up(self._run, look)]
-            self._ends[id_] = max(ends)
-            if is_stopped(own):
-                self._stopped.add(id_)
-        return self._ends[id_]
+        if not files and id_ not in self._begins:
+            self._begins[id_] = back_up(self._run, look)
+        ends = [file.end for file in files]
+        if id_ in self._begins:
+            ends.append(self._begins[id_])
+        return max(ends)
 
     def _list_again(self) -> None:
         """Notice that another timeline has been chosen, perhaps on another machine."""
         self._next_listing = time.monotonic() + LIST_EVERY
+        self._not_split = None  # another host may have started since
         send_records(self._run, self._store)
         before = self._listed
         self._listed = {*self._store.files(TIMELINES), *self._store.files()}
@@ -204,7 +218,7 @@ class Archiver:
 
     def _go_on_after_gap(self, look: Look, errors: list[OpsError]) -> None:
         id_ = look.cluster_id
-        end = self._ends[id_]
+        end = self._end_of(look, self._files_of(look))
         later = [
             end_of(backup)
             for backup in self._store.manifests()
@@ -214,10 +228,29 @@ class Archiver:
             raise HostsFailed(errors, hint="inv backup lets the WAL begin again")
         if not later:
             self._next_backup = time.monotonic() + BACKUP_PAUSE
-        self._ends[id_] = begin = min(later) if later else back_up(self._run, look)
+        self._begins[id_] = begin = min(later) if later else back_up(self._run, look)
         self._on_gap(
             f"the WAL archive has a gap from {show(end.time)} to {show(begin.time)},"
             f" and goes on from a backup: {'; '.join(map(str, errors))}"
+        )
+
+
+def _refuse_split_off(run: Run, log: RemoteWal, look: Look) -> None:
+    """Separate clusters with one id would write their WALs under the same names.
+
+    A cluster that has most of the hosts is archived without asking the others, so that
+    a host that is down does not delay it.
+    """
+    if log.count_members() >= quorum(len(run.names)):
+        return
+    with_same_id = {
+        name: view
+        for name, view in ask_members(run).items()
+        if view.status and view.status.cluster_id == look.status.cluster_id
+    }
+    if find_split(with_same_id):
+        raise HostError(
+            "the hosts are separate clusters, so the WAL is not archived", host=log.name
         )
 
 

@@ -76,6 +76,10 @@ class RemoteWal:
         time = datetime.fromtimestamp(int(report["time"]), UTC)
         return Look(time, header["revision"], status)
 
+    def count_members(self) -> int:
+        report = self._ask("members", LOOK_TIMEOUT)
+        return len(parse_object(report.get("members", "")).get("members", ()))
+
     def hash_after(self, look: Look) -> Witness | None:
         """The member's HashKV; None if it gives none in time. If no key was written
         since ``look`` began, the entry of that is exact."""

@@ -41,6 +41,7 @@ from tests.unit.snapshots import NOW, make, no_progress
 DAMAGED = (wal.DAMAGED, put(3)[1])
 ETCDCTL = """
 case "$*" in *" get "*) cat /run/read ;; *hashkv*) cat /run/hash ;;
+*"member list"*) cat /run/members ;;
 *) cat /run/status ;; esac 2>/dev/null ||
     { echo 'Error: context deadline exceeded'; exit 1; }
 """
@@ -71,6 +72,8 @@ class Cluster:
         }
         host.put("/run/read", json.dumps({"header": header}))
         host.put("/run/status", json.dumps([{"Status": status}]))
+        members = [{"ID": id_} for id_ in range(other.get("members", 3))]
+        host.put("/run/members", json.dumps({"members": members}))
         self.applied = applied
 
     def stop(self, number: int) -> None:
@@ -327,3 +330,77 @@ def test_segments_have_the_release_and_seldom_a_new_hash(
     hashes = [one for one in log.witnesses if (one.hash, one.compacted) == (77, 0)]
     assert {(one.revision, one.entry) for one in hashes} == {(4, 0), (3, 3), (5, 5)}
     assert log.releases == dict.fromkeys([4, 6, 7], "3.6.16")
+
+
+def alone(monkeypatch: pytest.MonkeyPatch, **cluster_ids: int) -> None:
+    """These hosts answer that each is the only member of its cluster."""
+    views = {
+        name: build.view(
+            status=build.status(name, leader=name, cluster_id=id_),
+            members=(build.member(name),),
+        )
+        for name, id_ in cluster_ids.items()
+    }
+    monkeypatch.setattr(archiver_module, "ask_members", lambda run: Answers(views))
+
+
+def test_of_separate_clusters_only_one_with_most_hosts_is_archived(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    archiver = cluster.archiver()
+    cluster.member(1, committed(1, 2), 2)
+    archiver.copy()
+    alone(monkeypatch, etcd01=CLUSTER, etcd02=CLUSTER)
+    for number in (1, 2):
+        cluster.member(number, [*committed(1, 2), put(3, 2)], 3, term=2, members=1)
+    with pytest.raises(HostsFailed) as failed:
+        archiver.copy()
+    assert "separate clusters" in failed.value.reasons[0].message
+    cluster.member(3, [*committed(1, 2), put(3, 5)], 3, term=5)
+    archiver.copy()
+    assert cluster.stored() == [(2, 1), (3, 5)]
+
+
+def test_a_lone_member_is_archived_until_another_has_its_cluster_id(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As after `inv recover`, when a host of the old cluster comes back."""
+    monkeypatch.setattr(archiver_module, "LIST_EVERY", 0)
+    archiver = cluster.archiver()
+    cluster.member(1, committed(1, 2), 2, members=1)
+    alone(monkeypatch, etcd01=CLUSTER, etcd02=0xC0)
+    archiver.copy()
+    assert cluster.stored() == [(2, 1)]
+    alone(monkeypatch, etcd01=CLUSTER, etcd02=CLUSTER)
+    with pytest.raises(HostsFailed):
+        archiver.copy()
+
+
+@pytest.fixture
+def overtaken(cluster: Cluster) -> Archiver:
+    """It has failed after entry 2, and upkeep has archived up to entry 4."""
+    archiver = cluster.archiver()
+    cluster.member(1, committed(1, 2), 2)
+    archiver.copy()
+    archiver.close()
+    cluster.member(1, committed(1, 4), 4)
+    cluster.archiver().copy()
+    archiver.resume(cluster.run, cluster.store)
+    return archiver
+
+
+def test_what_upkeep_has_archived_is_no_gap(
+    cluster: Cluster, overtaken: Archiver
+) -> None:
+    cluster.member(1, [snapshot(4), *committed(5, 6)], 6)
+    overtaken.copy()
+    assert (cluster.stored(), cluster.gaps) == (of_term_1(2, 6), [])
+
+
+def test_old_disks_lack_what_upkeep_has_archived(
+    cluster: Cluster, overtaken: Archiver
+) -> None:
+    cluster.member(1, [*committed(1, 2), put(3, 2)], 3, term=2)
+    with pytest.raises(OtherWrites, match="up to revision 4"):
+        overtaken.copy()
+    assert cluster.stored() == of_term_1(2, 4)
