@@ -26,7 +26,9 @@ stage_digests() {
     digests=$(sha256sum -- "$@")
     staged="$written $staged"
     {
-        [ ! -f "$written" ] || tail -n 300 "$written"
+        # the last 20 of each file, so that renewed certificates push out no others
+        [ ! -f "$written" ] ||
+            awk 'NR == FNR { left[$2]++; next } left[$2]-- <= 20' "$written" "$written"
         printf '%s\n' "$digests" | sed 's/\.etcdops-new$//'
     } >"$written.etcdops-new"
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -106,3 +107,16 @@ def test_a_second_ca_is_for_clients_only_and_its_key_stays_here(
     file.write_bytes(COMPANY.certificate_pem[:200])
     with pytest.raises(UsageError, match=r"company\.crt: .* ends in the middle"):
         store.member_files(MEMBER, NOW)
+
+
+@pytest.mark.linux
+def test_many_renewals_push_out_no_digest_of_another_file(tmp_path: Path) -> None:
+    renewals = [f"{number}  server.pem" for number in range(400)]
+    (tmp_path / "digests").write_text("\n".join(["0  etcd.conf", *renewals, ""]))
+    (tmp_path / "peer.pem.etcdops-new").touch()
+    script = '. "$0"; written=digests; stage_digests peer.pem.etcdops-new'
+    functions = paths.FILES / "written-files.sh"
+    subprocess.run(["sh", "-ec", script, functions], cwd=tmp_path, check=True)
+    *kept, new = (tmp_path / "digests.etcdops-new").read_text().splitlines()
+    assert kept == ["0  etcd.conf", *renewals[-20:]]
+    assert new.endswith("  peer.pem")
