@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import shlex
+import ssl
 import threading
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -14,6 +16,7 @@ from etcdops.backup.stores.encrypted import EncryptedStore
 from etcdops.backup.stores.s3 import S3Store
 from etcdops.backup.stores.store import AT_ONCE, Archived, DeletionRefused, Store
 from etcdops.errors import HostError, OpsError
+from etcdops.pki.ca import CA, LeafRequest
 from tests.stores.conftest import KEY, SECRET, S3Server
 from tests.stores.faulty_s3 import (
     DENIED,
@@ -171,3 +174,26 @@ def test_a_credential_process_that_fails(
         assert "~/.aws/config" in caught.value.hint
         assert SECRET not in caught.value.message
     assert listed_with(f"echo '{json.dumps(good)}'") == {}
+
+
+def test_a_changed_ca_bundle_counts_when_the_store_is_opened_again(
+    faulty: FaultyS3, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """The archiver does that after each error, in the same process."""
+    valid = ("ecdsa-p256", timedelta(days=1), datetime.now(UTC))
+    ca = CA.create("New", *valid)
+    pair = ca.issue(LeafRequest("server", "s3", ("127.0.0.1",)), *valid)
+    (tmp_path / "server.pem").write_bytes(pair.pem)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "server.pem")
+    faulty.socket = tls.wrap_socket(faulty.socket, server_side=True)
+    endpoint = faulty.section().endpoint.replace("http:", "https:")
+    section = faulty.section().model_copy(update={"endpoint": endpoint})
+    bundle = tmp_path / "bundle.pem"
+    monkeypatch.setenv("AWS_CA_BUNDLE", str(bundle))
+    bundle.write_bytes(CA.create("Old", *valid).certificate_pem)
+    with pytest.raises(HostError, match="no trusted TLS connection") as caught:
+        S3Store(section).files()
+    assert "AWS_CA_BUNDLE" in caught.value.hint
+    bundle.write_bytes(ca.certificate_pem)
+    assert S3Store(section).files() == {}

@@ -7,6 +7,7 @@ import json
 import os
 import platform
 import socket
+import subprocess
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +15,7 @@ from typing import NoReturn
 
 import pytest
 
+from etcdops import paths
 from etcdops.errors import Refused, UsageError
 from etcdops.lab import choose_engine as module
 from etcdops.lab import containers
@@ -202,3 +204,29 @@ def test_an_intel_mac_needs_docker(
     with pytest.raises(Refused) as caught:
         choose_engine()
     assert "install Docker" in caught.value.hint
+
+
+@pytest.mark.usefixtures("first_port")
+def test_podman_lets_sshd_write_to_the_audit_log(computer: Computer) -> None:
+    calls = computer.folder / "calls"
+    computer.install("podman", f'echo "$@" >>{calls}')
+    podman = containers.Podman()
+    podman.folder.mkdir()
+    podman.create(1, "trixie", "plain", print)
+    create = calls.read_text().splitlines()[-1].split()
+    assert {"create", "--cap-add=AUDIT_WRITE", "--cap-add=AUDIT_CONTROL"} < {*create}
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("release", ["bullseye", "bookworm"])
+def test_only_debian_11_is_installed_from_a_snapshot(tmp_path: Path, release) -> None:
+    snapshot = f"http://snapshot.debian.org/archive/debian/20260824T000000Z {release}"
+    in_image = f"# deb {snapshot} main\ndeb http://mirror.test/debian {release} main\n"
+    sources = tmp_path / "sources.list"
+    sources.write_text(in_image)
+    lines = (paths.FILES / "lab/Containerfile").read_text().replace("\\\n", "")
+    (step,) = [line for line in lines.splitlines() if "sources.list" in line]
+    script = step.removeprefix("RUN ").replace("/etc/apt/", "")
+    subprocess.run(["/bin/sh", "-ec", script], cwd=tmp_path, check=True)
+    frozen = f"deb [check-valid-until=no] {snapshot} main\n"
+    assert sources.read_text() == (frozen if release == "bullseye" else in_image)
