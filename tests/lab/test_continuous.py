@@ -40,8 +40,9 @@ DATA = "/var/lib/etcd/default.etcd"
 SFTP_FOLDER = "/var/tmp/store"
 COPY = "/var/tmp/copy"
 # 70 MB, so that the log begins another file; each record is larger than one read
-FILL_A_FILE = """put /large <<END >/dev/null
-$(head -c 900000 /dev/urandom | base64 -w0)
+# Zeros fill the WAL as well as other values, and take little time to pack and send.
+FILL_A_FILE = """put --command-timeout=50s /large <<END >/dev/null
+$(head -c 900000 /dev/zero | base64 -w0)
 END"""
 
 

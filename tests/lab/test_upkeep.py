@@ -4,14 +4,16 @@ has nothing to do."""
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from etcdops import paths
 from etcdops.clients import certificate
 from etcdops.clients.application import Application
 from etcdops.config.load import load_config
-from etcdops.config.settings import PkiSection
+from etcdops.pki.folder import MEMBERS
 from etcdops.pki.keystore import Keystore
 from tests.chaos import leftovers
 from tests.hosts import NAMES, Hosts, Project
@@ -74,30 +76,37 @@ def test_backup_of_a_member_comes_into_the_store(
         hosts.each(f"rm -rf {DIR}")
 
 
+def backdate_certificates(project: Project, age: timedelta) -> None:
+    """Make pki.dir and the hosts look as if they were deployed so long ago."""
+    pki = project.folder / "pki"
+    for path in [*pki.rglob("*.pem")]:
+        if path.stem.removesuffix("-key") in {"server", "peer", "client"}:
+            path.unlink()
+    config = load_config(project.folder / "config.yaml")
+    keystore = Keystore(pki, config.pki)
+    issued = datetime.now(UTC) - age
+    make_leaves(keystore, config.members, issued)
+    certificate.issue(keystore, Application(name="shop", prefix="/shop/"), issued)
+    for name in NAMES:
+        for path in (paths.SERVER, paths.SERVER_KEY, paths.PEER, paths.PEER_KEY):
+            pem = (pki / MEMBERS / name / Path(path).name).read_text()
+            write = f"printf %s '{pem}' >{path}; sha256sum {path} >>{paths.WRITTEN}"
+            project.hosts.sh(name, write)
+
+
 @pytest.mark.slow
 def test_certificates_that_live_two_hours(project: NewProject, hosts: Hosts) -> None:
-    """They are renewed in the middle of their life, which comes a moment after the
-    deploy here."""
+    """They are renewed in the middle of their life."""
     new = project(pki=TWO_HOURS)
     pki = new.folder / "pki"
     old_authorities(pki)
-    members = load_config(new.folder / "config.yaml").members
-    middle = datetime.now(UTC) + timedelta(seconds=45)
-    keystore, issued = (
-        Keystore(pki, PkiSection.model_validate(TWO_HOURS)),
-        middle - timedelta(minutes=57, seconds=30),
-    )
-    make_leaves(keystore, members, issued)
-    certificate.issue(keystore, Application(name="shop", prefix="/shop/"), issued)
     new.inv("deploy").ok()
     new.inv("client.add", "shop", "--prefix=/shop/").ok()
     new.inv("backup").ok()
-    before = {path: path.read_bytes() for path in pki.rglob("*.pem")}
     assert done(new) == ["drill"]
+    backdate_certificates(new, timedelta(hours=1))
+    before = {path: path.read_bytes() for path in pki.rglob("*.pem")}
     processes = hosts.each(PROCESS)
-    hosts.eventually(
-        lambda: "certificates " in new.inv("upkeep", "--dry-run").ok().stdout
-    )
     with Writer(new, fresh=True) as writer:
         results = (
             new.inv("upkeep", "--json").failed(5, "left to you: clients").json()["jobs"]
