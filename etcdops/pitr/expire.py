@@ -12,7 +12,7 @@ from etcdops.backup.stores.store import Store
 from etcdops.config.settings import Config, KeepSection
 from etcdops.output import count
 from etcdops.pitr.catalog import Catalog
-from etcdops.pitr.known_window import forget_expired
+from etcdops.pitr.known_window import forget_expired, shortfall
 from etcdops.pitr.retention import Retention, retention_of
 from etcdops.pitr.scrub import check_files, known_damage
 from etcdops.pitr.shared_retention import longest_retention
@@ -31,6 +31,9 @@ def retention_here(
 
     ``is_typed``: a person has asked for ``keep``, whatever other machines keep.
     """
+    # Missing files may be put back, and then need those that look useless now.
+    if missing := shortfall(config, catalog, now):
+        return Retention(doubt=missing.text)
     own = RetentionSettings.of(config, keep)
     longest, of_others = longest_retention(own, catalog.own_backups, now)
     keep = keep if is_typed else longest.keep

@@ -17,13 +17,15 @@ from etcdops.etcd.releases import minor
 from etcdops.pitr.archive.file_names import STOP, ArchiveFile, WalRange, end_of
 from etcdops.pitr.catalog import Catalog
 from etcdops.pitr.coverage import Coverage, Damage
-from etcdops.pitr.planner import Refusal, plan
+from etcdops.pitr.planner import Plan, Refusal, plan
 
 # The backups under the archive are at most so far apart. That bounds the time of a
 # restore, and for how much longer than ``keep`` a segment stays.
 LONGEST_WAL = 256_000_000  # bytes in the store
 LONGEST_TIME = timedelta(hours=20)  # so that each daily backup counts
 OLDEST_BASE = timedelta(hours=30)  # the daily backup of upkeep may be some hours late
+# Refusals of `latest` that no further backup ends
+UNDECIDED = ("timeline-unknown", "latest-unknown")
 
 
 @dataclass(frozen=True)
@@ -152,18 +154,32 @@ def _timeline(backup: Manifest) -> str:
     return f"timeline {backup.cluster_id or 'unknown'}"
 
 
-def why_backup_is_due(catalog: Catalog, damage: Damage, id_: str, version: str) -> str:
-    """For the timeline that is being archived. ``version`` is that of etcd now."""
+def why_backup_is_due(
+    catalog: Catalog, damage: Damage, id_: str, version: str = ""
+) -> str:
+    """Why the newest writes of a timeline cannot be restored as config.yaml promises,
+    if a new backup would cure that.
+
+    The archiver gives the ``version`` of the running etcd. Then it also counts that
+    the backup under the WAL is missing or outdated.
+    """
     keys = catalog.listing.keys
     if any(map(keys.is_outdated, catalog.timeline(id_).bases[-1:])):
         return OTHER_RECIPIENTS
     if keys.misfit:  # this machine could not read a further backup either
         damage = damage.without(keys.for_other_keys)
+    # Plain `latest` also counts backups whose manifests cannot be read.
+    needs_name = id_ in catalog.timelines and catalog.history.chosen != [id_]
     try:
-        latest = plan(catalog, Latest(id_), damage)
+        latest = plan(catalog, Latest(id_ if needs_name else ""), damage)
     except Refusal as why:
-        # No further backup makes dates and revisions agree.
-        return "" if why.kind == "latest-unknown" else why.message
+        if why.kind in UNDECIDED or (why.kind == "no-backup" and not version):
+            return ""
+        return f"restore latest is refused: {why}"
+    return _why_base_is_outdated(latest, id_, version) if version else ""
+
+
+def _why_base_is_outdated(latest: Plan, id_: str, version: str) -> str:
     base = latest.base
     if not base or base.cluster_id != id_ or base.entry is None:
         return "no backup leads into the WAL archive"

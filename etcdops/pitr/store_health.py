@@ -11,7 +11,6 @@ from typing import Any
 
 from etcdops.backup.manifest import CLOCK_SKEW
 from etcdops.backup.stored import Latest
-from etcdops.backup.stores.key_fit import OTHER_RECIPIENTS
 from etcdops.config.settings import ContinuousSection
 from etcdops.errors import Reason
 from etcdops.output import format_duration
@@ -20,6 +19,7 @@ from etcdops.pitr.catalog import Catalog
 from etcdops.pitr.coverage import Damage
 from etcdops.pitr.planner import Plan, Refusal, describe, plan
 from etcdops.pitr.recovery_window import Span, stored_window
+from etcdops.pitr.retention import why_backup_is_due
 from etcdops.pitr.timeline import Timeline
 from etcdops.pitr.unreadable_files import (
     for_other_keys,
@@ -33,8 +33,6 @@ FOLLOW = (
     "inv backup --follow stores it, or says why not; inv upkeep.schedule makes a"
     " service of that, or restarts it"
 )
-# Refusals of `latest` that no missing or damaged file has caused
-NO_DAMAGE_KINDS = ("no-backup", "timeline-unknown", "latest-unknown")
 KEEP_RUNNING = "to go on with the running cluster: inv backup --new-timeline"
 REPAIR = (
     "nothing old is deleted until you put a good copy in its place, or delete it from"
@@ -107,19 +105,10 @@ class StoreHealth:
         """The store has all writes from before this time."""
         return self.latest.end.time if isinstance(self.latest, Plan) else None
 
-    @property
-    def needs_backup(self) -> bool:
-        """Whether a file is missing or damaged that the newest writes depend on."""
-        latest = self.latest
-        keys = self.catalog.listing.keys
-        if keys.misfit and keys.for_other_keys:  # a new one could not be read either
-            return False
-        return isinstance(latest, Refusal) and latest.kind not in NO_DAMAGE_KINDS
-
-    @property
-    def has_other_recipients(self) -> bool:
-        newest = self.timeline.bases[-1:] if self.timeline else []
-        return any(map(self.catalog.listing.keys.is_outdated, newest))
+    @cached_property
+    def why_backup_is_due(self) -> str:
+        id_ = self.timeline.id if self.timeline else ""
+        return why_backup_is_due(self.catalog, self.damage, id_)
 
     @cached_property
     def window(self) -> list[Span]:
@@ -186,8 +175,6 @@ class StoreHealth:
         """Where the store gives less than config.yaml promises."""
         if misfit := self.catalog.listing.keys.misfit:
             yield misfit
-        elif self.has_other_recipients:
-            yield Reason(OTHER_RECIPIENTS, "inv backup")
         if self.shortfall:
             yield self.shortfall
 
@@ -224,8 +211,9 @@ class StoreHealth:
 
     def damage_reasons(self) -> Iterator[Reason]:
         latest = self.latest
-        if self.needs_backup:
-            yield Reason(f"restore latest is refused: {latest}", "inv backup")
+        # If the key does not fit, that has to be corrected first.
+        if self.why_backup_is_due and not self.catalog.listing.keys.misfit:
+            yield Reason(self.why_backup_is_due, "inv backup")
         if isinstance(latest, Refusal) and latest.kind == "latest-unknown":
             yield Reason(latest.message, latest.hint)
         yield from unreadable_reasons(self.catalog)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from typing import ClassVar
 
@@ -13,6 +13,9 @@ from etcdops.config.settings import Config
 from etcdops.errors import Reason
 from etcdops.output import format_duration
 from etcdops.runs.local_record import LocalRecord
+
+AGAIN = "then inv upkeep"
+AGE = re.compile(r"\d+ \w+ ago")  # changes while a finding stays the same
 
 
 class LastRun(LocalRecord):
@@ -39,14 +42,18 @@ class LastRun(LocalRecord):
     def __str__(self) -> str:
         return f"upkeep: {format_duration(datetime.now(UTC) - self.ended)} ago"
 
-    def reasons(self, now: datetime) -> Iterator[Reason]:
+    def reasons(self, now: datetime, shown: Iterable[Reason] = ()) -> Iterator[Reason]:
         """What somebody has to look at.
 
-        What is wrong with the cluster itself is not repeated.
+        What is wrong with the cluster itself is not repeated. Nor is a job that has
+        failed for a reason that is ``shown`` anyway.
         """
+        messages = [AGE.sub("ago", reason.message) for reason in shown]
         for job, left in self.failed.items():
-            what = f"the last upkeep left {job} to you: {left}"
-            yield Reason(what, "then inv upkeep")
+            if any(message in AGE.sub("ago", left) for message in messages):
+                continue
+            what = left.removeprefix("error: ").removesuffix(f"; {AGAIN}")
+            yield Reason(f"the last upkeep left {job} to you: {what}", AGAIN)
         if self.next_by and now > self.next_by:
             age = format_duration(now - self.ended)
             yield Reason(

@@ -185,7 +185,8 @@ def status(run: Run) -> None:
     if backup:
         reasons += backup.reasons
     reasons += [] if lost else _store_reasons(run, store, error)
-    raise_errors(views, [*reasons, *upkeep_reasons])
+    left_by_upkeep = upkeep.reasons(datetime.now(UTC), shown=reasons) if upkeep else ()
+    raise_errors(views, [*reasons, *left_by_upkeep])
 
 
 def _reasons(

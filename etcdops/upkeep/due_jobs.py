@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import chain, pairwise
 
@@ -18,7 +18,6 @@ from etcdops.backup.missing_writes import RECORD, backups_to_keep
 from etcdops.backup.schedule_status import SCHEDULE
 from etcdops.backup.stores.age_keys import IDENTITY
 from etcdops.backup.stores.choose import open_store
-from etcdops.backup.stores.key_fit import OTHER_RECIPIENTS
 from etcdops.clients import certificate
 from etcdops.config.settings import Config, KeepSection
 from etcdops.deploy import deploy
@@ -90,7 +89,8 @@ class UpkeepState(Checkup):
         return self.store_health is not None and self.timeline is None
 
     def was_done(self, job: str, within: timedelta) -> bool:
-        return job in self.done and self.now - self.done[job] < within
+        """A date far in the future does not count: the clocks were wrong then."""
+        return job in self.done and abs(self.now - self.done[job]) < within
 
 
 def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
@@ -281,10 +281,8 @@ def backup_due(state: UpkeepState) -> str:
         raise state.store_error
     if state.waits_for_choice:
         return ""
-    if state.store_health and state.store_health.needs_backup:
-        return "the store has none that leads to its newest writes"
-    if state.store_health and state.store_health.has_other_recipients:
-        return OTHER_RECIPIENTS
+    if state.store_health and (why := state.store_health.why_backup_is_due):
+        return why
     settings = state.config.upkeep
     past = [backup for backup in state.backups if not is_ahead(backup, state.now)]
     if state.timeline:
@@ -324,7 +322,7 @@ def archiver_due(state: UpkeepState) -> str:
     if (has_run or Units.of(config).follower.exists()) and age > patience(settings):
         last = LastTry.read(config)
         raise Unhealthy(
-            "backup --follow does not archive the WAL: the archive ends"
+            "backup --follow does not archive the WAL: the WAL archive ends"
             f" {format_duration(age)} ago",
             hint=f"{last.reason}; {FOLLOW}" if last and last.error else FOLLOW,
         )
@@ -343,7 +341,7 @@ def _scrub(run: Run, state: UpkeepState) -> None:
     with open_store(run.config) as store:
         scrub(run, store, read_catalog(run, store, [state.cluster_id]))
     health = health_of(run, list_store(run.config), state.answers)
-    if health.needs_backup and health.timeline:
+    if health.why_backup_is_due and health.timeline:
         back_up(run)
         health = health_of(run, list_store(run.config), state.answers)
     if reasons := list(health.damage_reasons()):
@@ -381,8 +379,10 @@ def drill_due(state: UpkeepState, job: str) -> str:
     if drilled_for not in (None, recipients_of(state.config)):
         return "backup.age.recipients has changed since the last one"
     since = state.now - last
-    if since <= state.config.upkeep.drill:
+    if abs(since) <= state.config.upkeep.drill:
         return ""
+    if last > state.now:
+        return "the last one is dated in the future"
     return f"the last one was {format_duration(since)} ago"
 
 
@@ -394,10 +394,9 @@ def old_names(state: UpkeepState) -> list[str]:
     """The data that restores have set aside, and that config.yaml does not want any
     more."""
     limit = state.config.upkeep.delete_old_data
+    now = min(state.now, datetime.now(UTC))  # the clocks of the hosts may jump ahead
     return [
-        name
-        for name, time in state.old_data.items()
-        if limit and state.now - time > limit
+        name for name, time in state.old_data.items() if limit and now - time > limit
     ]
 
 

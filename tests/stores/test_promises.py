@@ -13,7 +13,6 @@ from etcdops.backup.last_backup import LastBackup
 from etcdops.backup.manifest import Manifest
 from etcdops.pitr import expire
 from etcdops.pitr.known_window import forget_window
-from etcdops.pitr.retention import why_backup_is_due
 from etcdops.runs.archiver_record import LastTry
 from etcdops.store_tasks.prune import prune
 from tests.stores.conftest import age
@@ -45,11 +44,7 @@ def delete(archive: Archive, backup: Manifest) -> None:
 
 
 def is_backup_due(archive: Archive) -> bool:
-    """The archiver and upkeep agree on it."""
-    health = archive.health()
-    is_due = bool(why_backup_is_due(health.catalog, health.damage, ID, "3.6.16"))
-    assert is_due == (health.needs_backup or health.has_other_recipients)
-    return is_due
+    return bool(archive.health().why_backup_is_due)
 
 
 def test_recipients_whose_key_is_not_here(archive: Archive) -> None:
@@ -176,6 +171,28 @@ def test_somebody_else_deletes_what_keep_promises(
     delete(archive, backups[1])
     archive.tidy()
     assert "the store no longer goes back to" in archive.findings()
+
+
+def test_a_backup_that_is_put_back_still_has_its_wal(archive: Archive) -> None:
+    old = archive.back_up(30)
+    archive.write(29, 27, 7)
+    archive.back_up(6)
+    archive.write(0)
+    archive.tidy()
+    manifest = archive.folder / "backups" / old.document
+    away = manifest.rename(archive.folder / "away")
+    archive.tidy()
+    away.rename(manifest)
+    assert archive.health().window == [(old.taken, NOW)]
+
+
+def test_a_damaged_newest_manifest_makes_a_backup_due(archive: Archive) -> None:
+    archive.back_up(3)
+    archive.entry += 5
+    (archive.folder / "backups" / archive.back_up(2).document).write_text("{")
+    assert is_backup_due(archive)
+    archive.back_up(1)
+    assert not is_backup_due(archive)
 
 
 def test_a_longer_keep_promises_nothing_that_has_expired(

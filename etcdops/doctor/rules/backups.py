@@ -116,6 +116,9 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
 
 def upkeep(cluster: Checkup) -> FindingsAndSummary:
     if last := cluster.last_upkeep:
-        yield from findings(last.reasons(cluster.now), "inv upkeep", "warning")
+        shown = [made.reason for made in cluster.by_hand]
+        if health := cluster.store_health:
+            shown += health.reasons(cluster.config.backup.continuous)
+        yield from findings(last.reasons(cluster.now, shown), "inv upkeep", "warning")
         yield str(last).removeprefix("upkeep: ")
     yield "has not run from here yet; inv upkeep.schedule makes a timer for it"

@@ -1495,7 +1495,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
                 " then inv upkeep"
             ),
             (
-                "warning -: the last upkeep left drill to you: error: no room; free"
+                "warning -: the last upkeep left drill to you: no room; free"
                 " some space; then inv upkeep"
             ),
             (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
@@ -12,14 +12,14 @@ from etcdops.answers import Answers
 from etcdops.backup.missing_writes import FellBehind, Reached
 from etcdops.certificates.rotate_ca import CaRotation
 from etcdops.doctor.checkup import Checkup
-from etcdops.errors import OpsError, Unhealthy
+from etcdops.errors import OpsError, Reason, Unhealthy
 from etcdops.pitr.catalog import Listing
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.space.space import STILL_FULL
 from etcdops.upkeep import due_jobs
-from etcdops.upkeep.due_jobs import JOBS, ROUTINE, UpkeepState
+from etcdops.upkeep.due_jobs import JOBS, ROUTINE, UpkeepState, drill_due, old_names
 from tests.unit.build import NAMES, config, examined, serving, status, view
 from tests.unit.fleet import FakeFleet, run_of
 from tests.unit.snapshots import NOW, manifest
@@ -295,3 +295,33 @@ def test_the_backup_with_writes_that_are_missing_is_collected(tmp_path, monkeypa
     lost = Reached(0xC1, 200, "a backup", behind_since=NOW - 2 * HOUR, fell_to=100)
     FellBehind(furthest=lost).write(state.config)
     assert due_jobs.to_collect(state) == [("etcd02", good)]
+
+
+def test_clocks_that_were_ahead_put_off_no_job() -> None:
+    state = look(done={"drill": NOW + timedelta(days=365)})
+    assert not state.was_done("drill", within=HOUR)
+    assert drill_due(state, "drill") == "the last one is dated in the future"
+
+
+def test_clocks_that_jump_ahead_delete_no_old_data() -> None:
+    now = datetime.now(UTC)
+    state = look(
+        {"upkeep": {"delete_old_data": "7d"}},
+        {"now": now + timedelta(days=365)},
+        old_data={"recent": now - HOUR, "old": now - timedelta(days=8)},
+    )
+    assert old_names(state) == ["old"]
+
+
+def test_what_upkeep_has_left_is_said_once() -> None:
+    failed = {
+        "scrub": "error: a.db is damaged; delete it; then inv upkeep",
+        "follower": "error: it does not run: the WAL archive ends 70 s ago; start it",
+    }
+    last = LastRun(began=NOW, ended=NOW, exit_code=5, failed=failed)
+    behind = Reason("the WAL archive ends 3 min ago")
+    (left,) = last.reasons(NOW, [behind])
+    assert left.text == (
+        "the last upkeep left scrub to you: a.db is damaged; delete it; then inv upkeep"
+    )
+    assert not [*last.reasons(NOW, [behind, Reason("a.db is damaged")])]
