@@ -3,8 +3,8 @@
     ./inv dev.bench --what=follow      # or: python bench/follow.py
 
 One member gets 100 puts of 300 random bytes a second, for two minutes. It measures the
-processor time of all that the follower runs on the host, with its sshd, and how old the
-end of the stored log is at most.
+processor time of all that the WAL archiver runs on the host, with its sshd, and how old
+the end of the WAL archive is at most.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ done
 
 
 class Followed(Past):
-    """A lab of one host whose log is stored."""
+    """A lab of one host whose WAL is archived."""
 
     def write_evenly(self, client: int) -> None:
         connection = self.connect()
@@ -70,24 +70,24 @@ def main() -> None:
         store = FolderStore(Path(name, "store"))
         for key, value in (("dir", store.where), ("continuous.keep", "7d")):
             subprocess.run([*inv, "config", f"backup.{key}", value], check=True)
-        follower = subprocess.Popen([*inv, "backup", "--follow"])
+        archiver = subprocess.Popen([*inv, "backup", "--follow"])
         try:
             measure(bench, store)
         finally:
-            follower.send_signal(signal.SIGINT)
-            follower.wait(60)
+            archiver.send_signal(signal.SIGINT)
+            archiver.wait(60)
         bench.reset()
 
 
 def measure(bench: Followed, store: FolderStore) -> None:
-    time.sleep(15)  # for its backup and its first piece
+    time.sleep(15)  # for its backup and its first segment
     before = bench.seconds_on_host()
     began = time.monotonic()
     oldest = 0.0
     with ThreadPoolExecutor(CLIENTS) as pool:
         clients = [pool.submit(bench.write_evenly, number) for number in range(CLIENTS)]
         while not all(client.done() for client in clients):
-            # a piece's time is rounded up
+            # a segment's time is rounded up
             end = stored(store)[-1].end.time.timestamp() - 1
             oldest = max(oldest, time.time() - end)
             time.sleep(0.1)

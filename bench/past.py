@@ -1,5 +1,5 @@
-"""What does it cost this machine to find a deletion that only the WAL has, to undo it,
-and to restore a cluster from the WAL archive?
+"""What does it cost the control machine to find a deletion that only the WAL has, to
+undo it, and to restore a cluster from the WAL archive?
 
     ./inv dev.bench --what=past      # or: python bench/past.py
 
@@ -37,8 +37,8 @@ from etcdops.backup.manifest import by_age  # noqa: E402
 from etcdops.backup.stores.folder import FolderStore  # noqa: E402
 from etcdops.etcd_files import wal  # noqa: E402
 from etcdops.etcd_files.crc32c import crc32c  # noqa: E402
-from etcdops.etcd_files.log_entries import parse_request  # noqa: E402
 from etcdops.etcd_files.protobuf import message  # noqa: E402
+from etcdops.etcd_files.wal_entries import parse_request  # noqa: E402
 from etcdops.lab import lab_tasks  # noqa: E402
 from etcdops.output import MIB  # noqa: E402
 from etcdops.pitr.archive.wal_archive import ArchiveReader, archive_files  # noqa: E402
@@ -70,7 +70,7 @@ def keys_of(request: int) -> range:
 
 
 class Past(Bench):
-    """A lab of one host with a long log."""
+    """A lab of one host with a long WAL."""
 
     def connect(self) -> http.client.HTTPSConnection:
         pki = self.config.resolve(self.config.pki.dir)

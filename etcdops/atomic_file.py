@@ -1,5 +1,5 @@
-"""Files on this machine: written atomically, and keys are never readable for others,
-not even for a moment."""
+"""Files on the control machine: written atomically, and keys are never readable for
+others, not even for a moment."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ NO_PERMISSIONS = (
 )
 NO_LOCKS = (
     "its file system has no locks, as some network shares: use a folder on a disk of"
-    " this machine"
+    " the control machine"
 )
 
 IGNORE_ALL = b"*\n"  # for git

@@ -200,8 +200,8 @@ def cause(error: OpsError) -> OpsError:
 
 
 def raise_local(errors: Iterable[OpsError]) -> None:
-    """Raise the first error that is one of this machine, such as a full disk here: no
-    host is to blame for it."""
+    """Raise the first error that is one of the control machine, such as a full disk
+    here: no host is to blame for it."""
     for error in errors:
         if not isinstance(error, HostError):
             error.host = ""

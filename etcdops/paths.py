@@ -1,4 +1,4 @@
-"""The paths on this machine and on the hosts.
+"""The paths on the control machine and on the hosts.
 
 docs/hosts.md lists what is where on a host.
 """

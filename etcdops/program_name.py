@@ -27,7 +27,7 @@ def _typed() -> str:
     script = os.environ.pop("ETCDOPS_PROGRAM", "")
     if FOLDER_SCRIPT:  # it has no slash after `sh inv`
         return FOLDER_SCRIPT if "/" in FOLDER_SCRIPT else f"./{FOLDER_SCRIPT}"
-    # A whole path is only for people, who paste it. Logs and notices keep `inv`.
+    # A whole path is only for people, who paste it. Logs and notifications keep `inv`.
     is_shown = not script.startswith("/") or os.isatty(2)
     if "/" in script and is_shown and script != shutil.which("inv"):
         return script

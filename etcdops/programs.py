@@ -17,7 +17,7 @@ HELPERS = {
     "client",
     "common",
     "data-folder",
-    "find-log-file",
+    "find-wal-file",
     "firewall",
     "leave-kubeadm",
     "member",
@@ -128,7 +128,7 @@ API_SERVER_LOGIN = _program("api-server", "api-server-login")
 CONNECTIONS = _for_member("connections")
 SCHEDULE_STATUS = _program("schedule-status")
 HIGHEST_REVISION = _program("highest-revision")
-MEMBER_LOGS = _for_member("member-logs")
+MEMBER_WALS = _for_member("member-wals")
 NEXT_START = _for_member("next-start")  # FACTS has it anyway
 RECORDED_TIMES = _program("recorded-times")
 SLOW_REQUESTS = _for_member("pod-log", "slow-requests")
@@ -140,8 +140,8 @@ SAVE_STOPPED_MEMBER = _for_member("temporary-etcd", "save-stopped-member")
 DRILL = _for_member("temporary-etcd", "drill")
 REPLAY = _program("temporary-etcd", "replay")
 REPLAY_SITE = _for_member("replay-site")
-SEND_LOG_FILE = _program("find-log-file", "send-log-file")
-FOLLOW_LOG = _for_member("client", "wal-files", "find-log-file", "follow-log")
+SEND_WAL_FILE = _program("find-wal-file", "send-wal-file")
+FOLLOW_WAL = _for_member("client", "wal-files", "find-wal-file", "follow-wal")
 WAL_SINCE = _for_member("wal-files", "wal-since")
 
 # Changes
@@ -150,7 +150,7 @@ APPLY = _for_member(
 )
 SERVICE = _for_member("old-wal", "service")
 RESTORE = _for_member("wal-folder", "restore")
-KEEP_PROGRAMS = _for_member("keep-programs")
+KEEP_BINARIES = _for_member("keep-binaries")
 CANARY = _for_member("client", "canary")
 RAFT_LOG = _for_member("client", "raft-snapshot")  # for the steps that ask etcd
 RAFT_SNAPSHOT = _program("raft-snapshot")  # for the others

@@ -1,5 +1,5 @@
 # Applies changes to a host. Standard input is a tar stream with `manifest` and the files that it names.
-# First every new file is written beside its place, then all are renamed. If the disk is full, or the run is cut short,
+# First every new file is written beside its place, then all are renamed. If the disk is full, or the run is interrupted,
 # before the renames, the host stays as it was, except for the account, empty directories and a mount of one.
 # The manifest has one step a line, its fields separated by tabs.
 set -eu
@@ -67,7 +67,7 @@ while IFS=$tab read -r step a b c d; do
         folder=$a mount=$work/$b
         [ -n "$taken" ] || move_data_folder "$folder" "$mount"
         ;;
-    wal-folder) put_log /var/lib/etcd/default.etcd "$a" || give_up "the log cannot be in $a" ;;
+    wal-folder) put_log /var/lib/etcd/default.etcd "$a" || give_up "the WAL cannot be in $a" ;;
     release) release "$a" "$b" "$c" ;;
     file)
         staged="$staged $c"

@@ -7,7 +7,7 @@ data_folder() { # prints the folder that /var/lib/etcd is now
     if [ -n "$folder" ] && same "$folder" /var/lib/etcd; then echo "$folder"; else echo /var/lib/etcd; fi
 }
 
-# Compares the folder with FOLDER, where the data should be. Sets disk to what tells the free room for the data, and data
+# Compares the folder with FOLDER, where the data should be. Sets disk to what tells the free space for the data, and data
 # to FOLDER's data directory if that can be mounted. Reports what is in the way.
 look_at_data_folder() {
     folder=/var/lib/etcd disk=$data also=lost+found

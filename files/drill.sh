@@ -1,5 +1,5 @@
 # Restores a snapshot into a temporary etcd and reports what it holds. temporary-etcd.sh comes before this.
-#   $1  folder of etcd's programs, empty for those of this host's member   $2  the snapshot   $3  a folder with room for a copy of it
+#   $1  folder of etcd's binaries, empty for those of this host's member   $2  the snapshot   $3  a folder with space for a copy of it
 #   $4  seconds that etcd may take to start   $5  revision to hash at   $6  --skip-hash-check, for a raw database
 # Everything that it created is deleted at the end.
 programs=$1 snapshot=$2 seconds=$4 revision=$5

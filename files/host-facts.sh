@@ -120,7 +120,7 @@ fi
 
 # The data directory: `wal` is a member's data. A first start that was interrupted leaves no write-ahead log, and a
 # database of at most four empty pages: `unfinished`. Anything else: `files`.
-# A member that has joined and has only lost its log counts as `wal`, too: etcd-status.sh reports that loss.
+# A member that has joined and has only lost its WAL counts as `wal`, too: etcd-status.sh reports that loss.
 if [ -d "$log" ] || { [ -e /etc/etcd/identity.json ] && [ -f "$data/member/snap/db" ] && [ ! -L "$log" ]; }; then
     report data wal
 elif [ -n "$(ls -A -- "$data" 2>/dev/null)" ]; then

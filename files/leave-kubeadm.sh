@@ -6,7 +6,7 @@ replaced='/etc/etcd /etc/systemd/system/etcd.service /etc/systemd/system/etcd.se
     /etc/systemd/system/etcdops-* /usr/local/lib/etcdops
     /etc/systemd/system/timers.target.wants/etcdops-* /usr/local/bin/etcd /usr/local/bin/etcdctl /usr/local/bin/etcdutl'
 
-look_at_control_plane() { # reports where the API server of this host listens, and whether a move was cut short here
+look_at_control_plane() { # reports where the API server of this host listens, and whether a move was interrupted here
     manifest=$manifests/kube-apiserver.yaml
     if [ -e "$manifest" ]; then
         port=$(sed -n 's/^ *- --secure-port=//p' "$manifest")

@@ -97,7 +97,7 @@ report_files_in_use() {
     for what in ${lost#unseen}; do found lost "$what"; done
     ! lacks_raft_snapshot || found lost snapshot
 }
-# Once the log has lost its beginning, etcd before 3.7 reads it from a raft snapshot on.
+# Once the WAL has lost its beginning, etcd before 3.7 reads it from a raft snapshot on.
 lacks_raft_snapshot() {
     set -- "$member_wal"/*.wal
     case $1 in */0000000000000000-* | *'*.wal') return 1 ;; esac
@@ -108,7 +108,7 @@ lacks_raft_snapshot() {
         grep -q '^etcd Version: 3\.[0-6]\.'
 }
 
-# Whether the settings name another folder with a log, while the known one has one, too.
+# Whether the settings name another folder with a WAL, while the known one has one, too.
 # The member may have run with that copy for weeks.
 report_second_log() {
     set -- "$member_wal"/*.wal

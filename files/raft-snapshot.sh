@@ -1,8 +1,8 @@
-# Makes etcd write a raft snapshot at its next start. Later starts then do not read the older entries of its log.
+# Makes etcd write a raft snapshot at its next start. Later starts then do not read the older entries of its WAL.
 #   $1 begin  set this for the next start, in a drop-in that a reboot removes
 #      wait   wait until the snapshot is written, then remove the drop-in
 #      end    remove the drop-in
-#      look   report what an upgrade has to know about log and data
+#      look   report what an upgrade has to know about WAL and data
 dir=/run/systemd/system/etcd.service.d
 end() {
     [ -e $dir/etcdops-log.conf ] || return 0

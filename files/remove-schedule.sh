@@ -1,7 +1,7 @@
 # Removes scheduled backups from this host. A backup that is being made is stopped; existing backups stay.
 #   $@ the programs, their units, and the links that start them at boot
 set -eu
-case $* in *etcdops-times.timer*) # beside a container: nobody would delete the old files of its log any more
+case $* in *etcdops-times.timer*) # beside a container: nobody would delete the old files of its WAL any more
     systemctl stop etcdops-times.timer etcdops-times.service 2>/dev/null || :
     find_member
     rm -rf -- "$member_wal/../old-wal" /var/lib/etcdops/times*

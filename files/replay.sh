@@ -2,7 +2,7 @@
 # command of etcdops/pitr/replay/temporary_etcd.py, and an empty line ends its answer.
 # temporary-etcd.sh comes before this.
 #   $1  where to make its folder   $2  seconds that etcd may take to start
-#   $3  the folder with etcd's programs   $4  the snapshot to begin with
+#   $3  the folder with etcd's binaries   $4  the snapshot to begin with
 # The last two may be relative to its folder, where `receive` puts files.
 # shellcheck disable=SC2034,SC2154 # it shares variables with temporary-etcd.sh
 exec 2>&1

@@ -42,10 +42,10 @@ stage() { # ID SIZE SHA256 LOG PROGRAM ARGUMENTS...; LOG: the folder for the wri
     free=$(($(stat -f -c '%a * %S' -- "$home")))
     [ "$free" -gt $((size * 2 + (256 << 20))) ] ||
         give_up "$(size_text "$free") free for $home, $(size_text $((size * 2 + (256 << 20)))) needed to restore beside the old data"
-    if [ -n "$log_folder" ]; then # a running etcd stops when the disk of its log is full
+    if [ -n "$log_folder" ]; then # a running etcd stops when the disk of its WAL is full
         existing "$log_folder"
         free=$(($(stat -f -c '%a * %S' -- "$dir")))
-        [ "$free" -gt $((256 << 20)) ] || give_up "$(size_text "$free") free for $log_folder, 256.0 MiB needed for another log"
+        [ "$free" -gt $((256 << 20)) ] || give_up "$(size_text "$free") free for $log_folder, 256.0 MiB needed for another WAL"
     fi
     mkdir -- "$home/restore-$id" || exit 1
     enter "$id"
@@ -60,10 +60,10 @@ stage() { # ID SIZE SHA256 LOG PROGRAM ARGUMENTS...; LOG: the folder for the wri
         chown -R "$owner" "$new" && chmod 700 "$new" && { [ $part != member ] || mv "$new/member" ./new; } && sync -f ./new; }; then
         abandon "etcd refuses to restore it: $(echo "$said" | last_words)"
     fi
-    [ -z "$log_folder" ] || put_log "$new" "$log_folder" || abandon "its log cannot be written to $log_folder"
+    [ -z "$log_folder" ] || put_log "$new" "$log_folder" || abandon "its WAL cannot be written to $log_folder"
 }
 
-# The next steps are for restore/old_logins.py. The log may be where the user etcd can put a link in its place.
+# The next steps are for restore/old_logins.py. The WAL may be where the user etcd can put a link in its place.
 first_log=wal/0000000000000000-0000000000000000.wal
 enter_staged() { # ID
     enter "$1"
@@ -113,7 +113,7 @@ swap() { # ID
     for each in $own; do [ ! -e "/$each" ] && [ ! -L "/$each" ] || present="$present $each"; done
     # shellcheck disable=SC2086 # a list of paths
     tar -C / -cf old/host.tar --files-from /dev/null $present || exit 1
-    # The log in the old data has no times, and record-times.sh soon deletes these.
+    # The WAL in the old data has no times, and record-times.sh soon deletes these.
     cp -p -- /var/lib/etcdops/times* old 2>/dev/null
     to_disk old/host.tar old || exit 1 # before `swapping`, which says that they are complete
     had=nothing boot=disabled

@@ -1,9 +1,9 @@
 # Saves the data of a stopped member as a snapshot, including what is only in its write-ahead log. The data is not
-# changed: a copy of it is started as a temporary cluster of one member, which takes all entries of the log for
+# changed: a copy of it is started as a temporary cluster of one member, which takes all entries of the WAL for
 # committed. temporary-etcd.sh comes before this.
-#   $1  seconds that etcd may take to start   $2  how many bytes of the last log file are valid
+#   $1  seconds that etcd may take to start   $2  how many bytes of the last WAL file are valid
 #   $3  what to append there, as octal escapes: an entry that commits all entries before it (see etcdops/etcd_files/wal.py)
-#   $4  the folder with the programs of etcd
+#   $4  the folder with etcd's binaries
 # The snapshot goes to standard output; facts about it, or the error, go to standard error, as in snapshot.sh.
 find_member
 programs=$4 seconds=$1 home=/var/lib/etcd data=$member_data
@@ -14,7 +14,7 @@ mkdir -- "$home/.etcdops-salvage.$$" && work=$home/.etcdops-salvage.$$ || exit 1
 
 ! member_runs || give_up 'etcd runs'
 [ -d "$member_wal" ] || [ -f "$data/member/snap/db" ] || give_up "there is no data in $data"
-size=$(($(du -c -s -k "$data/member/snap" "$member_wal/." 2>/dev/null | tail -n 1 | cut -f1) << 10)) # the log may be on another disk
+size=$(($(du -c -s -k "$data/member/snap" "$member_wal/." 2>/dev/null | tail -n 1 | cut -f1) << 10)) # the WAL may be on another disk
 free=$(($(stat -f -c '%a * %S' -- "$home")))
 [ "$free" -gt $((size * 2)) ] || give_up "$(size_text "$free") free for $home, $(size_text $((size * 2))) needed for a copy and a snapshot"
 start_copy() { # LENGTH RECORD
@@ -29,8 +29,8 @@ start_copy() { # LENGTH RECORD
     start_temporary_etcd --name salvage --force-new-cluster
 }
 ahead=
-if [ "$2" = 0 ] || ! start_copy "$2" "$3"; then # 0: the files of its log are gone or empty
-    # etcd writes its log and its database side by side, and a power cut may cost the log more. Whatever is in the database
+if [ "$2" = 0 ] || ! start_copy "$2" "$3"; then # 0: the files of its WAL are gone or empty
+    # etcd writes its WAL and its database side by side, and a power cut may cost the WAL more. Whatever is in the database
     # is committed, so it has everything.
     ahead=yes
     rm -rf -- "$work/data"

@@ -9,14 +9,14 @@ if [ "$1" = stop ]; then
     stop_member $(($2 + 200)) # etcdops waits a little longer
     exit
 fi
-shrink_old_wal "$member_wal" 100 # as far as the member needs the room
+shrink_old_wal "$member_wal" 100 # as far as the member needs the space
 if [ -z "$member_unit" ]; then # a container does not say when it is ready
     [ "$1" != restart ] || stop_member "$2"
     start_member
     exit
 fi
 if is_adopted && [ ! -d "$member_data/member" ]; then
-    give_up 'inv deploy was cut short here, after it had moved the data: run it again'
+    give_up 'inv deploy was interrupted here, after it had moved the data: run it again'
 fi
 # A command that somebody ran as root may have left files there that etcd cannot open.
 is_adopted || [ ! -d "$member_data" ] ||

@@ -14,7 +14,7 @@ asked=$(client --command-timeout=10s get --consistency="$1" --write-out=json etc
     give_up "the member does not answer a read, as without a quorum: $(echo "$asked" | last_words)"
 
 # Keep the snapshot in memory if it needs at most a quarter of what is free, so that it does not slow down etcd's disk.
-# Otherwise use a disk, and etcd's own only if no other has room: when that is full, etcd stops.
+# Otherwise use a disk, and etcd's own only if no other has space: when that is full, etcd stops.
 need=$((${size:-0} + ${size:-0} / 10 + (64 << 20)))
 memory=$(sed -n 's/^MemAvailable: *\([0-9]*\) kB$/\1/p' /proc/meminfo)
 places='/var/tmp /var/lib/etcd'
@@ -23,7 +23,7 @@ place=
 for dir in $places; do
     [ -n "$place" ] || { [ "$(($(stat -f -c '%a * %S' -- "$dir")))" -lt "$need" ] || place=$dir; }
 done
-[ -n "$place" ] || give_up "no room for a snapshot of $(size_text "$need") in /var/tmp or /var/lib/etcd"
+[ -n "$place" ] || give_up "too little free space for a snapshot of $(size_text "$need") in /var/tmp or /var/lib/etcd"
 find /dev/shm /var/tmp /var/lib/etcd -maxdepth 1 -name '.etcdops-snapshot.*' -mmin +90 \
     -exec rm -rf -- {} + 2>/dev/null # left by killed runs: none takes longer than an hour
 work=$(mktemp -d "$place/.etcdops-snapshot.XXXXXXXX") || exit 1

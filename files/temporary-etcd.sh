@@ -1,6 +1,6 @@
-# Defines start_temporary_etcd(), which starts a temporary etcd of one member on 127.0.0.1, for a drill, a replay, or to
+# Defines start_temporary_etcd(), which starts a temporary etcd of one member on 127.0.0.1, for a test restore, a replay, or to
 # save a stopped member.
-#   $programs  folder of etcd's programs   $work  a private folder   $seconds  that etcd may take to start
+#   $programs  folder of etcd's binaries   $work  a private folder   $seconds  that etcd may take to start
 # Standard input begins with its certificates (etcdops/backup/temporary_certificates.py). They name root, so that it does not matter
 # which users the data holds. When the script ends, this etcd is killed and $work deleted.
 set -u
@@ -19,7 +19,7 @@ $ends_with_us true 2>/dev/null || ends_with_us=
 IFS= read -r ca || give_up 'no certificates came for the temporary etcd'
 IFS= read -r pair || give_up 'no certificates came for the temporary etcd'
 
-# What etcd logs if the database has entries that the log lacks: up to 3.5.35, 3.6.16 and 3.7.3, and in newer releases.
+# What etcd logs if the database has entries that the WAL lacks: up to 3.5.35, 3.6.16 and 3.7.3, and in newer releases.
 log_is_short='state\.commit [0-9]+ is out of range|exceeds the last WAL entry index'
 
 restore_snapshot() { # FILE FLAG ...
@@ -30,7 +30,7 @@ restore_snapshot() { # FILE FLAG ...
     nice "$tool" snapshot restore "$@"
 }
 
-# Starts it with the data in $work/data and further flags; sets $url. Returns 1 if the database has entries that the log
+# Starts it with the data in $work/data and further flags; sets $url. Returns 1 if the database has entries that the WAL
 # lacks, with which --force-new-cluster fails in every release.
 start_temporary_etcd() {
     echo "$ca" | base64 -d >"$work/ca.pem" && echo "$pair" | base64 -d >"$work/pair.pem" || exit 1

@@ -1,7 +1,7 @@
 # Finds the files of this member's write-ahead log. A file is called SEQUENCE-INDEX.wal, both hexadecimal; INDEX is its first
 # entry. Those that etcd has deleted since may still be in ../old-wal (old-wal.sh).
 find_member
-cd -- "$member_wal" || give_up 'its log is not there'
+cd -- "$member_wal" || give_up 'its WAL is not there'
 log_names() { { ls && ls ../old-wal; } 2>/dev/null | grep -x '[0-9a-f]*-[0-9a-f]*\.wal' | sort -u; }
 first_entry() { # FILE
     index=${1#*-}
@@ -28,9 +28,9 @@ read_log() {
 # it, or its revision is below OLDEST, a later record counts. All are empty if there is none of this cluster: the entries
 # of one that was here before a restore had the same numbers. $newest is the first of the newest MOST files.
 find_start() {
-    command -v awk >/dev/null || give_up 'it has no awk, which reads the log; install mawk or gawk'
+    command -v awk >/dev/null || give_up 'it has no awk, which reads the WAL; install mawk or gawk'
     newest=$(log_names | tail -n "$5" | head -n 1)
-    [ -n "$newest" ] || give_up 'it has no log'
+    [ -n "$newest" ] || give_up 'it has no WAL'
     time='' revision='' entry=''
     [ "$(cat /var/lib/etcdops/times.cluster 2>/dev/null)" = "$1" ] || return 0
     # shellcheck disable=SC2046 # three words

@@ -1,19 +1,19 @@
 # `wal_dir` of config.yaml: the write-ahead log is on another disk than the data. Each data directory has a folder of its
-# own there, and a link to that: member/log. So the log goes with the data directory when that is renamed. member/wal,
-# where everybody looks for the log, leads through the link. etcd itself uses the first, because it replaces its last part.
-link_log() { # DATA LOG: the log of this data directory is in the folder LOG
+# own there, and a link to that: member/log. So the WAL goes with the data directory when that is renamed. member/wal,
+# where everybody looks for the WAL, leads through the link. etcd itself uses the first, because it replaces its last part.
+link_log() { # DATA LOG: the WAL of this data directory is in the folder LOG
     ln -sfnT -- "$2" "$1/member/log" && ln -sfnT -- log/wal "$1/member/wal" && chown -hR etcd:etcd -- "$1" "$2" &&
         sync -f -- "$2" && to_disk "$1/member"
 }
-put_log() { # DATA FOLDER: the log of this data directory moves to a new folder in FOLDER
+put_log() { # DATA FOLDER: the WAL of this data directory moves to a new folder in FOLDER
     log=$2/etcd-$(date -u +%Y%m%dT%H%M%SZ)
     make_folder "$2" && mkdir -- "$log" && mkdir -p -- "$1/member" || return 1
-    ln -sfnT -- "$log" "$1/member/log" || return 1 # before the log moves, so that delete_data finds a part of it, too
+    ln -sfnT -- "$log" "$1/member/log" || return 1 # before the WAL moves, so that delete_data finds a part of it, too
     if [ -d "$1/member/wal" ] && [ ! -L "$1/member/wal" ]; then mv -T -- "$1/member/wal" "$log/wal" || return 1; fi
-    rm -rf -- "$1/member/old-wal" # of record-times.sh, which now has it beside the log
+    rm -rf -- "$1/member/old-wal" # of record-times.sh, which now has it beside the WAL
     link_log "$1" "$log"
 }
-delete_data() { # FOLDER ...: deletes them, with the logs of the data directories in them
+delete_data() { # FOLDER ...: deletes them, with the WALs of the data directories in them
     for folder; do
         [ ! -d "$folder" ] || find "$folder" -path '*/member/log' -type l | while read -r link; do
             log=$(readlink "$link")

@@ -1,4 +1,4 @@
-# Reads a member's write-ahead log, in the format of etcdops/etcd_files/log_entries.py, and skips the values. Prints a line for
+# Reads a member's write-ahead log, in the format of etcdops/etcd_files/wal_entries.py, and skips the values. Prints a line for
 # each client, member that took its requests, and folder of keys: how many writes there were, and their bytes.
 #   first   the first entry that counts   wanted   how the keys begin, in hexadecimal
 # It also says which entry is missing, if a member has got a snapshot of the data instead.
@@ -17,7 +17,7 @@ BEGIN {
     while ((size = frame()) > 0) read_record(position + size)
     exit
 }
-# The next bytes of the log. $position counts them.
+# The next bytes of the WAL. $position counts them.
 function fill() {
     if ((getline line) <= 0) exit
     line = line nul
@@ -163,7 +163,7 @@ function as_hexadecimal(text, number, said) {
     return said
 }
 END {
-    for (; next_entry <= last_entry; next_entry++) add(next_entry) # the log says late what is committed
+    for (; next_entry <= last_entry; next_entry++) add(next_entry) # the WAL says late what is committed
     for (which in writes) {
         split(which, part, SUBSEP)
         printf "written\t%s\t%s\t%s\t%d\t%d\n", as_hexadecimal(part[1]), part[2], as_hexadecimal(part[3]), writes[which], bytes_of[which]

@@ -1,4 +1,4 @@
-# Sums up which client has written how much, from this member's log. wal-files.sh comes before this. Standard input has
+# Sums up which client has written how much, from this member's WAL. wal-files.sh comes before this. Standard input has
 # who-writes.awk.
 #   $1  the id of its cluster   $2  since when, such as 2026-12-20T14:31:02Z   $3  how the keys begin, in hexadecimal
 # It reports since when the sums are, and what who-writes.awk finds.

@@ -21,7 +21,7 @@ stage_copy() {
     cp -pP -- "$1" "$copy.etcdops-new"
 }
 
-# PATH.etcdops-new ...: earlier digests stay, because a run may be cut short or undone
+# PATH.etcdops-new ...: earlier digests stay, because a run may be interrupted or undone
 stage_digests() {
     digests=$(sha256sum -- "$@")
     staged="$written $staged"

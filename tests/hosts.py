@@ -374,7 +374,7 @@ class Project:
 
     @contextlib.contextmanager
     def wrong_clock(self, ahead: float) -> Iterator[None]:
-        """The clock of this machine is so many seconds ahead of the hosts'."""
+        """The clock of the control machine is so many seconds ahead of the hosts'."""
         self.env[CLOCK] = str(ahead)
         try:
             yield

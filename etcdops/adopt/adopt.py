@@ -28,7 +28,7 @@ from etcdops.adopt import (
 from etcdops.adopt.certificates import FoundCertificates
 from etcdops.adopt.config_yaml import OldConfig
 from etcdops.adopt.differences import Difference
-from etcdops.adopt.keep_programs import keep_programs
+from etcdops.adopt.keep_binaries import keep_binaries
 from etcdops.adopt.running_etcd import (
     RunningMember,
     host_of,
@@ -71,7 +71,7 @@ def adopt(run: Run, hosts: str, name: str) -> None:
         run.record_plan(plan.lines())
         _write(run, old, plan)
     if plan.manager == "kubeadm":
-        keep_programs(run, plan.config.cluster.version)
+        keep_binaries(run, plan.config.cluster.version)
     changes, trouble = _preview_deploy(run, plan)
     run.emit(
         plan.document(changes, dry_run=run.dry_run), lambda: _show(run, plan, changes)
@@ -204,7 +204,7 @@ def adopted_conf(config: Config, member: RunningMember) -> bytes:
         "MANAGER": member.manager,
         "USER": member.user,
         "DATA_DIR": member.data_dir,
-        "WAL_DIR": member.wal_dir if member.has_log_elsewhere else "",
+        "WAL_DIR": member.wal_dir if member.has_wal_elsewhere else "",
         "CERTIFICATE": member.file("cert-file"),
         "PEER_CERTIFICATE": member.file("peer-cert-file"),
         "TRUSTED_CA": member.file("trusted-ca-file"),

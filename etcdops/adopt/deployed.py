@@ -32,7 +32,7 @@ def data_folder(member: RunningMember) -> str:
 
 
 def log_folder(member: RunningMember) -> str:
-    """/disks/log if the log is a link to /disks/log/etcd-20261220T143102Z/wal."""
+    """/disks/log if the WAL is a link to /disks/log/etcd-20261220T143102Z/wal."""
     target = member.links.get(member.usual_wal_dir)
     return str(PurePosixPath(target).parent.parent) if target else ""
 

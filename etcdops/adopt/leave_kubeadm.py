@@ -47,7 +47,7 @@ def leave_kubeadm(run: Run) -> None:
             run.ui.step(f"Put {', '.join(cut_short)} back into the pod")
             _put_back(run, cut_short)
 
-        change = "put etcd back into its pod, because its move was cut short"
+        change = "put etcd back into its pod, because its move was interrupted"
         step = Step.on(cut_short, f"{change}; then look again", put_back)
         if carry_out(run, [step], effects=()) is None:
             return

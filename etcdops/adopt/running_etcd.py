@@ -252,16 +252,16 @@ class RunningMember(EtcdProcess):
         return old if self._differ("device", old, paths.DATA_DIR) else paths.STATE_DIR
 
     @property
-    def has_log_elsewhere(self) -> bool:
+    def has_wal_elsewhere(self) -> bool:
         """Whether its write-ahead log is not in its data directory."""
         return self._differ("inode", self.wal_dir, self.usual_wal_dir)
 
     @property
     def log_folder(self) -> str:
-        """``wal_dir`` for config.yaml: a log that is on another disk than the data
+        """``wal_dir`` for config.yaml: a WAL that is on another disk than the data
         stays there."""
         log = self.wal_dir
-        is_apart = self.has_log_elsewhere and self._differ("device", log, self.data_dir)
+        is_apart = self.has_wal_elsewhere and self._differ("device", log, self.data_dir)
         return log if is_apart else ""
 
     def _differ(self, what: Literal["device", "inode"], *folders: str) -> bool:

@@ -1,5 +1,5 @@
 """Lists the backups that the members have made by themselves, and copies one of them to
-this machine."""
+the control machine."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 from etcdops import programs
 from etcdops.answers import Answers
-from etcdops.backup.fetch_file import fetch_file, require_room
+from etcdops.backup.fetch_file import fetch_file, require_free_space
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import HostError, HostsFailed, OpsError
 from etcdops.etcd_files.verify import SnapshotInfo, verify_snapshot
@@ -52,7 +52,7 @@ def copy(
     """
     source = f"{run.config.backup.schedule.dir}/{manifest.file}"
     path = work / manifest.file
-    require_room(work, manifest.size)
+    require_free_space(work, manifest.size)
     run.fleet.on(
         name,
         lambda host: fetch_file(host, partial(host.run, 'cat -- "$1"', source), path),

@@ -8,7 +8,7 @@ from pathlib import Path
 from etcdops import programs
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.backup import last_backup, revision_times, workspace
-from etcdops.backup.fetch_file import require_room
+from etcdops.backup.fetch_file import require_free_space
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.retention_settings import RetentionSettings
 from etcdops.backup.stores.age_keys import key_misfit
@@ -147,7 +147,7 @@ def snapshot_member(
     ``take``."""
     status = views[name].status
     size = status.db_size if status else 0
-    require_room(path.parent, size)
+    require_free_space(path.parent, size)
     with run.ui.transfer("fetch from") as progress:
         answers = run.fleet.try_all(
             lambda host: take(

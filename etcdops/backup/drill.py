@@ -25,15 +25,15 @@ from etcdops.cluster import compare_data
 from etcdops.cluster.ask_members import ask_members
 from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, OpsError, Unhealthy
-from etcdops.hosts.local_programs import ENVIRONMENT, local_programs
+from etcdops.hosts.local_binaries import ENVIRONMENT, local_binaries
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.runs.run import Run
 
-NO_ROOM = re.compile("no space left on device|disk quota exceeded", re.IGNORECASE)
-TIMEOUT = 1800  # seconds for the whole drill, with the transfer of the snapshot
+NO_FREE_SPACE = re.compile("no space left on device|disk quota exceeded", re.IGNORECASE)
+TIMEOUT = 1800  # seconds for the whole test restore, with the transfer of the snapshot
 STOP_TIMEOUT = 10  # seconds
 
-# Runs the drill on a member's host. Standard input is the certificates and the
+# Runs the test restore on a member's host. Standard input is the certificates and the
 # snapshot, which has $1 bytes.
 ON_HOST = r"""
 need=$(($1 * 22 / 10 + (256 << 20))) place=
@@ -45,7 +45,7 @@ for dir in /var/tmp /var/lib/etcd; do
 done
 if [ -z "$place" ]; then
     need="$(size_text "$need") needed"
-    echo "no room for a drill in /var/tmp or /var/lib/etcd: $need" >&2
+    echo "no space for a test restore in /var/tmp or /var/lib/etcd: $need" >&2
     exit 1
 fi
 # of runs that were killed
@@ -73,7 +73,7 @@ def drill(run: Run, snapshot: Snapshot) -> dict[str, Any]:
     arguments = [str(START_TIMEOUT), str(info.revision)]
     if info.raw:
         arguments.append("--skip-hash-check")
-    if folder := _local_programs(run):
+    if folder := _local_binaries(run):
         with workspace_for(run.config) as work:
             where = "this machine"
             output = _run_here(folder, snapshot.path, work, arguments)
@@ -124,16 +124,17 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
     return False
 
 
-def _local_programs(run: Run) -> Path | None:
-    """A folder with etcd's programs for this machine, or None if there is no release
-    archive for it."""
+def _local_binaries(run: Run) -> Path | None:
+    """A folder with etcd's binaries for the control machine, or None if there is no
+    release archive for it."""
     if not run.config.release.archive:
         return None
     releases = ReleaseArchives(run.config.release, run.config.resolve, run.cache)
     try:
-        return local_programs(run.cache, run.config.cluster.version, releases.obtain)
+        return local_binaries(run.cache, run.config.cluster.version, releases.obtain)
     except OpsError:
-        # for example an archive for another architecture: then a member runs the drill
+        # for example an archive for another architecture: then a member runs the test
+        # restore
         return None
 
 
@@ -155,19 +156,21 @@ def _run_here(folder: Path, snapshot: Path, work: Path, arguments: list[str]) ->
             )
         except subprocess.TimeoutExpired:
             raise OpsError(
-                f"the drill has not ended within {TIMEOUT // 60} min",
-                hint="check the load and the free disk space of this machine",
+                f"the test restore has not ended within {TIMEOUT // 60} min",
+                hint="check the load and the free disk space of the control machine",
             ) from None
         finally:
             _stop(process)
-    if process.returncode != 0 and NO_ROOM.search(errors):
+    if process.returncode != 0 and NO_FREE_SPACE.search(errors):
         raise OpsError(
-            f"the drill has no room for a copy of the backup in {work.parent}",
+            "the test restore has too little free space for a copy of the backup in"
+            f" {work.parent}",
             hint="free space on that disk, then try again; the backup is not to blame",
         )
     if process.returncode != 0:
         raise OpsError(
-            errors.strip() or f"the drill ended with exit code {process.returncode}",
+            errors.strip()
+            or f"the test restore ended with exit code {process.returncode}",
             hint=DamagedData.HINT,
         )
     return output
@@ -188,7 +191,7 @@ def _stop(process: subprocess.Popen[str]) -> None:
 def _run_on_member(
     run: Run, snapshot: Snapshot, arguments: list[str]
 ) -> tuple[str, str]:
-    """Run the drill on the host of a follower, or of the leader if no other
+    """Run the test restore on the host of a follower, or of the leader if no other
     runs: its name and the output."""
     views = ask_members(run)
     if not views:

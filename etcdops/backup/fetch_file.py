@@ -1,4 +1,5 @@
-"""Copies a file from a host to this machine: a snapshot, or the log of a member."""
+"""Copies a file from a host to the control machine: a snapshot, or the WAL of a
+member."""
 
 from __future__ import annotations
 
@@ -17,10 +18,10 @@ from etcdops.ssh.background import in_background
 # seconds to send a file; the scripts notice much earlier if etcd hangs
 TIMEOUT = 3600
 SYNC_INTERVAL = 0.2  # seconds
-MIN_FREE = 64 * MIB  # bytes that must stay free on this machine
+MIN_FREE = 64 * MIB  # bytes that must stay free on the control machine
 
 
-def require_room(folder: Path, size: int) -> None:
+def require_free_space(folder: Path, size: int) -> None:
     """``OpsError`` if a snapshot of ``size`` bytes would fill the disk of this
     machine."""
     free = shutil.disk_usage(folder).free

@@ -133,8 +133,8 @@ class Backups:
         return None
 
     def _from_file(self, path: Path, raw: bool) -> Snapshot:
-        if unpack.is_packed(path):
-            return self._from_packed(path, raw)
+        if unpack.is_compressed(path):
+            return self._from_compressed(path, raw)
         manifest = self._manifest_beside(path)
         # The manifest may say "encrypted" of a file that somebody has decrypted by hand
         is_age = next(read_chunks(path), b"").startswith(AGE)
@@ -147,13 +147,13 @@ class Backups:
             return replace(self, store=store)._from_store(manifest)
         return self._verified(path.name, path, manifest, raw)
 
-    def _from_packed(self, packed: Path, raw: bool) -> Snapshot:
+    def _from_compressed(self, packed: Path, raw: bool) -> Snapshot:
         path = self.work / "unpacked.db"
         unpack.unpack(packed, path)
         manifest = self._manifest_beside(packed.with_suffix(""))  # of NAME.db.gz
         try:
             return self._verified(packed.name, path, manifest, raw)
-        except OpsError as error:  # the user knows only the packed file
+        except OpsError as error:  # the user knows only the compressed file
             error.message = error.message.replace(str(path), str(packed))
             raise
 
@@ -221,7 +221,7 @@ def folder_error(word: str, folder: Path) -> UsageError:
         if path.name.endswith((".db.age", ".db.gz.age")) or unpack.may_be_snapshot(path)
     ]
     # OpenShift writes static_kuberesources_TIME.tar.gz beside snapshot_TIME.db
-    plain = [path for path in snapshots if not unpack.is_packed(path)]
+    plain = [path for path in snapshots if not unpack.is_compressed(path)]
     example = f", such as {max(plain or snapshots)}" if snapshots else ""
     return UsageError(f"{word} is a folder", hint=f"name the file in it{example}")
 

@@ -1,4 +1,4 @@
-"""The first scheduled backup of a cluster, which is not left to the timer: the log of a
+"""The first scheduled backup of a cluster, which is not left to the timer: the WAL of a
 member leads back only as far as a backup."""
 
 from __future__ import annotations

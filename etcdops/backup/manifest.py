@@ -51,7 +51,7 @@ class NoManifest(OpsError):
 
 class Manifest(BaseModel):
     """Describes one backup. ``stored_*`` describe the file in the store, ``size`` and
-    ``sha256`` the same, decrypted and unpacked.
+    ``sha256`` the same, decrypted and decompressed.
 
     Keys from a newer release are ignored. A value is ``None`` if it was unknown when
     the backup was made.
@@ -74,7 +74,7 @@ class Manifest(BaseModel):
     # Random, so that no two runs write the same files. Scheduled backups have none, and
     # earlier releases had none.
     digits: str = Field("", pattern=r"^(\d{4})?$")
-    entry: int | None = None  # the last entry of the log whose effect it has
+    entry: int | None = None  # the last entry of the WAL whose effect it has
     keys: int | None = None  # number of live keys at that revision
     hash: int | None = None  # etcd's hashkv at that revision
     # where the hash begins: only hashes with the same one can be compared

@@ -28,7 +28,7 @@ in_order = attrgetter("revision", "time")
 @dataclass(frozen=True)
 class RevisionTime:
     """The cluster was at ``revision`` at this ``time``, and at least at ``entry`` of
-    its log, if that is known."""
+    its WAL, if that is known."""
 
     time: datetime
     revision: int
@@ -98,7 +98,7 @@ def completed(manifest: Manifest, records: Iterable[str]) -> tuple[str, ...]:
     known = recorded(manifest)
     for text in records:
         known = _fill_gaps(known, parse_records(text.splitlines()))
-    known.pop()  # the moment of the backup itself is no record
+    known.pop()  # the time of the backup itself is no record
     return as_lines(known)
 
 

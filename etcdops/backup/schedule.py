@@ -53,7 +53,7 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     refusals.refuse_hosts(facts, lambda fact: _not_ready(run.config, fact))
     refusals.refuse(_folders_of_others(run, facts))
     warn_of_v2_keys(run)
-    unwanted = [] if run.config.notify else backup_units.NOTICES
+    unwanted = [] if run.config.notify else backup_units.NOTIFICATIONS
     timers = {}
     for name, fact in facts.items():
         installed = SCHEDULE.of(fact.view)
@@ -141,8 +141,8 @@ def _not_ready(config: Config, facts: HostFacts) -> Iterator[Refused]:
         yield facts.refused(
             f"without TLS a backup needs the password of {config.auth.user}, and"
             " etcdops stores no password on a host",
-            "run inv backup in cron on this machine instead, with the password in"
-            f" {PASSWORD}",
+            "run inv backup in cron on the control machine instead, with the password"
+            f" in {PASSWORD}",
             kind="schedule-needs-password",
         )
 

@@ -10,7 +10,7 @@ from etcdops.errors import UsageError
 
 @dataclass(frozen=True)
 class LocalFile:
-    """A file on this machine, which may not exist. ``word`` is what was typed.
+    """A file on the control machine, which may not exist. ``word`` is what was typed.
 
     ``raw``: it is a database from a member's disk, without a SHA-256 at its end.
     """

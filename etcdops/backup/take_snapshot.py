@@ -19,12 +19,12 @@ from etcdops.cluster.compare_data import MemberData
 from etcdops.errors import DamagedData, HostError, OpsError
 from etcdops.etcd.etcdctl_output import parse_object, parse_view
 from etcdops.etcd_files import wal
-from etcdops.etcd_files.log_entries import last_entry_in
 from etcdops.etcd_files.verify import (
     RecordedMember,
     SnapshotInfo,
     verify_snapshot,
 )
+from etcdops.etcd_files.wal_entries import last_entry_in
 from etcdops.hosts.script_report import decode
 from etcdops.ssh import Completed, Host
 
@@ -42,7 +42,7 @@ def take(
     With ``quorum``, it contains everything that the cluster had committed when this
     function was called; without, what this member has. ``advance``: as for
     ``fetch_file``. ``HostError`` if the host failed, so that another member may
-    succeed; any other ``OpsError`` if this machine failed.
+    succeed; any other ``OpsError`` if the control machine failed.
     """
     script = partial(
         host.run_with_credentials,
@@ -58,7 +58,7 @@ def take(
         )
     data = MemberData()
     with suppress(OpsError):  # without an answer the backup is still good
-        data = compare_data.ask(host, info.revision)  # a drill compares that
+        data = compare_data.ask(host, info.revision)  # a test restore compares that
     manifest = manifest_of(host, cluster, report, info, data)
     return manifest.model_copy(update={"entry": last_entry_in(target)})
 
@@ -74,11 +74,11 @@ def save_stopped_member(
     """Save a snapshot of the stopped member on ``host``, with everything that is in its
     write-ahead ``log``.
 
-    Also returns whether its database has entries that the log lacks. Then the snapshot
+    Also returns whether its database has entries that the WAL lacks. Then the snapshot
     has only committed entries.
 
     The etcd in ``program_folder`` starts a copy of its data for that. ``log_end`` is
-    the number of bytes of complete records in the last file of the log.
+    the number of bytes of complete records in the last file of the WAL.
     """
     if log.is_damaged:
         raise HostError(
@@ -100,7 +100,7 @@ def save_stopped_member(
         if report["revision"] == str(info.revision)
         else MemberData()
     )
-    # a log that is gone tells no ids
+    # a WAL that is gone tells no ids
     identity = parse_object(decode(report.get("identity", "")))
     for name, id_ in (("cluster_id", log.cluster_id), ("member_id", log.member_id)):
         report[name] = str(id_ or int(identity.get(name, "0"), 16))

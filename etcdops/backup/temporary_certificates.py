@@ -1,5 +1,5 @@
-"""Certificates for a temporary etcd (files/temporary-etcd.sh): for a drill, or to save
-what a stopped member holds.
+"""Certificates for a temporary etcd (files/temporary-etcd.sh): for a test restore, or
+to save what a stopped member holds.
 
 The data may have authentication enabled, and its passwords may be unknown. An etcd that
 checks client certificates needs none: a client whose certificate has the CN root is

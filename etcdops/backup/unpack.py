@@ -1,4 +1,4 @@
-"""Takes the snapshot out of a packed file: gzip, tar.gz or zip.
+"""Takes the snapshot out of a compressed file: gzip, tar.gz or zip.
 
 k3s and RKE2 put the snapshot alone into a zip file. RKE adds its state file, and stores
 both with their folders. So the snapshot is known by its content, and no name from an
@@ -39,19 +39,19 @@ UNREADABLE = (
 )
 
 
-def is_packed(path: Path) -> bool:
+def is_compressed(path: Path) -> bool:
     return _first_bytes(path).startswith((GZIP, ZIP))
 
 
 def may_be_snapshot(path: Path) -> bool:
-    """Whether ``path`` is a database, or is packed and may have one."""
-    return is_packed(path) or _is_database(_first_bytes(path))
+    """Whether ``path`` is a database, or is compressed and may have one."""
+    return is_compressed(path) or _is_database(_first_bytes(path))
 
 
 def unpack(packed: Path, target: Path) -> None:
     """Write the one database that ``packed`` has to the new file ``target``."""
     names = []
-    with file_errors(packed, f"unpacked into {target.parent}"):
+    with file_errors(packed, f"decompressed into {target.parent}"):
         try:
             for name, stream in _files_in(packed):
                 start = stream.read(BBOLT_AT + len(BBOLT))
@@ -62,8 +62,8 @@ def unpack(packed: Path, target: Path) -> None:
                     _copy(start, stream, packed, target)
         except UNREADABLE as error:
             raise DamagedData(
-                f"{packed}: cannot be unpacked: {error}",
-                hint="copy it again, or unpack it yourself",
+                f"{packed}: cannot be decompressed: {error}",
+                hint="copy it again, or decompress it yourself",
             ) from None
     if not names:
         raise DamagedData(
@@ -72,7 +72,7 @@ def unpack(packed: Path, target: Path) -> None:
     if len(names) > 1:
         raise OpsError(
             f"{packed}: has {len(names)} databases in it, such as {names[0]!r}",
-            hint="unpack it, and name the one that you want",
+            hint="decompress it, and name the one that you want",
         )
 
 
@@ -99,7 +99,7 @@ def _files_in(packed: Path) -> Iterator[tuple[str, IO[bytes]]]:
 def _copy(start: bytes, rest: IO[bytes], packed: Path, target: Path) -> None:
     """Write ``start`` and ``rest`` to ``target``, but do not fill its disk.
 
-    The bytes are counted, because the size that a packed file states may be false.
+    The bytes are counted, because the size that a compressed file states may be false.
     """
     room = int(shutil.disk_usage(target.parent).free * USABLE)
     with create_private(target) as file:
@@ -108,9 +108,9 @@ def _copy(start: bytes, rest: IO[bytes], packed: Path, target: Path) -> None:
             size += len(chunk)
             if size > room:
                 raise OpsError(
-                    f"{packed}: unpacked, it takes more than the {format_size(room)}"
-                    f" that {target.parent.parent} has room for",
-                    hint="make room there, or unpack it on another disk",
+                    f"{packed}: decompressed, it takes more than the"
+                    f" {format_size(room)} that {target.parent.parent} has free",
+                    hint="free up space there, or decompress it on another disk",
                 )
             file.write(chunk)
 

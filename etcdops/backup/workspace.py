@@ -24,7 +24,7 @@ _in_use: set[Path] = set()  # the workspaces of this process
 
 def workspace_for(config: Config) -> AbstractContextManager[Path]:
     """The workspace of a run: on the disk of the backups, because it may need as much
-    room as they do.
+    space as they do.
 
     If backups are encrypted, others may read that disk, or it is a synced folder. Then
     it is beside config.yaml.

@@ -1,5 +1,5 @@
 """gen-ca and gen-server-cert: make the CAs and the certificates. They write to pki.dir
-on this machine, and to no host."""
+on the control machine, and to no host."""
 
 from __future__ import annotations
 

@@ -245,7 +245,7 @@ OTHER_WORDS = {
         "check-perf, check-performance, benchmark, perf, performance, speed, "
         "disk-speed, check-disk"
     ),
-    "inv space makes room and ends the alarm": (
+    "inv space frees space and ends the alarm": (
         "alarm-disarm, disarm, clear-alarm, alarm-clear, nospace"
     ),
     "inv compact drops old revisions; --keep=1000 says how many of the newest stay": (

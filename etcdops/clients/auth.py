@@ -53,7 +53,7 @@ def auth_enable(run: Run) -> None:
     if denied := _locked_out_by_killed_run(run):
         step = Step.on(
             run.names[:1],
-            "etcdctl auth disable, because an earlier run was cut short",
+            "etcdctl auth disable, because an earlier run was interrupted",
             lambda: _undo_killed_run(run, denied),
         )
         carry_out(run, [step], effects=())
@@ -171,12 +171,12 @@ def _locked_out_by_killed_run(run: Run) -> credentials.Denied | None:
 def _undo_killed_run(run: Run, denied: credentials.Denied) -> None:
     """Turn authentication off, and end with an error that says why."""
     run.ui.step(
-        "An earlier run was cut short, and etcd refuses the login: turn authentication"
-        " off again"
+        "An earlier run was interrupted, and etcd refuses the login: turn"
+        " authentication off again"
     )
     rescue = Credentials(RESCUE_USER, _rescue_file(run).read_text().strip())
     raise OpsError(
-        f"an earlier run that was cut short had turned authentication on: {denied}",
+        f"an earlier run that was interrupted had turned authentication on: {denied}",
         hint=_turn_off_again(run, rescue),
     )
 

@@ -56,7 +56,7 @@ class Canary:
         self._acknowledged = 0  # writes since its present key was created
         self._lock_trouble = LockTrouble()  # the worst
         self._unwatched = 0.0  # seconds in which no host wrote
-        # when the last write was acknowledged, by the clock of this machine
+        # when the last write was acknowledged, by the clock of the control machine
         self._heard = 0.0
         self._trouble = ""
         self._thread = threading.Thread(target=self._write, name="canary", daemon=True)

@@ -43,7 +43,7 @@ class MemberPort:
 
 
 def _ports(run: Run, host: Host) -> tuple[MemberPort, MemberPort]:
-    """The port for clients, and the one for peers."""
+    """The client port and the peer port."""
     member = host.member
     folder = run.keystore.folder
     own_folder = folder / MEMBERS / member.name

@@ -1,7 +1,7 @@
 """Reads notify.url, which may name a variable or a file in the place of the URL.
 
 config.yaml says where the URL is, so that a run without it fails or warns. With an
-optional variable, such a run would take the notices off the hosts without a word.
+optional variable, such a run would take the notifications off the hosts without a word.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import re
 
 from etcdops import file_encoding
 from etcdops.config.settings import Config, NotifySection
-from etcdops.config.types import NOTICE_URL, NOTICE_URL_RULE
+from etcdops.config.types import NOTIFICATION_URL, NOTIFICATION_URL_RULE
 from etcdops.errors import UsageError
 
 HINT = "docs/upkeep.md#notices"
@@ -34,6 +34,6 @@ def with_real_url(config: Config) -> NotifySection:
         return config.notify
     if not url:
         raise UsageError(f"{where} has no value", hint=HINT)
-    if not re.fullmatch(NOTICE_URL, url):
-        raise UsageError(f"{where} has no valid URL", hint=NOTICE_URL_RULE)
+    if not re.fullmatch(NOTIFICATION_URL, url):
+        raise UsageError(f"{where} has no valid URL", hint=NOTIFICATION_URL_RULE)
     return config.notify.model_copy(update={"url": url})

@@ -14,7 +14,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import UsageError
 from etcdops.etcd.flags import is_setting
 
-# what brings a changed setting to the hosts, or to the timer on this machine
+# what brings a changed setting to the hosts, or to the timer on the control machine
 TASKS_AFTER = {
     "cluster.": "deploy",
     "firewall": "deploy",
@@ -36,7 +36,7 @@ WARNINGS = {
     ),
 }
 SECONDS = {"d": 86400, "h": 3600, "m": 60, "s": 1}
-# A URL or a command for notices may have a token in it.
+# A URL or a command for notifications may have a token in it.
 SECRET = ("notify.url", "notify.command")
 
 

@@ -59,7 +59,7 @@ class MemberDefaults(Section):
 
     @property
     def further_urls(self) -> str:
-        """Where the members listen, beside their ports for clients and peers."""
+        """Where the members listen, beside their client and peer ports."""
         return f"http://{LOOPBACK}:{paths.METRICS_PORT}"
 
 
@@ -271,7 +271,8 @@ class ReleaseSection(Section):
 
 
 class PkiSection(Section):
-    """Where keys and certificates are on this machine, and how new ones are created.
+    """Where keys and certificates are on the control machine, and how new ones are
+    created.
 
     ``names``: for the certificates of all members, such as that of a load balancer.
     """
@@ -353,7 +354,7 @@ class ScheduleSection(Section):
 
 
 class ContinuousSection(Section):
-    """For how long the store keeps the cluster's log, and how often it gets what is
+    """For how long the store keeps the cluster's WAL, and how often it gets what is
     new."""
 
     keep: types.Lifetime
@@ -361,10 +362,10 @@ class ContinuousSection(Section):
 
 
 class BackupSection(Section):
-    """Where backups are stored: in ``dir`` on this machine, in ``s3``, or on an
+    """Where backups are stored: in ``dir`` on the control machine, in ``s3``, or on an
     ``sftp`` host.
 
-    ``old_wal_percent``: the share of a host's free space for old files of the log.
+    ``old_wal_percent``: the share of a host's free space for old files of the WAL.
     """
 
     dir: types.FilledPath = "backups"
@@ -403,7 +404,7 @@ class NotifySection(Section):
     """Who is told how `inv upkeep` and scheduled backups end: a service for cron jobs,
     or a shell command."""
 
-    url: types.NoticeUrl = ""
+    url: types.NotificationUrl = ""
     command: types.PlainText = ""
 
     def __bool__(self) -> bool:

@@ -465,18 +465,18 @@ ListenAddress = Annotated[str, AfterValidator(_listen_address)]
 Networks = list[Annotated[str, AfterValidator(_network)]]
 Port = Annotated[int, Field(ge=1024, le=65535)]  # etcd has no right to open a lower one
 Endpoint = Annotated[str, AfterValidator(_endpoint)]
-NOTICE_URL = (
+NOTIFICATION_URL = (
     r"https?://(\[[0-9A-Fa-f:]+\]|[A-Za-z0-9._-]+)(:[0-9]{1,5})?"
     r"([/?]([A-Za-z0-9._~:/?@!$&()*+,;=%-]|\{job\})*)?"
 )
-NOTICE_URL_RULE = (
+NOTIFICATION_URL_RULE = (
     "write an http or https URL without user and '#'; only {job} is replaced"
 )
-NoticeUrl = Annotated[
+NotificationUrl = Annotated[
     str,
     _matches(
-        rf"|{NOTICE_URL}|env:[A-Za-z_][A-Za-z0-9_]*|file:(?!//)[^\x00-\x1f]+",
-        f"{NOTICE_URL_RULE}; or say where the URL is: env:VARIABLE or file:PATH",
+        rf"|{NOTIFICATION_URL}|env:[A-Za-z_][A-Za-z0-9_]*|file:(?!//)[^\x00-\x1f]+",
+        f"{NOTIFICATION_URL_RULE}; or say where the URL is: env:VARIABLE or file:PATH",
     ),
 ]
 FilledHost = Annotated[HostName, FILLED]

@@ -75,8 +75,8 @@ def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
     if here := [name for name in names if facts[name].boot_id == _own_boot()]:
         names = [name for name in names if name not in here]
         run.ui.warn(
-            f"{here[0]} is this machine, so it is left out: reboot it yourself when"
-            " this is done"
+            f"{here[0]} is the control machine, so it is left out: reboot it yourself"
+            " when this is done"
         )
     if not names:
         no_plan: dict[str, object] = {"plan": []} if run.dry_run else {}

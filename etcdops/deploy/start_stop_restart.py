@@ -71,7 +71,7 @@ def start(run: Run, members: Collection[str] = ()) -> None:
             health_gate.wait_healthy(run)
         run.ui.warn(
             "not all members have the release of config.yaml; inv upgrade or inv"
-            " downgrade finishes a change that was cut short"
+            " downgrade finishes a change that was interrupted"
         )
         return
     refusals.refuse(refusals.for_deploy(run.config, facts))
@@ -99,8 +99,8 @@ def start(run: Run, members: Collection[str] = ()) -> None:
 
 
 def _is_down_between_releases(config: Config, facts: Facts) -> bool:
-    """Whether a member is down after an upgrade or a downgrade was cut short. It starts
-    with the release that it has, because the change can only go on with it."""
+    """Whether a member is down after an upgrade or a downgrade was interrupted. It
+    starts with the release that it has, because the change can only go on with it."""
     hosts = facts.values()
     return (
         any(any(refusals.host.runs_other_minor(config, fact)) for fact in hosts)

@@ -157,7 +157,7 @@ def unfinished_members(
 
 
 def way_to_finish(names: Collection[str], learner: ClusterMember) -> str:
-    """What ends an `inv add-member` that was cut short."""
+    """What ends an `inv add-member` that was interrupted."""
     if not learner.name:
         return f"inv remove-member {learner.id:x}"
     address = urlsplit(learner.peer_urls[0]).hostname

@@ -171,7 +171,7 @@ class View:
         """Whether etcd does not start because it lacks a part of its data."""
         return (
             re.search(
-                f"{messages.LOG_LACKS_ITS_END}|{messages.MEMBER_LOST_ITS_DATA}",
+                f"{messages.WAL_LACKS_ITS_END}|{messages.MEMBER_LOST_ITS_DATA}",
                 self.failure,
             )
             is not None
@@ -188,8 +188,8 @@ class View:
         return self.service is not None and self.service.is_new
 
     @property
-    def has_lost_log(self) -> bool:
-        """Whether it has been a member, and the files of its log are gone."""
+    def has_lost_wal(self) -> bool:
+        """Whether it has been a member, and the files of its WAL are gone."""
         return self.service is not None and self.service.lost_log
 
     @property
@@ -202,7 +202,7 @@ class View:
         """Whether its data is damaged, or is not there although it has been a
         member."""
         is_lost = self.service is not None and self.service.lost_data
-        return is_lost or self.has_lost_log or self.is_damaged
+        return is_lost or self.has_lost_wal or self.is_damaged
 
     @property
     def hangs(self) -> bool:

@@ -42,7 +42,7 @@ DAMAGE = (
     "|wal: file not found"
 )
 # Other errors with which it ends
-LOG_LACKS_ITS_END = r"tocommit\(\d+\) is out of range"
+WAL_LACKS_ITS_END = r"tocommit\(\d+\) is out of range"
 HAS_OTHER_DATA = "data inconsistency with peers"
 MEMBER_LOST_ITS_DATA = "has already been bootstrapped"
 HAS_DATA_OF_API_V2 = "disallowed v2 WAL|disallowed custom content in v2"
@@ -93,8 +93,8 @@ HINTS = {
         " inv start"
     ),
     DAMAGE: "its data is damaged: inv replace-member {name}",
-    LOG_LACKS_ITS_END: (
-        "inv replace-member {name}, because this member has lost a part of its log"
+    WAL_LACKS_ITS_END: (
+        "inv replace-member {name}, because this member has lost a part of its WAL"
     ),
     HAS_OTHER_DATA: (
         "inv check-data shows which member has other data; see docs/night.md#check-data"

@@ -31,7 +31,7 @@ def minor(version: str) -> str:
 
 @dataclass(frozen=True)
 class Archive:
-    """A checked archive on this machine; ``size`` is in bytes."""
+    """A checked archive on the control machine; ``size`` is in bytes."""
 
     version: str
     arch: str
@@ -52,7 +52,7 @@ def architecture(machine: str) -> str | None:
 
 
 def programs(version: str) -> tuple[str, ...]:
-    """The programs of a release; 3.4 has no etcdutl."""
+    """The binaries of a release; 3.4 has no etcdutl."""
     return (
         ("etcd", "etcdctl")
         if version.startswith("3.4.")

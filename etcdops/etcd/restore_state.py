@@ -27,7 +27,7 @@ class RestoreState:
 
     @property
     def unfinished(self) -> str:
-        """The id of a restore that was cut short after its first change, else ''."""
+        """The id of a restore that was interrupted after its first change, else ''."""
         return next(iter(self.swapped + self.sealed), self.blocked_by)
 
 

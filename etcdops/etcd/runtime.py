@@ -1,4 +1,4 @@
-"""Who runs a member: where its data, programs and log are, and how it stops and starts.
+"""Who runs a member: where its data, binaries and log are, and how it stops and starts.
 
 There is a class for each kind. The record of `inv adopt` on a host says which it is,
 and files/member.sh gives the same answers there. hosts/task_table.py says which tasks
@@ -44,7 +44,7 @@ class Runtime:
         return f"{self.manager} runs this etcd, so change it there: docs/kubernetes.md"
 
     def programs(self, version: str) -> str:
-        """The folder with the programs that work on its data while it is stopped.
+        """The folder with the binaries that work on its data while it is stopped.
 
         Those of a container are gone then, so a task installs ``version`` first.
         """

@@ -20,7 +20,7 @@ from etcdops.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
 OLDEST_START = {"3.6": "3.5.26", "3.7": "3.6.11"}
 # the first release that takes removed members out of its data when it starts
 REMOVES_OLD_MEMBERS = (3, 5, 26)
-# from this 3.7 on, etcd skips the entries in its log that 3.5 has written
+# from this 3.7 on, etcd skips the entries in its WAL that 3.5 has written
 SKIPS_ENTRIES_OF_3_5 = (3, 7, 4)
 NO_WAY_BACK = "3.4"  # etcd cannot be downgraded to this minor release
 
@@ -46,7 +46,7 @@ class VersionStep:
         """Whether each member needs a new write-ahead log first, because the new
         release misreads the old one.
 
-        3.5.26 and newer take members in a log of 3.4 for removed ones, and 3.6 then
+        3.5.26 and newer take members in a WAL of 3.4 for removed ones, and 3.6 then
         stops them. 3.7.0 to 3.7.3 stop at the first entry that 3.5 has written.
         """
         start = parse_version(self.start)

@@ -21,7 +21,7 @@ DEPLOY = "inv deploy"
 # With fewer free bytes, etcd cannot begin a new file of its write-ahead log.
 LOG_FILE = 64_000_000
 CANNOT_OPEN = "permission denied"  # what etcd says of files that are not its own
-LOST_LOG = "the files of its write-ahead log are gone, so etcd must not start"
+LOST_WAL = "the files of its write-ahead log are gone, so etcd must not start"
 KILLED = "9"  # the signal that a process cannot catch
 # what shows the container of etcd, by the tool that runs it
 CONTAINERS = {
@@ -129,10 +129,10 @@ def _causes(
     """What is wrong on the host, and what helps."""
     # With pods, it was `inv restore MEMBER`: `inv recover` is refused there.
     if restore.blocked_by == paths.RECOVERY and not service.manager:
-        yield "inv recover was cut short, so etcd does not start", "inv recover again"
+        yield "inv recover was interrupted, so etcd does not start", "inv recover again"
     # the kubelet starts a pod whose manifest is back, however far the restore is
     if service.pods_stopped or (restore.unfinished and not service.manager):
-        yield "a restore was cut short, so etcd does not start", WAY_TO_END
+        yield "a restore was interrupted, so etcd does not start", WAY_TO_END
     if service.manager and service.failure and not service.runs:
         what = f"its etcd, which {service.manager} runs, does not start"
         yield f"{what}: {service.failure}", f"inv logs {name} --errors"
@@ -152,7 +152,7 @@ def _causes(
             f"mount its disk, then {START}",
         )
     if service.lost_log:
-        yield LOST_LOG, f"inv replace-member {name}"
+        yield LOST_WAL, f"inv replace-member {name}"
     if service.cannot_execute:
         mount = f"mount -o remount,exec $(findmnt -n -o TARGET -T {paths.RELEASES})"
         yield (
@@ -175,7 +175,7 @@ def _causes(
         left = f"only {format_size(service.free_bytes)} left"
         way = f"free some space, then {START}"
         if service.has_old_wal:
-            way = f"{START} deletes old files of its log, which etcd does not need"
+            way = f"{START} deletes old files of its WAL, which etcd does not need"
         yield f"etcd does not run, and {folder} has {left}", way
     if service.port:
         stop = f"systemctl stop {service.port_owner}"

@@ -145,8 +145,8 @@ def way_without_majority(views: Views) -> str:
     others = len(views.names) - len(lost)
     if has_quorum(views) or not lacking or others >= quorum(len(views.names)):
         return ""
-    # one with a damaged database still has its log, and the other way round
-    has_half = any(view.is_damaged or view.has_lost_log for view in views.values())
+    # one with a damaged database still has its WAL, and the other way round
+    has_half = any(view.is_damaged or view.has_lost_wal for view in views.values())
     has_data = len(lost) < len(views) or has_half
     return "inv recover" if has_data else "inv restore latest"
 

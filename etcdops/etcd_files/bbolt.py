@@ -3,7 +3,7 @@
 The format is that of go.etcd.io/bbolt (internal/common: page.go, inode.go, meta.go). A
 file consists of pages of one size. The first two are metas, of which the valid one with
 the higher transaction counts. From there B+ trees of pages are found: a branch has keys
-and the pages below them, a leaf has keys and values. A page that needs more room
+and the pages below them, a leaf has keys and values. A page that needs more space
 continues in those after it.
 
 The file may be damaged anywhere, so every length is checked before it is used. Pages
@@ -153,7 +153,7 @@ class Database:
         if not metas:
             hint = (
                 "name a file that inv backup or etcdctl snapshot save has written; if"
-                " it is packed, unpack it first"
+                " it is compressed, decompress it first"
             )
             raise DamagedData(f"{self.path}: is not an etcd database", hint=hint)
         newest = max(metas, key=lambda meta: meta.transaction)

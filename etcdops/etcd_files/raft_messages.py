@@ -1,4 +1,4 @@
-"""The messages in the records of a log, as far as we read them. Their fields are in
+"""The messages in the records of a WAL, as far as we read them. Their fields are in
 raft.proto and in etcd's raft_internal.proto."""
 
 from __future__ import annotations

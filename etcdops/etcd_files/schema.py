@@ -1,6 +1,6 @@
 """Declares protobuf messages for Google's library, which reads them in C.
 
-It is for the few messages of which a log has millions: it reads them in a third of the
+It is for the few messages of which a WAL has millions: it reads them in a third of the
 time that protobuf.py needs, but takes 30 ms to load.
 """
 

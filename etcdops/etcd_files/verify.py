@@ -83,7 +83,7 @@ def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
 
 def seal(path: Path) -> SnapshotInfo:
     """Make a snapshot of a database that an etcd has just written, as etcd would: cut
-    off the room that it does not use, and add the SHA-256."""
+    off the space that it does not use, and add the SHA-256."""
     with Database(path) as db, file_errors(path), path.open("r+b") as file:
         file.truncate(db.meta.size)
         digest = hashlib.file_digest(file, "sha256")

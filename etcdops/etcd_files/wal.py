@@ -1,7 +1,7 @@
 """Reads a member's write-ahead log: which entry is its last, and up to where entries
 are known to be committed.
 
-The format is that of go.etcd.io/etcd/server/wal. A log is a sequence of frames: 8 bytes
+The format is that of go.etcd.io/etcd/server/wal. A WAL is a sequence of frames: 8 bytes
 with the length of the record and, in the highest byte, of its padding; then the record,
 a protobuf message. Each record has the CRC-32C of all content so far. The last file
 contains zeros after its last record.
@@ -44,7 +44,7 @@ SECTOR = bytes(512)
 
 @dataclass(frozen=True, order=True)
 class Position:
-    """The last entry of a log. Positions compare as in raft: by term, then by index.
+    """The last entry of a WAL. Positions compare as in raft: by term, then by index.
 
     ``committed`` is the last entry of which the member knew that a majority has it.
     """
@@ -56,10 +56,10 @@ class Position:
 
 @dataclass(frozen=True)
 class Log:
-    """The complete part of a log: its first ``end`` bytes, with the checksum ``crc``.
+    """The complete part of a WAL: its first ``end`` bytes, with the checksum ``crc``.
 
     ``term`` and ``vote`` are the member's own: raft calls them its hard state.
-    ``member_id`` and ``cluster_id`` are 0 if the log is empty. ``is_damaged``: one of
+    ``member_id`` and ``cluster_id`` are 0 if the WAL is empty. ``is_damaged``: one of
     these records has a wrong checksum or type, and its content does not count.
     """
 
@@ -73,7 +73,7 @@ class Log:
     is_damaged: bool = False
 
     def commit_record(self) -> bytes:
-        """The record to append to the log so that all of its entries are committed; b''
+        """The record to append to the WAL so that all of its entries are committed; b''
         if they are already.
 
         A member that starts with --force-new-cluster drops the entries that are not
@@ -87,7 +87,7 @@ class Log:
 
 
 def read(stream: BinaryIO) -> Log:
-    """Read the files of a log, one after the other, up to the first record that is
+    """Read the files of a WAL, one after the other, up to the first record that is
     incomplete."""
     term = index = committed = crc = end = 0
     own_term = vote = member_id = cluster_id = 0
@@ -117,9 +117,9 @@ def read(stream: BinaryIO) -> Log:
 
 @dataclass(frozen=True)
 class Beginning:
-    """What the first records of a log's file tell.
+    """What the first records of a WAL's file tell.
 
-    ``has_first_entry``: the log begins with its cluster; that of a member which has
+    ``has_first_entry``: the WAL begins with its cluster; that of a member which has
     joined later may begin with a snapshot. ``is_empty``: the cluster had no data then,
     as it has after a restore.
     """
@@ -153,7 +153,7 @@ def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:
 
     A record with a wrong checksum may be torn: a power failure came before all of its
     sectors were written, or etcd is writing it now. No client was told that it is
-    stored, and the log ends before it. Any other one is ``DAMAGED``. The log goes on
+    stored, and the WAL ends before it. Any other one is ``DAMAGED``. The WAL goes on
     after that, so to end there would lose writes unseen.
     """
     previous_crc = end = 0

@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterator
 from operator import eq, gt, lt, ne
 from typing import Any
 
-from etcdops.etcd_files.log_entries import HEADER, Request
 from etcdops.etcd_files.protobuf import read_fields
 from etcdops.etcd_files.raft_messages import InternalRequest
 from etcdops.etcd_files.schema import Message, declared, field
+from etcdops.etcd_files.wal_entries import HEADER, Request
 from etcdops.etcd_state.keys import Stored
 from etcdops.etcd_state.users import Doubt
 

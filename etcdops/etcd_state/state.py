@@ -1,4 +1,5 @@
-"""All that a member holds at one moment: keys, leases, users, roles and alarms."""
+"""All that a member holds at one point in time: keys, leases, users, roles and
+alarms."""
 
 from __future__ import annotations
 
@@ -7,9 +8,9 @@ from itertools import chain
 
 from etcdops.errors import DamagedData
 from etcdops.etcd.key_format import KeyValue
-from etcdops.etcd_files.log_entries import KINDS, WITHOUT_LOG, Request
 from etcdops.etcd_files.protobuf import read_fields
 from etcdops.etcd_files.schema import DecodeError
+from etcdops.etcd_files.wal_entries import KINDS, WITHOUT_LOG, Request
 from etcdops.etcd_state.keys import Keys, Stored
 from etcdops.etcd_state.operations import (
     DECODERS,
@@ -65,7 +66,7 @@ class State:
             return []
         except DecodeError:
             raise DamagedData(
-                f"the log is damaged: a {request.kind} after revision {self.revision}"
+                f"the WAL is damaged: a {request.kind} after revision {self.revision}"
                 " cannot be read",
                 hint=WITHOUT_LOG,
             ) from None

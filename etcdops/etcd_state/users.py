@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from etcdops.etcd_files.log_entries import Request
 from etcdops.etcd_files.protobuf import all_strings, read_fields
+from etcdops.etcd_files.wal_entries import Request
 from etcdops.etcd_state.keys import ALL_THAT_FOLLOW
 
 ROOT = b"root"

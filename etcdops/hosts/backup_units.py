@@ -27,7 +27,7 @@ from etcdops.hosts.resources import (
 )
 from etcdops.output import format_duration
 
-NOTICES = (paths.NOTIFY, paths.NOTIFY_SERVICE)
+NOTIFICATIONS = (paths.NOTIFY, paths.NOTIFY_SERVICE)
 LONGEST_RUN = timedelta(hours=1)  # of one backup
 
 MINUTE = timedelta(minutes=1)
@@ -50,7 +50,7 @@ def resources(config: Config, facts: HostFacts) -> list[Resource]:
         Directory(paths.LIBRARY, 0o755),
         Directory(settings.dir, 0o700, owner(facts)),
         program(),
-        *notices(config, facts),
+        *notifications(config, facts),
         _service(config, facts),
         File(paths.BACKUP_TIMER, timer),
         Directory(paths.ENABLED_TIMERS, 0o755),
@@ -73,7 +73,7 @@ def owner(facts: HostFacts) -> str:
     return ROOT_OWNER if facts.runtime.in_container else ETCD_OWNER
 
 
-def notices(config: Config, facts: HostFacts) -> list[File]:
+def notifications(config: Config, facts: HostFacts) -> list[File]:
     """What tells others how the backups go, if config.yaml says whom."""
     if not config.notify:
         return []

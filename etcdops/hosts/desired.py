@@ -34,13 +34,13 @@ from etcdops.hosts.resources import (
     Directory,
     Enabled,
     File,
-    LogFolder,
     Release,
     Reloaded,
     Resource,
     Symlink,
     TakenOver,
     User,
+    WalFolder,
 )
 from etcdops.hosts.script_report import parse_conf
 from etcdops.hosts.tls_stage import TlsStage
@@ -48,8 +48,7 @@ from etcdops.pki import revocation
 from etcdops.pki.ca import Pair
 from etcdops.pki.keystore import MemberPki
 
-# What names the revocation list in etcd.conf, for the port for clients and for that for
-# members.
+# What names the revocation list in etcd.conf, for the client port and the peer port.
 REVOCATION_SETTINGS = {
     "ETCD_CLIENT_CRL_FILE": "client-crl-file",
     "ETCD_PEER_CRL_FILE": "peer-crl-file",
@@ -87,7 +86,7 @@ class DesiredHost:
 
 
 def release(want: DesiredHost) -> list[Resource]:
-    """The programs in /opt/etcd, with no link that makes them the ones that run."""
+    """The binaries in /opt/etcd, with no link that makes them the ones that run."""
     sha256 = want.config.release.sha256_for(architecture(want.facts.machine))
     return [
         Directory(paths.RELEASES, 0o755),
@@ -150,7 +149,7 @@ def revocation_list(want: DesiredHost) -> bytes | None:
 
 
 def _members_have_list(want: DesiredHost) -> bool:
-    """Whether the port for members has the list, too.
+    """Whether the peer port has the list, too.
 
     A member from before that port had one gets it once somebody is on the list whom the
     port would let in.
@@ -181,7 +180,7 @@ def configure(want: DesiredHost) -> list[Resource]:
         *_data_folder(want),
         Directory(paths.STATE_DIR, 0o700, ETCD_OWNER),
         *(
-            [LogFolder(want.member.log_folder)]
+            [WalFolder(want.member.log_folder)]
             if want.member.log_folder and not want.facts.has_data
             else []
         ),
@@ -382,7 +381,7 @@ def _unit(want: DesiredHost) -> bytes:
 
 def unit(config: Config, facts: HostFacts, *, follows_links: bool = False) -> bytes:
     """``follows_links``: with the guard of earlier releases, in which systemd itself
-    follows the link to the log."""
+    follows the link to the WAL."""
     cluster = config.cluster
     folder = log_folder(config.member(facts.name), facts)
     return render(

@@ -306,7 +306,7 @@ class HostFacts:
         return (
             bool(self.identity)
             and self.has_data
-            and not self.view.has_lost_log
+            and not self.view.has_lost_wal
             and (self.is_running or self.unit.enabled != "disabled")
         )
 

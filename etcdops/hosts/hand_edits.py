@@ -72,7 +72,7 @@ def _in_conf(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
             yield (
                 f"etcd.conf has {flag}={value}, {LOST}, and the clients of other CAs in"
                 " that file are locked out",
-                "to keep them, copy it to this machine, then inv trust-ca FILE",
+                "to keep them, copy it to the control machine, then inv trust-ca FILE",
             )
         elif MANAGED_SETTINGS.fullmatch(flag):
             continue

@@ -57,7 +57,7 @@ class NextStart:
     settings: EffectiveSettings = NO_SETTINGS  # of the next start
     dangerous: tuple[DangerousSetting, ...] = ()
     twice: tuple[str, ...] = ()  # settings that are both a flag and a variable
-    has_second_log: bool = False  # in a folder that its settings name
+    has_second_wal: bool = False  # in a folder that its settings name
     has_seen_files: bool = False  # that the process has open
     # what a start would not find of its data: log, database, snapshot
     lost: tuple[str, ...] = ()
@@ -97,7 +97,7 @@ def parse(report: Report) -> NextStart:
         settings=settings,
         dangerous=tuple(_dangerous(texts, settings)),
         twice=tuple(_twice(command, variables) if unit and config is None else ()),
-        has_second_log="second_log" in known,
+        has_second_wal="second_log" in known,
         has_seen_files="seen" in known,
         lost=all_of("lost"),
         missing=(*all_of("missing"), *(path for path in absent if path in used)),

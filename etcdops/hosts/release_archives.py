@@ -51,8 +51,8 @@ CHUNK = 256 * 1024
 
 _OTHER_SOURCE = "set release.url to a mirror or release.archive to a local copy"
 _NO_TRUST = (
-    "check the clock of this machine; if it has no list of trusted CAs, install the"
-    " package ca-certificates; on a Mac with Python from python.org, run 'Install"
+    "check the clock of the control machine; if it has no list of trusted CAs, install"
+    " the package ca-certificates; on a Mac with Python from python.org, run 'Install"
     " Certificates.command'; if a proxy or mirror has its own CA, set SSL_CERT_FILE"
 )
 
@@ -158,7 +158,7 @@ class ReleaseArchives:
 def _check_names(archive: Archive) -> None:
     """``OpsError`` if a local archive is damaged or not one of this release.
 
-    Hosts try its programs.
+    Hosts try its binaries.
     """
     try:
         with tarfile.open(archive.path, "r:gz") as tar:

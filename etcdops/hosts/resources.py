@@ -78,7 +78,7 @@ class DataFolder:
 
 
 @dataclass(frozen=True)
-class LogFolder:
+class WalFolder:
     """The folder in which a new member gets a folder for its write-ahead log."""
 
     path: str
@@ -249,7 +249,7 @@ Resource = (
     User
     | Directory
     | DataFolder
-    | LogFolder
+    | WalFolder
     | File
     | Symlink
     | Release

@@ -1,5 +1,5 @@
 """What records on each host at which revision the cluster is, and when, and keeps the
-member's log.
+member's WAL.
 
 etcd's data has no times. With these records, which every backup takes along, `inv
 restore --at` can go back to a time.

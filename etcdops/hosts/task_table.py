@@ -66,7 +66,7 @@ def require(task: str, runtime: Runtime, member: str) -> None:
         return
     if runtime.in_container:
         raise container_refusal(task, runtime)
-    # A deploy that was cut short leaves some members so, and not others.
+    # A deploy that was interrupted leaves some members so, and not others.
     raise WrongRuntime(
         f"the etcd of {member} was adopted, and still runs with its old setup",
         hint=runtime.way_to_change,

@@ -35,7 +35,7 @@ LARGER = (
 )
 # What etcd or etcdctl says, and what to do about it.
 HINTS = {
-    messages.QUOTA_IS_FULL: "inv space makes room",
+    messages.QUOTA_IS_FULL: "inv space frees space",
     messages.IS_COMPACTED: (
         "inv restore-keys KEY --revision=N --to=/old/ takes it from a backup"
     ),

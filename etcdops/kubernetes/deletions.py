@@ -4,7 +4,7 @@ its last consequence.
 `kubectl delete namespace shop` deletes no key. It writes a time of deletion into the
 namespace. Then controllers delete what is in it, one key after the other, and the
 namespace last. A Deployment goes at once, and the garbage collector then deletes what
-it has owned. So the moment to go back to is before the request, which may be a write.
+it has owned. So the time to go back to is before the request, which may be a write.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""Which objects of an earlier moment can come back into a cluster that runs, and in
-which order. Its controllers see each write at once, and act on it."""
+"""Which objects of an earlier point in time can come back into a cluster that runs, and
+in which order. Its controllers see each write at once, and act on it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Objects = Mapping[bytes, Object]  # by key
 
 
 class Relations:
-    """The objects of one moment, and how they depend on each other."""
+    """The objects of one point in time, and how they depend on each other."""
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
@@ -131,7 +131,7 @@ def left_out(
 
     def why_not(one: Object) -> str:
         if one.deletion:
-            return "it was being deleted at that moment"
+            return "it was being deleted at that time"
         for container in old.containers(one):
             now = present.get(container.key)
             if container.key not in writing and (not now or now.deletion):

@@ -34,7 +34,7 @@ RELEASES = CACHE / "releases"
 ANSWER_SECONDS = 3.0
 MAKE_SECONDS = 900.0
 
-# makes the programs of a version in a folder, and returns where they are
+# makes the binaries of a version in a folder, and returns where they are
 Build = Callable[[str, Path], Path]
 
 
@@ -163,10 +163,10 @@ def _unpack(package: str, folder: Path) -> Path:
     return folder / "root" / "usr" / "bin"
 
 
-def pack(version: str, arch: str, programs_in: Path, folder: Path) -> Path:
+def pack(version: str, arch: str, binaries_in: Path, folder: Path) -> Path:
     """Pack an archive like the official one.
 
-    The same programs always give the same bytes.
+    The same binaries always give the same bytes.
     """
     top = top_folder(version, arch)
     packed = folder / f"{top}.tar.gz"
@@ -185,7 +185,7 @@ def pack(version: str, arch: str, programs_in: Path, folder: Path) -> Path:
             "--mode=755",
             "--no-recursion",
             f"--transform=s,^[.],{top},",
-            f"--directory={programs_in}",
+            f"--directory={binaries_in}",
             ".",
             *(f"./{name}" for name in programs(version)),
         ]

@@ -67,7 +67,7 @@ def leftovers(fact: HostFacts) -> str:
     if fact.identity:
         return f"what is left of member {fact.identity.get('name')}"
     if fact.data:
-        return "the data of an attempt that was cut short"
+        return "the data of an attempt that was interrupted"
     return "the etcd that runs" if fact.is_running else ""
 
 

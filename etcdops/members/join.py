@@ -304,7 +304,7 @@ class Join:
                 if not learner.fact.is_running:
                     ends += 1
                     self._require_start(RESTART_SECONDS if ends < MAX_STARTS else 1)
-                # It comes further as long as its log or its database grows.
+                # It comes further as long as its WAL or its database grows.
                 if learner.applied > copied[0] or learner.size > copied[1]:
                     copied = (learner.applied, learner.size)
                     advanced = now
@@ -469,7 +469,7 @@ class Learner:
 def _look(host: Host) -> tuple[HostFacts, int]:
     """The facts, and how many bytes of data the learner has.
 
-    Its log does not count: etcd reserves 64 MB for each of its files.
+    Its WAL does not count: etcd reserves 64 MB for each of its files.
     """
     database = f"{paths.DATA_DIR}/member/snap"
     size = host.run('du -sk -- "$1" 2>/dev/null || true', database).stdout.split()

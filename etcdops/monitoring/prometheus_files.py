@@ -136,7 +136,7 @@ def _refuse_other_folder(path: Path, readme: bytes) -> None:
 
 
 def targets(config: Config) -> dict[str, str]:
-    """``HOST:PORT`` of each member: the port for clients, or one that serves only
+    """``HOST:PORT`` of each member: the client port, or one that serves only
     metrics, also to other hosts."""
     port = _metrics_port(config)
     return {

@@ -30,7 +30,7 @@ LINKS = """
     afterwards again alone also and before first for if in instead later only or those
     to what when with without
 """
-# After these, a command is only spoken of: "inv recover was cut short".
+# After these, a command is only spoken of: "inv recover was interrupted".
 STATEMENTS = "by can cannot could has is knows may that was will would"
 OTHER_PROGRAMS = """
     chmod chown dnf firewall-cmd firewall-offline-cmd journalctl kubectl loginctl mv

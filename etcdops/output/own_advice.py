@@ -32,7 +32,7 @@ def without_own_advice(line: str, instead: str = "") -> str:
 def names_only(hint: str, words: Sequence[str]) -> bool:
     """Whether ``hint`` begins with the command that has these words after its program.
 
-    "inv recover again" does not count: it goes on with what was cut short.
+    "inv recover again" does not count: it goes on with what was interrupted.
     """
     first = next(message.split(hint), message.Piece(""))
     if not first.is_command or hint.startswith(f"{first.text} again"):

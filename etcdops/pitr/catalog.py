@@ -214,7 +214,7 @@ def with_hosts(
 
 
 def _keep_apart(timeline: Timeline) -> Timeline:
-    """After old disks have come back, the archive has other writes under the same
+    """After a VM snapshot rollback, the archive has other writes under the same
     numbers than the hosts and later backups. What the hosts have counts until it is
     replaced."""
     end = timeline.archive_end

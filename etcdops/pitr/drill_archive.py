@@ -1,4 +1,4 @@
-"""The part of a drill that tests the WAL archive."""
+"""The part of a test restore that tests the WAL archive."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     """Read every segment of the snapshot's timeline. Replay the WAL from one backup to
     the next, and compare all keys; after the newest backup, also replay it to its end.
 
-    The second backup is ``snapshot``, or the last before it that the archive reaches.
+    The second backup is ``snapshot``, or the last before it that the archive covers.
     Returns how far it has come, for --json; None if there is no such backup.
     """
     manifest = snapshot.manifest
@@ -35,7 +35,8 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     segments = [file for file in timeline.archive if file.kind != STOP]
     damaged = check_files(backups.run, backups.store, segments, executor.catalog)
     _refuse_damage([*damaged.values()])
-    # Status names the backups for an earlier key. The drill tests the present one.
+    # Status names the backups for an earlier key. The test restore tests the present
+    # one.
     bases = bases_for_present_key(executor.catalog, timeline.id)
     until_it = [base for base in bases if base.taken <= manifest.taken]
     ranges = [wal for wal in ranges_of(segments, until_it) if wal.bases]
@@ -78,6 +79,6 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
 
 
 def _refuse_damage(reasons: list[str]) -> None:
-    """A restore goes on without a damaged file if it can. A drill must not."""
+    """A restore goes on without a damaged file if it can. A test restore must not."""
     if reasons:
         raise Refused("; ".join(reasons[:3]), hint=REPAIR, kind="stored-log-broken")

@@ -37,7 +37,7 @@ def retention_here(
     own = RetentionSettings.of(config, keep)
     longest, of_others = longest_retention(own, catalog.own_backups, now)
     keep = keep if is_typed else longest.keep
-    # If the clocks of the hosts jump ahead, that of this machine counts.
+    # If the clocks of the hosts jump ahead, that of the control machine counts.
     ahead = max(now - datetime.now(UTC), timedelta())
     window = timedelta(seconds=longest.wal_s) + ahead if longest.wal_s else None
     # Whole files that cannot be read here stop it until they have expired themselves.

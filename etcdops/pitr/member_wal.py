@@ -20,7 +20,7 @@ FOREVER = datetime.max.replace(tzinfo=UTC)
 
 
 @dataclass(frozen=True, order=True)
-class LogFile:
+class WalFile:
     """Files are numbered one after the other."""
 
     number: int
@@ -32,14 +32,14 @@ class LogFile:
 class MemberWal:
     """``aside``: the name of the data that was set aside; '' for the member's own.
 
-    The log has every request from ``since`` to ``until``, unless it is damaged.
+    The WAL has every request from ``since`` to ``until``, unless it is damaged.
     ``history_since`` and ``recorded_since``: from when on its host has recorded the
     times of the revisions that etcd still had, and of all.
     """
 
     aside: str
     folder: str
-    files: tuple[LogFile, ...]
+    files: tuple[WalFile, ...]
     beginning: wal.Beginning
     since: datetime
     until: datetime
@@ -59,8 +59,8 @@ class MemberWal:
         """Whether it begins with the empty cluster, so that it needs no backup."""
         return self.beginning.is_empty and self.files[0].number == 0
 
-    def file_with(self, entry: int) -> LogFile | None:
-        """Where to begin to read for this entry; None if the log begins later."""
+    def file_with(self, entry: int) -> WalFile | None:
+        """Where to begin to read for this entry; None if the WAL begins later."""
         earlier = [file for file in self.files if file.first_entry <= entry]
         return max(earlier, default=None)
 
@@ -82,7 +82,7 @@ def _parse_log(
     }
     files = _without_gap(
         [
-            LogFile(int(match["number"], 16), int(match["entry"], 16), time)
+            WalFile(int(match["number"], 16), int(match["entry"], 16), time)
             for name, time in times.items()
             if (match := FILE_NAME.fullmatch(name))
         ]
@@ -96,7 +96,7 @@ def _parse_log(
     # A file was written last when the next one began.
     since = files[0].written
     if beginning.has_first_entry and files[0].number == 0:
-        # The folder above is as old as the member, or as the first links to its log.
+        # The folder above is as old as the member, or as the first links to its WAL.
         since = min(since, times.get("..", since) - PERIOD)
     cluster, history, compacted, *_ = records.split(",")
     if cluster != str(beginning.cluster_id):  # in the first minute after a restore
@@ -114,7 +114,7 @@ def _parse_log(
     )
 
 
-def _without_gap(files: list[LogFile]) -> list[LogFile]:
+def _without_gap(files: list[WalFile]) -> list[WalFile]:
     """The newest of the ``files`` that follow each other."""
     files = sorted(files)
     return [
@@ -133,5 +133,5 @@ def _parse_times(report: Report) -> list[tuple[str, str]]:
     ]
 
 
-LOGS = Probe(_parse_logs, programs.MEMBER_LOGS)
+LOGS = Probe(_parse_logs, programs.MEMBER_WALS)
 TIMES = Probe(_parse_times, programs.RECORDED_TIMES)

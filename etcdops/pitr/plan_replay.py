@@ -12,7 +12,7 @@ from etcdops.backup import revision_times
 from etcdops.backup.find import Snapshot
 from etcdops.backup.manifest import Manifest
 from etcdops.etcd.releases import saves_index_too_early
-from etcdops.etcd_files.log_entries import LogEntry
+from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.pitr.archive.file_names import entry_of, is_stopped
 from etcdops.pitr.archive.segments import RELEASE
 from etcdops.pitr.coverage import Damage
@@ -54,7 +54,7 @@ class PlanReplay:
         self._archive = replace(executor.archive_of(plan.timeline), files=files)
 
     def by_etcd(self, work: Callable[[WalReplay[EtcdReplayer]], T]) -> T:
-        """For all that a cluster gets, or a drill judges. ``work`` may be called
+        """For all that a cluster gets, or a test restore judges. ``work`` may be called
         again."""
         with self._recording() as recording:
             sites = self._executor.sites
@@ -128,7 +128,7 @@ class PlanReplay:
             contradiction.hint = self._advice(contradiction.held.revision)
             raise
 
-    def _entries(self, first: int) -> Iterator[LogEntry | None]:
+    def _entries(self, first: int) -> Iterator[WalEntry | None]:
         work = self._executor.backups.work
         timeline = self._plan.timeline
         self._reader = WalReader(self._run, timeline, work, first, self._archive)
@@ -137,7 +137,7 @@ class PlanReplay:
     def _witnesses(self) -> list[Witness]:
         """The archive adds its own while it is read."""
         timeline = self._plan.timeline
-        # Old disks have come back: hosts and archive tell of different writes.
+        # After a VM snapshot rollback, hosts and archive have different writes.
         if timeline.wals and (timeline.rolled_back or is_stopped(timeline.archive)):
             return []
         witnesses = self._archive.witnesses

@@ -1,7 +1,7 @@
 """Decides which backup and which WAL lead to a recovery target.
 
-Every restore, the drill, retention and status ask ``plan``. It reads nothing but its
-arguments, so the same store gives the same plan on any machine.
+Every restore, the test restore, retention and status ask ``plan``. It reads nothing but
+its arguments, so the same store gives the same plan on any machine.
 """
 
 from __future__ import annotations
@@ -114,8 +114,8 @@ def latest_backup(catalog: Catalog, timeline: Timeline) -> Manifest:
                 f" later than {highest.name}, but has a lower revision, so a clock was"
                 " wrong",
                 hint=(
-                    "check the clock of this machine; or name the backup that you want"
-                    " instead of latest: inv snapshot.list"
+                    "check the clock of the control machine; or name the backup that"
+                    " you want instead of latest: inv snapshot.list"
                 ),
                 kind="latest-unknown",
             )

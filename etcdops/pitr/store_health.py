@@ -47,8 +47,8 @@ def patience(settings: ContinuousSection) -> timedelta:
 
 def lost_writes(end: End, member: str) -> Reason:
     return Reason(
-        f"the cluster has lost writes that the store has, up to {end.record}: old disks"
-        " may have come back; no more WAL is archived",
+        f"the cluster has lost writes that the store has, up to {end.record}:"
+        " VM snapshots may have been rolled back; no more WAL is archived",
         "inv restore latest brings those writes back; to go on without them: inv"
         f" restore {member}",
     )

@@ -1,7 +1,7 @@
 """Looks whether the data of a member has writes that the cluster lacks, before a task
 sets that data aside.
 
-Revisions show that only until the cluster has come as far with other writes. The logs
+Revisions show that only until the cluster has come as far with other writes. The WALs
 show it for good: two members that have the same entry have all entries before it, too.
 """
 
@@ -15,26 +15,26 @@ from pathlib import Path
 
 from etcdops import paths
 from etcdops.backup import missing_writes
-from etcdops.backup.fetch_file import require_room
+from etcdops.backup.fetch_file import require_free_space
 from etcdops.backup.workspace import workspace
 from etcdops.cluster.ask_members import ask_members
 from etcdops.errors import HostsFailed, OpsError, Reason, Refused, cause, raise_local
 from etcdops.etcd.quorum_and_leader import Views, statuses_of
 from etcdops.etcd.why_unhealthy import is_no_member
-from etcdops.etcd_files.log_entries import EntryReader, LogEntry, parse_request
+from etcdops.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
 from etcdops.output import count
 from etcdops.pitr.member_wal import LOGS, MemberWal
 from etcdops.pitr.timeline import Timeline
-from etcdops.pitr.wal_reader import FILE_SIZE, WalReader, fetch_log_file
+from etcdops.pitr.wal_reader import FILE_SIZE, WalReader, fetch_wal_file
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
 # The kinds of requests that a client misses if they are lost begin so.
 WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable")
 READS = (" get", " list")
-FILES = 3  # of a member's log, in which its newest writes are searched
+FILES = 3  # of a member's WAL, in which its newest writes are searched
 
-Writes = dict[int, int]  # a hash of each request, by its index in the log
+Writes = dict[int, int]  # a hash of each request, by its index in the WAL
 
 
 def look(run: Run, name: str) -> str:
@@ -49,7 +49,7 @@ def look(run: Run, name: str) -> str:
         raise Refused(
             reason.message, host=name, hint=reason.hint, kind="last-copy-of-writes"
         )
-    log = _own_log(views, name)
+    log = _own_wal(views, name)
     is_older = log and _serving(views, name) and not _timeline(views, name, log).running
     if is_older and (loss := _beyond_backups(run, name)):
         run.ui.warn(loss)
@@ -76,13 +76,13 @@ def of_former_members(run: Run, views: Views) -> Iterator[Reason]:
         try:
             yield from filter(None, [find(run, views, name)])
         except OpsError as error:  # not everybody may write beside config.yaml
-            run.ui.warn(f"the log of {name} is not compared with the others: {error}")
+            run.ui.warn(f"the WAL of {name} is not compared with the others: {error}")
 
 
 def find(run: Run, views: Views, name: str) -> Reason | None:
-    """Compare the log of ``name`` with those of the members that serve. The ``views``
+    """Compare the WAL of ``name`` with those of the members that serve. The ``views``
     have the answers to ``LOGS``."""
-    log = _own_log(views, name)
+    log = _own_wal(views, name)
     if not log or views[name].waits_for_disk or _serves_with_all(views, name):
         return None
     timeline = _timeline(views, name, log)
@@ -93,14 +93,14 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
             writes = run.fleet.on(name, partial(_newest_writes, log=log, work=work))
         except HostsFailed as error:  # it may be replaced for just this reason
             raise_local(error.reasons)
-            run.ui.warn(f"{cause(error)}; so its log is not compared with the others")
+            run.ui.warn(f"{cause(error)}; so its WAL is not compared with the others")
             return None
         lacking = _lacking(run, timeline, work, writes) if writes else 0
     if not lacking:
         return None
     return Reason(
         "writes are missing in the cluster, and its data may be all that is left of"
-        f" them: its log has {count(lacking, 'acknowledged write')} or more that the"
+        f" them: its WAL has {count(lacking, 'acknowledged write')} or more that the"
         " cluster lacks",
         f"inv restore {name} goes on with its data, and first saves what the cluster"
         " has instead in a backup; or, if nobody needs these writes, on that host:"
@@ -109,7 +109,7 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
     )
 
 
-def _own_log(views: Views, name: str) -> MemberWal | None:
+def _own_wal(views: Views, name: str) -> MemberWal | None:
     logs = LOGS.of(views[name]) if name in views else []
     return next((log for log in logs if not log.aside), None)
 
@@ -127,23 +127,23 @@ def _serves_with_all(views: Views, name: str) -> bool:
 
 
 def _timeline(views: Views, name: str, log: MemberWal) -> Timeline:
-    """The other members that serve in the cluster of this ``log``, with their logs."""
+    """The other members that serve in the cluster of this ``log``, with their WALs."""
     running = {
         other: views[other]
         for other, status in statuses_of(_serving(views, name)).items()
         if status.cluster_id == log.beginning.cluster_id
     }
-    logs = [(other, own) for other in running if (own := _own_log(views, other))]
+    logs = [(other, own) for other in running if (own := _own_wal(views, other))]
     return Timeline(log.cluster_id, wals=logs, running=running)
 
 
 def _newest_writes(host: Host, log: MemberWal, work: Path) -> Writes:
-    """The committed writes in the newest file of the log that has any. Entries that are
+    """The committed writes in the newest file of the WAL that has any. Entries that are
     not committed do not count: a new leader may replace them."""
     for file in reversed(log.files[-FILES:]):
-        require_room(work, FILE_SIZE)
+        require_free_space(work, FILE_SIZE)
         path = work / "own.wal"
-        fetch_log_file(host, log, file.number, path)
+        fetch_wal_file(host, log, file.number, path)
         with path.open("rb") as stream:
             path.unlink()
             if writes := _writes_in(EntryReader().committed_in(stream)):
@@ -151,7 +151,7 @@ def _newest_writes(host: Host, log: MemberWal, work: Path) -> Writes:
     return {}
 
 
-def _writes_in(entries: Iterable[LogEntry]) -> Writes:
+def _writes_in(entries: Iterable[WalEntry]) -> Writes:
     return {
         entry.index: hash(entry.data)
         for entry in entries
@@ -162,14 +162,14 @@ def _writes_in(entries: Iterable[LogEntry]) -> Writes:
 
 
 def _lacking(run: Run, timeline: Timeline, work: Path, writes: Writes) -> int:
-    """How many of ``writes`` the logs of the cluster are known to lack."""
+    """How many of ``writes`` the WALs of the cluster are known to lack."""
     last = max(writes)
     chain = WalReader(run, timeline, work, last)
     entry = next(chain.entries(), None)
     if entry and hash(entry.data) == writes[last]:
         return 0
     if not entry and (chain.trouble or not timeline.wals):
-        run.ui.line("no other log reaches back to its last write: only revisions count")
+        run.ui.line("no other WAL reaches back to its last write: only revisions count")
         return 0
     begin = min(log.files[0].first_entry for _, log in timeline.wals)
     chain = WalReader(run, timeline, work, max(min(writes), begin))

@@ -1,7 +1,8 @@
-"""Reads the entries of one timeline from the logs of several hosts, and of the store.
+"""Reads the entries of one timeline from the WALs of several hosts, and of the store.
 
-All members have the same committed entries. So where one log has a gap, is damaged or
-ends, another goes on. A host only sends its files, and this machine has one at a time.
+All members have the same committed entries. So where one WAL has a gap, is damaged or
+ends, another goes on. A host only sends its files, and the control machine has one at a
+time.
 """
 
 from __future__ import annotations
@@ -13,9 +14,9 @@ from pathlib import Path
 from typing import BinaryIO
 
 from etcdops import programs
-from etcdops.backup.fetch_file import fetch_file, require_room
+from etcdops.backup.fetch_file import fetch_file, require_free_space
 from etcdops.errors import OpsError, raise_local
-from etcdops.etcd_files.log_entries import EntryReader, LogEntry
+from etcdops.etcd_files.wal_entries import EntryReader, WalEntry
 from etcdops.output import MIB
 from etcdops.pitr.archive.file_names import End
 from etcdops.pitr.archive.wal_archive import ArchiveReader
@@ -37,7 +38,7 @@ class _Source:
 
     name: str
     next_entry: int
-    read: Callable[[], Iterator[LogEntry]]
+    read: Callable[[], Iterator[WalEntry]]
 
     def __str__(self) -> str:
         return self.name
@@ -50,7 +51,7 @@ def _name_of(host: str, log: MemberWal) -> str:
 @dataclass
 class WalReader:
     """``next_entry`` is the index of the entry that is read next. ``errors``: why a
-    log or a part of it was not read."""
+    WAL or a part of it was not read."""
 
     run: Run
     timeline: Timeline
@@ -59,12 +60,12 @@ class WalReader:
     stored: ArchiveReader | None = None
     errors: list[OpsError] = field(default_factory=list)
     _sources: list[_Source] = field(default_factory=list)
-    # logs that have more after a record that cannot be read, and the entry there
+    # WALs that have more after a record that cannot be read, and the entry there
     _ends_early: dict[str, int] = field(default_factory=dict)
-    _last: LogEntry | None = None  # the one before ``next_entry``
-    _tails: list[Sequence[LogEntry]] = field(default_factory=list)
+    _last: WalEntry | None = None  # the one before ``next_entry``
+    _tails: list[Sequence[WalEntry]] = field(default_factory=list)
 
-    def entries(self) -> Iterator[LogEntry]:
+    def entries(self) -> Iterator[WalEntry]:
         """All entries from ``next_entry`` on, as far as any WAL has them.
 
         The last ones are those that the furthest WAL has not seen committed. Clients
@@ -72,7 +73,7 @@ class WalReader:
         """
         return filter(None, self.entries_with_pauses())
 
-    def entries_with_pauses(self) -> Iterator[LogEntry | None]:
+    def entries_with_pauses(self) -> Iterator[WalEntry | None]:
         """With a None where one WAL ends, and the next one would be fetched."""
         self._sources = [
             _Source(
@@ -135,7 +136,7 @@ class WalReader:
         usable = (one for one in self._sources if one.next_entry <= self.next_entry)
         return next(usable, None)
 
-    def _going_on(self, source: _Source) -> Iterator[LogEntry]:
+    def _going_on(self, source: _Source) -> Iterator[WalEntry]:
         """The entries of a WAL from ``next_entry`` on, until it ends or has a gap."""
         self.run.ui.line(f"read the WAL of {source}")
         for entry in source.read():
@@ -146,12 +147,12 @@ class WalReader:
                 self._last = entry
                 yield entry
             elif self._last and entry.index == self._last.index and entry != self._last:
-                # old disks have come back, and the cluster has gone on from there
+                # VM snapshots were rolled back, and the cluster has gone on from there
                 self.errors.append(OpsError(f"{source}: its WAL has other writes"))
                 break
         self._sources.remove(source)
 
-    def _in_store(self, log: ArchiveReader) -> Iterator[LogEntry]:
+    def _in_store(self, log: ArchiveReader) -> Iterator[WalEntry]:
         # with the last one that was read, to compare it
         try:
             yield from log.entries_from(
@@ -162,7 +163,7 @@ class WalReader:
                 raise
             self.errors.append(error)  # the hosts may have all that is needed
 
-    def _on_host(self, host: str, log: MemberWal) -> Iterator[LogEntry]:
+    def _on_host(self, host: str, log: MemberWal) -> Iterator[WalEntry]:
         first = log.file_with(self.next_entry)
         assert first  # ``_next_source`` has seen to that
         number = first.number
@@ -194,27 +195,27 @@ class WalReader:
     def _fetch(self, name: str, log: MemberWal, number: int, path: Path) -> bool | None:
         """Copy a file of the WAL to ``path``. Returns whether another one follows it;
         None if the host has failed."""
-        require_room(self.work, FILE_SIZE)
+        require_free_space(self.work, FILE_SIZE)
         path.unlink(missing_ok=True)
-        fetch = partial(fetch_log_file, log=log, number=number, path=path)
+        fetch = partial(fetch_wal_file, log=log, number=number, path=path)
         answers = self.run.fleet.try_all(fetch, [name])
         raise_local(answers.errors.values())
         self.errors += answers.errors.values()
         return answers.get(name)
 
 
-def fetch_log_file(host: Host, log: MemberWal, number: int, path: Path) -> bool:
+def fetch_wal_file(host: Host, log: MemberWal, number: int, path: Path) -> bool:
     """Copy a file of ``log`` to ``path``. Returns whether another one follows it."""
-    send = partial(host.run, programs.SEND_LOG_FILE, log.folder, str(number))
+    send = partial(host.run, programs.SEND_WAL_FILE, log.folder, str(number))
     return "goes_on" in fetch_file(host, send, path)
 
 
 def _has_more(stream: BinaryIO) -> bool:
-    """Whether the rest of a file has more than the zeros that follow a log."""
+    """Whether the rest of a file has more than the zeros that follow a WAL."""
     chunks = iter(partial(stream.read, MIB), b"")
     return any(chunk != bytes(len(chunk)) for chunk in chunks)
 
 
-def _end_of(tail: Sequence[LogEntry]) -> tuple[int, int]:
+def _end_of(tail: Sequence[WalEntry]) -> tuple[int, int]:
     """As in raft, the WAL with the higher term at its end is the newer one."""
     return tail[-1].term, tail[-1].index

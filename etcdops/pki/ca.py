@@ -267,7 +267,7 @@ class CA:
         raise PemError(
             "certificate",
             f"the CA {wrong_dates(last, now)}",
-            "if the clocks of the hosts and of this machine are right, run inv"
+            "if the clocks of the hosts and of the control machine are right, run inv"
             " rotate-ca to replace it; if there is no cluster yet, move its files away,"
             " then run inv gen-ca",
         )

@@ -5,7 +5,7 @@ the certificates of several CAs, and anybody may have signed it. It must be DER:
 3.6 refuses every client if it is PEM.
 
 Both ports of a member have the same list. Members from earlier releases have it on
-their port for clients only, and need a restart to get it on the other one. So its
+their client port only, and need a restart to get it on the other one. So its
 issuer says whether that port would let in anybody on the list.
 """
 
@@ -87,7 +87,7 @@ def is_revoked(folder: Path, certificate_pem: bytes) -> bool:
 
 
 def is_for_members(der: bytes) -> bool:
-    """Whether the port for members would let in somebody on this list."""
+    """Whether the peer port would let in somebody on this list."""
     return _load(der, REVOKED).issuer == FOR_ALL_PORTS
 
 

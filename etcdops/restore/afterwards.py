@@ -1,7 +1,7 @@
 """Makes a cluster ready for the next disaster, right after a restore or a recovery.
 
-The new cluster has another id, and no log leads there from an older backup. So there is
-no way back to its moments until it has a backup of its own.
+The new cluster has another id, and no WAL leads there from an older backup. So there is
+no point-in-time recovery until it has a backup of its own.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from etcdops.runs.run import Run
 from etcdops.runs.steps import Step
 from etcdops.runs.upkeep_record import LastRun
 
-# for a run that only completes one which was cut short
+# for a run that only completes one which was interrupted
 NOT_DONE = "left to do: inv backup; on new hosts also inv snapshot.schedule"
 NOT_HANDED_OVER = Reason("nobody has looked at the applications", "inv doctor")
 NO_BACKUP = Reason("the new cluster has no backup", "inv backup")

@@ -93,7 +93,7 @@ class OldCluster:
 
     @property
     def unfinished(self) -> str:
-        """The id of a restore that was cut short, 'recover' for a recovery before its
+        """The id of a restore that was interrupted, 'recover' for a recovery before its
         swap of data, '' for nothing."""
         return self.unfinished_swap or (
             paths.RECOVERY if self.stopped_by_recover else ""
@@ -101,8 +101,8 @@ class OldCluster:
 
     @property
     def may_have_served(self) -> bool:
-        """Whether etcd was allowed to start with the data of a restore that was cut
-        short, on some host."""
+        """Whether etcd was allowed to start with the data of a restore that was
+        interrupted, on some host."""
         return any(
             restore.swapped and not restore.blocked_by
             for restore in self.restores.values()
@@ -134,7 +134,7 @@ class OldCluster:
 
     @property
     def stopped_by_recover(self) -> list[str]:
-        """The hosts where a recovery that was cut short keeps etcd from starting.
+        """The hosts where a recovery that was interrupted keeps etcd from starting.
 
         Their data is as it was.
         """
@@ -146,7 +146,7 @@ class OldCluster:
 
     @property
     def unfinished_swap(self) -> str:
-        """The id of a swap of data that was cut short, '' if there is none, or only a
+        """The id of a swap of data that was interrupted, '' if there is none, or only a
         recovery before its swap."""
         ids = {restore.unfinished for restore in self.restores.values()}
         return next(iter(ids - {"", paths.RECOVERY}), "")

@@ -18,8 +18,8 @@ class Commands:
     """``selection``: the words that say what this run restores. The other fields say
     from where.
 
-    Each command names the moment. Without it, a later run may find a newer deletion,
-    and --at=10m would be another time.
+    Each command names the recovery target. Without it, a later run may find a newer
+    deletion, and --at=10m would be another time.
     """
 
     selection: str

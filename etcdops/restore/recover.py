@@ -149,18 +149,18 @@ class Recovery:
 
     @property
     def sources(self) -> Sequence[str]:
-        """The survivors whose data may be taken. The logs of separate clusters cannot
+        """The survivors whose data may be taken. The WALs of separate clusters cannot
         be compared."""
         split = self.hosts.split
         return sorted(split.largest.names) if split else self.hosts.survivors
 
     def read_logs(self) -> None:
-        """Without a survivor no log changes any more, so the user can see the result
+        """Without a survivor no WAL changes any more, so the user can see the result
         before the question."""
         snapshot = recover_from_wal.without_survivor(self.backups)
         if not snapshot:
             raise Refused(
-                "no host that can be reached has data, or a log that leads on from a"
+                "no host that can be reached has data, or a WAL that leads on from a"
                 " backup",
                 hint="inv restore latest",
                 kind="no-data",
@@ -285,7 +285,7 @@ def _refuse_if_any_answers(run: Run, lost: Sequence[str]) -> None:
 
 
 def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
-    """End a swap of data that was cut short. Returns whether there is still something
+    """End a swap of data that was interrupted. Returns whether there is still something
     to recover.
 
     Where etcd has not been allowed to start since, the old data is put back. Elsewhere
@@ -301,7 +301,7 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
         what += ", and set aside what was written since"
     if is_blocked and hosts.with_quorum:
         raise Refused(
-            f"restore {id_} was cut short, and {', '.join(hosts.with_quorum)} can"
+            f"restore {id_} was interrupted, and {', '.join(hosts.with_quorum)} can"
             " commit",
             hint=(
                 "take hosts that are lost for good out of config.yaml, then inv"
@@ -316,12 +316,12 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
         else:
             _keep_restored_data(run, part, hosts)
 
-    change = f"restore {id_} was cut short: {what}; then look again"
+    change = f"restore {id_} was interrupted: {what}; then look again"
     seconds = carry_out(
         run,
         [Step.on(hosts.facts, change, end)],
         lambda: run.confirm(
-            f"Restore {id_} was cut short: {what}",
+            f"Restore {id_} was interrupted: {what}",
             hosts.facts,
             answer=run.config.cluster.name,
         ),
@@ -331,7 +331,7 @@ def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
 
 
 def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
-    """Do the last step of the swap that was cut short."""
+    """Do the last step of the swap that was interrupted."""
     id_ = hosts.unfinished_swap
     if hosts.with_quorum:
         views = swap_data.wait_for_quorum(part, part.names)
@@ -341,14 +341,14 @@ def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
     if hosts.with_quorum:
         begin_timeline(part, "recover")
         run.ui.result(
-            f"recovery {id_} was cut short in its last step, and is complete now"
+            f"recovery {id_} was interrupted in its last step, and is complete now"
         )
         run.ui.line(afterwards.NOT_DONE)
         run.announce(OnClients.START)
 
 
 def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
-    """Cancel a recovery that was cut short and is not needed any more: start the
+    """Cancel a recovery that was interrupted and is not needed any more: start the
     members that it stopped."""
     run.ui.line(reason.message)
     stopped = hosts.stopped_by_recover
@@ -358,13 +358,13 @@ def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
         if failed := restart_survivors(part, hosts):
             raise HostsFailed(failed, hint="inv recover again")
         run.ui.result(
-            f"the recovery that was cut short is cancelled, and etcd starts on {names}:"
-            " inv status"
+            "the recovery that was interrupted is cancelled, and etcd starts on"
+            f" {names}: inv status"
         )
 
-    change = "cancel the recovery that was cut short; systemctl start etcd"
+    change = "cancel the recovery that was interrupted; systemctl start etcd"
     question = (
-        f"Cancel the recovery that was cut short, and start etcd on {names} with its"
+        f"Cancel the recovery that was interrupted, and start etcd on {names} with its"
         " present data"
     )
     carry_out(
@@ -438,9 +438,9 @@ def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
         return
     total = refusals.member_list.members_at_start(run.config, hosts.facts)
     have_moved = refusals.member_list.too_many_have_moved(run.config, hosts.facts)
-    # one without its log cannot start, but its database can be saved
+    # one without its WAL cannot start, but its database can be saved
     whole = [
-        name for name in hosts.survivors if not hosts.facts[name].view.has_lost_log
+        name for name in hosts.survivors if not hosts.facts[name].view.has_lost_wal
     ]
     if len(whole) < quorum(total) or have_moved:
         return
@@ -525,8 +525,8 @@ def _save_stopped(
     )
     raise_local(logs.errors.values())
     logs.raise_errors()
-    snapshots: dict[str, Snapshot] = {}  # the newest log comes first
-    with_short_log = set()
+    snapshots: dict[str, Snapshot] = {}  # the newest WAL comes first
+    with_short_wal = set()
 
     def save_host(host: Host) -> tuple[Manifest, bool]:
         path = work / f"{host.name}.db"
@@ -553,41 +553,41 @@ def _save_stopped(
             continue
         manifest, log_is_short = saved[name]
         if log_is_short:
-            with_short_log.add(name)
+            with_short_wal.add(name)
             run.ui.line(
-                f"{name}: its log lacks its last entries, but its database has them"
+                f"{name}: its WAL lacks its last entries, but its database has them"
             )
         path = work / f"{name}.db"
         manifest = recover_from_wal.try_to_rescue(backups, path, manifest)
         snapshots[name] = Snapshot(manifest.name, path, verify_snapshot(path), manifest)
         position = logs[name][0].position
         run.ui.line(
-            f"{name}: its log ends at term {position.term}, index {position.index}"
+            f"{name}: its WAL ends at term {position.term}, index {position.index}"
             f" (known as committed: up to index {position.committed}); revision"
             f" {manifest.revision}"
         )
     furthest = newest_survivor(
         {name: snapshot.info.revision for name, snapshot in snapshots.items()},
-        with_short_log,
+        with_short_wal,
     )
     return furthest, snapshots[furthest], logs[furthest][0].position
 
 
 def newest_survivor(
-    revisions: Mapping[str, int], with_short_log: Collection[str]
+    revisions: Mapping[str, int], with_short_wal: Collection[str]
 ) -> str:
-    """The survivor with the newest data. ``revisions`` has that with the newest log
+    """The survivor with the newest data. ``revisions`` has that with the newest WAL
     first.
 
-    ``with_short_log``: their databases have entries that their logs lack. All of a
+    ``with_short_wal``: their databases have entries that their WALs lack. All of a
     database is committed, so a member with a lower revision lacks committed entries.
     """
     by_log = next(iter(revisions))
-    return max([by_log, *with_short_log], key=revisions.__getitem__)
+    return max([by_log, *with_short_wal], key=revisions.__getitem__)
 
 
 def _read_wal(host: Host, path: Path) -> tuple[wal.Log, int]:
-    """Read the write-ahead log on ``host``: the log, and at which byte of its last file
+    """Read the write-ahead log on ``host``: the WAL, and at which byte of its last file
     it ends.
 
     It is copied to ``path`` first, as it may have hundreds of MB.

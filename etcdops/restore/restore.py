@@ -117,7 +117,7 @@ def _with_data_of_member(
     # After its data is saved, the member would be allowed to start again.
     if other not in ("", paths.RECOVERY):
         raise Refused(
-            f"restore {other} was cut short here",
+            f"restore {other} was interrupted here",
             host=name,
             hint="inv restore-undo, then run the same command again",
             kind="restore-cut-short",
@@ -146,7 +146,7 @@ def _before_saving(run: Run, old: OldCluster, name: str) -> list[str]:
 
 
 def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
-    """The latest backup and the log after it, as the store has them. Warns if a host
+    """The latest backup and the WAL after it, as the store has them. Warns if a host
     has later writes."""
     snapshot = latest_in_store(backups, target)
     latest = snapshot.manifest
@@ -192,13 +192,13 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
 
 
 def _refuse_other_time(old: OldCluster, source: Source) -> None:
-    """``UsageError`` if the same command means another moment than it did when it was
-    cut short."""
+    """``UsageError`` if the same command means another time than it did when it was
+    interrupted."""
     at = source.typed if isinstance(source, AtTime) else ""
     if old.unfinished_swap and typed_times.AGO.fullmatch(at.strip()):
         raise UsageError(
-            f"restore {old.unfinished_swap} was cut short, and --at={at} means a later"
-            " time now than it did then",
+            f"restore {old.unfinished_swap} was interrupted, and --at={at} means a"
+            " later time now than it did then",
             hint="use the time that was shown then, as in --at=14:31",
         )
 
@@ -304,7 +304,7 @@ def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
 
 
 def undo(run: Run) -> None:
-    """Put the old data back where a restore was cut short, and start the members that
+    """Put the old data back where a restore was interrupted, and start the members that
     have data."""
     old = hosts_with_old_data.read(run)
     if _is_sealed(old):
@@ -321,7 +321,7 @@ def undo(run: Run) -> None:
         if old.stopped:
             hint = f"etcd does not run on {', '.join(old.stopped)}: inv start"
         raise Refused(
-            "no restore was cut short on any of these hosts",
+            "no restore was interrupted on any of these hosts",
             hint=hint,
             kind="nothing-to-undo",
         )
@@ -351,7 +351,7 @@ def _undo_and_report(run: Run, old: OldCluster) -> None:
 
 
 def _undo_before_restore(backups: Backups, old: OldCluster) -> None:
-    """Undo a restore that was cut short, so that another one can begin."""
+    """Undo a restore that was interrupted, so that another one can begin."""
     # clients may have written to it, even if a host is still kept from starting
     if old.may_have_served:
         save_last_snapshot(backups, old)
@@ -420,7 +420,7 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
 
 
 def _finish_interrupted(run: Run, old: OldCluster) -> str:
-    """Finish a restore that was cut short after it had succeeded. Returns its id, ''
+    """Finish a restore that was interrupted after it had succeeded. Returns its id, ''
     if there is none."""
     if not (_is_sealed(old) or _is_recorded(run, old)):
         return ""
@@ -433,13 +433,13 @@ def _finish_interrupted(run: Run, old: OldCluster) -> str:
     )
     if carry_out(run, [step], effects=[OnClients.START]) is not None:
         run.ui.result(
-            f"restore {id_} was cut short in its last step, and is complete now"
+            f"restore {id_} was interrupted in its last step, and is complete now"
         )
     return id_
 
 
 def _is_sealed(old: OldCluster) -> bool:
-    """Whether a restore was cut short after it had succeeded on every host.
+    """Whether a restore was interrupted after it had succeeded on every host.
 
     It cannot be undone any more: some hosts may have set their old data aside.
     """
@@ -450,7 +450,7 @@ def _is_sealed(old: OldCluster) -> bool:
 
 
 def _is_recorded(run: Run, old: OldCluster) -> bool:
-    """Whether a restore was cut short just before that: every member is recorded, so
+    """Whether a restore was interrupted just before that: every member is recorded, so
     the new cluster has been checked.
 
     ``Unhealthy`` if it does not serve now: clients may have written to it, and one slow
@@ -528,7 +528,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         if old.damaged and manifest and manifest.cluster_id == old.recorded_id:
             way = "inv restore --at=TIME" if old.is_kubeadm else "inv recover"
             run.ui.warn(
-                f"the logs on {', '.join(old.damaged)} may have later writes than this"
+                f"the WALs on {', '.join(old.damaged)} may have later writes than this"
                 f" snapshot; {way} brings them back"
             )
         return
@@ -575,10 +575,10 @@ def _undo_changes(old: OldCluster) -> Iterator[str]:
 
 
 def _what_undo_does(id_: str) -> str:
-    if id_ == paths.RECOVERY:  # it was cut short before it replaced anything
+    if id_ == paths.RECOVERY:  # it was interrupted before it replaced anything
         return (
-            "cancel the inv recover that was cut short, and start etcd with its present"
-            " data"
+            "cancel the inv recover that was interrupted, and start etcd with its"
+            " present data"
         )
     return f"put back the data that restore {id_} replaced"
 

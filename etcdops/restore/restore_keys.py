@@ -76,7 +76,7 @@ def restore_keys(
 ) -> None:
     """Write the keys that begin with ``prefix`` as they were in a backup.
 
-    ``at`` and ``revision``: as they were at an earlier moment. Without a backup
+    ``at`` and ``revision``: as they were at an earlier point in time. Without a backup
     ``which``, a revision is read from the running cluster. ``to`` replaces the prefix
     in the names that are written. A key that exists with another value stays, unless
     ``overwrite`` is set. ``exact``: only the key ``prefix`` itself.
@@ -100,7 +100,7 @@ def restore_keys(
     elif which and which.endswith(".json"):
         if wanted:
             raise UsageError(
-                f"{which} has the keys of one moment only",
+                f"{which} has the keys of one point in time only",
                 hint="leave out --at and --revision, or name a backup",
             )
         source = which

@@ -27,13 +27,13 @@ from etcdops.restore.write_keys import compare
 from etcdops.restore.write_objects import APPLY_AGAIN, Undo
 from etcdops.runs.run import Run
 
-# After etcd's own history: the nearer the search begins, the less log it repeats.
+# After etcd's own history: the nearer the search begins, the less WAL it replays.
 LOOK_BACK = (timedelta(hours=1), timedelta(days=1), timedelta(days=30))
 END_SECONDS = 120  # for a deletion that is under way; pods usually get 30
 POLL_SECONDS = 2
-NAME_THE_MOMENT = (
+NAME_THE_TIME = (
     "inv snapshot.changes shows what was deleted, and in which namespace; or name a"
-    " moment at which it was there: --at=14:31, or --snapshot=NAME"
+    " time at which it was there: --at=14:31, or --snapshot=NAME"
 )
 ONLY_OBJECTS = (
     "etcd has only the objects: pods start anew, and what was deleted elsewhere stays"
@@ -68,7 +68,7 @@ def restore_objects(
     old = Relations(read_objects(keys.values()))
     root = target.choose(old.objects.values())
     if not root:
-        raise OpsError(f"{source} has no {target}", hint=NAME_THE_MOMENT)
+        raise OpsError(f"{source} has no {target}", hint=NAME_THE_TIME)
     write_objects.require_none_was_dying([root], source)
     commands = Commands(target.flags, which, moment, raw)
     undo = Undo(run, client, old, source, commands, root.key, "object")
@@ -124,11 +124,11 @@ def _before_deletion(backups: find.Backups, target: Target) -> AtRevision:
             run.ui.line(f"{when}  revision {deletion.first}  {deletion}".lstrip())
             return AtRevision(deletion.first - 1)
     if matching:
-        why = "that is older than the logs, or encrypted"
+        why = "that is older than the WALs, or encrypted"
         message = f"it is unknown when the deletion of {target} began: {why}"
     else:
         message = f"no deletion of {target} is known after revision {seen.after}"
-    raise OpsError(message, hint=NAME_THE_MOMENT)
+    raise OpsError(message, hint=NAME_THE_TIME)
 
 
 def _ever_further_back(backups: find.Backups) -> Iterator[Seen]:

@@ -35,9 +35,9 @@ from etcdops.hosts.resources import (
     Change,
     DataFolder,
     Directory,
-    LogFolder,
     Release,
     User,
+    WalFolder,
     diff,
 )
 from etcdops.output import count
@@ -98,15 +98,15 @@ class DataSwap:
             for name, fact in old.facts.items()
         }
         changes = {}
-        # as for a deploy, but without a new log: the restored data brings one
+        # as for a deploy, but without a new WAL: the restored data brings one
         for name, want in host_changes.desired_states(run, new_hosts, token).items():
             stage = tls_stage.after_restore(want.facts, config.cluster.tls)
-            # a container keeps its setup, and only needs the programs that restore
+            # a container keeps its setup, and only needs the binaries that restore
             steps = [desired.release] if want.facts.runtime.in_container else []
             resources = [
                 resource
                 for resource in desired.resources(replace(want, stage=stage), *steps)
-                if not isinstance(resource, LogFolder)
+                if not isinstance(resource, WalFolder)
             ]
             changes[name] = diff(resources, old.facts[name])
         return cls(run, old, data, id_, token, bump, changes, snapshot.manifest)

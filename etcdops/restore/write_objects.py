@@ -235,12 +235,12 @@ def _require_no_errors(errors: Sequence[OpsError], done: str) -> None:
 
 
 def require_none_was_dying(left_out: Iterable[Object], source: str) -> None:
-    """``OpsError`` if the moment was too late for an object that somebody misses."""
+    """``OpsError`` if the time was too late for an object that somebody misses."""
     for one in left_out:
         if one.deletion and not one.is_routine:
             raise OpsError(
                 f"{one} is not restored: in {source}, it is being deleted already",
-                hint=f"inv restore-keys {target_of(one).flags} finds the moment before",
+                hint=f"inv restore-keys {target_of(one).flags} finds the time before",
             )
 
 

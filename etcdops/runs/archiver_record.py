@@ -13,7 +13,7 @@ from etcdops.runs.local_record import LocalRecord
 
 
 class LastTry(LocalRecord):
-    """Its last try to store the log. Without an ``error``, that has worked."""
+    """Its last try to archive the WAL. Without an ``error``, that has worked."""
 
     kind: ClassVar = "archiver"
 

@@ -90,7 +90,7 @@ class Interrupts:
     @contextlib.contextmanager
     def defer(self, activity: str = "") -> Iterator[None]:
         """The first Ctrl-C takes effect after the block only; ``activity`` says what a
-        second one has cut short."""
+        second one has interrupted."""
         before = self.progress
         self.progress = activity or before
         self._deferred += 1

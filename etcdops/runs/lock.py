@@ -1,9 +1,9 @@
 """The lock of a cluster: only one run at a time changes it, from any machine.
 
 On each host a process (files/lock.sh) keeps a file locked for as long as it hears from
-this machine. No lock is left behind: if this machine dies, sshd ends the process; if
-the network fails, it ends after a silence. If this machine has been away for longer,
-such as a closed laptop, files/check-lock.sh refuses its next command.
+the control machine. No lock is left behind: if the control machine dies, sshd ends the
+process; if the network fails, it ends after a silence. If the control machine has been
+away for longer, such as a closed laptop, files/check-lock.sh refuses its next command.
 
 A run asks all hosts at once. Each host answers with one line:
 

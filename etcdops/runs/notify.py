@@ -1,5 +1,5 @@
-"""Notices of upkeep and of backup --follow; files/notify.sh sends those of the backups
-that hosts make."""
+"""Notifications of upkeep and of backup --follow; files/notify.sh sends those of the
+backups that hosts make."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from etcdops.ssh.background import in_background
 
 ANSWER_TIMEOUT = 10.0  # seconds for notify.url
 COMMAND_TIMEOUT = 20.0  # seconds for notify.command
-LONGEST = 9000  # characters of a notice; healthchecks.io keeps 10 kB
+LONGEST = 9000  # characters of a notification; healthchecks.io keeps 10 kB
 
 
 def title(run: Run, what: str = "upkeep") -> str:
-    """The first line of a notice."""
+    """The first line of a notification."""
     return f"{what} of the etcd cluster {run.config.cluster.name} on {platform.node()}"
 
 

@@ -132,8 +132,8 @@ class Run:
         return fleet
 
     def now(self) -> datetime:
-        """The time by the clocks of the hosts; by that of this machine until a host has
-        answered.
+        """The time by the clocks of the hosts; by that of the control machine until a
+        host has answered.
 
         It dates certificates, and tells how old something is.
         """

@@ -25,7 +25,7 @@ class Step:
 
     @classmethod
     def on(cls, hosts: Iterable[str], change: str, do: Callable[[], object]) -> Step:
-        """The same ``change`` on each of the ``hosts``; "here" is this machine.
+        """The same ``change`` on each of the ``hosts``; "here" is the control machine.
 
         Without a host, the step does nothing.
         """

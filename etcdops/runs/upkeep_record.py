@@ -34,7 +34,7 @@ class LastRun(LocalRecord):
     failed: Mapping[str, str] = {}
     # when each job was last done, in this run or before
     done: Mapping[str, AwareDatetime] = {}
-    # backup.age.recipients at the last drill; earlier releases noted none
+    # backup.age.recipients at the last test restore; earlier releases noted none
     drilled_for: list[str] | None = None
     # when the next run must have ended; None after one that somebody ran by hand
     next_by: AwareDatetime | None = None

@@ -71,17 +71,17 @@ def _unchanged(path: Path) -> Iterator[None]:
 
 @contextmanager
 def _unpacked(path: Path) -> Iterator[Path]:
-    """The database in ``path``. That of a packed file is in a private folder."""
-    if not unpack.is_packed(path):
+    """The database in ``path``. That of a compressed file is in a private folder."""
+    if not unpack.is_compressed(path):
         yield path
         return
     with ExitStack() as cleanup:
-        with file_errors(path, "unpacked into $TMPDIR"):
+        with file_errors(path, "decompressed into $TMPDIR"):
             folder = tempfile.TemporaryDirectory(prefix="etcdops-")
         database = Path(cleanup.enter_context(folder), "unpacked.db")
         unpack.unpack(path, database)
         try:
             yield database
-        except OpsError as error:  # the user knows only the packed file
+        except OpsError as error:  # the user knows only the compressed file
             error.message = error.message.replace(str(database), str(path))
             raise

@@ -1,1 +1,1 @@
-"""The room in the databases: alarms, compaction and defragmentation."""
+"""The space in the databases: alarms, compaction and defragmentation."""

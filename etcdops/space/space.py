@@ -54,7 +54,7 @@ def space(run: Run, *, ask: bool = False) -> None:
         return
     if ask and not raised:
         run.confirm(
-            f"{100 * share:.0f} % of the quota is used. To make room, this makes a"
+            f"{100 * share:.0f} % of the quota is used. To free up space, this makes a"
             " backup and deletes all old revisions; the present values stay"
         )
     names = list(databases)

@@ -28,7 +28,7 @@ def in_background(work: Callable[[], T]) -> Future[T]:
 
 
 def by_line(show: Callable[[str], None]) -> Callable[[bytes], None]:
-    """A function that takes output in pieces, and gives each whole line to ``show``."""
+    """A function that takes output in chunks, and gives each whole line to ``show``."""
     rest = b""
 
     def take(piece: bytes) -> None:

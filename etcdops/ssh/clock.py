@@ -13,10 +13,10 @@ def steady() -> float:
 
 
 class Clock:
-    """Tells the time by the clocks of the hosts, because that of this machine may be
-    wrong.
+    """Tells the time by the clocks of the hosts, because that of the control machine
+    may be wrong.
 
-    As long as no host has told its time, the clock of this machine counts.
+    As long as no host has told its time, the clock of the control machine counts.
     """
 
     def __init__(self) -> None:
@@ -32,7 +32,8 @@ class Clock:
         """The time on most hosts.
 
         The first call after an answer sets the clock for good. So the time never goes
-        back during a run, also if the clock of this machine is corrected meanwhile.
+        back during a run, also if the clock of the control machine is corrected
+        meanwhile.
         """
         if self._set is None:
             if not self._ahead:

@@ -261,7 +261,7 @@ class Sftp:
         return [answers[number] for number in numbers]
 
     def _read(self, file: SFTPFile, start: int, end: int) -> Iterator[bytes]:
-        """Read pieces that are all requested at once.
+        """Read chunks that are all requested at once.
 
         (After paramiko's ``prefetch``, Ctrl-C prints a traceback.)
         """

@@ -14,14 +14,14 @@ from etcdops.hosts.effective_settings import EffectiveSettings
 from etcdops.hosts.next_start import NEXT_START
 from etcdops.output import format_size
 
-MAKE_ROOM = "inv space makes room, or says that the keys themselves fill it"
+FREE_UP_SPACE = "inv space frees space, or says that the keys themselves fill it"
 
 
 def too_full(views: Views) -> Iterator[Reason]:
     for name, now, later in _shares(views):
         if now > FULL:
             when = "the next write is" if now >= 1 else "writes are soon"
-            yield Reason(f"{_takes(now)}, so {when} refused", MAKE_ROOM, name)
+            yield Reason(f"{_takes(now)}, so {when} refused", FREE_UP_SPACE, name)
         elif later >= 1:
             size = format_size(statuses_of(views)[name].db_size)
             yield Reason(
@@ -35,7 +35,7 @@ def too_full(views: Views) -> Iterator[Reason]:
 def nearly_full(views: Views) -> Iterator[Reason]:
     for name, now, _ in _shares(views):
         if NEARLY_FULL < now <= FULL:
-            yield Reason(_takes(now), MAKE_ROOM, name)
+            yield Reason(_takes(now), FREE_UP_SPACE, name)
 
 
 def _takes(share: float) -> str:

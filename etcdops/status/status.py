@@ -331,9 +331,11 @@ def _unfinished_restores(views: Views) -> Iterator[Reason]:
         if not id_ or view.service:
             continue
         if id_ == paths.RECOVERY:
-            yield Reason("inv recover was cut short", "inv recover again", name)
+            yield Reason("inv recover was interrupted", "inv recover again", name)
         else:
-            yield Reason(f"restore {id_} was cut short", restore_state.WAY_TO_END, name)
+            yield Reason(
+                f"restore {id_} was interrupted", restore_state.WAY_TO_END, name
+            )
 
 
 def _expired_certificates(run: Run, rows: Sequence[dict[str, Any]]) -> Iterator[Reason]:

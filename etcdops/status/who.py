@@ -1,6 +1,6 @@
 """who: which client writes so much, and who had to wait.
 
-The log of one member has every write, with the name of its client and the member that
+The WAL of one member has every write, with the name of its client and the member that
 took it. It is summed up on the host of that member. Only the journal of the member that
 took a request says that it was slow, and that names only the client's address.
 """
@@ -31,13 +31,13 @@ from etcdops.runs.run import Run
 from etcdops.ssh import Host
 from etcdops.status import slow_requests
 
-TIMEOUT = 1800  # seconds to sum up a log, where others need the processor
+TIMEOUT = 1800  # seconds to sum up a WAL, where others need the processor
 FOLDERS = 3  # that are shown for each client
 
 
 @dataclass
 class Client:
-    """What the log of a member, or the journals, say of one client.
+    """What the WAL of a member, or the journals, say of one client.
 
     ``name`` is that of its certificate or its user; or its address, if it is known only
     because it had to wait.
@@ -46,7 +46,7 @@ class Client:
     kind: str  # as of a Writer, or ``address``
     name: str
     writes: int = 0
-    size: int = 0  # bytes in the log
+    size: int = 0  # bytes in the WAL
     slow: int = 0  # requests that took more than 300 ms
     members: Counter[str] = field(default_factory=Counter)  # that took its requests
     folders: Counter[bytes] = field(default_factory=Counter)
@@ -63,7 +63,7 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     start = parse_key(prefix, in_hex)
     views = ask_members(run)
     wanted = typed_times.parse_time(since, run.now(), "--since")
-    reader, report = _sum_log(run, views, wanted, start)
+    reader, report = _sum_wal(run, views, wanted, start)
     typed_times.say_taken(run, wanted, "--since")
     reached = report["since"]
     members = member_names(views)
@@ -79,9 +79,9 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
     def show() -> None:
         run.ui.line(_how_far(reader, reached, wanted))
         if not clients:
-            # not what was asked for, if the log begins later
+            # not what was asked for, if the WAL begins later
             begin = typed_times.show(datetime.fromisoformat(reached)) if reached else ""
-            where = f"since {begin}" if begin else f"in the log of {reader}"
+            where = f"since {begin}" if begin else f"in the WAL of {reader}"
             key = f"a key{that_begins_with(start, in_hex)}"
             run.ui.data(f"nobody has written {key} {where}")
             return
@@ -94,10 +94,10 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
         run.ui.line("if etcd is slow, inv doctor looks at its disks and its network")
 
 
-def _sum_log(
+def _sum_wal(
     run: Run, views: Answers[View], since: datetime, prefix: bytes
 ) -> tuple[str, Report]:
-    """The first member whose log can be read, and what files/who-writes.sh reports
+    """The first member whose WAL can be read, and what files/who-writes.sh reports
     there."""
     time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
     program = (paths.FILES / "who-writes.awk").read_bytes()
@@ -110,12 +110,12 @@ def _sum_log(
             host.run(programs.WHO_WRITES, *words, stdin=program, timeout=TIMEOUT).stdout
         )
         if missing := report.get("missing"):
-            raise HostError(f"its log has no entry {missing}", host=host.name)
+            raise HostError(f"its WAL has no entry {missing}", host=host.name)
         return report
 
     errors: list[OpsError] = []
     for name in followers_first(views):
-        run.ui.step(f"Read the log of {name}")
+        run.ui.step(f"Read the WAL of {name}")
         answers = run.fleet.try_all(sum_log, [name])
         if answers:
             return name, answers[name]
@@ -183,13 +183,13 @@ def waiting(requests: Mapping[str, slow_requests.SlowRequests]) -> Iterable[Clie
 def _how_far(reader: str, reached: str, wanted: datetime) -> str:
     if not reached:
         return (
-            f"all that the log of {reader} has; its host has not recorded yet when that"
+            f"all that the WAL of {reader} has; its host has not recorded yet when that"
             " was; inv deploy lets it do so, for a container inv snapshot.schedule"
         )
     begin = datetime.fromisoformat(reached)
     shown = f"since {typed_times.show(begin)}"
     if begin - wanted > revision_times.MAX_GAP:
-        return f"{shown}: the log of {reader} or its newest gigabyte begins there"
+        return f"{shown}: the WAL of {reader} or its newest gigabyte begins there"
     return shown
 
 

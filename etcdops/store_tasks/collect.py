@@ -10,7 +10,7 @@ from etcdops.backup.manifest import Manifest
 from etcdops.backup.retention_settings import RetentionSettings
 from etcdops.backup.stores.choose import open_store
 from etcdops.errors import HostsFailed, OpsError, raise_local
-from etcdops.etcd_files.log_entries import last_entry_in
+from etcdops.etcd_files.wal_entries import last_entry_in
 from etcdops.pitr.timeline_switch import send_records
 from etcdops.runs.run import Run
 
@@ -19,7 +19,7 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
     """Copy these backups, each from the host that has it, verify them, and store them.
 
     One that is damaged or gone does not stop the others. ``HostsFailed`` names each of
-    these at the end. A full disk of this machine does.
+    these at the end. A full disk of the control machine does.
     """
     failed: list[OpsError] = []
     with open_store(run.config) as store, run.ui.transfer("store") as progress:

@@ -42,7 +42,7 @@ def _notes(config: Config, step: VersionStep) -> Iterator[str]:
     yield "a backup first; then one member at a time, the leader last"
     if step.needs_new_wal:
         yield (
-            "before that, each member with an old log restarts once with its old"
+            "before that, each member with an old WAL restarts once with its old"
             " release, to begin a new one"
         )
     if step.is_downgrade and step.changes_minor:

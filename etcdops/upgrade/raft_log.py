@@ -52,7 +52,7 @@ def parse(text: str) -> RaftLog:
 
 
 def without_new_snapshot(logs: Mapping[str, RaftLog]) -> list[str]:
-    """The members whose log may have entries from before all members were started with
+    """The members whose WAL may have entries from before all members were started with
     their release.
 
     Their clocks may differ, so ages are compared and not times.
@@ -67,7 +67,7 @@ def without_new_snapshot(logs: Mapping[str, RaftLog]) -> list[str]:
 
 def after_new_snapshots(run: Run, names: Sequence[str], steps: Sequence[Step]) -> Step:
     """``new_snapshots`` for these members, and then the ``steps`` that restart them."""
-    change = "systemctl restart etcd  (to begin a new log, if it has an old one)"
+    change = "systemctl restart etcd  (to begin a new WAL, if it has an old one)"
     lines = [f"{name}  {change}" for name in names]
     step = within(new_snapshots(run, names), steps)
     return Step([*lines, *step.lines], step.do)
@@ -97,7 +97,7 @@ def new_snapshots(run: Run, restarted: Collection[str]) -> Iterator[None]:
                 )
 
             run.ui.step(
-                f"Restart {name} with its old release, so that it begins a new log"
+                f"Restart {name} with its old release, so that it begins a new WAL"
             )
             restart_member(run, name, rest, prepare)
             run.fleet.on(

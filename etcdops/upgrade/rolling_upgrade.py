@@ -247,7 +247,7 @@ class RollingUpgrade:
             return
         if minor(step.start) == "3.4" and auth_state.is_on(run):
             raise Refused(
-                "authentication is on, and 3.4 and 3.5 cannot read each other's log"
+                "authentication is on, and 3.4 and 3.5 cannot read each other's WAL"
                 " entries about it, so the members cannot be upgraded one by one",
                 hint=(
                     "stop all writers; inv backup; set cluster.version in config.yaml;"

@@ -52,7 +52,7 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
     )
     oldest = running[0]
     newest = running[-1]
-    # with a release in between, an upgrade that was cut short could not be finished
+    # with a release in between, an upgrade that was interrupted could not be finished
     if oldest != newest and parse_version(target) < parse_version(newest):
         raise Refused(
             f"some members run {newest} already",

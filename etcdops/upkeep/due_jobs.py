@@ -52,7 +52,7 @@ from etcdops.store_tasks.backup import backup as back_up
 from etcdops.store_tasks.collect import collect
 from etcdops.store_tasks.prune import prune
 from etcdops.store_tasks.verify_backup import verify
-from etcdops.upkeep.schedule import Units, needs_follower
+from etcdops.upkeep.schedule import Units, needs_archiver
 
 # until space is made again, if the keys themselves fill the quota
 DAY = timedelta(days=1)
@@ -313,13 +313,13 @@ def archiver_due(state: UpkeepState) -> str:
     config = state.config
     settings = config.backup.continuous
     archive = state.timeline.archive if state.timeline else ()
-    if not settings or not archive or not needs_follower(config):
+    if not settings or not archive or not needs_archiver(config):
         return ""
     times = sorted({file.end.time for file in archive})[-4:]
     longest = settings.every + timedelta(seconds=3)
     has_run = len(times) == 4 and all(b - a <= longest for a, b in pairwise(times))
     age = state.now - times[-1]
-    if (has_run or Units.of(config).follower.exists()) and age > patience(settings):
+    if (has_run or Units.of(config).archiver.exists()) and age > patience(settings):
         last = LastTry.read(config)
         raise Unhealthy(
             "backup --follow does not archive the WAL: the WAL archive ends"

@@ -1,5 +1,5 @@
-"""upkeep.schedule, upkeep.unschedule: a systemd timer on this machine, for root or for
-the user who calls it; and a service that stores the log."""
+"""upkeep.schedule, upkeep.unschedule: a systemd timer on the control machine, for root
+or for the user who calls it; and a service that archives the WAL."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Units:
 
     service: Path
     timer: Path
-    follower: Path
+    archiver: Path
     options: Sequence[str]
 
     @classmethod
@@ -135,19 +135,19 @@ def schedule(run: Run) -> None:
             "this machine has no systemd; this line does the same in cron (crontab -e):"
         )
         run.ui.data(cron_line(config, command), keep_line_breaks=True)
-        if needs_follower(config):
+        if needs_archiver(config):
             run.ui.warn(f"this has to run all the time, too: {shlex.join(follow)}")
         return
     units = Units.of(config)
     steps = units.starting(units.timer, unit_files(config, command, units))
     is_started = False
-    if needs_follower(config):
-        file = follower_file(config, follow, units)
-        start = units.starting(units.follower, [file], works=_stores(config))
+    if needs_archiver(config):
+        file = archiver_file(config, follow, units)
+        start = units.starting(units.archiver, [file], works=_stores(config))
         is_started = bool(start)
         steps += start
     else:
-        steps += units.removing(units.follower)
+        steps += units.removing(units.archiver)
     if carry_out(run, steps, effects=()) is None:
         return
     started = datetime.now(UTC) if is_started else None
@@ -158,21 +158,21 @@ def schedule(run: Run) -> None:
         f" {units.journal(units.service)}"
     )
     _try_without_terminal(run, program, units)
-    if needs_follower(config):
-        _report_follower(run, units, started)
+    if needs_archiver(config):
+        _report_archiver(run, units, started)
 
 
 def unschedule(run: Run) -> None:
     """Stop the units and delete their files. An upkeep that is under way comes to its
     end."""
     units = Units.of(run.config)
-    steps = units.removing(units.timer, units.service) + units.removing(units.follower)
+    steps = units.removing(units.timer, units.service) + units.removing(units.archiver)
     if carry_out(run, steps, effects=()) is not None:
         run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING)
 
 
-def needs_follower(config: Config) -> bool:
-    """Whether the log is to be stored more often than upkeep does it."""
+def needs_archiver(config: Config) -> bool:
+    """Whether the WAL is to be archived more often than upkeep does it."""
     settings = config.backup.continuous
     return settings is not None and settings.every < config.upkeep.every
 
@@ -196,13 +196,13 @@ def unit_files(config: Config, command: Sequence[str], units: Units) -> list[New
     return [NewFile(units.service, service, 0o644), NewFile(units.timer, timer, 0o644)]
 
 
-def follower_file(config: Config, command: Sequence[str], units: Units) -> NewFile:
+def archiver_file(config: Config, command: Sequence[str], units: Units) -> NewFile:
     service = render(
         "etcdops-log.service.j2",
         cluster=config.cluster.name,
         command=_for_systemd(command),
     )
-    return NewFile(units.follower, service, 0o644)
+    return NewFile(units.archiver, service, 0o644)
 
 
 def _for_systemd(command: Sequence[str]) -> str:
@@ -250,15 +250,15 @@ def _warn_of_lingering(run: Run, units: Units) -> None:
 
 
 def _stores(config: Config) -> bool:
-    """Whether backup --follow has just stored the log from this machine."""
+    """Whether backup --follow has just archived the WAL from this machine."""
     last = LastTry.read(config)
     settings = config.backup.continuous
     return bool(last and settings and not last.error and last.age <= patience(settings))
 
 
-def _report_follower(run: Run, units: Units, started: datetime | None) -> None:
+def _report_archiver(run: Run, units: Units, started: datetime | None) -> None:
     """If the service was ``started`` in this run, only a try after that counts."""
-    journal = f"what it says: {units.journal(units.follower)}"
+    journal = f"what it says: {units.journal(units.archiver)}"
     for _ in range(FIRST_TRY):
         last = LastTry.read(run.config)
         if last and (not started or started < last.ended <= datetime.now(UTC)):
@@ -270,10 +270,10 @@ def _report_follower(run: Run, units: Units, started: datetime | None) -> None:
         return
     if last.error:
         raise OpsError(
-            f"the service runs, but does not store the log: {last.error}",
+            f"the service runs, but does not archive the WAL: {last.error}",
             hint=f"it goes on trying; {WITHOUT_TERMINAL}",
         )
-    run.ui.result(f"a service stores the log; {journal}")
+    run.ui.result(f"a service archives the WAL; {journal}")
 
 
 def _try_without_terminal(run: Run, program: Sequence[str], units: Units) -> None:

@@ -34,7 +34,8 @@ PATIENCE = 3.0  # seconds that a client waits for an answer before it tries agai
 
 @dataclass(frozen=True)
 class Write:
-    """One that was acknowledged: ``at`` by the clock of this machine, in seconds."""
+    """One that was acknowledged: ``at`` by the clock of the control machine, in
+    seconds."""
 
     key: str
     at: float

@@ -141,7 +141,7 @@ def old_folder(walk: Walk) -> tuple[str, str]:
         walk.restored(words[1])
     ours = walk.inv("deploy")
     if ours.code:
-        assert "pki.dir on this machine" in ours.failed(3).stderr, (words, ours)
+        assert "pki.dir on the control machine" in ours.failed(3).stderr, (words, ours)
         take_keys(theirs, walk.project)
         walk.inv("deploy").ok()
     return f"{words[0]} with an old folder", "done"
@@ -151,8 +151,8 @@ HOUR, YEAR = 3600, 365 * 86400
 
 
 def wrong_clock(walk: Walk) -> tuple[str, str]:
-    """The clock of this machine is wrong: certificates are valid on the hosts all the
-    same."""
+    """The clock of the control machine is wrong: certificates are valid on the hosts
+    all the same."""
     words = walk.chance.choice((["rotate-certs"], ["rotate-ca", "--yes"]))
     ahead = walk.chance.choice((2 * HOUR, -2 * HOUR, 2 * YEAR, -2 * YEAR))
     walk.say(f"     {' '.join(words)}, {ahead / HOUR:.0f} h ahead")

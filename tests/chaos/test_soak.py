@@ -23,8 +23,8 @@ import pytest
 
 from tests.hosts import BARE, Hosts, Project
 from tests.lab import kept
+from tests.lab.archiver import ArchiverProcess
 from tests.lab.conftest import NewProject
-from tests.lab.follower import Follower
 from tests.lab.members import address
 from tests.stores import faulty_s3
 from tests.stores.conftest import (  # noqa: F401
@@ -55,7 +55,7 @@ TOLERANCE = {"MB": 40, "files": 4, "threads": 4}
 class Soak:
     cluster: Project
     server: FaultyS3
-    follower: Follower
+    archiver: ArchiverProcess
     writes: int = 0
     token: str = ""
 
@@ -108,10 +108,10 @@ class Soak:
 
     def sleep(self) -> None:
         """When this machine wakes up, the host has forgotten its connection."""
-        self.follower.process.signal(signal.SIGSTOP)
+        self.archiver.process.signal(signal.SIGSTOP)
         self.hang_up()
         self.write()
-        self.follower.process.signal(signal.SIGCONT)
+        self.archiver.process.signal(signal.SIGCONT)
 
     def clock_jumps(self, seconds: int) -> None:
         self.sh(f"echo {seconds} >/run/new; mv /run/new /run/clock-ahead")
@@ -134,15 +134,15 @@ class Soak:
 
     def stores_a_write(self) -> None:
         self.write()
-        process = self.follower.process
+        process = self.archiver.process
         for _ in range(240):
             assert not process.ends_within(EVERY / 2), process.end()
-            if any(self.follower.store.glob(f"log/*-r{self.writes + 1}-*")):
+            if any(self.archiver.store.glob(f"log/*-r{self.writes + 1}-*")):
                 return
         raise AssertionError(process.complaints)
 
     def usage(self) -> dict[str, int]:
-        process = Path(f"/proc/{self.follower.process.pid}")
+        process = Path(f"/proc/{self.archiver.process.pid}")
         (kilobytes,) = re.findall(r"VmRSS:\s*(\d+)", (process / "status").read_text())
         return {
             "MB": int(kilobytes) // 1024,
@@ -180,7 +180,7 @@ def soak(
             "AWS_SHARED_CREDENTIALS_FILE": str(tmp_path / "aws"),
             "AWS_EC2_METADATA_DISABLED": "true",
         }
-        soak = Soak(cluster, faulty, Follower(cluster, s3.bucket))
+        soak = Soak(cluster, faulty, ArchiverProcess(cluster, s3.bucket))
         soak.rotate_credentials()
         locks = faulty_s3.locks(lambda key: (s3.bucket / key).exists())
         faulty.faults = [soak.refuse_old_credentials, locks]
@@ -200,7 +200,7 @@ def test_it_outlasts_every_fault(soak: Soak) -> None:
     def is_over() -> bool:
         return len(rounds) >= 2 and time.monotonic() >= began + SECONDS
 
-    with soak.follower:
+    with soak.archiver:
         soak.stores_a_write()
         while not is_over():
             usages = []
@@ -210,7 +210,7 @@ def test_it_outlasts_every_fault(soak: Soak) -> None:
                 usages.append(soak.usage())
             rounds.append({key: min(one[key] for one in usages) for key in TOLERANCE})
             print(f"{time.monotonic() - began:.0f} s: {rounds[-1]}", flush=True)
-        print(soak.follower.process.complaints)
+        print(soak.archiver.process.complaints)
     for key, tolerance in TOLERANCE.items():
         assert rounds[-1][key] <= rounds[0][key] + tolerance, rounds
 

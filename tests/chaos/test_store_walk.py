@@ -20,7 +20,7 @@ import pytest
 
 from tests.hosts import BARE, Hosts, Project, members
 from tests.lab import kept
-from tests.lab.follower import everything
+from tests.lab.archiver import everything
 
 SECONDS = float(os.environ.get("ETCDOPS_WALK_SECONDS") or 600) / 2
 SEED = int(os.environ.get("ETCDOPS_WALK_SEED") or random.randrange(10**6))

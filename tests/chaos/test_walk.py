@@ -25,7 +25,7 @@ from tests.chaos.moves import MOVES
 from tests.chaos.walk import NEW, OLD, Walk
 from tests.hosts import Hosts, Project
 from tests.lab.addresses import new_address
-from tests.lab.follower import Follower
+from tests.lab.archiver import ArchiverProcess
 from tests.lab.members import FIVE, address
 from tests.lab.releases import archives
 
@@ -80,9 +80,9 @@ def walk(
         project.inv("deploy").ok()
         with (
             Clients(project, {name: address(name) for name in FIVE}) as clients,
-            Follower(project) as follower,
+            ArchiverProcess(project) as archiver,
         ):
-            yield Walk(hosts, project, clients, random.Random(SEED), say, follower)
+            yield Walk(hosts, project, clients, random.Random(SEED), say, archiver)
 
 
 @pytest.mark.timeout(SECONDS + 1200)

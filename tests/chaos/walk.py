@@ -22,7 +22,7 @@ from tests.chaos.clients import Clients, Origin, longest
 from tests.chaos.folders import copied
 from tests.hosts import BARE, Done, Hosts, Project
 from tests.lab import kept
-from tests.lab.follower import Follower
+from tests.lab.archiver import ArchiverProcess
 from tests.lab.members import FIVE, listed, reread
 
 OLD, NEW = "3.5.16", "3.5.30"
@@ -53,7 +53,7 @@ class Walk:
     clients: Clients
     chance: random.Random
     say: Callable[[str], None]
-    follower: Follower
+    archiver: ArchiverProcess
     events: list[Event] = field(default_factory=list)
     # of our folder, from before each move
     copies: list[Project] = field(default_factory=list)
@@ -77,7 +77,7 @@ class Walk:
 
     @property
     def backups(self) -> list[str]:
-        """Their names, newest first. The follower may also have made one of a restore
+        """Their names, newest first. The archiver may also have made one of a restore
         that was then undone."""
         backups = self.inv("snapshot.list", "--json").ok().json()["backups"]
         return [
@@ -119,7 +119,7 @@ class Walk:
             )[0]
             done[move.name] += 1
             self.make(move)
-            self.kill_follower_sometimes()
+            self.kill_archiver_sometimes()
             if len(self.events) % 5 == 0:
                 self.nothing_lost()
 
@@ -139,23 +139,23 @@ class Walk:
             f" s, {len(self.names)} members of {self.version}, longest wait {gap:.1f} s"
         )
 
-    def kill_follower_sometimes(self) -> None:
+    def kill_archiver_sometimes(self) -> None:
         """It then misses the next move."""
-        if not self.follower.process.runs:
-            self.follower.end()
-            self.follower.start()
+        if not self.archiver.process.runs:
+            self.archiver.end()
+            self.archiver.start()
         elif self.chance.random() < 0.3:
-            self.say("     the follower is killed")
-            self.follower.end()
+            self.say("     the archiver is killed")
+            self.archiver.end()
 
     def all_hosts_burn(self) -> None:
         """The cluster comes back from the store, with exactly what clients were told up
-        to some moment after the follower has last caught up."""
-        self.follower.end()
-        self.follower.start()
+        to some moment after the archiver has last caught up."""
+        self.archiver.end()
+        self.archiver.start()
         old = str(kept.cluster_id(self.project, self.names[0]))
         safe = kept.revision(self.project, self.names[0])
-        self.follower.catches_up()
+        self.archiver.catches_up()
         self.hosts.each(BARE, FIVE)
         said = self.inv("restore", "latest", "--yes").ok().stderr
         revision = int(re.findall(r": revision (\d+), ", said)[0])

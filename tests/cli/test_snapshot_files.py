@@ -50,7 +50,7 @@ DAMAGED = {
     "is truncated": SMALL[:16384],
     "is damaged: the SHA-256": zipped(SMALL[:-1] + b"x"),
     "is damaged: page": SMALL[:8192].ljust(len(SMALL) - 32, b"\0"),
-    "cannot be unpacked": gzip.compress(SMALL)[:-20],
+    "cannot be decompressed": gzip.compress(SMALL)[:-20],
 }
 
 

@@ -29,7 +29,7 @@ from tests.compatibility.stored import (
 from tests.hosts import Project
 from tests.lab import kept, podman
 from tests.lab.application import FILES
-from tests.lab.follower import Follower
+from tests.lab.archiver import ArchiverProcess
 from tests.lab.members import address
 from tests.launcher import CLOCK
 from tests.process import Launcher
@@ -54,10 +54,10 @@ def store(project: Project, sample: Path) -> None:
     # five minutes after a full hour
     begin = 300 - int(time.time()) % HOUR - 4 * HOUR
 
-    def note(name: str, follower: Follower, *commands: str) -> None:
+    def note(name: str, archiver: ArchiverProcess, *commands: str) -> None:
         for command in commands:
             project.etcdctl(HOST, command)
-        moments[name] = live_state(project, f"{follower.catches_up():%FT%TZ}")
+        moments[name] = live_state(project, f"{archiver.catches_up():%FT%TZ}")
 
     def has_bundles(number: int) -> None:
         project.hosts.eventually(lambda: len([*store.glob("log/*.tar")]) == number)
@@ -66,41 +66,41 @@ def store(project: Project, sample: Path) -> None:
     project.inv("deploy").ok()
     project.etcdctl(HOST, "put /shop/name helios")
     append(settings, "  continuous: {keep: 7d, every: 1s}")
-    with Follower(project) as follower:
-        follower.catches_up()
-        note("plain", follower, "put /shop/a 1", "put /shop/b 2")
+    with ArchiverProcess(project) as archiver:
+        archiver.catches_up()
+        note("plain", archiver, "put /shop/a 1", "put /shop/b 2")
 
     key = pyrage.x25519.Identity.generate()
     (FOLDER / "age.txt").write_text(f"{key}\n")
     append(settings, f"  age: {{recipients: [{key.to_public()}], identity: age.txt}}")
     append(settings, "  compress: true")
-    with Follower(project) as follower:
+    with ArchiverProcess(project) as archiver:
         lease = project.etcdctl(HOST, "lease grant 30000").split()[1]
         kept.fill(project, "first", count=5)
-        note("encrypted", follower, f"put /shop/lock me --lease={lease}", "del /shop/a")
+        note("encrypted", archiver, f"put /shop/lock me --lease={lease}", "del /shop/a")
 
     shift_clocks(project, begin + HOUR)
-    with Follower(project) as follower:
+    with ArchiverProcess(project) as archiver:
         has_bundles(1)
         project.etcdctl(HOST, "put /shop/b 3")
         project.inv("compact", "--keep=0").ok()
         project.inv("backup").ok()
-        note("fork", follower, "put /shop/name selene", "user add anna:a-password")
-        note("abandoned", follower, "del --prefix /kept/", "put /shop/abandoned yes")
+        note("fork", archiver, "put /shop/name selene", "user add anna:a-password")
+        note("abandoned", archiver, "del --prefix /kept/", "put /shop/abandoned yes")
 
     project.inv("restore", f"--at={moments['fork']['time']}", "--yes").ok()
-    with Follower(project) as follower:
-        follower.catches_up()
-        note("restored", follower, "put /shop/c 4", "del /shop/b")
+    with ArchiverProcess(project) as archiver:
+        archiver.catches_up()
+        note("restored", archiver, "put /shop/c 4", "del /shop/b")
 
     shift_clocks(project, begin + 2 * HOUR)
-    with Follower(project) as follower:
+    with ArchiverProcess(project) as archiver:
         has_bundles(2)
         project.etcdctl(HOST, "put /shop/c 5")
         project.inv("compact", "--keep=0").ok()
         project.inv("backup").ok()
         kept.fill(project, "second", count=5)
-        note("last", follower, "put /shop/name eos", "del /shop/c")
+        note("last", archiver, "put /shop/name eos", "del /shop/c")
     write_moments(sample, moments)
 
 

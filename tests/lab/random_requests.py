@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from etcdops.etcd_files.log_entries import LogEntry, read_entries
+from etcdops.etcd_files.wal_entries import WalEntry, read_entries
 
 KEYS = [f"/{folder}/{name}" for folder in "abc" for name in "123"]
 ENDS = ["", "", "", "/a0", "/b/2", "/c0", "\0"]
@@ -120,7 +120,7 @@ class Etcd:
         tool = "etcdutl" if (self.programs / "etcdutl").exists() else "etcdctl"
         self._run(tool, "snapshot", "restore", snapshot, *self.flags)
 
-    def entries(self) -> list[LogEntry]:
+    def entries(self) -> list[WalEntry]:
         (file,) = self.data.glob("member/wal/*.wal")
         with file.open("rb") as stream:
             return list(read_entries(stream))

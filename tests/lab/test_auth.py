@@ -182,7 +182,7 @@ def test_run_that_is_killed_before_its_proof_locks_nobody_out(
     kept = open_.folder / "pki/etcdops-rescue"
     assert kept.stat().st_mode & 0o777 == 0o600
     open_.inv("get", "/any").failed(1, "authentication is on")
-    words = "error: an earlier run that was cut short had turned authentication on: "
+    words = "error: an earlier run that was interrupted had turned authentication on: "
     done = open_.inv("auth-enable", "--yes").failed(1, words)
     assert done.stderr.splitlines()[-1].endswith("; authentication is off, as before")
     assert not is_on(open_)

@@ -406,7 +406,9 @@ def test_no_room_on_the_hosts(
             "fallocate -l $(($(stat -f -c '%a * %S' /var/lib/etcd) - (40 << 20)))"
             " /var/lib/etcd/filler"
         )
-        done = new.inv("backup").failed(4, ": no room for a snapshot of 64.")
+        done = new.inv("backup").failed(
+            4, ": too little free space for a snapshot of 64."
+        )
         assert done.stderr.count("trying the next member") == 2
         assert done.stderr.splitlines()[-1].startswith(
             "error: 3 hosts failed; no backup was made"

@@ -165,7 +165,7 @@ def test_a_revoked_application_is_refused_by_every_member(
     ):
         new.refuses(
             3,
-            "names revoked certificates that revoked.crl in pki.dir on this machine"
+            "names revoked certificates that revoked.crl in pki.dir on the control machine"
             " lacks",
             task=task,
         )

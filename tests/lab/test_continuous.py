@@ -12,16 +12,16 @@ import pytest
 
 from tests.hosts import NAMES, OLD, PATCH, Hosts, Project, members
 from tests.lab import kept
-from tests.lab.authentication import WORD
-from tests.lab.conftest import NewProject
-from tests.lab.follower import (
+from tests.lab.archiver import (
     CONTINUOUS,
-    Follower,
+    ArchiverProcess,
     deployed,
     everything,
     hinted,
     stored_files,
 )
+from tests.lab.authentication import WORD
+from tests.lab.conftest import NewProject
 from tests.lab.members import address
 from tests.lab.releases import archives
 from tests.lab.writer import Writer
@@ -68,18 +68,18 @@ def test_all_hosts_burn_and_this_machine_too(
     old.env |= login
     old.inv("deploy").ok()
     old.inv("status").failed(5, "no WAL of this cluster yet")
-    with Follower(old, s3.bucket) as follower:
-        follower.catches_up()
+    with ArchiverProcess(old, s3.bucket) as archiver:
+        archiver.catches_up()
         kept.fill(old, "early")
         old.etcdctl("etcd01", "user add anna:a-password")
-        early = follower.catches_up()
+        early = archiver.catches_up()
         then = everything(old)
         old.etcdctl("etcd01", f"del --prefix {kept.PREFIX}early/")
         lease = old.etcdctl("etcd01", "lease grant 3000").split()[1]
         old.etcdctl("etcd01", f"put /leased a-secret-value --lease={lease}")
         old.etcdctl("etcd01", "user add berta:a-password")
         old.inv("compact", "--keep=0").ok()
-        follower.catches_up()
+        archiver.catches_up()
         (span,) = old.inv("status", "--json").ok().json()["stored_log"]
         assert span["from"] < early.isoformat() < span["to"]
         last = everything(old)
@@ -113,39 +113,39 @@ def test_all_hosts_burn_and_this_machine_too(
 def test_members_the_store_and_the_follower_fail(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    notices = tmp_path / "notices"
-    cluster = deployed(project, notify={"command": f"cat >>{notices}"})
+    notifications = tmp_path / "notifications"
+    cluster = deployed(project, notify={"command": f"cat >>{notifications}"})
     store = cluster.folder / "backups"
-    with Writer(cluster, patience=1) as writer, Follower(cluster) as follower:
-        follower.says("the WAL comes from etcd01")
+    with Writer(cluster, patience=1) as writer, ArchiverProcess(cluster) as archiver:
+        archiver.says("the WAL comes from etcd01")
         hosts.sh("etcd01", "systemctl stop etcd")
-        follower.says("the WAL comes from etcd02")
+        archiver.says("the WAL comes from etcd02")
         hosts.sh("etcd01", "systemctl start etcd")
         hosts.firewall("etcd02", "drop")
         try:
-            follower.says("the WAL comes from etcd03")
+            archiver.says("the WAL comes from etcd03")
         finally:
             hosts.firewall("etcd02", "")
 
-        with Follower(cluster) as second:
+        with ArchiverProcess(cluster) as second:
             second.says("the WAL comes from")
-            follower.catches_up()
-        follower.end()
+            archiver.catches_up()
+        archiver.end()
         writer.goes_on()
-        follower.start()
-        follower.catches_up()
+        archiver.start()
+        archiver.catches_up()
 
         store.rename(tmp_path / "away")
-        hosts.eventually(notices.exists, 120)
-        assert "the continuous backup of" in notices.read_text()
+        hosts.eventually(notifications.exists, 120)
+        assert "the continuous backup of" in notifications.read_text()
         writer.goes_on()
         (tmp_path / "away").rename(store)
-        follower.catches_up()
+        archiver.catches_up()
         written = set(writer.acknowledged)
-        follower.catches_up()
+        archiver.catches_up()
         assert len(cluster.inv("snapshot.list", "--json").json()["stored_log"]) == 1
-        follower.process.signal(signal.SIGINT)
-        follower.process.end().ok()
+        archiver.process.signal(signal.SIGINT)
+        archiver.process.end().ok()
     hosts.eventually(lambda: "WAL archive ends" in cluster.inv("status").stderr, 90)
     assert "WAL archive ends" in cluster.inv("doctor").failed(5).stdout
 
@@ -159,7 +159,7 @@ def test_members_the_store_and_the_follower_fail(
 def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """A follower that starts asks etcd01 first, so each fault is in that log."""
+    """An archiver that starts asks etcd01 first, so each fault is in that log."""
     settings = {
         "election-timeout": 4000,  # so long a leader that is cut off takes writes
         "snapshot-count": 10,
@@ -167,8 +167,8 @@ def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
     }
     cluster = deployed(project, cluster={"settings": settings})
     cluster.inv("move-leader", "etcd01").ok()
-    with Follower(cluster) as follower:
-        follower.catches_up()
+    with ArchiverProcess(cluster) as archiver:
+        archiver.catches_up()
 
     try:
         for name in NAMES[1:]:
@@ -181,9 +181,9 @@ def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
         for name in NAMES[1:]:
             hosts.firewall(name, "")
     hosts.eventually(lambda: cluster.inv("health").code == 0, 120)
-    with Follower(cluster) as follower:
-        early = follower.catches_up()
-        assert "the WAL comes from etcd01" in follower.process.complaints
+    with ArchiverProcess(cluster) as archiver:
+        early = archiver.catches_up()
+        assert "the WAL comes from etcd01" in archiver.process.complaints
     then = everything(cluster)
     assert list(kept.keys(cluster)) == ["/committed"]
 
@@ -193,9 +193,9 @@ def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
     hosts.sh("etcd01", "systemctl start etcd")
     hosts.eventually(lambda: cluster.inv("health").code == 0, 120)
     hosts.sh("etcd01", "journalctl -u etcd | grep -q 'applied incoming Raft snapshot'")
-    with Follower(cluster) as follower:
-        follower.catches_up()
-        assert "the WAL comes from etcd02" in follower.process.complaints
+    with ArchiverProcess(cluster) as archiver:
+        archiver.catches_up()
+        assert "the WAL comes from etcd02" in archiver.process.complaints
     assert len(cluster.inv("snapshot.list", "--json").ok().json()["stored_log"]) == 1
 
     cluster.inv("compact", "--keep=0").ok()
@@ -269,28 +269,32 @@ def test_a_long_pause_a_gap_and_a_damaged_piece(
 def test_old_disks_come_back_and_the_cluster_gets_other_ids(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    notices = tmp_path / "notices"
-    cluster = deployed(project, notify={"command": f"cat >>{notices}"})
-    with Follower(cluster) as follower:
-        follower.catches_up()
+    notifications = tmp_path / "notifications"
+    cluster = deployed(project, notify={"command": f"cat >>{notifications}"})
+    with ArchiverProcess(cluster) as archiver:
+        archiver.catches_up()
         cluster.inv("stop", "--yes").ok()
         hosts.each(f"rm -rf {COPY}; cp -a {DATA} {COPY}")
         cluster.inv("start").ok()
         kept.fill(cluster, "lost")
-        lost_at = follower.catches_up()
+        lost_at = archiver.catches_up()
         before = everything(cluster)
 
         # It must not see the cluster while that is behind, which is easy to tell.
-        follower.process.signal(signal.SIGSTOP)
+        archiver.process.signal(signal.SIGSTOP)
         cluster.inv("stop", "--yes").ok()
         hosts.each(f"rm -rf {DATA} /var/lib/etcdops/times*; mv {COPY} {DATA}")
         cluster.inv("start").ok()
         for mark in "abcde":
             kept.fill(cluster, mark)
-        follower.process.signal(signal.SIGCONT)
-        follower.says("has lost writes that the store has")
+        archiver.process.signal(signal.SIGCONT)
+        archiver.says("has lost writes that the store has")
         hosts.eventually(
-            lambda: notices.exists() and "has lost writes" in notices.read_text(), 120
+            lambda: (
+                notifications.exists()
+                and "has lost writes" in notifications.read_text()
+            ),
+            120,
         )
         later = cluster.inv("backup", "--json").ok().json()["name"]
         cluster.inv("status").failed(5, "has lost writes that the store has")
@@ -305,19 +309,19 @@ def test_old_disks_come_back_and_the_cluster_gets_other_ids(
         hosts.each(f"rm -rf {DATA}", NAMES[1:])
         cluster.inv("recover", "--yes").ok()
         kept.fill(cluster, "recovered")
-        follower.catches_up()
+        archiver.catches_up()
         last = everything(cluster)
 
         # somebody deploys on the new hosts, instead of a restore
-        follower.process.signal(signal.SIGSTOP)
-        hosts.begun.remove(follower.process)
+        archiver.process.signal(signal.SIGSTOP)
+        hosts.begun.remove(archiver.process)
         hosts.bare()
         cluster.inv("deploy").ok()
-        follower.process.signal(signal.SIGCONT)
-        follower.says("this cluster is new")
+        archiver.process.signal(signal.SIGCONT)
+        archiver.says("this cluster is new")
         cluster.inv("restore", "latest", "--yes").ok()
         assert everything(cluster) == last
-        follower.catches_up()
+        archiver.catches_up()
         cluster.inv("status").ok()
 
 
@@ -330,14 +334,14 @@ def test_an_upgrade_and_other_settings(project: NewProject, hosts: Hosts) -> Non
         backups = cluster.inv("snapshot.list", "--json").ok().json()["backups"]
         return str(backups[0]["etcd_version"])
 
-    with Follower(cluster) as follower:
-        follower.catches_up()
+    with ArchiverProcess(cluster) as archiver:
+        archiver.catches_up()
         kept.fill(cluster, "before")
         cluster.inv("upgrade", f"--to={PATCH}", "--yes").ok()
         kept.fill(cluster, "after")
         hosts.eventually(lambda: newest_backup() == PATCH, 120)
         kept.fill(cluster, "last")
-        follower.catches_up()
+        archiver.catches_up()
         last = everything(cluster)
         drill = cluster.inv("snapshot.verify", "latest", "--drill", "--json").ok()
         assert drill.json()["drill"]["log"]["same_keys_as"]
@@ -346,7 +350,7 @@ def test_an_upgrade_and_other_settings(project: NewProject, hosts: Hosts) -> Non
         sections = json.loads(config.read_text())
         del sections["backup"]
         config.write_text("".join(f"{key}: {sections[key]}\n" for key in sections))
-        assert "no WAL is archived" in follower.process.end().ok().stdout
+        assert "no WAL is archived" in archiver.process.end().ok().stdout
     hosts.bare()
     cluster.inv("restore", "latest", "--yes").ok()
     assert everything(cluster) == last
@@ -379,16 +383,16 @@ def test_one_member_of_3_4_with_a_password_and_sftp(
     cluster.env = {WORD: "a-password"}
     cluster.inv("deploy").ok()
     cluster.inv("auth-enable", "--yes").ok()
-    with Follower(cluster, sftp_folder) as follower:
-        follower.says("writes passwords into its WAL")
+    with ArchiverProcess(cluster, sftp_folder) as archiver:
+        archiver.says("writes passwords into its WAL")
         assert stored_files(sftp_folder) == []
         cluster.config["backup"]["age"] = age(tmp_path).model_dump()
         cluster.write()
-        follower.catches_up()
+        archiver.catches_up()
         cluster.inv("put", "/before", "1").ok()
         hosts.sh("etcd01", "systemctl kill --signal=KILL etcd; systemctl restart etcd")
         hosts.eventually(lambda: cluster.inv("put", "/after", "2").code == 0)
-        follower.catches_up()
+        archiver.catches_up()
     hosts.bare()
     cluster.inv("restore", "latest", "--yes").ok()
     assert cluster.inv("get", "/after").ok().stdout == "2"

@@ -336,7 +336,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "error",
         "etcd02",
         (
-            "restore 20260101T000000Z-1 was cut short here; inv restore with the same"
+            "restore 20260101T000000Z-1 was interrupted here; inv restore with the same"
             " snapshot"
         ),
     ),
@@ -375,7 +375,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "error",
         "etcd02",
         (
-            f"{SSL}/ca.pem does not contain the CA in pki.dir on this machine; use the"
+            f"{SSL}/ca.pem does not contain the CA in pki.dir on the control machine; use the"
             " newest copy"
         ),
     ),
@@ -505,7 +505,7 @@ def test_database_that_is_mostly_empty_then_full(
     assert alarm.startswith("alarm NOSPACE, raised by etcd0")
     assert alarm.endswith("inv space frees space and clears the alarm")
     assert any(
-        "MiB of its quota of 192.0 MiB; inv space makes room" in text
+        "MiB of its quota of 192.0 MiB; inv space frees space" in text
         for _, text in findings(done, "database")
     )
     assert states(done)["service"] == "ok"  # the alarm is told once

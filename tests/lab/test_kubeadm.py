@@ -158,7 +158,7 @@ def test_a_restore_that_is_killed_can_be_undone(
     run.signal(signal.SIGKILL)
     run.end()
     held.release()
-    ours.inv("status").failed(5, "a restore was cut short")
+    ours.inv("status").failed(5, "a restore was interrupted")
     ours.inv("restore-undo", "--yes").ok()
     assert ours.inv("keys").ok().lines == ["/a", "/b"]
     hosts.eventually(lambda: all(map(both_run, hosts.each(PODS).values())))

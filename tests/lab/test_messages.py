@@ -256,7 +256,7 @@ def test_the_life_of_a_second_member(programs: Path, tmp_path: Path) -> None:
         second.stop()
         shutil.move(data, tmp_path / "new")
         shutil.move(tmp_path / "old", data)
-        assert re.search(messages.LOG_LACKS_ITS_END, second.last_words())
+        assert re.search(messages.WAL_LACKS_ITS_END, second.last_words())
         shutil.rmtree(data)
         shutil.move(tmp_path / "new", data)
         second.start()

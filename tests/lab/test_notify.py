@@ -1,4 +1,4 @@
-"""Notices of upkeep and of scheduled backups, to a service for cron jobs and by a
+"""Notifications of upkeep and of scheduled backups, to a service for cron jobs and by a
 command, from real hosts."""
 
 from __future__ import annotations

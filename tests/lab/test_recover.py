@@ -170,7 +170,7 @@ def test_two_of_three_hosts_are_lost(ours: Project, hosts: Hosts) -> None:
         assert f"lost: {name}: 198.18.40." in done.stderr
         assert re.search(rf"warning: not in the new cluster: .*{name}", done.stderr)
     said = re.search(
-        r"etcd02: its log ends at term (\d+), index (\d+) \(known as committed: up to"
+        r"etcd02: its WAL ends at term (\d+), index (\d+) \(known as committed: up to"
         r" index (\d+)\); revision (\d+)",
         done.stderr,
     )
@@ -301,7 +301,7 @@ def test_what_is_in_the_database_alone_is_not_lost(ours: Project, hosts: Hosts) 
     os.truncate(log, size)
     done = recover(ours).ok()
     assert (
-        f"{SURVIVOR}: its log lacks its last entries, but its database has them"
+        f"{SURVIVOR}: its WAL lacks its last entries, but its database has them"
         in done.stderr
     )
     is_recovered(ours, keys, old)
@@ -408,7 +408,8 @@ def test_asked_first_and_rehearsed(ours: Project, hosts: Hosts) -> None:
     pki, away = ours.folder / "pki", ours.folder / "away"
     pki.rename(away)  # new CAs would cut every client off
     refuses(
-        ours, "/etc/etcd/ssl/ca.pem does not contain the CA in pki.dir on this machine"
+        ours,
+        "/etc/etcd/ssl/ca.pem does not contain the CA in pki.dir on the control machine",
     )
     away.rename(pki)
     with ours.changed("cluster", settings={"quota-backend-bytes": 16384}):
@@ -740,11 +741,11 @@ def test_a_quorum_that_comes_back_ends_it(ours: Project, hosts: Hosts) -> None:
     hosts.lab.on("etcd01")
     listed = ours.inv("recover", "--dry-run").ok()
     assert listed.lines == [
-        "etcd02  cancel the recovery that was cut short; systemctl start etcd"
+        "etcd02  cancel the recovery that was interrupted; systemctl start etcd"
     ]
     done = recover(ours).ok()
     assert (
-        "the recovery that was cut short is cancelled, and etcd starts on etcd02"
+        "the recovery that was interrupted is cancelled, and etcd starts on etcd02"
         in done.stdout
     )
     # a copy begins with a dot

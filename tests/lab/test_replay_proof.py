@@ -14,8 +14,8 @@ import pytest
 from etcdops.paths import ROOT
 from tests.hosts import NAMES, VERSION, Hosts, Project, members
 from tests.lab import kept
+from tests.lab.archiver import CONTINUOUS, ArchiverProcess
 from tests.lab.conftest import NewProject
-from tests.lab.follower import CONTINUOUS, Follower
 from tests.lab.random_requests import Etcd, coded
 from tests.lab.recorded import put, txn
 from tests.process import Done, Process
@@ -43,8 +43,8 @@ main()
 
 def archive(project: Project) -> None:
     """A new archiver begins with a hash."""
-    with Follower(project) as follower:
-        follower.catches_up()
+    with ArchiverProcess(project) as archiver:
+        archiver.catches_up()
 
 
 @pytest.fixture

@@ -683,7 +683,7 @@ def test_killed_and_run_again_or_undone(
         ours.inv("health").ok()
         assert Moment.of(ours) == now
         ours.inv("restore-undo", "--yes").failed(
-            3, "refused: no restore was cut short on any of these hosts"
+            3, "refused: no restore was interrupted on any of these hosts"
         )
     elif moment in ("setting aside", "end"):
         health = ours.inv("health")
@@ -704,9 +704,11 @@ def test_killed_and_run_again_or_undone(
     else:
         if moment not in ("start", "check", "joined"):
             hosts.eventually(
-                lambda: "a restore was cut short" in ours.inv("status").failed(5).stderr
+                lambda: (
+                    "a restore was interrupted" in ours.inv("status").failed(5).stderr
+                )
             )
-            ours.inv("deploy").failed(3, "was cut short here")
+            ours.inv("deploy").failed(3, "was interrupted here")
         assert "put back the data" in ours.inv("restore-undo", "--dry-run").ok().stdout
         ours.inv("restore-undo", "--yes").ok()
         is_untouched(ours, now)

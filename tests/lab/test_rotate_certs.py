@@ -43,7 +43,7 @@ def rotated(project: Project) -> Iterator[None]:
 def test_every_leaf_is_new_and_no_handshake_fails(
     cluster: Project, hosts: Hosts
 ) -> None:
-    """Also if the clock of this machine is two hours ahead."""
+    """Also if the clock of the control machine is two hours ahead."""
     before = hosts.listing(), shown(cluster), issued(cluster)
     lines = cluster.inv("rotate-certs", "--dry-run").ok().lines
     assert len([line for line in lines if line.startswith("here  renew ")]) == 10

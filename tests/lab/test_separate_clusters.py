@@ -9,9 +9,9 @@ import pytest
 
 from tests.hosts import NAMES, Project, members
 from tests.lab.advice import follow
+from tests.lab.archiver import ArchiverProcess, deployed
 from tests.lab.by_hand import force_new_cluster, restore_without_flags
 from tests.lab.conftest import NewProject
-from tests.lab.follower import Follower, deployed
 
 pytestmark = pytest.mark.slow
 
@@ -99,14 +99,14 @@ def test_the_only_member_is_restored_by_hand(project: NewProject) -> None:
 
 def test_the_archiver_stops_until_there_is_one_cluster(project: NewProject) -> None:
     new = deployed(project)
-    with Follower(new) as follower:
-        follower.catches_up()
+    with ArchiverProcess(new) as archiver:
+        archiver.catches_up()
         force_new_cluster(new)
-        follower.says(SEPARATE)
+        archiver.says(SEPARATE)
         write_to_each(new)
         new.inv("restore", "etcd02", "--yes").ok()
         new.inv("put", "/after", "restore").ok()
-        follower.catches_up()
+        archiver.catches_up()
         new.inv("status").ok()
     new.inv("restore", "latest", "--yes").ok()
     values = new.etcdctl("etcd03", "get / --prefix --print-value-only")

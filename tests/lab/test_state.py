@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from etcdops.etcd_files.bbolt import Database
-from etcdops.etcd_files.log_entries import last_entry_in, parse_request
+from etcdops.etcd_files.wal_entries import last_entry_in, parse_request
 from etcdops.etcd_state.users import Doubt
 from etcdops.pitr.replay.by_python import PythonReplayer
 from etcdops.pitr.replay.etcd_requests import LEFT_OUT

@@ -168,6 +168,6 @@ def test_history_that_would_fill_the_quota_is_dropped(live: Recorded) -> None:
     smaller = restored_snapshot._within_quota(executor, saved)
     assert smaller.info.size < 2_000_000
     assert held_in(smaller.path)["keys"] == keys
-    # by which a restore that was cut short knows its data again
+    # by which a restore that was interrupted knows its data again
     first, second = (restored_snapshot.rewritten(full, one) for one in (saved, smaller))
     assert first.fingerprint == second.fingerprint

@@ -15,15 +15,15 @@ import pytest
 from etcdops.paths import ROOT
 from tests.hosts import NAMES, VERSION, Hosts, Project, members
 from tests.lab import kept
-from tests.lab.conftest import NewProject
-from tests.lab.follower import (
+from tests.lab.archiver import (
     CONTINUOUS,
-    Follower,
+    ArchiverProcess,
     deployed,
     everything,
     hinted,
     stored_files,
 )
+from tests.lab.conftest import NewProject
 from tests.lab.members import address
 from tests.stores.conftest import age
 
@@ -62,7 +62,7 @@ def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
     old.inv("deploy").ok()
     kept.fill(old, "before")
     older = old.inv("backup", "--json").ok().json()
-    with Follower(old, store) as archiver:
+    with ArchiverProcess(old, store) as archiver:
         archiver.catches_up()
         kept.fill(old, "between")
         between = f"--at={archiver.catches_up():%FT%TZ}"
@@ -118,12 +118,12 @@ def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
 def test_an_empty_cluster_replaces_nothing_until_the_operator_says_so(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
-    notices = tmp_path / "notices"
+    notifications = tmp_path / "notifications"
     store = tmp_path / "backups"
     cluster = project(
         members=members("etcd01"),
         backup={"continuous": BY_UPKEEP, "keep": {"last": 1}},
-        notify={"command": f"cat >>{notices}"},
+        notify={"command": f"cat >>{notifications}"},
     )
     cluster.inv("deploy").ok()
     for mark in ("early", "late"):
@@ -143,7 +143,7 @@ def test_an_empty_cluster_replaces_nothing_until_the_operator_says_so(
     assert [record["chosen"] for record in records(store)] == [True, False]
     said = cluster.inv("status").failed(5, *choices).stderr
     doctor = cluster.inv("doctor", "--json").failed(5).stdout
-    assert all(one in notices.read_text() and one in doctor for one in choices)
+    assert all(one in notifications.read_text() and one in doctor for one in choices)
     assert {*store.glob("*.json"), *store.glob("log/*")} == before
     assert "66 keys" in cluster.inv("restore", "latest", "--dry-run").ok().stderr
 
@@ -159,7 +159,7 @@ def test_recover_asks_the_store_and_old_hosts_take_nothing_over(
     project: NewProject, hosts: Hosts
 ) -> None:
     cluster = deployed(project)
-    with Follower(cluster) as archiver:
+    with ArchiverProcess(cluster) as archiver:
         archiver.catches_up()
         hosts.sh("etcd03", "systemctl stop etcd")
         hosts.eventually(lambda: cluster.etcdctl("etcd01", "put /a 1 || :") == "OK")
@@ -174,7 +174,7 @@ def test_recover_asks_the_store_and_old_hosts_take_nothing_over(
     for name in OLD:
         hosts.lab.on(name)
     hosts.eventually(lambda: cluster.etcdctl("etcd01", "put /stray 1 || :") == "OK")
-    with Follower(cluster) as archiver:
+    with ArchiverProcess(cluster) as archiver:
         archiver.says("the WAL comes from etcd03")
         said = cluster.inv("status").failed(5, "inv add-member etcd01").stderr
         cluster.inv(*hinted(said, "restore etcd01"), "--dry-run").ok()

@@ -72,7 +72,7 @@ def test_it_runs_upkeep_and_leaves_nothing(
 
     turn_on = 's/^{/{"backup": {"continuous": {"keep": "7d"}}, /'
     sh(f"sed -i '{turn_on}' '{HOME}/operator.yaml'")
-    assert "a service stores the log" in sh(f"{operator} upkeep.schedule")
+    assert "a service archives the WAL" in sh(f"{operator} upkeep.schedule")
     hosts.eventually(lambda: "recovery window" in sh(f"{operator} snapshot.list"))
     process = f"systemctl {option} show -P MainPID 'etcdops-log-*'"
     first = sh(process)
@@ -104,7 +104,7 @@ def test_a_service_that_does_not_store(operator: str, hosts: Hosts) -> None:
     assert "the whole path of its program" in inv("upkeep.schedule")
 
     configure(continuous={"keep": "7d", "every": "2s"})
-    assert "a service stores the log" in inv("upkeep.schedule")
+    assert "a service archives the WAL" in inv("upkeep.schedule")
     unit = sh("systemctl show -P Id 'etcdops-log-*'")
     process = f"systemctl show -P MainPID {unit}"
     first = sh(process)
@@ -115,7 +115,7 @@ def test_a_service_that_does_not_store(operator: str, hosts: Hosts) -> None:
     hosts.eventually(lambda: '"has_lasted": true' in sh("cat .etcdops/archiver-*"), 120)
     assert re.search("backup --follow failed .* ago: .*Read-only", inv("status"))
     said = inv("upkeep.schedule")
-    assert re.search("does not store the log: .*Read-only.*exit 1", said, re.DOTALL)
+    assert re.search("does not archive the WAL: .*Read-only.*exit 1", said, re.DOTALL)
     second = sh(process)
     assert second != first
 

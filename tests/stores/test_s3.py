@@ -277,7 +277,7 @@ def test_address_of_amazon_follows_from_bucket_and_region(credentials: None) -> 
 @pytest.mark.parametrize(
     ("code", "hint"),
     [
-        ("RequestTimeTooSkewed", "check the clock of this machine"),
+        ("RequestTimeTooSkewed", "check the clock of the control machine"),
         ("BadDigest", "run the same command again"),
         ("404", "inv snapshot.list shows the backups"),
     ],

@@ -112,7 +112,7 @@ def fresh(name: str = "etcd01", **known: Any) -> HostFacts:
 
 
 def interrupted(facts: HostFacts, id_: str) -> HostFacts:
-    """The same host, after the restore ``id_`` was cut short there."""
+    """The same host, after the restore ``id_`` was interrupted there."""
     return with_restore(facts, RestoreState(blocked_by=id_))
 
 

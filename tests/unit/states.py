@@ -10,13 +10,13 @@ from functools import cache
 from pathlib import Path
 from unittest.mock import patch
 
-from etcdops.etcd_files.log_entries import (
+from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.etcd_files.wal_entries import (
     Request,
     last_entry_in,
     parse_request,
     read_entries,
 )
-from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.etcd_state import snapshots, users
 from etcdops.etcd_state.operations import Transaction
 from etcdops.etcd_state.state import State

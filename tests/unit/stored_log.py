@@ -9,8 +9,8 @@ from typing import Any
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.revision_times import RevisionTime
 from etcdops.config.settings import Config
-from etcdops.etcd_files.log_entries import LogEntry
 from etcdops.etcd_files.verify import RecordedMember
+from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.pitr.archive.file_names import ArchiveFile, End
 from etcdops.pitr.archive.segments import Segment
 from etcdops.pitr.catalog import Catalog, Listing, catalog_of
@@ -46,7 +46,7 @@ def base(entry: int | None, hours_ago: float, **other: Any) -> Manifest:
 
 def piece(first: int, last: int, hours_ago: float = 0) -> Segment:
     end = end_at(last, hours_ago)
-    entries = [LogEntry(index, 1, b"%d" % index) for index in range(first, last + 1)]
+    entries = [WalEntry(index, 1, b"%d" % index) for index in range(first, last + 1)]
     return Segment(ID, end, entries, [RevisionTime(end.time, last, last)])
 
 

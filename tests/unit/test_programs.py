@@ -53,6 +53,6 @@ def test_a_variable_reaches_the_program_as_text(text: str) -> None:
 
 
 def test_an_included_script_comes_once_and_before_the_client() -> None:
-    program = programs.STATUS.including(*programs.MEMBER_LOGS.scripts)
-    assert program.scripts[-3:] == ("member-logs", "client", "etcd-status")
+    program = programs.STATUS.including(*programs.MEMBER_WALS.scripts)
+    assert program.scripts[-3:] == ("member-wals", "client", "etcd-status")
     assert program.scripts.count("common") == 1

@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Any
 
 from etcdops.etcd_files import wal
-from etcdops.etcd_files.log_entries import (
-    LogEntry,
+from etcdops.etcd_files.wal import Position
+from etcdops.etcd_files.wal_entries import (
     Request,
+    WalEntry,
     parse_request,
     read_entries,
 )
-from etcdops.etcd_files.wal import Position
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "wal"
 NAMES = sorted(path.name.removesuffix(".wal.xz") for path in GOLDEN.glob("*.wal.xz"))
@@ -37,7 +37,7 @@ def of(data: bytes) -> Position:
     return wal.read(io.BytesIO(data)).position
 
 
-def read(name: str) -> list[LogEntry]:
+def read(name: str) -> list[WalEntry]:
     return list(read_entries(io.BytesIO(log(name) + ZEROS)))
 
 

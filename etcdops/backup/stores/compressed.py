@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from etcdops.atomic_file import CHUNK, create_private, file_errors, read_chunks
-from etcdops.backup.fetch_file import require_room
+from etcdops.backup.fetch_file import require_free_space
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.stores.encrypted import EncryptedStore
 from etcdops.backup.stores.store import Store, stored_as
@@ -25,7 +25,7 @@ LEVEL = 6  # as the program gzip
 
 class CompressedStore(EncryptedStore):
     """Compresses and encrypts what is added to ``store``, as far as ``section`` asks
-    for that. What is fetched is unpacked as its manifest says."""
+    for that. What is fetched is decompressed as its manifest says."""
 
     def __init__(
         self, store: Store, section: BackupSection, resolve: Callable[[str], Path]
@@ -53,7 +53,7 @@ class CompressedStore(EncryptedStore):
         if not manifest.compressed:
             super().fetch(manifest, target, progress)
             return
-        require_room(target.parent, manifest.stored_size + manifest.size)
+        require_free_space(target.parent, manifest.stored_size + manifest.size)
         packed = target.with_name(f".{target.name}.gz")
         try:
             super().fetch(manifest, packed, progress)
@@ -67,7 +67,7 @@ class CompressedStore(EncryptedStore):
 
 
 def _unpack(packed: Path, target: Path, manifest: Manifest) -> None:
-    """Write no more bytes than ``manifest`` names: only for these there is room."""
+    """Write no more bytes than ``manifest`` names: free space was checked for these."""
     try:
         with gzip.open(packed) as stream, create_private(target) as file:
             while chunk := stream.read(CHUNK):
@@ -76,5 +76,5 @@ def _unpack(packed: Path, target: Path, manifest: Manifest) -> None:
                 file.write(chunk)
     except UNREADABLE as error:
         raise DamagedData(
-            f"{manifest.file}: cannot be unpacked: {error}", hint=DamagedData.HINT
+            f"{manifest.file}: cannot be decompressed: {error}", hint=DamagedData.HINT
         ) from None

@@ -43,7 +43,7 @@ class EncryptedStore(Store):
         return self._store.prefetch(files)
 
     def put(self, name: str, content: bytes) -> None:
-        """As it is: the log encrypts each of its pieces by itself."""
+        """As it is: the WAL encrypts each of its segments by itself."""
         self._store.put(name, content)
 
     def delete(self, name: str) -> None:

@@ -1,4 +1,4 @@
-"""A store in a folder of this machine."""
+"""A store in a folder of the control machine."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ NO_HARD_LINKS = (
     errno.ENOSYS,
     errno.EXDEV,
 )
-# A share has lost its server, or this machine is short of something.
+# A share has lost its server, or the control machine is short of something.
 PASSING = (
     errno.EAGAIN,
     errno.ECONNABORTED,
@@ -68,8 +68,8 @@ def keep(path: Path, store: Path, work: Path) -> Path:
 
 
 class FolderStore(Store):
-    """A folder of this machine. If the store creates it, only its owner can read it.
-    One run at a time writes there.
+    """A folder of the control machine. If the store creates it, only its owner can read
+    it. One run at a time writes there.
 
     Until a backup is complete, both of its files have names with ``.part``. The
     snapshot is renamed first.
@@ -194,7 +194,8 @@ class FolderStore(Store):
             if name["kind"] == "json" and not whole.exists():
                 whole.with_suffix(".db").unlink(missing_ok=True)
                 whole.with_suffix(".db.age").unlink(missing_ok=True)
-                # NAME.db.gz may be a copy that somebody has packed: ask the manifest
+                # NAME.db.gz may be a copy that somebody has compressed: ask the
+                # manifest
                 with suppress(OpsError):
                     manifest = Manifest.read(part)
                     if manifest.document == whole.name:

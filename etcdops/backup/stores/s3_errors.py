@@ -78,8 +78,8 @@ REFUSALS = (
     (
         "RequestTimeTooSkewed",
         NoAccess,
-        "the clocks of this machine and of the server differ too much",
-        "check the clock of this machine",
+        "the clocks of the control machine and of the server differ too much",
+        "check the clock of the control machine",
     ),
 )
 

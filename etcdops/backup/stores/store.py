@@ -61,7 +61,7 @@ class Store(ABC):
 
     @abstractmethod
     def read(self, name: str) -> Iterator[bytes]:
-        """The content of a file, such as 'NAME.db' or 'log/NAME.gz', in pieces."""
+        """The content of a file, such as 'NAME.db' or 'log/NAME.gz', in chunks."""
 
     def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
         """The content of small ``files``, whose sizes are given, if this store reads

@@ -43,7 +43,7 @@ def restore(
     timeline: str | None = None,
     trust_wal: bool = False,
 ) -> None:
-    """Restore a backup, or the cluster at any earlier moment.
+    """Restore a backup, or the data of an earlier point in time.
 
         inv restore latest
         inv restore --at=14:31
@@ -127,7 +127,7 @@ def restore_keys(
 
     Takes the keys with this prefix from the newest backup, and writes those that
     are missing now. All other keys stay as they are. Shows how many there are, and
-    asks you first. For --namespace and --object, it finds the moment before the
+    asks you first. For --namespace and --object, it finds the time before the
     deletion by itself.
     """
     if {namespace, object} != {None}:
@@ -168,7 +168,7 @@ def restore_keys(
 
 @task("dry_run", "yes")
 def restore_undo(run: Run) -> None:
-    """Put the old data back after a restore was cut short.
+    """Put the old data back after a restore was interrupted.
 
     Does this on every host, and starts the members. To undo a restore that has
     succeeded, restore the backup whose name ends in -rescue.

@@ -44,7 +44,7 @@ def compact(run: Run, keep: int = 1000) -> None:
 
 @task("dry_run", "yes")
 def space(run: Run) -> None:
-    """Show database sizes; from 80 % of the quota on, make room.
+    """Show database sizes; reclaim space above 80 % of the quota.
 
     If more than 80 % of the quota is used, or the alarm NOSPACE is raised, it makes
     a backup, deletes all old revisions (current values stay), and defragments every

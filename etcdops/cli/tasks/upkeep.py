@@ -10,7 +10,7 @@ def upkeep(run: Run) -> None:
     """Do what is due: certificates, backups, database space.
 
     Renews certificates that expire soon, makes or collects backups and tests one
-    now and then, stores the log of continuous backups, deletes old backups and old
+    now and then, archives the WAL of continuous backups, deletes old backups and old
     data as config.yaml says, compacts a full database, and defragments. Restarts
     no member, and asks nothing. Safe at any time. inv upkeep.schedule lets it run
     by itself.
@@ -22,7 +22,7 @@ def upkeep(run: Run) -> None:
 
 @task("dry_run")
 def schedule(run: Run) -> None:
-    """Let upkeep run by itself on this machine.
+    """Run upkeep from a timer on the control machine.
 
     Installs a systemd timer, for root or for you, whoever calls it, with upkeep.every
     of config.yaml. On a machine without systemd, it prints the line for cron.
@@ -34,7 +34,7 @@ def schedule(run: Run) -> None:
 
 @task("dry_run")
 def unschedule(run: Run) -> None:
-    """Remove the timer of upkeep from this machine."""
+    """Remove the timer of upkeep from the control machine."""
     from etcdops.upkeep.schedule import unschedule
 
     unschedule(run)

@@ -70,7 +70,7 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
             and has_url
             and any(
                 notice.why(fact)
-                for notice in backup_units.notices(cluster.config, fact)
+                for notice in backup_units.notifications(cluster.config, fact)
             )
         ):
             yield Finding(

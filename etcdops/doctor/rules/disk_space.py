@@ -12,7 +12,7 @@ from etcdops.output import MIB, format_size
 from etcdops.space.defrag import databases
 
 # etcd writes files of 64 MB, and makes the next one before the last is full
-SPACE_FOR_LOG = 256 * MIB
+SPACE_FOR_WAL = 256 * MIB
 IN_MEMORY = ("tmpfs", "ramfs")
 REMOTE = ("nfs", "cifs", "smb2", "fuseblk", "ceph", "9p", "v9fs")
 
@@ -39,13 +39,13 @@ def room(cluster: Checkup) -> FindingsAndSummary:
             )
         space = host.free_space
         log_folder = host.log_folder
-        if space.get(log_folder, SPACE_FOR_LOG) < SPACE_FOR_LOG:
+        if space.get(log_folder, SPACE_FOR_WAL) < SPACE_FOR_WAL:
             yield Finding(
                 "warning",
                 f"{format_size(space[log_folder])} free for its write-ahead log in"
                 f" {log_folder}: a full disk stops the member",
                 name,
-                f"free some space there, {format_size(SPACE_FOR_LOG)} or more",
+                f"free some space there, {format_size(SPACE_FOR_WAL)} or more",
             )
         if folder in space:
             rooms.append(space[folder])
@@ -64,7 +64,7 @@ def database(cluster: Checkup) -> FindingsAndSummary:
             "error",
             text,
             name,
-            "inv space makes room, or says that the keys themselves fill it",
+            "inv space frees space, or says that the keys themselves fill it",
         )
     for name, sizes in by_member.items():
         if sizes.is_worth_defragmenting:

@@ -97,7 +97,8 @@ def clock(cluster: Checkup) -> FindingsAndSummary:
         direction = "behind" if least > 0 else "ahead of"
         yield Finding(
             "warning",
-            f"the clock of this machine is {difference} {direction} those of the hosts",
+            f"the clock of the control machine is {difference} {direction} those of the"
+            " hosts",
             hint="set it, because inv client.renew and inv gen-ca date certificates by"
             " it; in WSL: sudo hwclock --hctosys",
         )

@@ -42,8 +42,8 @@ def version(cluster: Checkup) -> FindingsAndSummary:
         yield Finding(
             "warning",
             f"the members run different releases ({shown})",
-            hint=f"to finish an upgrade that was cut short: inv upgrade --to={newest};"
-            " otherwise: inv deploy",
+            hint="to finish an upgrade that was interrupted:"
+            f" inv upgrade --to={newest}; otherwise: inv deploy",
         )
     if cluster.is_new:
         yield f"inv deploy will install {cluster.config.cluster.version}"
@@ -96,7 +96,7 @@ def release(cluster: Checkup) -> FindingsAndSummary:
 
 
 def _download_before_restore(cluster: Checkup) -> Iterator[Finding]:
-    """Hosts of kubeadm that have etcd's programs only in its container."""
+    """Hosts of kubeadm that have etcd's binaries only in its container."""
     release = cluster.config.release
     number = cluster.config.cluster.version
     for name, fact in cluster.hosts.items():

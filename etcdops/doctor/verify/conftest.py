@@ -56,7 +56,7 @@ def config() -> Config:
 
 @pytest.fixture(scope="session")
 def pki() -> Path:
-    """pki.dir on this machine."""
+    """pki.dir on the control machine."""
     return CONFIG.resolve(CONFIG.pki.dir)
 
 

@@ -9,7 +9,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.etcd.cluster_health import different_clusters
 from etcdops.etcd.quorum_and_leader import has_quorum, quorum
-from etcdops.etcd.why_down import LOST_LOG, disk_trouble
+from etcdops.etcd.why_down import LOST_WAL, disk_trouble
 from etcdops.etcd.why_unhealthy import (
     OLDER,
     too_many_lack_data,
@@ -85,11 +85,11 @@ def data_is_gone(fact: HostFacts, facts: Facts) -> Iterator[Refused]:
     ):
         yield fact.refused(
             f"its write-ahead log in {fact.log_folder} is missing",
-            f"mount the disk; if the log is lost: {way}",
+            f"mount the disk; if the WAL is lost: {way}",
             kind="wal-missing",
         )
-    elif fact.view.has_lost_log:
-        yield fact.refused(LOST_LOG, way, kind="wal-missing")
+    elif fact.view.has_lost_wal:
+        yield fact.refused(LOST_WAL, way, kind="wal-missing")
     elif fact.view.needs_new_data:
         what = "a part of its data is lost, and it must not start with the rest"
         yield fact.refused(what, f"inv replace-member {fact.name}", kind="data-gone")

@@ -25,7 +25,7 @@ REWRITTEN = (paths.CURRENT, paths.CONF, paths.UNIT, paths.DATA_DIR, paths.UNPACK
 
 # bytes; a first start alone preallocates two 64 MB write-ahead logs
 SPACE_FOR_DATA = 512 << 20
-SPACE_FOR_RELEASE = 256 << 20  # bytes; archive and unpacked programs, side by side
+SPACE_FOR_RELEASE = 256 << 20  # bytes; archive and unpacked binaries, side by side
 
 
 def unsuitable_host(
@@ -266,13 +266,13 @@ def interrupted_restore(facts: HostFacts) -> Iterator[Refused]:
     id_ = facts.view.restore.unfinished
     if id_ == paths.RECOVERY:
         yield facts.refused(
-            "inv recover was cut short here",
+            "inv recover was interrupted here",
             "inv recover again",
             kind="recover-cut-short",
         )
     elif id_:
         yield facts.refused(
-            f"restore {id_} was cut short here",
+            f"restore {id_} was interrupted here",
             "inv restore with the same snapshot goes on from there; inv restore-undo"
             " puts the old data back; if it was inv recover, or a host is lost for"
             " good: inv recover again",
@@ -438,7 +438,7 @@ def http_is_unreliable(version: str, facts: HostFacts) -> Iterator[Refused]:
 
 def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
     """The new release may misread log entries that the old one wrote, and only `inv
-    upgrade` replaces the log first.
+    upgrade` replaces the WAL first.
 
     An adopted member is not compared: `inv deploy` may change its release at once.
     """
@@ -452,9 +452,9 @@ def needs_new_wal(version: str, facts: HostFacts) -> Iterator[Refused]:
     step = VersionStep(before, version)
     if step.needs_new_wal and not step.changes_minor:
         yield facts.refused(
-            f"etcd {version} can misread the log of etcd {before} or older, and treat"
+            f"etcd {version} can misread the WAL of etcd {before} or older, and treat"
             " current members as removed",
             f"set cluster.version back to {before}, then inv upgrade --to={version},"
-            " which begins new logs first",
+            " which begins new WALs first",
             kind="old-wal",
         )

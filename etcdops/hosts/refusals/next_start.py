@@ -156,9 +156,9 @@ def _other_folders(name: str, start: NextStart) -> Iterator[Risk]:
         # an adopted unit may have a relative path, or a specifier such as %S
         if folder.startswith("/") and normpath(folder) not in folders:
             way = way_to_other_folder(setting)
-            if start.has_second_log:
+            if start.has_second_wal:
                 way = (
-                    f"{start.data_dir} has a log, too: move the one that it no longer"
+                    f"{start.data_dir} has a WAL, too: move the one that it no longer"
                     f" uses away; {way}"
                 )
             refusal = Refused(
@@ -168,7 +168,7 @@ def _other_folders(name: str, start: NextStart) -> Iterator[Risk]:
                 hint=way,
                 kind="dangerous-setting",
             )
-            yield Risk(refusal, deploy_mends=not start.has_second_log)
+            yield Risk(refusal, deploy_mends=not start.has_second_wal)
 
 
 def way_to_other_folder(setting: str) -> str:

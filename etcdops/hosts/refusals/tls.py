@@ -56,8 +56,8 @@ def peers_use_other_scheme(facts: HostFacts) -> Iterator[Refused]:
     if right := tls_stage.corrected_peer_urls(facts):
         id_, urls = right
         yield facts.refused(
-            "a change between http and TLS was cut short: the member list has the wrong"
-            " scheme in its peer URL",
+            "a change between http and TLS was interrupted: the member list has the"
+            " wrong scheme in its peer URL",
             "for TLS: inv enable-tls; for plain http: inv disable-tls; if another host"
             f" is lost, both refuse: inv etcdctl member update {id_:x}"
             f" --peer-urls={','.join(urls)}",
@@ -107,7 +107,7 @@ def peer_port_without_tls(facts: HostFacts) -> Iterator[Refused]:
     stage = tls_stage.of_host(facts)
     if stage is not None and stage < tls_stage.TlsStage.PEERS:
         yield facts.refused(
-            "the other members still reach it by plain http, so its port for members"
+            "the other members still reach it by plain http, so its peer port"
             " has no certificate to test",
             "finish the change to TLS first: inv enable-tls; or return to plain http:"
             " inv disable-tls",
@@ -122,7 +122,7 @@ def revocation_list_lost(facts: HostFacts, here: bytes | None) -> Iterator[Refus
     if revocation.not_revoked(facts.revocation_list, here):
         yield facts.refused(
             f"{paths.REVOKED} names revoked certificates that revoked.crl in pki.dir on"
-            " this machine lacks, and they would give access again",
+            " the control machine lacks, and they would give access again",
             "use the newest copy of the pki folder; or copy the list of this host to"
             " pki.dir",
             kind="revocation-list-lost",

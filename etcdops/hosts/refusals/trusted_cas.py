@@ -1,4 +1,5 @@
-"""What is wrong between pki.dir on this machine and the CAs that the members trust."""
+"""What is wrong between pki.dir on the control machine and the CAs that the members
+trust."""
 
 from __future__ import annotations
 
@@ -87,7 +88,10 @@ def other_cluster(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
             ):
                 # `inv gen-server-cert` has made a CA for members, as for a new cluster
                 hint = ONE_CA
-            message = f"{trust.path} does not contain the CA in pki.dir on this machine"
+            message = (
+                f"{trust.path} does not contain the CA in pki.dir"
+                " on the control machine"
+            )
             yield facts.refused(message, hint, kind="pki-of-other-cluster")
 
 
@@ -111,7 +115,7 @@ def older_copy(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
         ):
             yield facts.refused(
                 f"inv rotate-ca has changed {trust.path} with a newer copy of pki.dir"
-                " than the one on this machine",
+                " than the one on the control machine",
                 NEWEST_COPY,
                 kind="older-pki",
             )
@@ -172,7 +176,7 @@ def new_ca_not_loaded(facts: HostFacts, pki: MemberPki) -> Iterator[Refused]:
         ):
             yield facts.refused(
                 f"etcd was started with an older {trust.path}, without the CA in"
-                " pki.dir on this machine",
+                " pki.dir on the control machine",
                 "inv restart makes it read the new file; then run the same command"
                 " again",
                 kind="new-ca-not-loaded",

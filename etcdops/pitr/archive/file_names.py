@@ -1,6 +1,6 @@
 """The names of the files in the store's folder log/, and what they tell.
 
-The names alone say how far the WAL reaches and where it has a gap, so that needs
+The names alone say where the WAL ends and where it has a gap, so that needs
 neither a download nor the secret key of age.
 """
 
@@ -19,12 +19,12 @@ from operator import attrgetter
 
 from etcdops.backup.manifest import Manifest
 from etcdops.backup.revision_times import RevisionTime
-from etcdops.etcd_files.log_entries import LogEntry
+from etcdops.etcd_files.wal_entries import WalEntry
 
 FOLDER = "log"
 BUNDLE = "tar"
-# An empty file at the end of a WAL that the cluster has lost: old disks have come back,
-# and the same entries and revisions stand for other writes there.
+# An empty file at the end of a WAL that the cluster has lost: VM snapshots were rolled
+# back, and the same entries and revisions stand for other writes there.
 STOP = "stop"
 NO_MARK = "00000000"
 NAME = re.compile(
@@ -52,7 +52,7 @@ class End:
         return RevisionTime(self.time, self.revision)
 
 
-def mark_of(entry: LogEntry) -> str:
+def mark_of(entry: WalEntry) -> str:
     """Too short to tell anything of the entry's content."""
     return hashlib.sha256(entry.term.to_bytes(8) + entry.data).hexdigest()[:8]
 
@@ -82,7 +82,7 @@ class ArchiveFile:
     def path(self) -> str:
         return f"{FOLDER}/{self.name}"
 
-    def fits(self, entries: Sequence[LogEntry]) -> bool:
+    def fits(self, entries: Sequence[WalEntry]) -> bool:
         """Whether these are the entries of the segment with this name."""
         indexes = [entry.index for entry in entries]
         if len(indexes) != self.end.entry - self.first + 1:

@@ -1,6 +1,6 @@
 """The content of a segment of the WAL archive.
 
-It is packed with gzip, whose checksum finds damage. Its first line is JSON, such as
+It is compressed with gzip, whose checksum finds damage. Its first line is JSON, such as
 {"format": 1, "times": ["2026-12-20T14:31:02Z 81240 90211"], "etcd": "3.6.14"}. Each
 entry follows as index, term and length, and then the request as etcd has logged it.
 """
@@ -21,13 +21,13 @@ from typing import Any, NamedTuple
 from etcdops.backup import revision_times
 from etcdops.backup.revision_times import RevisionTime
 from etcdops.errors import OpsError
-from etcdops.etcd_files.log_entries import LogEntry
+from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.output import MIB
 from etcdops.pitr.archive.file_names import End
 from etcdops.pitr.replay.witnesses import Witness
 
 FORMAT = 1
-# Bytes, packed or not. The archiver writes far less, so more means damage.
+# Bytes, compressed or not. The archiver writes far less, so more means damage.
 MAX_SIZE = 128 * MIB
 ENTRY_HEAD = struct.Struct(">QQI")
 RELEASE = re.compile(r"3\.[0-9]{1,3}\.[0-9]{1,3}")
@@ -41,7 +41,7 @@ class Segment:
 
     cluster_id: str
     end: End
-    entries: Sequence[LogEntry]
+    entries: Sequence[WalEntry]
     times: Sequence[RevisionTime] = ()
     release: str = ""
     hashed: Witness | None = None
@@ -98,7 +98,7 @@ class SegmentHead(NamedTuple):
         return cls(times, release if RELEASE.fullmatch(release) else "", hashed)
 
 
-def unpack(name: str, packed: bytes) -> tuple[SegmentHead, list[LogEntry]]:
+def unpack(name: str, packed: bytes) -> tuple[SegmentHead, list[WalEntry]]:
     """The first line and the entries of the segment ``name``."""
     if not packed:
         raise OpsError(f"{name}: is empty")
@@ -133,11 +133,11 @@ def _unzipped(packed: bytes) -> bytes:
     return bytes(content)
 
 
-def _entries(records: bytes) -> Iterator[LogEntry]:
+def _entries(records: bytes) -> Iterator[WalEntry]:
     offset = 0
     while offset < len(records):
         index, term, length = ENTRY_HEAD.unpack_from(records, offset)
         offset += ENTRY_HEAD.size + length
         if offset > len(records):
             raise ValueError(f"entry {index} is cut off")
-        yield LogEntry(index, term, records[offset - length : offset])
+        yield WalEntry(index, term, records[offset - length : offset])

@@ -14,7 +14,7 @@ from etcdops.backup.stores.age_keys import AgeKeys, OtherKey
 from etcdops.backup.stores.store import Store
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, OpsError, UsageError
-from etcdops.etcd_files.log_entries import LogEntry
+from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.pitr.archive import segments
 from etcdops.pitr.archive.bundles import read_whole, segments_in
 from etcdops.pitr.archive.file_names import BUNDLE, FOLDER, ArchiveFile, files_in
@@ -67,7 +67,7 @@ class ArchiveReader:
             with suppress(OpsError):  # the replay says so if it needs this file
                 deque(self._entries_in(file), maxlen=0)
 
-    def entries_from(self, index: int) -> Iterator[LogEntry]:
+    def entries_from(self, index: int) -> Iterator[WalEntry]:
         """The entries of all files that have ``index`` or later ones.
 
         Some may come twice, and a segment that cannot be read leaves a gap.
@@ -118,7 +118,7 @@ class ArchiveReader:
             self.files = [file for file in files if file.cluster_id == id_]
         return self.files
 
-    def _entries_in(self, file: ArchiveFile) -> Iterator[LogEntry]:
+    def _entries_in(self, file: ArchiveFile) -> Iterator[WalEntry]:
         content = read_whole(self.store, file)
         if file.kind != BUNDLE:
             yield from self._unpack(file.name, content)
@@ -131,7 +131,7 @@ class ArchiveReader:
             except OpsError as error:  # the later segments may be whole
                 self.errors.append(type(error)(f"{file.name}: {error}"))
 
-    def _unpack(self, name: str, stored: bytes) -> list[LogEntry]:
+    def _unpack(self, name: str, stored: bytes) -> list[WalEntry]:
         keys = AgeKeys(self.config.backup.age, self.config.resolve)
         packed = keys.decrypt(name, stored) if name.endswith(".age") else stored
         head, entries = segments.unpack(name, packed)

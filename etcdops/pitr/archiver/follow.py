@@ -20,7 +20,7 @@ from etcdops.output import MIB, format_duration, sign_of_life
 from etcdops.pitr.archive.file_names import ArchiveFile
 from etcdops.pitr.archiver.archiver import NO_AGE, Archiver
 from etcdops.pitr.archiver.new_start import Start
-from etcdops.pitr.archiver.notices import Notices
+from etcdops.pitr.archiver.notifications import Notifications
 from etcdops.pitr.archiver.remote_wal import Look
 from etcdops.pitr.archiver.tidy import tidy
 from etcdops.pitr.store_health import patience
@@ -91,8 +91,8 @@ class Loop:
     def __init__(self, run: Run, settings: ContinuousSection) -> None:
         self._run = run
         self._every = settings.every
-        self._notices = Notices(run, patience(settings))
-        self._tidying = Tidying(run, self._notices)
+        self._notifications = Notifications(run, patience(settings))
+        self._tidying = Tidying(run, self._notifications)
         # It outlasts an error, or each try might begin with another backup.
         self._archiver: Archiver | None = None
         self._began = 0.0  # the last try
@@ -103,7 +103,7 @@ class Loop:
                 self._connect_and_store()
                 return
             except Exception as error:
-                self._notices.failed(_as_expected(error))
+                self._notifications.failed(_as_expected(error))
             gc.collect()  # a client of boto3 leaves megabytes, and tasks collect seldom
             if not self._pause(min(self._every.total_seconds(), LONGEST_PAUSE)):
                 return
@@ -123,7 +123,7 @@ class Loop:
             while True:
                 files = archiver.copy()
                 assert archiver.look
-                self._notices.stored(_how_far(files[-1]))
+                self._notifications.stored(_how_far(files[-1]))
                 self._tidying.go_on(archiver.look, files)
                 if not self._tidying.has_failed:  # else a backup may be missing
                     archiver.record_recovery_point(files[-1])
@@ -137,7 +137,7 @@ class Loop:
             return self._archiver
         every = format_duration(self._every)
         run.ui.step(f"Archive the WAL in {store.where} every {every}, until Ctrl-C")
-        self._archiver = Archiver(run, store, self._notices.gap)
+        self._archiver = Archiver(run, store, self._notifications.gap)
         return self._archiver
 
     def _pause(self, seconds: float) -> bool:
@@ -172,7 +172,7 @@ class Tidying:
     """Runs ``tidy`` beside the archiver, which must not wait for a backup."""
 
     run: Run
-    notices: Notices
+    notifications: Notifications
     has_failed: bool = False  # the last time
     _running: Future[None] | None = None
     _due: float = 0.0
@@ -203,7 +203,7 @@ class Tidying:
     def _note_end(self, error: BaseException | None) -> None:
         self._running = None
         gc.collect()
-        self.notices.tidied(_as_expected(error) if error else None)
+        self.notifications.tidied(_as_expected(error) if error else None)
         self.has_failed = bool(error) and not isinstance(error, DeletionRefused)
         if self.has_failed:
             self._due = steady() + TIDY_AGAIN

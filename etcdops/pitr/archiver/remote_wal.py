@@ -147,7 +147,7 @@ class RemoteWal:
     def _run(self) -> Completed:
         try:
             return self._host.run_with_credentials(
-                programs.FOLLOW_LOG,
+                programs.FOLLOW_WAL,
                 stdin=iter(self._requests.get, b""),
                 timeout=LIFETIME,
                 relay=(by_line(self._take), None),

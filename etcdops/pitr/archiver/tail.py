@@ -11,7 +11,7 @@ from datetime import timedelta
 from etcdops.backup.revision_times import RevisionTime
 from etcdops.errors import HostError, OpsError
 from etcdops.etcd_files import wal
-from etcdops.etcd_files.log_entries import EntryReader, LogEntry
+from etcdops.etcd_files.wal_entries import EntryReader, WalEntry
 from etcdops.output import MIB
 from etcdops.pitr.archive.file_names import NO_MARK, End, mark_of
 from etcdops.pitr.archive.segments import Segment
@@ -32,7 +32,7 @@ HASH_SHARE = 0.005
 
 
 class MissingEntry(HostError):
-    """The log of this member does not have the next entry."""
+    """The WAL of this member does not have the next entry."""
 
 
 class OtherWrites(OpsError):
@@ -88,8 +88,8 @@ class WalTail:
             self._hashed = self.log.hash_after(look)
         self._next_hash = began + (time.monotonic() - began) / HASH_SHARE
 
-    def _read_up_to(self, look: Look) -> list[LogEntry]:
-        entries: list[LogEntry] = []
+    def _read_up_to(self, look: Look) -> list[WalEntry]:
+        entries: list[WalEntry] = []
         size = tries = 0
         seen = -1 if self._file is None else self.end.entry  # at first, it is compared
         while seen < look.status.applied and size < SEGMENT_SIZE:
@@ -107,7 +107,7 @@ class WalTail:
                     size += len(entry.data)
         return entries
 
-    def _is_next(self, entry: LogEntry, index: int) -> bool:
+    def _is_next(self, entry: WalEntry, index: int) -> bool:
         if entry.index > index:
             raise self._gap(index)
         end = self.end
@@ -115,7 +115,7 @@ class WalTail:
             raise OtherWrites(end, self.log.name)
         return entry.index == index
 
-    def _read_on(self, look: Look) -> list[LogEntry] | None:
+    def _read_on(self, look: Look) -> list[WalEntry] | None:
         """The committed entries in the next records; None at the end of the WAL."""
         records = self._next_records()
         entries = list(self._reader.committed_in(io.BytesIO(records)))

@@ -204,7 +204,7 @@ def _parse_since(run: Run, since: str) -> Wanted | None:
 
 
 def _refuse_unreached(wanted: Wanted | None, seen: Seen) -> None:
-    """``UsageError`` if what was ``seen`` ends before the ``wanted`` moment, so that it
+    """``UsageError`` if what was ``seen`` ends before the ``wanted`` time, so that it
     cannot tell what happened since."""
     end = seen.known[-1].time if seen.known and not seen.is_current else None
     match wanted:

@@ -19,7 +19,7 @@ from etcdops.errors import DamagedData
 from etcdops.etcd.key_format import KeyValue
 from etcdops.output import MIB
 
-MAX_SIZE = 256 * MIB  # of a longer log nothing is kept
+MAX_SIZE = 256 * MIB  # of a longer WAL nothing is kept
 # A batch ends after so many changes, or bytes.
 BATCH = 500
 BATCH_SIZE = MIB

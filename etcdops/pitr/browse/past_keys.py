@@ -37,7 +37,9 @@ from etcdops.pitr.recovery_target import AtRevision, Wanted, parse_wanted
 from etcdops.pitr.replay.replay import Replayer, WalReplay
 from etcdops.runs.run import Run
 
-MAX_SIZE = 256 * MIB  # bytes of keys and values, which this machine has in memory
+MAX_SIZE = (
+    256 * MIB
+)  # bytes of keys and values, which the control machine has in memory
 ELSEWHERE = (
     "to take them from elsewhere: --snapshot=NAME or --revision=N; inv snapshot.list"
     " shows both, and inv snapshot.changes what happened to the keys"
@@ -121,7 +123,7 @@ def read_backup(
     source: Stored | Wanted | None,
     prefix: bytes,
 ) -> tuple[str, dict[bytes, KeyValue], str]:
-    """The keys in a backup or at a moment; for None, in the latest backup.
+    """The keys in a backup or at a point in time; for None, in the latest backup.
 
     Returns the name of the backup, its keys, and how to take them from elsewhere.
 

@@ -1,5 +1,5 @@
 """Collects what happened to the keys: from the history of a snapshot, and where that
-begins too late, from a log."""
+begins too late, from a WAL."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from etcdops.backup.stored import Latest, Stored
 from etcdops.errors import Refused
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.change_groups import Groups, group
-from etcdops.etcd_files.log_entries import Request
 from etcdops.etcd_files.read_keys import read_changes
+from etcdops.etcd_files.wal_entries import Request
 from etcdops.kubernetes.deletions import Deletion, Deletions
 from etcdops.kubernetes.objects import names_routine
 from etcdops.pitr.browse import kept_changes
@@ -108,7 +108,7 @@ def seen_in_backup(
 
 
 def seen_until_now(backups: Backups, since: Wanted | None, keys: KeyFilter) -> Seen:
-    """From ``since`` on, or as far back as backups and logs allow; also from before a
+    """From ``since`` on, or as far back as backups and WALs allow; also from before a
     restore. Without ``since``, what etcd's own history has."""
     executor = Executor.with_hosts(backups)
     timelines = executor.catalog.unchosen_running[:1] or executor.catalog.followed

@@ -1,7 +1,7 @@
 """Finds out which client has written each revision in a backup.
 
-A member's log has every request with the name of its client. Which revision a request
-has written follows from those before it. So the log is read from a moment on at which
+A member's WAL has every request with the name of its client. Which revision a request
+has written follows from those before it. So the WAL is read from a time on at which
 its host has recorded both, as files/record-times.sh does every minute.
 """
 
@@ -24,13 +24,13 @@ from etcdops.errors import HostError
 from etcdops.etcd.credentials import ROOT
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import leader_last
-from etcdops.etcd_files.log_entries import (
+from etcdops.etcd_files.wal_entries import (
     Request,
     last_entry_in,
     parse_request,
     read_entries,
 )
-from etcdops.etcd_files.log_revisions import find_revisions
+from etcdops.etcd_files.wal_revisions import find_revisions
 from etcdops.runs.run import Run
 from etcdops.ssh import Host
 
@@ -64,7 +64,7 @@ UNKNOWN = Writer("unknown", "", "")
 
 
 def kind_of(client: str, config: Config) -> str:
-    """What a client is that has this name in the log."""
+    """What a client is that has this name in the WAL."""
     if not client:
         return "unknown"
     if client in config.names:  # the gateway has used the certificate of its member
@@ -76,7 +76,7 @@ def member_names(
     views: Mapping[str, View], backups: Iterable[Manifest] = ()
 ) -> dict[int, str]:
     """The names of the members by the lowest 16 bits of their ids, which each request
-    in a log has; those that two members share are left out."""
+    in a WAL has; those that two members share are left out."""
     members = {
         int(member.id, 16): member.name
         for backup in backups
@@ -95,7 +95,7 @@ def member_names(
 def followers_first(views: Answers[View]) -> list[str]:
     """The members that belong to the quorum, those with less to do first.
 
-    The log of one that is cut off may end with requests that no other member has.
+    The WAL of one that is cut off may end with requests that no other member has.
     """
     running = [
         name for name, view in views.items() if view.status and view.status.leader
@@ -106,7 +106,7 @@ def followers_first(views: Answers[View]) -> list[str]:
 def find_writers(
     run: Run, snapshot: Snapshot, after: int, work: Path
 ) -> dict[int, Writer]:
-    """Who has written each revision of ``snapshot`` after a revision, as far as the log
+    """Who has written each revision of ``snapshot`` after a revision, as far as the WAL
     of a member tells; {} if none does."""
     manifest = snapshot.manifest
     if not manifest or not manifest.cluster_id or snapshot.info.revision <= after:
@@ -116,7 +116,7 @@ def find_writers(
     oldest = max(snapshot.info.compact_revision or 0, 1)
     newest = snapshot.info.revision
     words = int(manifest.cluster_id, 16), max(after, oldest), oldest, newest
-    # What comes later in the log is not in the backup. But a rescue may be
+    # What comes later in the WAL is not in the backup. But a rescue may be
     # from another etcd, which counts the entries in another way.
     is_stored = manifest.purpose == "backup"
     last = last_entry_in(snapshot.path) if is_stored else sys.maxsize
@@ -125,7 +125,7 @@ def find_writers(
         status = views[name].status
         if not status or f"{status.cluster_id:x}" != manifest.cluster_id:
             continue
-        run.ui.step(f"Read in the log of {name} who has written what")
+        run.ui.step(f"Read the WAL of {name} to see who has written what")
         answers = run.fleet.try_all(
             lambda host: _read_log(host, words, last, work / f"{host.name}.requests"),
             [name],
@@ -139,7 +139,7 @@ def find_writers(
                 revision: find_writer(requests, members, run.config)
                 for revision, requests in possible.items()
             }
-        why = f"{name}: its log does not lead to the data in the backup"
+        why = f"{name}: its WAL does not lead to the data in the backup"
     run.ui.line(f"who has written it is not known: {why}")
     return {}
 
@@ -170,10 +170,10 @@ def one_for_each_client(writers: set[Writer]) -> set[Writer]:
 def _read_log(
     host: Host, words: tuple[int, ...], last: int, path: Path
 ) -> tuple[int, list[Request]]:
-    """The requests in the log of the member on ``host``, from shortly before a revision
+    """The requests in the WAL of the member on ``host``, from shortly before a revision
     to the entry ``last``; and the revision before the first of them.
 
-    ``words`` are those of files/wal-since.sh. ``path`` is for the log, until it is
+    ``words`` are those of files/wal-since.sh. ``path`` is for the WAL, until it is
     read.
     """
     script = partial(host.run, programs.WAL_SINCE, *map(str, words))
@@ -186,7 +186,7 @@ def _read_log(
                 continue
             before += 1
             if entry.index != before:
-                raise HostError(f"its log has no entry {before}", host=host.name)
+                raise HostError(f"its WAL has no entry {before}", host=host.name)
             if request := parse_request(entry):
                 requests.append(request)
     path.unlink()

@@ -13,9 +13,9 @@ from etcdops.backup.find import Snapshot
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd.releases import minor, parse_version
 from etcdops.etcd_files.bbolt import Database
-from etcdops.etcd_files.log_entries import Request
 from etcdops.etcd_files.read_keys import count_keys, read_changes
 from etcdops.etcd_files.verify import SnapshotInfo, compaction, seal
+from etcdops.etcd_files.wal_entries import Request
 from etcdops.etcd_state import snapshots
 from etcdops.pitr.replay import temporary_etcd
 from etcdops.pitr.replay.etcd_requests import own_request, with_checked_gets

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from etcdops.backup.find import Snapshot
 from etcdops.etcd.key_format import KeyValue
-from etcdops.etcd_files.log_entries import Request
+from etcdops.etcd_files.wal_entries import Request
 from etcdops.etcd_state import snapshots
 from etcdops.etcd_state.operations import check_envelope
 from etcdops.etcd_state.state import State

@@ -1,4 +1,4 @@
-"""Talks to a script or to a port at a site, through a socket on this machine."""
+"""Talks to a script or to a port at a site, through a socket on the control machine."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from concurrent.futures import wait
 from contextlib import AbstractContextManager, contextmanager, suppress
 
-from etcdops.hosts.local_programs import ENVIRONMENT
+from etcdops.hosts.local_binaries import ENVIRONMENT
 from etcdops.output import MIB
 from etcdops.programs import ShellProgram
 from etcdops.ssh import Host

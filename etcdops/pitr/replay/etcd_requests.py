@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from etcdops.etcd_files.log_entries import HEADER, KINDS
 from etcdops.etcd_files.protobuf import all_strings, message
+from etcdops.etcd_files.wal_entries import HEADER, KINDS
 from etcdops.etcd_state.operations import Get, Transaction
 from etcdops.etcd_state.state import CHANGES_USERS
 from etcdops.pitr.replay.recording import MAY_WRITE, Logged

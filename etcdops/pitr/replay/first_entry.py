@@ -16,10 +16,10 @@ from pathlib import Path
 from etcdops.errors import OpsError
 from etcdops.etcd.releases import parse_version, saves_index_too_early
 from etcdops.etcd_files.bbolt import Database
-from etcdops.etcd_files.log_entries import LogEntry, last_entry_in, parse_request
 from etcdops.etcd_files.protobuf import read_fields
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.etcd_files.schema import DecodeError
+from etcdops.etcd_files.wal_entries import WalEntry, last_entry_in, parse_request
 from etcdops.etcd_state.operations import DECODERS, Delete, Put, parts_of
 from etcdops.etcd_state.snapshots import alarms_in
 from etcdops.etcd_state.state import CHANGES_USERS, DISARM, RAISE
@@ -48,7 +48,7 @@ def first_entries(recording: Recording) -> list[int]:
     return firsts
 
 
-def _may_be_applied(entry: LogEntry, snapshot: Path) -> bool:
+def _may_be_applied(entry: WalEntry, snapshot: Path) -> bool:
     """Whether the entry can have made the last change in the snapshot. If not, it is
     right to apply it: it is missing, or it changes nothing a second time."""
     request = parse_request(entry)
@@ -68,12 +68,12 @@ def _may_be_applied(entry: LogEntry, snapshot: Path) -> bool:
 
 def _before_next_write(
     recording: Recording, first: int, revision: int
-) -> Iterator[LogEntry]:
+) -> Iterator[WalEntry]:
     """The entries up to the first witness that has seen a later revision."""
     later: set[int] = set()
     known = 0
 
-    def is_before(entry: LogEntry) -> bool:
+    def is_before(entry: WalEntry) -> bool:
         nonlocal known
         new = recording.witnesses[known:]
         known += len(new)
@@ -83,7 +83,7 @@ def _before_next_write(
     return takewhile(is_before, filter(None, recording.entries(first)))
 
 
-def _ends_of_refusals(entries: Iterable[LogEntry], snapshot: Path) -> Iterator[int]:
+def _ends_of_refusals(entries: Iterable[WalEntry], snapshot: Path) -> Iterator[int]:
     """The entries whose effect the snapshot seems to have, and before which etcd has
     refused what it would accept now: they end an alarm, or grant a lease."""
     alarms = alarms_in(snapshot)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from etcdops.backup.find import Snapshot
-from etcdops.etcd_files.log_entries import LogEntry, Request
+from etcdops.etcd_files.wal_entries import Request, WalEntry
 from etcdops.pitr.replay.witnesses import Witness
 
 MAY_WRITE = {"put", "delete", "txn", "lease revoke"}  # these raise the revision by one
@@ -32,7 +32,7 @@ class Recording:
 
     base: Snapshot | None
     release: str
-    entries: Callable[[int], Iterator[LogEntry | None]]
+    entries: Callable[[int], Iterator[WalEntry | None]]
     witnesses: Sequence[Witness] = ()
     releases: Mapping[int, str] = field(default_factory=dict)
     has_one_member: bool = False

@@ -13,7 +13,7 @@ from etcdops.backup.find import Snapshot
 from etcdops.errors import OpsError
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd.releases import NEWEST, minor
-from etcdops.etcd_files.log_entries import LogEntry, Request, parse_request
+from etcdops.etcd_files.wal_entries import Request, WalEntry, parse_request
 from etcdops.etcd_state.users import Doubt
 from etcdops.output import MIB
 from etcdops.pitr.recovery_target import END
@@ -95,7 +95,7 @@ class WalReplay(Generic[R]):
         self._trusts_wal = trusts_wal
         self._release = recording.release
         self._entries = recording.entries(first)
-        self._ahead: deque[LogEntry] = deque()
+        self._ahead: deque[WalEntry] = deque()
         self._ahead_size = 0
         self._is_paused = False
         self._error: OpsError | None = None  # of the entry after those ahead

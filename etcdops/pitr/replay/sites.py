@@ -1,4 +1,5 @@
-"""Finds a release of etcd, and a site to run it: this machine, or else a host."""
+"""Finds a release of etcd, and a site to run it: the control machine, or else a
+host."""
 
 from __future__ import annotations
 
@@ -10,7 +11,7 @@ from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.errors import OpsError
 from etcdops.etcd.releases import Archive, architecture, parse_version, top_folder
-from etcdops.hosts.local_programs import local_programs
+from etcdops.hosts.local_binaries import local_binaries
 from etcdops.hosts.release_archives import ReleaseArchives
 from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
@@ -25,7 +26,8 @@ class EtcdFailed(OpsError):
 class Site:
     """etcd ``version`` in the folder ``programs``, and a ``folder`` for its data.
 
-    ``host`` is None for this machine. ``archive``: the host must be sent this first.
+    ``host`` is None for the control machine. ``archive``: the host must be sent this
+    first.
     """
 
     version: str
@@ -79,7 +81,7 @@ class Sites:
 
     def _here(self, version: str) -> Site | None:
         try:
-            folder = local_programs(self.run.cache, version, self._archive)
+            folder = local_binaries(self.run.cache, version, self._archive)
         except OpsError as error:
             self._errors.append(error)
             return None

@@ -24,7 +24,7 @@ from typing import Any
 
 from etcdops import programs
 from etcdops.atomic_file import file_errors, read_chunks
-from etcdops.backup.fetch_file import fetch_file, require_room
+from etcdops.backup.fetch_file import fetch_file, require_free_space
 from etcdops.backup.temporary_certificates import START_TIMEOUT, certificates
 from etcdops.etcd_files.raft_messages import RaftMessage
 from etcdops.hosts.script_report import Report
@@ -208,14 +208,14 @@ class TemporaryEtcd:
     def copy_database(
         self, target: Path, *, defragment: bool = False, goes_on: bool = True
     ) -> None:
-        """Write what it has committed to the file ``target`` on this machine. Unless it
-        ``goes_on``, it ends first, which saves a copy and its memory."""
+        """Write what it has committed to the file ``target`` on the control machine.
+        Unless it ``goes_on``, it ends first, which saves a copy and its memory."""
         folder = self._script.ask("copy" if goes_on else "move")["folder"]
         if defragment:
             self._script.ask("defrag")
         copy = f"{self.site.folder}/{folder}/copy/member/snap/db"
         if host := self.site.host:
-            require_room(target.parent, self.gauges.size)
+            require_free_space(target.parent, self.gauges.size)
             send = partial(host.run, 'cat -- "$1" && rm -- "$1"', copy)
             fetch_file(host, send, target)
         else:

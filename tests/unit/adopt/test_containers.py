@@ -98,4 +98,4 @@ def test_why_a_static_pod_does_not_serve() -> None:
     down = ServiceFacts(manager="kubeadm")
     assert "crictl ps" in find_cause(down, "etcd01").hint
     stopped = replace(down, pods_stopped=True)
-    assert "a restore was cut short" in find_cause(stopped, "etcd01").message
+    assert "a restore was interrupted" in find_cause(stopped, "etcd01").message

@@ -46,7 +46,7 @@ def drilled(
     views: dict[str, View | OpsError] | None = None,
     live: MemberData | None = None,
 ) -> dict[str, Any]:
-    monkeypatch.setattr(drill, "_local_programs", lambda run: folder)
+    monkeypatch.setattr(drill, "_local_binaries", lambda run: folder)
     monkeypatch.setattr(drill, "_run_here", lambda *arguments: said)
     monkeypatch.setattr(compare_data, "ask", lambda host, revision: live)
     fleet = Answering(views or {})
@@ -248,6 +248,6 @@ def test_a_full_disk_is_not_blamed_on_the_backup(tmp_path: Path) -> None:
         "#!/bin/sh\necho 'Error: write db: no space left on device'\nexit 1"
     )
     etcdutl.chmod(0o755)
-    with pytest.raises(OpsError, match="has no room") as caught:
+    with pytest.raises(OpsError, match="has too little free space") as caught:
         drill._run_here(tmp_path, tmp_path / "good.db", tmp_path, ["5", "1"])
     assert "another backup" not in caught.value.hint

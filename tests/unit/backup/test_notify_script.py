@@ -40,7 +40,9 @@ def notify(
     for name in ("cat", "sh", "tail", "timeout", "touch"):
         (place / name).symlink_to(f"/usr/bin/{name}")
     (place / "journal").write_text(JOURNAL)
-    script, _ = backup_units.notices(config_with_schedule(notify=section), serving())
+    script, _ = backup_units.notifications(
+        config_with_schedule(notify=section), serving()
+    )
     # it has the secrets
     assert (script.path, script.mode, script.owner) == (
         paths.NOTIFY,

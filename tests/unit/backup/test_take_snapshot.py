@@ -147,7 +147,7 @@ def test_script_chooses_a_place_with_room(
         ).read_text() == f"{place}/.etcdops-snapshot.XXXXXXXX\n"
     else:
         assert (
-            "no room for a snapshot of 64.0 MiB in /var/tmp or /var/lib/etcd"
+            "too little free space for a snapshot of 64.0 MiB in /var/tmp or /var/lib/etcd"
             in done.stderr.decode()
         )
 

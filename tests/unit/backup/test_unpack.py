@@ -85,8 +85,8 @@ def test_a_packed_snapshot_is_read_and_no_copy_stays(
 @pytest.mark.parametrize(
     ("data", "said"),
     [
-        (gzip.compress(WHOLE)[:-100], "cannot be unpacked"),
-        (zipped({"a": WHOLE})[:-100], "cannot be unpacked"),
+        (gzip.compress(WHOLE)[:-100], "cannot be decompressed"),
+        (zipped({"a": WHOLE})[:-100], "cannot be decompressed"),
         (gzip.compress(WHOLE[:-32]), "has no SHA-256 at its end"),
         (gzip.compress(b""), "has no etcd database in it"),
         (zipped({"state.db": b"SQLite format 3\0" * 9}), "has no etcd database in it"),
@@ -119,7 +119,7 @@ def test_unpacking_does_not_fill_the_disk(
     disk = SimpleNamespace(free=len(WHOLE))
     monkeypatch.setattr(shutil, "disk_usage", lambda folder: disk)
     put(Path("a.gz"), gzip.compress(WHOLE))
-    with pytest.raises(OpsError, match=r"takes more than the .*/store has room for"):
+    with pytest.raises(OpsError, match=r"takes more than the .*/store has free"):
         verify(run, "a.gz")
     assert files() == {"a.gz", "config.yaml"}
 

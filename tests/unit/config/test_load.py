@@ -46,7 +46,7 @@ OWN_FOLDER = "this folder belongs to etcd; choose another one"
 BUCKET = "write the name of a bucket: 3 to 63 letters, digits, '.', '-' and '_'"
 LIFETIME = "write hours or days, such as 8760h or 365d"
 ONE_HOST = "remove the '%' and what follows it, because that is only valid on one host"
-NOTICE_URL = "write an http or https URL without user and '#'; only {job} is replaced; or say where the URL is: env:VARIABLE or file:PATH"
+NOTIFICATION_URL = "write an http or https URL without user and '#'; only {job} is replaced; or say where the URL is: env:VARIABLE or file:PATH"
 KEYS = (
     "cluster, members, ssh, firewall, release, pki, auth, backup, monitoring, upkeep,"
     " notify"
@@ -513,11 +513,11 @@ MISTAKES = {
     ),
     "password in a URL for notices": (
         section("notify: {url: 'https://a:b@h/x'}"),
-        [f"3: notify.url: {NOTICE_URL}"],
+        [f"3: notify.url: {NOTIFICATION_URL}"],
     ),
     "no placeholder for notices": (
         section("notify: {url: 'https://h/{name}'}"),
-        [f"3: notify.url: {NOTICE_URL}"],
+        [f"3: notify.url: {NOTIFICATION_URL}"],
     ),
     "no host": (
         section("backup: {sftp: {host: '', path: p}}"),

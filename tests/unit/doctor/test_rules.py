@@ -424,7 +424,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "clock",
         cluster(*(healthy(name, clock=(7200, 7200.1)) for name in NAMES)),
         [
-            "warning -: the clock of this machine is 2 h behind those of the hosts; set"
+            "warning -: the clock of the control machine is 2 h behind those of the hosts; set"
             " it, because inv client.renew and inv gen-ca date certificates by it; in"
             " WSL: sudo hwclock --hctosys"
         ],
@@ -589,7 +589,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "data",
         cluster(interrupted(healthy("etcd02"), "20260820T1")),
         [
-            "error etcd02: restore 20260820T1 was cut short here; inv restore with the"
+            "error etcd02: restore 20260820T1 was interrupted here; inv restore with the"
             " same snapshot goes on from there; inv restore-undo puts the old data"
             " back; if it was inv recover, or a host is lost for good: inv recover"
             " again"
@@ -781,12 +781,12 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             "when no client needs it: inv enable-tls --close-http"
         ],
     ),
-    "a change between http and TLS was cut short": (
+    "a change between http and TLS was interrupted": (
         "transport",
         cluster(healthy("etcd02", running=settings(TlsStage.BOTH, "etcd02"))),
         [
             (
-                "error etcd02: a change between http and TLS was cut short: the member"
+                "error etcd02: a change between http and TLS was interrupted: the member"
                 " list has the wrong scheme in its peer URL; for TLS: inv enable-tls;"
                 " for plain http: inv disable-tls; if another host is lost, both"
                 " refuse: inv etcdctl member update 2"
@@ -885,7 +885,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ),
         [
             "warning -: the members run different releases (etcd01: 3.6.16, etcd02:"
-            " 3.6.17, etcd03: 3.6.16); to finish an upgrade that was cut short: inv"
+            " 3.6.17, etcd03: 3.6.16); to finish an upgrade that was interrupted: inv"
             " upgrade --to=3.6.17; otherwise: inv deploy"
         ],
     ),
@@ -1026,16 +1026,16 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "database",
         cluster(database(db_size=2000 * MIB, db_in_use=1999 * MIB)),
         [
-            "error etcd02: takes 2.0 GiB of its quota of 2.0 GiB; inv space makes"
-            " room, or says that the keys themselves fill it"
+            "error etcd02: takes 2.0 GiB of its quota of 2.0 GiB; inv space frees"
+            " space, or says that the keys themselves fill it"
         ],
     ),
     "own quota nearly full": (
         "database",
         cluster(database(quota=100 * MIB, db_size=97 * MIB, db_in_use=96 * MIB)),
         [
-            "error etcd02: takes 97.0 MiB of its quota of 100.0 MiB; inv space makes"
-            " room, or says that the keys themselves fill it"
+            "error etcd02: takes 97.0 MiB of its quota of 100.0 MiB; inv space frees"
+            " space, or says that the keys themselves fill it"
         ],
     ),
     "no quota": (
@@ -1235,7 +1235,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         wanting(MemberPki(None, None, None, None, client_issuer=OTHER)),
         [
             "error etcd02: /etc/etcd/ssl/ca.pem does not contain the CA in pki.dir on"
-            f" this machine; {PUT_BACK}"
+            f" the control machine; {PUT_BACK}"
         ],
     ),
     "pki.dir cannot be read": (

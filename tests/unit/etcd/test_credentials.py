@@ -384,12 +384,12 @@ def test_a_run_that_is_killed_before_its_proof_leaves_a_way_in(
         patch.setattr(run, "record_plan", lambda lines, _: planned.extend(lines))
         auth.auth_enable(run)
     assert planned == [
-        "etcd01  etcdctl auth disable, because an earlier run was cut short"
+        "etcd01  etcdctl auth disable, because an earlier run was interrupted"
     ]
     assert etcd.on
     with pytest.raises(
         OpsError,
-        match="an earlier run that was cut short had turned authentication on: ",
+        match="an earlier run that was interrupted had turned authentication on: ",
     ) as caught:
         auth.auth_enable(run)
     assert caught.value.hint == "authentication is off, as before"

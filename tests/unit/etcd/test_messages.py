@@ -139,7 +139,7 @@ WAYS: dict[str, tuple[str, str]] = {
             "tocommit(81) is out of range [lastIndex(3)]. Was the raft log corrupted,"
             " truncated, or lost?"
         ),
-        "inv replace-member etcd02, because this member has lost a part of its log",
+        "inv replace-member etcd02, because this member has lost a part of its WAL",
     ),
     "damaged database": (
         "failed to open database: invalid database",

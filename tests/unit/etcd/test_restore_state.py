@@ -48,8 +48,11 @@ def test_restore_is_unfinished_once_it_has_changed_something(
 @pytest.mark.parametrize(
     ("service", "cause"),
     [
-        (ServiceFacts(), "a restore was cut short"),
-        (ServiceFacts(manager="kubeadm", pods_stopped=True), "a restore was cut short"),
+        (ServiceFacts(), "a restore was interrupted"),
+        (
+            ServiceFacts(manager="kubeadm", pods_stopped=True),
+            "a restore was interrupted",
+        ),
         (ServiceFacts(manager="kubeadm"), "its etcd, which kubeadm runs"),
     ],
 )
@@ -62,8 +65,8 @@ def test_restore_is_the_cause_unless_the_kubelet_has_the_pod_again(
 @pytest.mark.parametrize(
     ("fact", "said"),
     [
-        ("blocks recover", "inv recover was cut short; inv recover again"),
-        ("swapped A", "restore A was cut short; run the same inv restore again"),
+        ("blocks recover", "inv recover was interrupted; inv recover again"),
+        ("swapped A", "restore A was interrupted; run the same inv restore again"),
     ],
 )
 def test_status_names_what_was_cut_short_where_etcd_serves(

@@ -79,7 +79,7 @@ CAUSES: dict[str, tuple[dict[str, Any], str]] = {
     "full disk, with old files of the log": (
         {"free_bytes": 0, "has_old_wal": True},
         "etcd does not run, and /var/lib/etcd has only 0 B left; inv start deletes old"
-        " files of its log, which etcd does not need",
+        " files of its WAL, which etcd does not need",
     ),
     "read-only disk": (
         {"read_only": True},

@@ -189,7 +189,7 @@ def test_packed_files_are_refused(
     with pytest.raises(OpsError) as caught:
         verify_snapshot(path)
     assert caught.value.message == f"{path}: is not an etcd database"
-    assert caught.value.hint.endswith("if it is packed, unpack it first")
+    assert caught.value.hint.endswith("if it is compressed, decompress it first")
 
 
 def test_no_file(tmp_path: Path) -> None:

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import DamagedData
-from etcdops.etcd_files.log_entries import LogEntry, Request, parse_request
 from etcdops.etcd_files.protobuf import message
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.etcd_files.wal_entries import Request, WalEntry, parse_request
 from etcdops.etcd_state import keys
 from etcdops.etcd_state import snapshots as states
 from etcdops.etcd_state.keys import Stored
@@ -117,7 +117,7 @@ UNKNOWN = message((50, 1))
     ],
 )
 def test_an_unknown_field_is_not_passed_over(state, entry):
-    logged = Logged(entry, parse_request(LogEntry(1, 1, entry)))
+    logged = Logged(entry, parse_request(WalEntry(1, 1, entry)))
     with pytest.raises(Doubt, match="unknown"):
         PythonReplayer(state).apply([logged])
 

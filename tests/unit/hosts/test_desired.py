@@ -28,12 +28,12 @@ from etcdops.hosts.resources import (
     Directory,
     Enabled,
     File,
-    LogFolder,
     Release,
     Reloaded,
     Resource,
     Symlink,
     User,
+    WalFolder,
     diff,
 )
 from etcdops.hosts.script_report import parse_conf
@@ -525,7 +525,7 @@ def test_configure_with_a_folder_for_the_data() -> None:
 
 def test_configure_with_a_folder_for_the_log() -> None:
     asked = config(wal_dir="/wal")
-    assert LogFolder("/wal") in desired.configure(want(asked))
+    assert WalFolder("/wal") in desired.configure(want(asked))
     for facts in (fresh(), serving(log_folder="/wal")):
         written = files(want(asked, facts=facts))
         assert (
@@ -534,7 +534,7 @@ def test_configure_with_a_folder_for_the_log() -> None:
         )
         assert b"\nRequiresMountsFor=/wal\n" in written[layout.UNIT]
         assert b"\nReadWritePaths=/wal\n" in written[layout.UNIT]
-    assert LogFolder("/wal") not in desired.configure(
+    assert WalFolder("/wal") not in desired.configure(
         want(asked, facts=serving(log_folder="/wal"))
     )
     # where the log is counts

@@ -561,9 +561,9 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            f"{name}: etcd 3.5.30 can misread the log of etcd 3.5.16 or older, and"
+            f"{name}: etcd 3.5.30 can misread the WAL of etcd 3.5.16 or older, and"
             " treat current members as removed; set cluster.version back to 3.5.16,"
-            " then inv upgrade --to=3.5.30, which begins new logs first"
+            " then inv upgrade --to=3.5.30, which begins new WALs first"
             for name in NAMES
         ],
     ),
@@ -787,7 +787,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             ),
             [
                 "etcd02: its write-ahead log in /wal is missing; mount the disk; "
-                "if the log is lost: inv replace-member etcd02"
+                "if the WAL is lost: inv replace-member etcd02"
             ],
         )
         for data in ("files", "unfinished")
@@ -806,7 +806,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             " replace-member etcd03"
         ],
     ),
-    "emptied data directory, and a start in it that was cut short": (
+    "emptied data directory, and a start in it that was interrupted": (
         config(),
         three(
             serving, prepared("etcd02", identity=identity("etcd02"), data="unfinished")
@@ -816,7 +816,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             " disk; if the data is lost: inv replace-member etcd02"
         ],
     ),
-    "lost disk, and a start on a new one that was cut short": (
+    "lost disk, and a start on a new one that was interrupted": (
         config(),
         three(serving, fresh("etcd02", data="unfinished")),
         [
@@ -963,7 +963,7 @@ FOUND: dict[str, tuple[Config, dict[str, HostFacts], list[str]]] = {
             )
         ),
         [
-            "etcd01: a change between http and TLS was cut short: the member list has"
+            "etcd01: a change between http and TLS was interrupted: the member list has"
             " the wrong scheme in its peer URL; for TLS: inv enable-tls; for plain"
             " http: inv disable-tls; if another host is lost, both refuse: inv etcdctl"
             " member update 1 --peer-urls=http://192.0.2.11:2380"
@@ -1091,7 +1091,7 @@ def test_pki_folder_of_other_cluster(facts: HostFacts, paths: list[str]) -> None
         )
     )
     assert [str(reason) for reason in reasons] == [
-        f"etcd01: {path} does not contain the CA in pki.dir on this machine"
+        f"etcd01: {path} does not contain the CA in pki.dir on the control machine"
         for path in paths
     ]
     assert all("pki folder" in reason.hint for reason in reasons)
@@ -1154,7 +1154,7 @@ def test_new_ca_not_loaded(facts: HostFacts, paths: list[str]) -> None:
     reasons = list(refusals.trusted_cas.new_ca_not_loaded(facts, pki))
     assert [str(reason) for reason in reasons] == [
         f"etcd01: etcd was started with an older {path}, without the CA in pki.dir on"
-        " this machine"
+        " the control machine"
         for path in paths
     ]
     way = "inv restart makes it read the new file"
@@ -1193,10 +1193,10 @@ def test_peer_port_without_tls(facts: HostFacts, refused: bool) -> None:
 @pytest.mark.parametrize(
     ("id_", "said", "ways"),
     [
-        ("recover", "inv recover was cut short here", ["inv recover again"]),
+        ("recover", "inv recover was interrupted here", ["inv recover again"]),
         (
             "20261122T1-77ab",
-            "restore 20261122T1-77ab was cut short here",
+            "restore 20261122T1-77ab was interrupted here",
             ["restore-undo", "inv recover again"],
         ),
     ],
@@ -1406,7 +1406,7 @@ def test_too_few_members_for_a_new_address(
         "they serve",
         "they have none either",
         "in another folder",
-        "a restore was cut short",
+        "a restore was interrupted",
         "the others were given up by recover",
         "they may have been, as their etcd is disabled",
         "etcd runs, and its data was deleted",

@@ -83,7 +83,7 @@ def test_a_task_without_a_row_works_only_with_our_own_unit() -> None:
 def test_a_task_is_refused_as_its_row_says(
     fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str], task: str, kind: str
 ) -> None:
-    """One such member is enough, as in a cluster whose first deploy was cut short."""
+    """One such member is enough, as in a cluster whose first deploy was interrupted."""
     record, said = KINDS[kind]
     fake_hosts["etcd02"].put(paths.ADOPTED, record)
     if task in {"client.revoke", "verify"}:

@@ -64,14 +64,14 @@ WAYS: dict[
         TLS,
         {BOTH: NAMES, TLS: NAMES},
     ),
-    "the first pass was cut short": (
+    "the first pass was interrupted": (
         (BOTH, PLAIN, PLAIN),
         PEERS,
         {BOTH: NAMES[1:], PEERS: NAMES},
     ),
     "the second one": ((PEERS, BOTH, BOTH), PEERS, {PEERS: NAMES[1:]}),
     "clients have moved": ((PEERS, PEERS, PEERS), TLS, {TLS: NAMES}),
-    "closing was cut short": (
+    "closing was interrupted": (
         (PEERS, TLS, PEERS),
         TLS,
         {TLS: [NAMES[0], NAMES[2]]},
@@ -216,7 +216,7 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         ),
         True,
     ),
-    "closing was cut short": (
+    "closing was interrupted": (
         (PEERS, TLS, TLS),
         True,
         (
@@ -225,7 +225,7 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         ),
         True,
     ),
-    "the second pass was cut short": (
+    "the second pass was interrupted": (
         (PEERS, BOTH, BOTH),
         True,
         (
@@ -245,7 +245,7 @@ STANDING: dict[str, tuple[tuple[TlsStage | None, ...], bool, str, bool]] = {
         ),
         True,
     ),
-    "the first pass was cut short": (
+    "the first pass was interrupted": (
         (BOTH, PLAIN, PLAIN),
         False,
         (

@@ -85,7 +85,7 @@ def member(
 
 OTHER, OLDER = (
     "does not contain the CA in pki.dir",
-    "with a newer copy of pki.dir than the one on this machine",
+    "with a newer copy of pki.dir than the one on the control machine",
 )
 REFUSED = {  # by the stage of the copy, and that of the members
     (BEFORE, TRUST): OLDER,

@@ -337,7 +337,7 @@ def test_plan_to_move_a_member(alone: bool) -> None:
         ),
         (
             interrupted(fresh("etcd04"), "20260101T000000Z-ab"),
-            "restore 20260101T000000Z-ab was cut short here",
+            "restore 20260101T000000Z-ab was interrupted here",
         ),
         (
             fresh(

@@ -50,10 +50,10 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, Entry]] = {
         cut_short("etcd04", identity=identity("etcd09")),
         Entry(clean_first="what is left of member etcd09"),
     ),
-    "its first start was cut short, and somebody removed it": (
+    "its first start was interrupted, and somebody removed it": (
         (),
         cut_short("etcd04"),
-        Entry(clean_first="the data of an attempt that was cut short"),
+        Entry(clean_first="the data of an attempt that was interrupted"),
     ),
     "added, not started": (
         (unstarted("etcd04", learner=True),),
@@ -73,12 +73,12 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, Entry]] = {
             mistake=f"was added at {HTTP} instead of {URL}, and has never started",
         ),
     ),
-    "added, and its start was cut short": (
+    "added, and its start was interrupted": (
         (unstarted("etcd04", learner=True),),
         cut_short("etcd04"),
         Entry(
             remove_first=unstarted("etcd04", learner=True),
-            clean_first="the data of an attempt that was cut short",
+            clean_first="the data of an attempt that was interrupted",
         ),
     ),
     "learner that runs": ((learner(),), serving("etcd04"), Entry(listed=learner())),
@@ -87,7 +87,7 @@ WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, Entry]] = {
         cut_short("etcd04"),
         Entry(
             remove_first=learner(),
-            clean_first="the data of an attempt that was cut short",
+            clean_first="the data of an attempt that was interrupted",
         ),
     ),
     "learner that lost its data": (

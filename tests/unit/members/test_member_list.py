@@ -167,7 +167,7 @@ def test_other_error_is_not_retried(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_host_gets_the_revocation_list_with_the_settings_that_name_it(
     tmp_path: Path,
 ) -> None:
-    """A revocation that was cut short may have written the list only here, and etcd
+    """A revocation that was interrupted may have written the list only here, and etcd
     refuses everybody without it."""
     now, settings = datetime.now(UTC), config()
     run: Any = SimpleNamespace(

@@ -111,7 +111,7 @@ def test_host_that_does_not_answer_is_not_cleaned() -> None:
 
 
 def test_a_member_without_a_name_is_not_passed_over() -> None:
-    """Its start was cut short, so only its id tells which one it is."""
+    """Its start was interrupted, so only its id tells which one it is."""
     listed = (
         *(member(name) for name in NAMES),
         unstarted("etcd04", learner=True, id=0xABCD),

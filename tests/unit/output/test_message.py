@@ -38,7 +38,7 @@ LAID_OUT = {
         "    inv get 'a; inv b shows' --revision=7",
     ],
     f"lost; {LONG}": ["lost", LONG],
-    "inv recover was cut short": ["inv recover was cut short"],
+    "inv recover was interrupted": ["inv recover was interrupted"],
     "the cluster prod will be down, for all its clients, until inv start": [
         "the cluster prod will be down, for all its clients, until",
         "  inv start",

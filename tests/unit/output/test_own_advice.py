@@ -34,7 +34,7 @@ def test_a_hint_that_names_the_running_command_is_left_out(
         ("deploy --dry-run", "a file is missing; inv deploy"),
         ("add-member a", "b is no member; inv add-member b"),
         ("recover", "it was stopped; inv recover again"),
-        ("recover", "it is down; inv recover was cut short"),
+        ("recover", "it is down; inv recover was interrupted"),
     ],
 )
 def test_other_hints_stay(

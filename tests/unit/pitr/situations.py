@@ -10,7 +10,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd_files.wal import Beginning
 from etcdops.pitr.catalog import Catalog
 from etcdops.pitr.coverage import Damage, Gap
-from etcdops.pitr.member_wal import FOREVER, LogFile, MemberWal
+from etcdops.pitr.member_wal import FOREVER, MemberWal, WalFile
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HOUR, ID, base, end_at, file
 
@@ -33,7 +33,7 @@ def gap_after(entry: int, hours_ago: float, id_: str = ID) -> Damage:
 
 def wal_from(entry: int, hours_ago: float = 10) -> list[tuple[str, MemberWal]]:
     """The WAL on one host. With entry 0 it begins with the empty cluster."""
-    files = (LogFile(entry, entry, NOW),)
+    files = (WalFile(entry, entry, NOW),)
     beginning = Beginning(0xC1, has_first_entry=not entry, is_empty=not entry)
     wal = MemberWal("", "", files, beginning, ago(hours_ago), FOREVER, None, None)
     return [("etcd01", wal)]

@@ -16,7 +16,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd_files.wal import Beginning
 from etcdops.pitr.catalog import with_hosts
 from etcdops.pitr.coverage import NO_DAMAGE, Coverage
-from etcdops.pitr.member_wal import FOREVER, LOGS, TIMES, LogFile, MemberWal
+from etcdops.pitr.member_wal import FOREVER, LOGS, TIMES, MemberWal, WalFile
 from etcdops.pitr.planner import backup_after, plan
 from etcdops.pitr.recovery_target import AtPoint, AtRevision, AtTime, RecoveryPoint
 from etcdops.pitr.recovery_window import how_far_back
@@ -42,7 +42,7 @@ def log(since: int, history: int | None = None, until: int = 0, id_: int = 0xA):
     return MemberWal(
         aside="aside-1" if until else "",
         folder="",
-        files=(LogFile(3, 70, hour(until or 23)),),
+        files=(WalFile(3, 70, hour(until or 23)),),
         beginning=Beginning(id_),
         since=hour(since),
         until=hour(until) if until else FOREVER,
@@ -76,7 +76,7 @@ def look(views, backups, loss=None, records=()):
 
 EMPTY = replace(
     log(2),
-    files=(LogFile(0, 0, hour(23)),),
+    files=(WalFile(0, 0, hour(23)),),
     beginning=Beginning(0xA, has_first_entry=True, is_empty=True),
     recorded_since=hour(2),
 )
@@ -108,7 +108,7 @@ CASES = {
     "not across the time since a member went down": (
         [
             view(log(20, 21)),
-            view(replace(log(2), files=(LogFile(3, 70, hour(5)),)), runs=0),
+            view(replace(log(2), files=(WalFile(3, 70, hour(5)),)), runs=0),
         ],
         [backup(3)],
         21,

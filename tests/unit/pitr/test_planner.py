@@ -127,7 +127,7 @@ class TestLatest:
             "latest-unknown",
             f"it is unknown which backup is the latest: {late.name} is dated later than"
             f" {NEW.name}, but has a lower revision, so a clock was wrong",
-            "check the clock of this machine; or name the backup that you want instead"
+            "check the clock of the control machine; or name the backup that you want instead"
             " of latest: inv snapshot.list",
         )
 

@@ -39,7 +39,7 @@ def test_what_a_killed_run_has_left() -> None:
 
 CASES = {
     "pieces follow each other": ([(11, 20, 4), (21, 30, 3)], [(10, 5)], [(5, 3)]),
-    "two followers": ([(11, 20, 4), (11, 25, 3), (21, 22, 3.5)], [(10, 5)], [(5, 3)]),
+    "two archivers": ([(11, 20, 4), (11, 25, 3), (21, 22, 3.5)], [(10, 5)], [(5, 3)]),
     "a quiet cluster": ([(11, 10, 4), (11, 10, 3)], [(10, 5)], [(5, 3)]),
     "a piece is lost": ([(11, 20, 4), (31, 40, 2)], [(10, 5)], [(5, 4)]),
     "a backup after the gap": (

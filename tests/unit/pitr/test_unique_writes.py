@@ -51,7 +51,7 @@ def test_find(
     answers = {"etcd01": leader, "etcd02": silent()}
 
     def with_log(host: Host) -> object:
-        logs = LOGS.parse(Report(host.run(programs.MEMBER_LOGS).stdout))
+        logs = LOGS.parse(Report(host.run(programs.MEMBER_WALS).stdout))
         return replace(answers[host.name], probed={LOGS: logs})
 
     reason = unique_writes.find(run, run.fleet.all(with_log, answers), "etcd02")

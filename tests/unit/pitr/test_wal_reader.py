@@ -11,8 +11,8 @@ from etcdops import programs
 from etcdops.backup.stores.folder import FolderStore
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd_files import wal
-from etcdops.etcd_files.log_entries import LogEntry
 from etcdops.etcd_files.protobuf import read_fields
+from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.pitr.archive.wal_archive import ArchiveReader, add_segment
 from etcdops.pitr.catalog import with_hosts
 from etcdops.pitr.member_wal import FOREVER, LOGS, TIMES
@@ -40,7 +40,7 @@ DAMAGED = (wal.DAMAGED, put(0)[1])
 
 
 def timeline(hosts: FakeHosts) -> Timeline:
-    reports = hosts.run().fleet.all(lambda host: host.run(programs.MEMBER_LOGS).stdout)
+    reports = hosts.run().fleet.all(lambda host: host.run(programs.MEMBER_WALS).stdout)
     views = {name: asked(View(), LOGS, report=text) for name, text in reports.items()}
     (only,) = with_hosts(catalog(), views, [], None, NOW).followed
     return only
@@ -143,7 +143,7 @@ def test_the_store_goes_on_where_the_hosts_end(fake_hosts, tmp_path, term, last)
     settings = config(tmp_path, continuous={"keep": "7d"})
     store = FolderStore(tmp_path)
     (tmp_path / "log").mkdir()
-    entries = [LogEntry(n, 1, read_fields(put(n)[1])[1][4]) for n in range(2, 6)]
+    entries = [WalEntry(n, 1, read_fields(put(n)[1])[1][4]) for n in range(2, 6)]
     file = add_segment(settings, store, replace(piece(2, 5), entries=entries))
     stored = ArchiveReader(settings, store, [file], set())
     chain = WalReader(fake_hosts.run(), timeline(fake_hosts), tmp_path, 1, stored)

@@ -460,7 +460,9 @@ def test_rotation_replaces_each_certificate_once(full: Keystore) -> None:
     assert {name for name in before if before[name] == after[name]} == CAS
     assert full.rotating_since(later) == later
     again = later + timedelta(days=3)
-    assert rotate(full, again) == []  # it was cut short: what was issued for it will do
+    assert (
+        rotate(full, again) == []
+    )  # it was interrupted: what was issued for it will do
     assert full.rotating_since(again) == later
     full.for_rotation(again).end_rotation()
     assert files(full) == {
@@ -493,7 +495,7 @@ def test_any_run_continues_a_rotation(full: Keystore) -> None:
 
 
 def test_rotation_that_began_in_the_future(full: Keystore) -> None:
-    # the clock of this machine was wrong
+    # the clock of the control machine was wrong
     full.for_rotation(NOW + YEAR).begin_rotation(NOW + YEAR)
     assert len(rotate(full, NOW + DAY)) == 4
     assert rotate(full, NOW + DAY) == []

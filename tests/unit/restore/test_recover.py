@@ -1,4 +1,4 @@
-"""recover: when it refuses, what it undoes, and how it ends a run that was cut short;
+"""recover: when it refuses, what it undoes, and how it ends a run that was interrupted;
 without a host."""
 
 from __future__ import annotations
@@ -242,7 +242,7 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
     recover.recover(run)
     assert (
         output.pop()
-        == "etcd01  cancel the recovery that was cut short; systemctl start etcd"
+        == "etcd01  cancel the recovery that was interrupted; systemctl start etcd"
     )
     run.dry_run = False
     done: list[str] = []
@@ -263,7 +263,7 @@ def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
     assert done[0] == "etcd01 ('resume', 'recover')"
     assert (
         output[-1]
-        == "the recovery that was cut short is cancelled, and etcd starts on etcd01:"
+        == "the recovery that was interrupted is cancelled, and etcd starts on etcd01:"
         " inv status"
     )
     assert "stopped" not in output
@@ -383,7 +383,7 @@ def test_new_addresses_are_no_loss(
 
 
 @pytest.mark.parametrize(
-    ("revisions", "with_short_log", "newest"),
+    ("revisions", "with_short_wal", "newest"),
     [
         ({"a": 7, "b": 9}, (), "a"),  # b may have entries that were never committed
         ({"a": 7, "b": 9}, ("b",), "b"),
@@ -392,9 +392,9 @@ def test_new_addresses_are_no_loss(
     ],
 )
 def test_newest_survivor(
-    revisions: dict[str, int], with_short_log: Sequence[str], newest: str
+    revisions: dict[str, int], with_short_wal: Sequence[str], newest: str
 ) -> None:
-    assert recover.newest_survivor(revisions, with_short_log) == newest
+    assert recover.newest_survivor(revisions, with_short_wal) == newest
 
 
 def test_a_half_done_swap_counts_more_than_a_recovery_that_had_not_begun_its_own() -> (

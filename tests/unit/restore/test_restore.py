@@ -1,4 +1,4 @@
-"""restore and restore-undo after a restore that was cut short, without a host."""
+"""restore and restore-undo after a restore that was interrupted, without a host."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ SEALED = RestoreState(swapped=(ID,), sealed=(ID,))
 BLOCKED = RestoreState(swapped=(ID,), blocked_by=ID)
 FINISHED = [
     f"{ID} set aside on {list(NAMES)}",
-    f"restore {ID} was cut short in its last step, and is complete now",
+    f"restore {ID} was interrupted in its last step, and is complete now",
 ]
 SUCCEEDED = {
     "sealed": dict.fromkeys(NAMES, SEALED),
@@ -173,7 +173,7 @@ def test_a_file_called_like_a_member_is_a_snapshot(
 def test_member_that_another_restore_keeps_down_is_not_restored(
     restore_again: Callable[..., None], output: list[str]
 ) -> None:
-    with pytest.raises(Refused, match=f"restore {ID} was cut short") as caught:
+    with pytest.raises(Refused, match=f"restore {ID} was interrupted") as caught:
         restore_again({"etcd02": BLOCKED}, which="etcd02")
     assert caught.value.hint.startswith("inv restore-undo")
     assert output == []
@@ -214,7 +214,10 @@ NOT_SUCCEEDED = {
     "one was not recorded": ({}, serving("etcd02", identity={})),
     "one is kept from starting": ({"etcd02": BLOCKED}, serving("etcd02")),
     "one has its old data back": ({"etcd02": RestoreState()}, serving("etcd02")),
-    "nothing was cut short": (dict.fromkeys(NAMES, RestoreState()), serving("etcd02")),
+    "nothing was interrupted": (
+        dict.fromkeys(NAMES, RestoreState()),
+        serving("etcd02"),
+    ),
 }
 
 

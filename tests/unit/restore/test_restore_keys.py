@@ -439,7 +439,7 @@ def test_a_document_that_cannot_be_restored(
 
 def test_a_document_has_no_other_moment() -> None:
     """The values of its own moment would be written."""
-    with pytest.raises(UsageError, match="the keys of one moment only"):
+    with pytest.raises(UsageError, match="the keys of one point in time only"):
         call(run_of(Fleet(ended(""))), snapshot="app.json", revision="5")
 
 

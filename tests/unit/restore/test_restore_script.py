@@ -83,7 +83,7 @@ def test_undo_restores_every_file(host: FakeHost, ssh: Host, case: str) -> None:
 def test_restore_is_sealed_until_it_is_committed(
     fake_hosts: FakeHosts, host: FakeHost, ssh: Host, case: str
 ) -> None:
-    """Also if the commit was cut short before its last step.
+    """Also if the commit was interrupted before its last step.
 
     After that nothing is left of the restore.
     """
@@ -102,7 +102,7 @@ def test_restore_is_sealed_until_it_is_committed(
     assert (state.unfinished, state.sealed) == ("", ())
     assert state.set_aside == ((ID,) if case.startswith("a member") else ())
     assert tuple(set_aside.newest(fake_hosts.run())) == state.set_aside
-    # a second time, if the first run was cut short on another host
+    # a second time, if the first run was interrupted on another host
     step(ssh, "seal", ID)
     step(ssh, "commit", ID)
     assert ask_member(ssh).restore == state
@@ -220,10 +220,10 @@ def test_only_the_member_itself_counts_as_running_etcd(
 @pytest.mark.parametrize(
     ("id_", "message", "hints"),
     [
-        ("recover", "inv recover was cut short", ["inv recover again"]),
+        ("recover", "inv recover was interrupted", ["inv recover again"]),
         (
             ID,
-            "a restore was cut short",
+            "a restore was interrupted",
             [
                 "inv restore-undo",
                 "if it was inv recover, or a host is lost for good: inv recover again",

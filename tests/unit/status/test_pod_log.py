@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from etcdops import paths, programs
-from etcdops.adopt.keep_programs import keep_programs
+from etcdops.adopt.keep_binaries import keep_binaries
 from etcdops.cli.program import Inv
 from etcdops.etcd import runtime
 from etcdops.hosts.script_report import Report
@@ -145,9 +145,9 @@ def test_the_programs_are_copied_out_of_the_container(
     for name in ("etcd", "etcdctl", "etcdutl")[: 2 + has_etcdutl]:
         host.put(f"/mnt/image/{name}", f"#!/bin/sh\necho 'etcd Version: {VERSION}'\n")
         host.path(f"/mnt/image/{name}").chmod(0o755)
-    found = programs.KEEP_PROGRAMS.text.replace("$(member_programs)", "/mnt/image")
+    found = programs.KEEP_BINARIES.text.replace("$(member_programs)", "/mnt/image")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(programs, "KEEP_PROGRAMS", found)
-        keep_programs(fake_hosts.run().only(["etcd01"]), VERSION)
+        patch.setattr(programs, "KEEP_BINARIES", found)
+        keep_binaries(fake_hosts.run().only(["etcd01"]), VERSION)
     assert (f"/opt/etcd/{VERSION}/etcdutl" in host.files()) == has_etcdutl
     assert ("would first download" in capsys.readouterr().err) != has_etcdutl

@@ -12,8 +12,8 @@ import pytest
 
 from etcdops import paths, programs
 from etcdops.etcd_files import wal
-from etcdops.etcd_files.log_entries import parse_request
 from etcdops.etcd_files.protobuf import read_fields
+from etcdops.etcd_files.wal_entries import parse_request
 from etcdops.hosts.script_report import Report
 from etcdops.status import slow_requests
 from etcdops.status.who import Client, waiting, writing
@@ -56,7 +56,7 @@ def sums(folder: Path, name: str, prefix: str = "") -> dict[str, Client]:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_the_host_counts_as_the_reader_here_does(name: str, tmp_path: Path) -> None:
-    """files/who-writes.awk and log_entries.py read the same format."""
+    """files/who-writes.awk and wal_entries.py read the same format."""
     counted = Counter[tuple[str, int, str]]()
     for row in Report(sum_log(tmp_path, name)).rows:
         if row[0] == "written":

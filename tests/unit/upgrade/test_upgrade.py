@@ -209,7 +209,7 @@ def test_dry_run_has_the_changes_of_every_step(
         "here  config.yaml: cluster.version 3.6.16",
         "etcd02  /opt/etcd/3.7.3/  (new)",
         "here  inv backup",
-        "etcd02  systemctl restart etcd  (to begin a new log, if it has an old one)",
+        "etcd02  systemctl restart etcd  (to begin a new WAL, if it has an old one)",
         "etcd02  /opt/etcd/current -> 3.7.3  (pointed to 3.6.16)",
         "etcd02  /etc/etcd/etcd.conf  (changed)",
         "etcd02  /etc/systemd/system/etcd.service  (changed)",

@@ -1,5 +1,5 @@
-"""Notices of upkeep: text stays text, and what goes wrong is a warning without the
-secret in the URL."""
+"""Notifications of upkeep: text stays text, and what goes wrong is a warning without
+the secret in the URL."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ COMMAND = ["/srv/100% of $HOME/inv", "-f", '/srv/a "b"\\c.yaml', "upkeep"]
 
 
 def test_any_path_reaches_the_program_as_it_is() -> None:
-    units = Units(Path("service"), Path("timer"), Path("follower"), ())
+    units = Units(Path("service"), Path("timer"), Path("archiver"), ())
     file, _ = unit_files(config(), COMMAND, units)
     service = file.data.decode()
     start = next(line for line in service.splitlines() if line.startswith("ExecStart="))

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from etcdops.backup.revision_times import RevisionTime
-from etcdops.etcd_files.log_entries import LogEntry
+from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.pitr.archive.file_names import (
     ArchiveFile,
     End,
@@ -42,7 +42,7 @@ def test_a_listing_is_sorted_and_has_no_foreign_files():
 
 def test_the_mark_is_of_the_term_and_the_data():
     digest = hashlib.sha256(b"\0\0\0\0\0\0\0\3put").hexdigest()
-    assert mark_of(LogEntry(7, 3, b"put")) == digest[:8]
+    assert mark_of(WalEntry(7, 3, b"put")) == digest[:8]
 
 
 def test_only_its_own_entries_fit_a_name():
@@ -50,7 +50,7 @@ def test_only_its_own_entries_fit_a_name():
     marked = replace(TO_20, end=replace(TO_20.end, mark=mark_of(entries[-1])))
     assert TO_20.fits(entries) and marked.fits(entries)
     assert file(21, 20, 0).fits([])
-    assert not marked.fits([*entries[:-1], LogEntry(20, 2, b"20")])
+    assert not marked.fits([*entries[:-1], WalEntry(20, 2, b"20")])
     for other in (entries[1:], entries[::-1], piece(12, 21).entries):
         assert not TO_20.fits(other)
 

@@ -11,14 +11,14 @@ import pytest
 
 from etcdops.backup.revision_times import RevisionTime
 from etcdops.errors import OpsError
-from etcdops.etcd_files.log_entries import LogEntry
+from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.pitr.archive import segments
 from etcdops.pitr.archive.segments import Segment, unpack
 from etcdops.pitr.replay.witnesses import Witness
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import ID, end_at
 
-ENTRIES = [LogEntry(7, 2, b""), LogEntry(8, 3, b"a\nb")]
+ENTRIES = [WalEntry(7, 2, b""), WalEntry(8, 3, b"a\nb")]
 SEGMENT = Segment(ID, end_at(8, 0), ENTRIES, [RevisionTime(NOW, 5, 8)])
 HEAD = b'{"format": 1, "times": ["2026-11-22T20:00:00Z 5 8"]}\n'
 CONTENT = HEAD + bytes.fromhex(

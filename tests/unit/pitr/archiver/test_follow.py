@@ -11,7 +11,7 @@ import pytest
 
 from etcdops.backup.stores.store import DeletionRefused
 from etcdops.errors import OpsError, Unhealthy, UsageError
-from etcdops.pitr.archiver import follow, notices
+from etcdops.pitr.archiver import follow, notifications
 from etcdops.runs.archiver_record import LastTry
 from etcdops.runs.run import Run
 from etcdops.upkeep.due_jobs import archiver_due, log_due
@@ -33,28 +33,31 @@ def test_it_has_to_be_turned_on(tmp_path: Path) -> None:
 
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
-    """The ``notices`` of a run, the time ``now``, and what notify was ``told``."""
+    """The ``notifications`` of a run, the time ``now``, and what notify was
+    ``told``."""
     world = SimpleNamespace(now=100.0, told=[])
-    monkeypatch.setattr(notices, "in_background", lambda work: work())
+    monkeypatch.setattr(notifications, "in_background", lambda work: work())
     monkeypatch.setattr(
-        notices, "notify", lambda _, event, text, job: world.told.append(event)
+        notifications, "notify", lambda _, event, text, job: world.told.append(event)
     )
-    monkeypatch.setattr(notices, "time", SimpleNamespace(monotonic=lambda: world.now))
+    monkeypatch.setattr(
+        notifications, "time", SimpleNamespace(monotonic=lambda: world.now)
+    )
     run = Run(tmp_path / "config.yaml")
     run.config = config(tmp_path)
-    world.notices = notices.Notices(run, timedelta(seconds=60))
+    world.notifications = notifications.Notifications(run, timedelta(seconds=60))
     return world
 
 
 def test_a_failure_is_told_once_when_it_has_lasted(world, tmp_path, capsys) -> None:
-    world.notices.stored("revision 2")
-    world.notices.stored("revision 4")
+    world.notifications.stored("revision 2")
+    world.notifications.stored("revision 4")
     for seconds, is_told in ((30, False), (31, True), (300, True)):
         world.now += seconds
-        world.notices.failed(OpsError("the store is away"))
+        world.notifications.failed(OpsError("the store is away"))
         assert ("fail" in world.told) is is_told
         assert LastTry.read(config(tmp_path)).has_lasted is is_told
-    world.notices.stored("revision 6")
+    world.notifications.stored("revision 6")
     assert world.told == ["success", "fail", "success"]
     assert capsys.readouterr().err.count("the store is away") == 1
 
@@ -62,10 +65,10 @@ def test_a_failure_is_told_once_when_it_has_lasted(world, tmp_path, capsys) -> N
 @pytest.mark.parametrize(("kind", "told"), [(DeletionRefused, 0), (OpsError, 1)])
 def test_failed_tidying_does_not_use_up_the_notice(world, kind, told) -> None:
     for _ in range(3):
-        world.notices.tidied(kind("no"))
+        world.notifications.tidied(kind("no"))
     assert world.told == ["fail"] * told
     world.now += 61
-    world.notices.failed(OpsError("the store is away"))
+    world.notifications.failed(OpsError("the store is away"))
     assert world.told == ["fail"] * (told + 1)
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from etcdops.backup.find import open_backups
-from etcdops.etcd_files.log_entries import HEADER, LogEntry
 from etcdops.etcd_files.protobuf import message
+from etcdops.etcd_files.wal_entries import HEADER, WalEntry
 from etcdops.pitr.browse import kept_changes, seen_changes
 from etcdops.pitr.executor import Executor
 from etcdops.pitr.planner import Plan
@@ -17,10 +17,10 @@ from etcdops.runs.run import Run
 from tests.unit import snapshots
 
 
-def written_by_its_own_client(revision: int) -> LogEntry:
+def written_by_its_own_client(revision: int) -> WalEntry:
     put = message((1, b"/%d" % revision))
     header = message((2, b"client %d" % revision))
-    return LogEntry(revision, 1, message((4, put), (HEADER, header)))
+    return WalEntry(revision, 1, message((4, put), (HEADER, header)))
 
 
 @pytest.mark.parametrize("batch", [1, 3, 500])

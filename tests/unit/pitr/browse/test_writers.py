@@ -10,8 +10,8 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.backup.find import Snapshot
-from etcdops.etcd_files.log_entries import Request, last_entry_in
 from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.etcd_files.wal_entries import Request, last_entry_in
 from etcdops.pitr.browse.writers import (
     UNKNOWN,
     Writer,

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import OpsError
-from etcdops.etcd_files.log_entries import HEADER, LogEntry
 from etcdops.etcd_files.protobuf import message
+from etcdops.etcd_files.wal_entries import HEADER, WalEntry
 from etcdops.pitr.replay.by_python import PythonReplayer, python_replayer
 from etcdops.pitr.replay.recording import Recording
 from etcdops.pitr.replay.replay import END, WalReplay
@@ -35,7 +35,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
             for index, data in enumerate(requests, 1):
                 if isinstance(data, Exception):
                     raise data
-                yield None if data is None else LogEntry(index, 1, data)
+                yield None if data is None else WalEntry(index, 1, data)
 
         run = Run(tmp_path / "config.yaml")
         run.config = config("3.6.14")

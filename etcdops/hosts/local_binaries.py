@@ -1,4 +1,5 @@
-"""Keeps etcd's programs in the cache of this machine, for a drill or a replay."""
+"""Keeps etcd's binaries in the cache of the control machine, for a test restore or a
+replay."""
 
 from __future__ import annotations
 
@@ -15,7 +16,8 @@ from pathlib import Path
 from etcdops.atomic_file import file_errors, private_folder
 from etcdops.etcd.releases import Archive, architecture, top_folder
 
-# Of programs on this machine. etcd would take the operator's ETCD_* for its settings.
+# Of programs on the control machine. etcd would take the operator's ETCD_* for its
+# settings.
 ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "LC_ALL": "C",
@@ -23,10 +25,11 @@ ENVIRONMENT = {
 }
 
 
-def local_programs(
+def local_binaries(
     cache: Path, version: str, obtain: Callable[[str, str], Archive | None]
 ) -> Path | None:
-    """The folder with those of a release; None if they do not run on this machine.
+    """The folder with those of a release; None if they do not run on the control
+    machine.
 
     ``obtain(version, architecture)`` is called only if the cache lacks them.
     """

@@ -1,10 +1,10 @@
 """Reads the entries of a member's write-ahead log: each request that the cluster has
 agreed on, with the name of the client that sent it.
 
-A log has neither times nor revisions. That a request is in it does not mean that it
+A WAL has neither times nor revisions. That a request is in it does not mean that it
 changed anything: etcd may have refused it, or its condition was not met.
 
-The log is as secret as the data: it has all values, and etcd 3.4 writes passwords into
+The WAL is as secret as the data: it has all values, and etcd 3.4 writes passwords into
 it.
 """
 
@@ -67,8 +67,8 @@ WITHOUT_LOG = "inv snapshot.list shows the backups; inv restore NAME uses one as
 
 
 @dataclass(slots=True)
-class LogEntry:
-    """An entry of the log.
+class WalEntry:
+    """An entry of the WAL.
 
     ``data`` is a request; b'' if the entry changes the member list, or if a new leader
     wrote it, as each one does.
@@ -96,24 +96,24 @@ class Request(NamedTuple):
 
 
 def last_entry_in(snapshot: Path) -> int:
-    """The last entry of the log whose effect is in a snapshot."""
+    """The last entry of the WAL whose effect is in a snapshot."""
     with Database(snapshot) as db:
         # 3.4 has none as long as no key was written
         return int.from_bytes(dict(db.bucket(b"meta")).get(b"consistent_index", b""))
 
 
 class EntryReader:
-    """Reads the files of one log, one after the other.
+    """Reads the files of one WAL, one after the other.
 
-    ``tail`` has the last entries, of which the log does not say that they are
+    ``tail`` has the last entries, of which the WAL does not say that they are
     committed. A new leader may replace them.
     """
 
     def __init__(self) -> None:
-        self.tail: deque[LogEntry] = deque()
+        self.tail: deque[WalEntry] = deque()
         self._committed = 0
 
-    def committed_in(self, stream: BinaryIO) -> Iterator[LogEntry]:
+    def committed_in(self, stream: BinaryIO) -> Iterator[WalEntry]:
         """The committed entries in the next file.
 
         If a member was sent a snapshot because it had been away for long, the entries
@@ -123,7 +123,7 @@ class EntryReader:
         from etcdops.etcd_files.raft_messages import DecodeError, HardState, RaftEntry
 
         tail = self.tail
-        ready: list[LogEntry] = []
+        ready: list[WalEntry] = []
         limit = READ_AHEAD
         for kind, content, _, end in wal.records(stream):
             try:
@@ -138,7 +138,7 @@ class EntryReader:
                 while tail and tail[-1].index >= index:
                     tail.pop()
                 data = b"" if entry.changes_members else entry.data
-                tail.append(LogEntry(index, entry.term, data))
+                tail.append(WalEntry(index, entry.term, data))
             elif kind == wal.SNAPSHOT:  # what it stands for may be other entries
                 index = read_fields(content)[0][1]
                 while tail and tail[0].index <= index:
@@ -154,14 +154,14 @@ class EntryReader:
         yield from ready
 
 
-def read_entries(stream: BinaryIO) -> Iterator[LogEntry]:
-    """All entries in the files of a log, which follow each other in ``stream``."""
+def read_entries(stream: BinaryIO) -> Iterator[WalEntry]:
+    """All entries in the files of a WAL, which follow each other in ``stream``."""
     reader = EntryReader()
     yield from reader.committed_in(stream)
     yield from reader.tail
 
 
-def parse_request(entry: LogEntry) -> Request | None:
+def parse_request(entry: WalEntry) -> Request | None:
     """The request in an entry; None if it has none.
 
     The kind of a request that no known release writes is its number.
@@ -171,7 +171,7 @@ def parse_request(entry: LogEntry) -> Request | None:
         request = format_.FromString(entry.data)
     except error:
         raise DamagedData(
-            f"entry {entry.index} of the log is damaged: it is no request",
+            f"entry {entry.index} of the WAL is damaged: it is no request",
             hint=WITHOUT_LOG,
         ) from None
     kind = request.WhichOneof("kind")

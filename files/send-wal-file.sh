@@ -1,8 +1,8 @@
-# Sends one file of a write-ahead log, and reports whether the log goes on after it.
-#   $1  the folder of the log   $2  the number of the file
+# Sends one file of a write-ahead log, and reports whether the WAL goes on after it.
+#   $1  the folder of the WAL   $2  the number of the file
 # The file goes to standard output; the report, or the error, goes to standard error.
-# find-log-file.sh comes before this.
-cd -- "$1" 2>/dev/null || give_up 'its log is not there any more'
+# find-wal-file.sh comes before this.
+cd -- "$1" 2>/dev/null || give_up 'its WAL is not there any more'
 open_file "$2" >&2
 # Clients of etcd must not feel it. Linux shares the processors among sessions first
 # (autogroup), and `nice` counts only within one of them.

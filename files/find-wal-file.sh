@@ -8,8 +8,8 @@ find_file() { # NUMBER: sets $file
     return 1
 }
 
-open_file() { # NUMBER: sets $file, and reports whether the log goes on after it
+open_file() { # NUMBER: sets $file, and reports whether the WAL goes on after it
     # Asked first: etcd begins the next file only when this one is complete.
     ! find_file $(($1 + 1)) || report goes_on yes
-    find_file "$1" || give_up "its log has no file $1 any more"
+    find_file "$1" || give_up "its WAL has no file $1 any more"
 }

@@ -14,10 +14,10 @@ from etcdops.runs.notify import notify, title
 from etcdops.runs.run import Run
 from etcdops.ssh.background import in_background
 
-SUCCESS_EVERY = 60.0  # seconds between two notices that all is well
+SUCCESS_EVERY = 60.0  # seconds between two notifications that all is well
 
 
-class Notices:
+class Notifications:
     """Prints each change of the state once, and tells ``notify`` of a failure that
     lasts longer than ``patience``. The time in which this machine sleeps does not
     count."""
@@ -57,8 +57,8 @@ class Notices:
         self._record(text)
 
     def tidied(self, error: OpsError | None) -> None:
-        """The WAL is stored all the same, so this must not use up the notice of a real
-        outage. A store that deletes nothing may be meant so, and is no failure."""
+        """The WAL is stored all the same, so this must not use up the notification of a
+        real outage. A store that deletes nothing may be meant so, and is no failure."""
         if not error or isinstance(error, DeletionRefused):
             self._failed_tidyings = 0
             if error and self._may_delete:

@@ -1,6 +1,6 @@
-# Answers questions about the member's log, one on each line of standard input, until
+# Answers questions about the member's WAL, one on each line of standard input, until
 # that ends. An empty line ends each answer. etcdops/pitr/archiver/remote_wal.py asks
-# them. client.sh, wal-files.sh and find-log-file.sh come before this.
+# them. client.sh, wal-files.sh and find-wal-file.sh come before this.
 trap '[ $? = 0 ] || echo failed' EXIT
 
 ask() { # KEY WORD...: reports what etcdctl prints last, which comes after its warnings
@@ -19,7 +19,7 @@ look() {
     report time $(($(date +%s) + 1))
     # A restore may have put another folder in its place while etcdctl has waited.
     # shellcheck disable=SC2154 # member.sh sets it
-    cd -- "$member_wal" 2>/dev/null || give_up 'its log is not there'
+    cd -- "$member_wal" 2>/dev/null || give_up 'its WAL is not there'
 }
 
 hash_keys() { # at the newest revision, for which etcd always reads its data
@@ -56,7 +56,7 @@ record_recovery_point() { # TIME OBJECTIVE, as record-metrics.sh does
     echo "$1 $2" >$new && mv -fT $new /var/lib/etcdops/recovery-point
 } 2>/dev/null
 
-command -v gzip >/dev/null || give_up 'it has no gzip, which packs the log; install it'
+command -v gzip >/dev/null || give_up 'it has no gzip, which compresses the WAL; install it'
 while read -r question first second third; do
     case $question in
     look) look ;;

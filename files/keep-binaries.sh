@@ -1,4 +1,4 @@
-# VERSION: copies etcd's programs out of its container to /opt/etcd/VERSION, as apply.sh
+# VERSION: copies etcd's binaries out of its container to /opt/etcd/VERSION, as apply.sh
 # would unpack them. They are gone with the container just when a restore needs them.
 # Reports "lacks" and a program, if the image does not have all.
 # shellcheck disable=SC2154 # common.sh and member.sh set them

@@ -8,10 +8,10 @@ from itertools import pairwise
 import pytest
 
 from etcdops.errors import DamagedData
-from etcdops.etcd_files import log_entries, wal
+from etcdops.etcd_files import wal, wal_entries
 from etcdops.etcd_files.crc32c import crc32c
-from etcdops.etcd_files.log_entries import LogEntry, parse_request, read_entries
 from etcdops.etcd_files.protobuf import message
+from etcdops.etcd_files.wal_entries import WalEntry, parse_request, read_entries
 from tests.unit.logs_on_hosts import committed, put
 from tests.unit.wal_files import CLIENTS, NAMES, read, requests, said
 
@@ -60,7 +60,7 @@ def test_which_member_took_a_request(name: str) -> None:
 @pytest.mark.parametrize("name", NAMES)
 def test_reading_ahead_changes_nothing(name: str, monkeypatch) -> None:
     entries = read(name)
-    monkeypatch.setattr(log_entries, "READ_AHEAD", 300)
+    monkeypatch.setattr(wal_entries, "READ_AHEAD", 300)
     assert read(name) == entries
 
 
@@ -75,8 +75,8 @@ def test_a_record_that_is_no_protobuf_leaves_a_gap(kind: int) -> None:
 
 
 def test_an_entry_that_is_no_request() -> None:
-    with pytest.raises(DamagedData, match="entry 7 of the log is damaged"):
-        parse_request(LogEntry(7, 1, b"\x22\x7fshort"))
+    with pytest.raises(DamagedData, match="entry 7 of the WAL is damaged"):
+        parse_request(WalEntry(7, 1, b"\x22\x7fshort"))
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_an_entry_that_is_no_request() -> None:
     ],
 )
 def test_requests_of_the_old_api_and_of_newer_releases(fields, kind: str) -> None:
-    assert parse_request(LogEntry(7, 1, message(*fields))).kind == kind
+    assert parse_request(WalEntry(7, 1, message(*fields))).kind == kind
 
 
 def test_releases_are_covered() -> None:

@@ -1,4 +1,4 @@
-"""Keeps the programs of kubeadm's etcd on its hosts, so that a restore needs no
+"""Keeps the binaries of kubeadm's etcd on its hosts, so that a restore needs no
 download. Many Kubernetes clusters reach only a mirror of images."""
 
 from __future__ import annotations
@@ -8,18 +8,18 @@ from etcdops.hosts.script_report import Report
 from etcdops.runs.run import Run
 
 
-def keep_programs(run: Run, version: str) -> None:
+def keep_binaries(run: Run, version: str) -> None:
     """Copy them out of each container. Where that fails, only warn: the cluster is
     adopted all the same."""
     folder = f"{paths.RELEASES}/{version}"
     if run.dry_run:
-        run.ui.line(f"for a restore, the hosts get etcd's programs in {folder}")
+        run.ui.line(f"for a restore, the hosts get etcd's binaries in {folder}")
         return
     answers = run.fleet.try_all(
-        lambda host: Report(host.run(programs.KEEP_PROGRAMS, version).stdout)
+        lambda host: Report(host.run(programs.KEEP_BINARIES, version).stdout)
     )
     if copied := [name for name, report in answers.items() if "copied" in report]:
-        run.ui.step(f"Copy etcd's programs to {folder} on {', '.join(copied)}")
+        run.ui.step(f"Copy etcd's binaries to {folder} on {', '.join(copied)}")
     troubles = [str(error) for error in answers.errors.values()]
     troubles += [
         f"{name}: its image has no {report['lacks']}"

@@ -1,6 +1,6 @@
-"""Finds out which requests in a log can have written each revision.
+"""Finds out which requests in a WAL can have written each revision.
 
-A log has no revisions. But a snapshot has what each revision has changed. So the
+A WAL has no revisions. But a snapshot has what each revision has changed. So the
 requests are followed one by one, from a revision on at which all keys are known. One
 that would now change what the next revision has changed can have written it.
 
@@ -18,9 +18,9 @@ from itertools import groupby
 from operator import attrgetter
 from pathlib import Path
 
-from etcdops.etcd_files.log_entries import Request
 from etcdops.etcd_files.protobuf import all_strings, read_fields
 from etcdops.etcd_files.read_keys import read_changes
+from etcdops.etcd_files.wal_entries import Request
 
 MOST_COMPARED = 1000  # requests for one revision; more would take too long
 # The operations in a TxnRequest have these numbers.

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.etcd_files import log_revisions
-from etcdops.etcd_files.log_entries import Request, last_entry_in, parse_request
-from etcdops.etcd_files.log_revisions import find_revisions
+from etcdops.etcd_files import wal_revisions
 from etcdops.etcd_files.protobuf import message
 from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.etcd_files.wal_entries import Request, last_entry_in, parse_request
+from etcdops.etcd_files.wal_revisions import find_revisions
 from tests.unit.wal_files import CLIENTS, read, said, snapshot
 
 
@@ -95,10 +95,10 @@ def test_transactions_in_a_transaction() -> None:
     """Each may have changed something or not. That many combinations cannot be
     tried."""
     names = [b"/%d" % number for number in range(100)]
-    puts = [operation(log_revisions.PUT, (1, name), (2, b"x")) for name in names]
-    inner = [(2, operation(log_revisions.TXN, (2, put))) for put in puts]
+    puts = [operation(wal_revisions.PUT, (1, name), (2, b"x")) for name in names]
+    inner = [(2, operation(wal_revisions.TXN, (2, put))) for put in puts]
     request = Request("txn", "a", 1, message(*inner))
-    keys = log_revisions._Keys()
+    keys = wal_revisions._Keys()
     written = dict.fromkeys(names, (b"x", 0))
     assert keys.would_write(request, written)
     assert not keys.would_write(request, {**written, b"/other": (b"x", 0)})
@@ -114,7 +114,7 @@ def test_a_log_that_does_not_lead_to_the_snapshot(tmp_path: Path) -> None:
 def test_too_many_requests_to_compare(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(log_revisions, "MOST_COMPARED", 10)
+    monkeypatch.setattr(wal_revisions, "MOST_COMPARED", 10)
     after, revision, requests = written(tmp_path)
     log = [requests[0]] * 12 + requests[1:]
     assert clients(find_revisions(log, after, revision))[0] == ""

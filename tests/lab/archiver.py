@@ -23,7 +23,7 @@ def stored_files(store: Path) -> list[ArchiveFile]:
     return files_in({path.name: 0 for path in store.glob("log/*")})
 
 
-class Follower:
+class ArchiverProcess:
     """Runs while the block runs. ``store`` is the folder that has the store's files."""
 
     def __init__(self, project: Project, store: Path | None = None) -> None:
