@@ -153,7 +153,9 @@ def _reasons_against(change: TlsChange) -> Iterator[Refused]:
     wants = [change.desired_host(name, stage) for name, stage in change.stages.items()]
     # a restart must bring nothing else, because that could not be taken back
     for want in wants:
-        if want.facts.is_running and (why := desired.restart_reason(want)):
+        if not want.facts.is_running:
+            continue
+        if why := desired.restart_reason(want, sends_cas=change.tls):
             yield want.facts.refused(
                 f"a restart would change more than TLS: {why}",
                 "run inv deploy first",

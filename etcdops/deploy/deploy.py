@@ -263,7 +263,7 @@ def _restart_reason(want: desired.DesiredHost, changes: Sequence[Change]) -> str
         return ""
     gets_release = host_changes.of_release(changes)
     other_archive = "its release comes from another archive" if gets_release else ""
-    return desired.restart_reason(want) or other_archive
+    return desired.restart_reason(want, sends_cas=True) or other_archive
 
 
 def _is_new(facts: Facts) -> bool:

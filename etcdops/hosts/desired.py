@@ -332,9 +332,9 @@ def etcd_conf(want: DesiredHost) -> bytes:
     )
 
 
-def restart_reason(want: DesiredHost) -> str:
+def restart_reason(want: DesiredHost, *, sends_cas: bool = False) -> str:
     """Why the running etcd must be restarted, such as the names of changed settings; ''
-    if it need not be."""
+    if it need not be. ``sends_cas``: the run replaces the files of CAs before."""
     facts = want.facts
     version = want.config.cluster.version
     if facts.runtime.is_adopted:
@@ -358,18 +358,23 @@ def restart_reason(want: DesiredHost) -> str:
         for name in different_names(facts.running, parse_conf(settings.decode()))
         if not name.startswith(ignored)
     ]
-    if want.pki and _trusts_more(facts, want.pki):
+    uses_cas = want.target_stage is not TlsStage.PLAIN
+    if uses_cas and want.pki and _loses_ca(facts, want.pki, sends_cas):
         names.append(CA_VARIABLES[paths.CLIENT_CA])
     flags = [flag_of(name) for name in names if name.startswith("ETCD_")]
     return ", ".join(flags) or ("unit or CA changed" if names else "")
 
 
-def _trusts_more(facts: HostFacts, pki: MemberPki) -> bool:
-    """Whether etcd may have read a CA that was added by hand; its environment does not
-    show that. Without a restart now, its clients would be locked out months later."""
+def _loses_ca(facts: HostFacts, pki: MemberPki, sends_cas: bool) -> bool:
+    """Whether etcd may have read a CA that was added by hand, and will not find it at
+    its next start. Without a restart now, its clients would be locked out months later.
+    """
     sent = {paths.CLIENT_CA: pki.client_ca, paths.PEER_CA: pki.peer_ca}
+    staying = {} if sends_cas else facts.ca_files
     return any(
-        fingerprints(facts.trusted_pem(path)) - fingerprints(pem.decode())
+        fingerprints(facts.trusted_pem(path))
+        - fingerprints(pem.decode())
+        - fingerprints(staying.get(path, ""))
         for path, pem in sent.items()
         if pem
     )

@@ -183,7 +183,7 @@ def test_a_release_that_is_not_installed_tests_the_configuration_before_the_firs
 def test_members_restart_with_the_programs_of_another_archive(
     monkeypatch: pytest.MonkeyPatch, sha256: str
 ) -> None:
-    monkeypatch.setattr(deploy.desired, "restart_reason", lambda want: "")
+    monkeypatch.setattr(deploy.desired, "restart_reason", lambda want, sends_cas: "")
     run = run_with({})
     run.config = config(tls=False, release={"sha256": sha256})
     plan = deploy.decide(run, three(plain))

@@ -16,6 +16,8 @@ from etcdops.errors import UsageError
 from etcdops.hosts import desired, hand_made
 from etcdops.hosts.desired import DesiredHost
 from etcdops.hosts.resources import diff, facts_after
+from etcdops.hosts.script_report import parse_conf
+from etcdops.hosts.tls_stage import TlsStage
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from tests.unit.build import TOKEN, config, serving
@@ -120,3 +122,24 @@ def test_many_renewals_push_out_no_digest_of_another_file(tmp_path: Path) -> Non
     *kept, new = (tmp_path / "digests.etcdops-new").read_text().splitlines()
     assert kept == ["0  etcd.conf", *renewals[-20:]]
     assert new.endswith("  peer.pem")
+
+
+@pytest.mark.parametrize(
+    ("where", "stage", "sends_cas", "is_lost"),
+    [
+        ("ca_files", TlsStage.TLS, True, True),
+        ("ca_files", TlsStage.TLS, False, False),
+        ("replaced_ca_files", TlsStage.TLS, False, True),
+        ("ca_files", TlsStage.PLAIN, True, False),
+    ],
+    ids=["deploy", "upgrade", "upgrade after distribute", "enable-tls"],
+)
+def test_an_added_ca_counts_only_for_a_restart_that_loses_it(
+    store: Keystore, where: str, stage: TlsStage, sends_cas: bool, is_lost: bool
+) -> None:
+    pki = store.member_files(MEMBER, NOW)
+    want = DesiredHost(config(), MEMBER, serving(), TOKEN, pki, stage=stage)
+    running = parse_conf((desired.etcd_conf(want) + desired._trust_env(pki)).decode())
+    both = {paths.CLIENT_CA: (pki.client_ca + COMPANY.certificate_pem).decode()}
+    want = replace(want, facts=replace(want.facts, running=running, **{where: both}))
+    assert bool(desired.restart_reason(want, sends_cas=sends_cas)) is is_lost
