@@ -200,7 +200,7 @@ def cause(error: OpsError) -> OpsError:
 
 
 def raise_local(errors: Iterable[OpsError]) -> None:
-    """Raise the first error that is one of the control machine, such as a full disk
+    """Raise the first error that the control machine has caused, such as a full disk
     here: no host is to blame for it."""
     for error in errors:
         if not isinstance(error, HostError):

@@ -84,8 +84,8 @@ class MissingWrites:
                 f" {since:%F %H:%M} UTC"
             )
         return Reason(
-            "writes are missing, because old data has come back, for example with a"
-            f" snapshot of a virtual machine: {fall}",
+            "writes are missing, because old data has come back, for example after a"
+            f" VM snapshot rollback: {fall}",
             self.command or "look for a backup from before: inv snapshot.list",
         )
 

@@ -68,7 +68,7 @@ def save_stopped_member(
     cluster: str,
     program_folder: str,
     target: Path,
-    log: wal.Log,
+    log: wal.Wal,
     log_end: int,
 ) -> tuple[Manifest, bool]:
     """Save a snapshot of the stopped member on ``host``, with everything that is in its

@@ -48,47 +48,47 @@ def may_be_snapshot(path: Path) -> bool:
     return is_compressed(path) or _is_database(_first_bytes(path))
 
 
-def unpack(packed: Path, target: Path) -> None:
-    """Write the one database that ``packed`` has to the new file ``target``."""
+def unpack(compressed: Path, target: Path) -> None:
+    """Write the one database that ``compressed`` has to the new file ``target``."""
     names = []
-    with file_errors(packed, f"decompressed into {target.parent}"):
+    with file_errors(compressed, f"decompressed into {target.parent}"):
         try:
-            for name, stream in _files_in(packed):
+            for name, stream in _files_in(compressed):
                 start = stream.read(BBOLT_AT + len(BBOLT))
                 if not _is_database(start):
                     continue
                 names.append(name)
                 if len(names) == 1:
-                    _copy(start, stream, packed, target)
+                    _copy(start, stream, compressed, target)
         except UNREADABLE as error:
             raise DamagedData(
-                f"{packed}: cannot be decompressed: {error}",
+                f"{compressed}: cannot be decompressed: {error}",
                 hint="copy it again, or decompress it yourself",
             ) from None
     if not names:
         raise DamagedData(
-            f"{packed}: has no etcd database in it", hint=DamagedData.HINT
+            f"{compressed}: has no etcd database in it", hint=DamagedData.HINT
         )
     if len(names) > 1:
         raise OpsError(
-            f"{packed}: has {len(names)} databases in it, such as {names[0]!r}",
+            f"{compressed}: has {len(names)} databases in it, such as {names[0]!r}",
             hint="decompress it, and name the one that you want",
         )
 
 
-def _files_in(packed: Path) -> Iterator[tuple[str, IO[bytes]]]:
-    """The name and the content of each file in ``packed``."""
-    if _first_bytes(packed).startswith(ZIP):
-        with zipfile.ZipFile(packed) as archive:
+def _files_in(compressed: Path) -> Iterator[tuple[str, IO[bytes]]]:
+    """The name and the content of each file in ``compressed``."""
+    if _first_bytes(compressed).startswith(ZIP):
+        with zipfile.ZipFile(compressed) as archive:
             for entry in archive.infolist():
                 with archive.open(entry) as content:
                     yield entry.filename, content
         return
-    with gzip.open(packed) as stream:
+    with gzip.open(compressed) as stream:
         is_tar = stream.read(TAR_AT + len(TAR)).endswith(TAR)
         stream.seek(0)
         if not is_tar:
-            yield packed.stem, cast(IO[bytes], stream)
+            yield compressed.stem, cast(IO[bytes], stream)
             return
         with tarfile.open(fileobj=stream, mode="r|") as tar:
             for member in tar:
@@ -96,20 +96,20 @@ def _files_in(packed: Path) -> Iterator[tuple[str, IO[bytes]]]:
                     yield member.name, file
 
 
-def _copy(start: bytes, rest: IO[bytes], packed: Path, target: Path) -> None:
+def _copy(start: bytes, rest: IO[bytes], compressed: Path, target: Path) -> None:
     """Write ``start`` and ``rest`` to ``target``, but do not fill its disk.
 
     The bytes are counted, because the size that a compressed file states may be false.
     """
-    room = int(shutil.disk_usage(target.parent).free * USABLE)
+    space = int(shutil.disk_usage(target.parent).free * USABLE)
     with create_private(target) as file:
         size = file.write(start)
         while chunk := rest.read(CHUNK):
             size += len(chunk)
-            if size > room:
+            if size > space:
                 raise OpsError(
-                    f"{packed}: decompressed, it takes more than the"
-                    f" {format_size(room)} that {target.parent.parent} has free",
+                    f"{compressed}: decompressed, it takes more than the"
+                    f" {format_size(space)} that {target.parent.parent} has free",
                     hint="free up space there, or decompress it on another disk",
                 )
             file.write(chunk)

@@ -24,7 +24,7 @@ from etcdops.doctor.rules import (
     releases,
 )
 from etcdops.hosts.connected_clients import CONNECTED
-from etcdops.pitr.member_wal import LOGS
+from etcdops.pitr.member_wal import WALS
 from etcdops.pitr.store_health import lost_cluster
 from etcdops.pki.handshake import Served
 from etcdops.runs.run import Run
@@ -65,7 +65,7 @@ OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 def doctor(run: Run) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
     cluster = checkup.collect(
-        run, *missing_writes.PROBES, LOGS, SLOW_REQUESTS, API_SERVER, CONNECTED
+        run, *missing_writes.PROBES, WALS, SLOW_REQUESTS, API_SERVER, CONNECTED
     )
     cluster = checkup.with_patroni(run, cluster)
     cluster = checkup.with_newest_backup(run, cluster)

@@ -55,7 +55,7 @@ class Position:
 
 
 @dataclass(frozen=True)
-class Log:
+class Wal:
     """The complete part of a WAL: its first ``end`` bytes, with the checksum ``crc``.
 
     ``term`` and ``vote`` are the member's own: raft calls them its hard state.
@@ -86,7 +86,7 @@ class Log:
         return encode_record(STATE, state, crc32c(self.crc, state))
 
 
-def read(stream: BinaryIO) -> Log:
+def read(stream: BinaryIO) -> Wal:
     """Read the files of a WAL, one after the other, up to the first record that is
     incomplete."""
     term = index = committed = crc = end = 0
@@ -112,7 +112,7 @@ def read(stream: BinaryIO) -> Log:
         crc = checksum
         end = after
     position = Position(term, index, committed)
-    return Log(position, end, crc, own_term, vote, member_id, cluster_id, is_damaged)
+    return Wal(position, end, crc, own_term, vote, member_id, cluster_id, is_damaged)
 
 
 @dataclass(frozen=True)

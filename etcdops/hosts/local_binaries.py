@@ -16,7 +16,7 @@ from pathlib import Path
 from etcdops.atomic_file import file_errors, private_folder
 from etcdops.etcd.releases import Archive, architecture, top_folder
 
-# Of programs on the control machine. etcd would take the operator's ETCD_* for its
+# The environment of these binaries. etcd would take the operator's ETCD_* for its
 # settings.
 ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -28,7 +28,7 @@ ENVIRONMENT = {
 def local_binaries(
     cache: Path, version: str, obtain: Callable[[str, str], Archive | None]
 ) -> Path | None:
-    """The folder with those of a release; None if they do not run on the control
+    """The folder with the binaries of a release; None if they do not run on the control
     machine.
 
     ``obtain(version, architecture)`` is called only if the cache lacks them.

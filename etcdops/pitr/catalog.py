@@ -20,7 +20,7 @@ from etcdops.config.settings import Config
 from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import cluster_ids_of
 from etcdops.pitr.archive.file_names import ArchiveFile, is_stopped
-from etcdops.pitr.member_wal import FOREVER, LOGS, TIMES
+from etcdops.pitr.member_wal import FOREVER, TIMES, WALS
 from etcdops.pitr.timeline import Timeline
 from etcdops.pitr.timeline_history import (
     OVERLAP,
@@ -179,7 +179,7 @@ def with_hosts(
 ) -> Catalog:
     """The catalog with the members, their WAL, and the backups ``on_hosts``.
 
-    The ``views`` have the answers to ``LOGS``, and perhaps to ``TIMES``. ``loss``: what
+    The ``views`` have the answers to ``WALS``, and perhaps to ``TIMES``. ``loss``: what
     the cluster had reached before old data came back. Those writes are left out.
     """
     backups = {
@@ -188,7 +188,7 @@ def with_hosts(
         if backup.cluster == catalog.cluster
     }
     stored = _by_timeline(backups.values(), catalog.listing.archive)
-    wals = [(host, wal) for host, view in views.items() for wal in LOGS.of(view)]
+    wals = [(host, wal) for host, view in views.items() for wal in WALS.of(view)]
     running = cluster_ids_of(views)
     # Data that was set aside may be of another cluster, whose member the host was.
     ids = {

@@ -35,8 +35,7 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     segments = [file for file in timeline.archive if file.kind != STOP]
     damaged = check_files(backups.run, backups.store, segments, executor.catalog)
     _refuse_damage([*damaged.values()])
-    # Status names the backups for an earlier key. The test restore tests the present
-    # one.
+    # Status names the backups for an earlier key. Only the present key is tested.
     bases = bases_for_present_key(executor.catalog, timeline.id)
     until_it = [base for base in bases if base.taken <= manifest.taken]
     ranges = [wal for wal in ranges_of(segments, until_it) if wal.bases]

@@ -31,7 +31,7 @@ from etcdops.pitr.archive.wal_archive import ArchiveReader
 from etcdops.pitr.catalog import Catalog, catalog_of, with_hosts
 from etcdops.pitr.coverage import NO_DAMAGE, Coverage, Damage
 from etcdops.pitr.listing import read_listing
-from etcdops.pitr.member_wal import LOGS, TIMES
+from etcdops.pitr.member_wal import TIMES, WALS
 from etcdops.pitr.planner import Plan, Refusal
 from etcdops.pitr.recovery_target import (
     AtPoint,
@@ -77,7 +77,7 @@ class Executor:
         """Ask the store, and every host that answers."""
         run = backups.run
         run.announce_look()
-        views = ask_members(run, also=(LOGS, TIMES, *missing_writes.PROBES))
+        views = ask_members(run, also=(WALS, TIMES, *missing_writes.PROBES))
         for line in reason_lines(views.errors.values()):
             run.ui.warn(f"the WAL and the backups of a host cannot be used: {line}")
         stored = cls.of_store(backups, *ids, *cluster_ids_of(views).values()).stored

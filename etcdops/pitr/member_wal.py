@@ -65,12 +65,12 @@ class MemberWal:
         return max(earlier, default=None)
 
 
-def _parse_logs(report: Report) -> list[MemberWal]:
-    logs = (_parse_log(*fields) for fields in report.of_kind("log"))
-    return [log for log in logs if log]
+def _parse_wals(report: Report) -> list[MemberWal]:
+    wals = (_parse_wal(*fields) for fields in report.of_kind("log"))
+    return [one for one in wals if one]
 
 
-def _parse_log(
+def _parse_wal(
     aside: str, folder: str, listing: str, records: str, *heads: str
 ) -> MemberWal | None:
     """``listing`` is such as '1798259417 NAME,1798259420 NAME,'. ``records`` has the id
@@ -133,5 +133,5 @@ def _parse_times(report: Report) -> list[tuple[str, str]]:
     ]
 
 
-LOGS = Probe(_parse_logs, programs.MEMBER_WALS)
+WALS = Probe(_parse_wals, programs.MEMBER_WALS)
 TIMES = Probe(_parse_times, programs.RECORDED_TIMES)

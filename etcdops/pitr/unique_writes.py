@@ -23,7 +23,7 @@ from etcdops.etcd.quorum_and_leader import Views, statuses_of
 from etcdops.etcd.why_unhealthy import is_no_member
 from etcdops.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
 from etcdops.output import count
-from etcdops.pitr.member_wal import LOGS, MemberWal
+from etcdops.pitr.member_wal import WALS, MemberWal
 from etcdops.pitr.timeline import Timeline
 from etcdops.pitr.wal_reader import FILE_SIZE, WalReader, fetch_wal_file
 from etcdops.runs.run import Run
@@ -44,13 +44,13 @@ def look(run: Run, name: str) -> str:
     this warns and returns the words for that; else ''.
     """
     missing_writes.refuse_to_set_aside(run, name)
-    views = ask_members(run, queries="health status", also=[LOGS])
+    views = ask_members(run, queries="health status", also=[WALS])
     if reason := find(run, views, name):
         raise Refused(
             reason.message, host=name, hint=reason.hint, kind="last-copy-of-writes"
         )
-    log = _own_wal(views, name)
-    is_older = log and _serving(views, name) and not _timeline(views, name, log).running
+    wal = _own_wal(views, name)
+    is_older = wal and _serving(views, name) and not _timeline(views, name, wal).running
     if is_older and (loss := _beyond_backups(run, name)):
         run.ui.warn(loss)
         return loss
@@ -62,7 +62,7 @@ def warn(run: Run, names: Collection[str]) -> None:
     the members ``names`` have more."""
     if not names:
         return
-    views = ask_members(run, queries="health status", also=[LOGS])
+    views = ask_members(run, queries="health status", also=[WALS])
     for reason in filter(None, (find(run, views, name) for name in names)):
         run.ui.warn(str(reason))
 
@@ -81,16 +81,16 @@ def of_former_members(run: Run, views: Views) -> Iterator[Reason]:
 
 def find(run: Run, views: Views, name: str) -> Reason | None:
     """Compare the WAL of ``name`` with those of the members that serve. The ``views``
-    have the answers to ``LOGS``."""
-    log = _own_wal(views, name)
-    if not log or views[name].waits_for_disk or _serves_with_all(views, name):
+    have the answers to ``WALS``."""
+    wal = _own_wal(views, name)
+    if not wal or views[name].waits_for_disk or _serves_with_all(views, name):
         return None
-    timeline = _timeline(views, name, log)
+    timeline = _timeline(views, name, wal)
     if not timeline.running:
         return None
     with workspace(run.config.resolve(".etcdops/work")) as work:
         try:
-            writes = run.fleet.on(name, partial(_newest_writes, log=log, work=work))
+            writes = run.fleet.on(name, partial(_newest_writes, wal=wal, work=work))
         except HostsFailed as error:  # it may be replaced for just this reason
             raise_local(error.reasons)
             run.ui.warn(f"{cause(error)}; so its WAL is not compared with the others")
@@ -110,8 +110,8 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
 
 
 def _own_wal(views: Views, name: str) -> MemberWal | None:
-    logs = LOGS.of(views[name]) if name in views else []
-    return next((log for log in logs if not log.aside), None)
+    wals = WALS.of(views[name]) if name in views else []
+    return next((wal for wal in wals if not wal.aside), None)
 
 
 def _serving(views: Views, name: str) -> Views:
@@ -126,24 +126,24 @@ def _serves_with_all(views: Views, name: str) -> bool:
     return views[name].has_quorum and own is not None and leaders == {own.leader}
 
 
-def _timeline(views: Views, name: str, log: MemberWal) -> Timeline:
-    """The other members that serve in the cluster of this ``log``, with their WALs."""
+def _timeline(views: Views, name: str, wal: MemberWal) -> Timeline:
+    """The other members that serve in the cluster of this ``wal``, with their WALs."""
     running = {
         other: views[other]
         for other, status in statuses_of(_serving(views, name)).items()
-        if status.cluster_id == log.beginning.cluster_id
+        if status.cluster_id == wal.beginning.cluster_id
     }
-    logs = [(other, own) for other in running if (own := _own_wal(views, other))]
-    return Timeline(log.cluster_id, wals=logs, running=running)
+    wals = [(other, own) for other in running if (own := _own_wal(views, other))]
+    return Timeline(wal.cluster_id, wals=wals, running=running)
 
 
-def _newest_writes(host: Host, log: MemberWal, work: Path) -> Writes:
+def _newest_writes(host: Host, wal: MemberWal, work: Path) -> Writes:
     """The committed writes in the newest file of the WAL that has any. Entries that are
     not committed do not count: a new leader may replace them."""
-    for file in reversed(log.files[-FILES:]):
+    for file in reversed(wal.files[-FILES:]):
         require_free_space(work, FILE_SIZE)
         path = work / "own.wal"
-        fetch_wal_file(host, log, file.number, path)
+        fetch_wal_file(host, wal, file.number, path)
         with path.open("rb") as stream:
             path.unlink()
             if writes := _writes_in(EntryReader().committed_in(stream)):
@@ -171,7 +171,7 @@ def _lacking(run: Run, timeline: Timeline, work: Path, writes: Writes) -> int:
     if not entry and (chain.trouble or not timeline.wals):
         run.ui.line("no other WAL reaches back to its last write: only revisions count")
         return 0
-    begin = min(log.files[0].first_entry for _, log in timeline.wals)
+    begin = min(wal.files[0].first_entry for _, wal in timeline.wals)
     chain = WalReader(run, timeline, work, max(min(writes), begin))
     theirs = _writes_in(takewhile(lambda entry: entry.index <= last, chain.entries()))
     end = chain.next_entry if chain.trouble else last + 1  # a gap ends the count

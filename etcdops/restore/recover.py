@@ -92,7 +92,7 @@ def recover(run: Run) -> None:
         recover_from_wal.show_stored(executor, hosts)
         recovery = Recovery(run, part, hosts, backups)
         if not hosts.survivors:
-            recovery.read_logs()
+            recovery.read_wals()
         later = afterwards.steps(part, hosts.facts, executor.stored, recovery.hand_over)
         steps = [firewall.add, *recovery.steps(), *later]
         # the handover asks the applications
@@ -143,7 +143,7 @@ class Recovery:
     part: Run  # on the hosts that can be reached
     hosts: OldCluster
     backups: Backups
-    from_logs: Snapshot | None = None  # if there is no survivor
+    from_wals: Snapshot | None = None  # if there is no survivor
     began: float = 0.0  # when the user had agreed
     _handover: Handover = field(init=False)  # when the data is known
 
@@ -154,7 +154,7 @@ class Recovery:
         split = self.hosts.split
         return sorted(split.largest.names) if split else self.hosts.survivors
 
-    def read_logs(self) -> None:
+    def read_wals(self) -> None:
         """Without a survivor no WAL changes any more, so the user can see the result
         before the question."""
         snapshot = recover_from_wal.without_survivor(self.backups)
@@ -167,7 +167,7 @@ class Recovery:
             )
         refusals.refuse(exceeds_quota(self.run.config, snapshot.info.size))
         self.run.ui.line(f"{snapshot.name}: {format_size(snapshot.info.size)}")
-        self.from_logs = snapshot
+        self.from_wals = snapshot
 
     def ask(self) -> None:
         run = self.run
@@ -179,7 +179,7 @@ class Recovery:
         warn_of_v2_keys(run)
         run.confirm(
             f"{make} a new cluster {run.config.cluster.name} from"
-            f" {self.from_logs.name if self.from_logs else source}",
+            f" {self.from_wals.name if self.from_wals else source}",
             hosts.facts,
             answer=run.config.cluster.name,
         )
@@ -236,7 +236,7 @@ class Recovery:
                 _save_stopped(self.part, [name], backups)
             _, kept, _ = _save_stopped(self.part, self.sources, backups)
             return kept
-        snapshot = self.from_logs
+        snapshot = self.from_wals
         if not snapshot:
             saved, position = save_survivors(self.part, hosts.survivors, backups)
             snapshot = recover_from_wal.beyond(backups, saved, position, hosts.damaged)
@@ -551,8 +551,8 @@ def _save_stopped(
                 )
             run.ui.warn(str(error))
             continue
-        manifest, log_is_short = saved[name]
-        if log_is_short:
+        manifest, wal_is_short = saved[name]
+        if wal_is_short:
             with_short_wal.add(name)
             run.ui.line(
                 f"{name}: its WAL lacks its last entries, but its database has them"
@@ -582,11 +582,11 @@ def newest_survivor(
     ``with_short_wal``: their databases have entries that their WALs lack. All of a
     database is committed, so a member with a lower revision lacks committed entries.
     """
-    by_log = next(iter(revisions))
-    return max([by_log, *with_short_wal], key=revisions.__getitem__)
+    by_wal = next(iter(revisions))
+    return max([by_wal, *with_short_wal], key=revisions.__getitem__)
 
 
-def _read_wal(host: Host, path: Path) -> tuple[wal.Log, int]:
+def _read_wal(host: Host, path: Path) -> tuple[wal.Wal, int]:
     """Read the write-ahead log on ``host``: the WAL, and at which byte of its last file
     it ends.
 

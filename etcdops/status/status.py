@@ -53,7 +53,7 @@ from etcdops.hosts.tls_stage import STAGE
 from etcdops.output import Style, format_duration, format_size
 from etcdops.pitr import unique_writes
 from etcdops.pitr.catalog import Listing, with_hosts
-from etcdops.pitr.member_wal import LOGS
+from etcdops.pitr.member_wal import WALS
 from etcdops.pitr.recovery_window import (
     describe_begin,
     describe_window,
@@ -92,7 +92,7 @@ def _parse_certificate(report: Report) -> bytes:
 
 
 CERTIFICATE = Probe(_parse_certificate, query="certificate")
-PROBES = (*missing_writes.PROBES, LOGS, STAGE, CERTIFICATE, NEXT_START)
+PROBES = (*missing_writes.PROBES, WALS, STAGE, CERTIFICATE, NEXT_START)
 
 
 def status(run: Run) -> None:

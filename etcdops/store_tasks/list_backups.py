@@ -14,7 +14,7 @@ from etcdops.errors import OpsError
 from etcdops.output import format_duration, format_size
 from etcdops.pitr.catalog import Catalog, with_hosts
 from etcdops.pitr.listing import read_catalog
-from etcdops.pitr.member_wal import LOGS
+from etcdops.pitr.member_wal import WALS
 from etcdops.pitr.recovery_window import (
     describe_begin,
     describe_window,
@@ -72,7 +72,7 @@ def list_(run: Run) -> None:
 def _back_to(run: Run, catalog: Catalog) -> datetime | None:
     """How far back a restore can go; None if no host answers."""
     try:
-        views = ask_members(run, queries="status", also=(SCHEDULE, LOGS))
+        views = ask_members(run, queries="status", also=(SCHEDULE, WALS))
     except OpsError:  # such as a password that is wrong: it was not needed for the list
         return None
     damage = known_damage(run.config, catalog)

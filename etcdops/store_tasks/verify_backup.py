@@ -31,9 +31,9 @@ def verify(
         snapshot = find_snapshot(backups, parse_stored(which, raw=raw))
         keys = _count_keys(snapshot)
         drilled = drill(run, snapshot) if with_drill else None
-        log = drill_archive(backups, snapshot) if drilled else None
-        if drilled and (log or run.config.backup.continuous):
-            drilled["log"] = log
+        replayed = drill_archive(backups, snapshot) if drilled else None
+        if drilled and (replayed or run.config.backup.continuous):
+            drilled["log"] = replayed
     manifest = snapshot.manifest
     if not manifest:
         run.ui.warn(
@@ -69,11 +69,11 @@ def _summary(snapshot: Snapshot, keys: int, drilled: dict[str, Any] | None) -> s
         text += f"; a test restore on {drilled['on']} works"
         if same := [what for key, what in hashes.items() if drilled.get(key)]:
             text += f", with the same data as {' and '.join(same)}"
-        if log := drilled.get("log"):
-            text += f"; the WAL archive leads from {log['from']}"
-            if log["same_keys_as"]:
-                text += f" to the keys of {log['same_keys_as']}, and"
-            text += f" to revision {log['revision']}"
+        if replayed := drilled.get("log"):
+            text += f"; the WAL archive leads from {replayed['from']}"
+            if replayed["same_keys_as"]:
+                text += f" to the keys of {replayed['same_keys_as']}, and"
+            text += f" to revision {replayed['revision']}"
     return text
 
 

@@ -34,7 +34,7 @@ from etcdops.output import count, format_duration
 from etcdops.pitr.archiver.follow import archive_once
 from etcdops.pitr.expire import retention_here
 from etcdops.pitr.listing import UnsentRecords, read_catalog
-from etcdops.pitr.member_wal import LOGS
+from etcdops.pitr.member_wal import WALS
 from etcdops.pitr.retention import kept_by_rule
 from etcdops.pitr.scrub import scrub
 from etcdops.pitr.store_health import FOLLOW, patience
@@ -98,7 +98,7 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
 
     Without ``backups_on_hosts``, only those in the store count.
     """
-    cluster = checkup.collect(run, SCHEDULE, LOGS, RECORD)
+    cluster = checkup.collect(run, SCHEDULE, WALS, RECORD)
     state = UpkeepState(
         **vars(checkup.with_store(run, cluster)),
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},
@@ -294,7 +294,7 @@ def backup_due(state: UpkeepState) -> str:
     return f"the newest is {format_duration(age)} old" if age > limit else ""
 
 
-def log_due(state: UpkeepState) -> str:
+def archiving_due(state: UpkeepState) -> str:
     """Also beside backup --follow, which may hang or stop at any time."""
     settings = state.config.backup.continuous
     timeline = state.timeline
@@ -456,7 +456,7 @@ JOBS = (
     Job("defrag", defrag_due, lambda run, state: defrag(run, "", force=False)),
     Job("backup", backup_due, lambda run, state: back_up(run)),
     Job("follower", archiver_due, lambda run, state: None),
-    Job("log", log_due, lambda run, state: archive_once(run)),
+    Job("log", archiving_due, lambda run, state: archive_once(run)),
     Job("scrub", scrub_due, _scrub),
     Job("store", store_due, lambda run, state: None),
     Job("prune", prune_due, lambda run, state: prune(run, state.cluster_id)),

@@ -50,7 +50,7 @@ class ArchiverProcess:
     def catches_up(self) -> datetime:
         """Wait until the store has all that is acknowledged now. Returns a time at
         which the cluster had that."""
-        # the time of a piece is rounded up, and comes after the question
+        # the time of a segment is rounded up, and comes after the question
         ahead = float(self.project.env.get(CLOCK, 0))
         asked = datetime.fromtimestamp(time.time() + ahead + 2, UTC)
 

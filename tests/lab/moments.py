@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.hosts import NAMES, Hosts
 
-# As a power cut may leave it. The log stays as it is.
+# As a power cut may leave it. The WAL stays as it is.
 DAMAGE_DATABASE = """
 dd if=/dev/urandom of=/var/lib/etcd/default.etcd/member/snap/db bs=4096 count=64 \
     conv=notrunc status=none

@@ -1,4 +1,4 @@
-"""Continuous backups: the log goes to the store all the time, and the cluster comes
+"""Continuous backups: the WAL goes to the store all the time, and the cluster comes
 back from there alone."""
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from tests.stores.conftest import (  # noqa: F401
 DATA = "/var/lib/etcd/default.etcd"
 SFTP_FOLDER = "/var/tmp/store"
 COPY = "/var/tmp/copy"
-# 70 MB, so that the log begins another file; each record is larger than one read
+# 70 MB, so that the WAL begins another file; each record is larger than one read
 # Zeros fill the WAL as well as other values, and take little time to pack and send.
 FILL_A_FILE = """put --command-timeout=50s /large <<END >/dev/null
 $(head -c 900000 /dev/zero | base64 -w0)
@@ -159,7 +159,7 @@ def test_members_the_store_and_the_follower_fail(
 def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """An archiver that starts asks etcd01 first, so each fault is in that log."""
+    """An archiver that starts asks etcd01 first, so each fault is in that WAL."""
     settings = {
         "election-timeout": 4000,  # so long a leader that is cut off takes writes
         "snapshot-count": 10,
@@ -212,7 +212,7 @@ def test_a_write_that_is_never_committed_a_raft_snapshot_and_prune(
 def test_a_long_pause_a_gap_and_a_damaged_piece(
     project: NewProject, hosts: Hosts
 ) -> None:
-    """upkeep alone stores the log here."""
+    """upkeep alone stores the WAL here."""
     cluster = deployed(project, cluster={"settings": {"snapshot-count": 10}})
     cluster.config["backup"]["continuous"] = {"keep": "7d", "every": "6h"}
     cluster.write()

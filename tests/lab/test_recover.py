@@ -259,7 +259,7 @@ def test_what_is_in_the_write_ahead_log_alone_is_not_lost(
 def test_what_the_survivor_did_not_know_as_agreed_is_not_lost(
     project: NewProject, hosts: Hosts, tmp_path: Path, version: str
 ) -> None:
-    """The last entries of a log may have been acknowledged by those that are lost: it
+    """The last entries of a WAL may have been acknowledged by those that are lost: it
     is told with the next."""
     ours = deployed(
         project(
@@ -286,7 +286,7 @@ def test_what_the_survivor_did_not_know_as_agreed_is_not_lost(
 
 @pytest.mark.slow
 def test_what_is_in_the_database_alone_is_not_lost(ours: Project, hosts: Hosts) -> None:
-    """A power cut may take more from the log than from the database."""
+    """A power cut may take more from the WAL than from the database."""
     keys, old = set(kept.keys(ours)), kept.cluster_id(ours)
     hosts.sh(SURVIVOR, "sleep 1")  # until etcd has committed its database
     lose(ours)

@@ -1,5 +1,5 @@
 """New CAs under a cluster that is written to: what clients notice, who is let in then,
-and runs that are cut short."""
+and runs that are interrupted."""
 
 from __future__ import annotations
 

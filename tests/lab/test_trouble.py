@@ -1,5 +1,5 @@
 """Bad input and bad luck: unreachable hosts, no way to become root, full disks, broken
-archives, runs cut short."""
+archives, runs interrupted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stored log in every store: pieces, bundles, and damage."""
+"""The WAL archive in every store: segments, bundles, and damage."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.stores.conftest import Place, age
 from tests.unit.snapshots import NOW, config
 from tests.unit.stored_log import HOUR, base, piece
 
-# the first and last entry of each piece, and how many hours it is old
+# the first and last entry of each segment, and how many hours it is old
 PIECES = [(1, 2, 2.9), (3, 4, 2.5), (4, 5, 2.4), (6, 5, 1.5), (6, 7, 1.4), (8, 9, 0)]
 
 

@@ -23,7 +23,7 @@ from etcdops.etcd.why_down import ServiceFacts
 from etcdops.hosts.connected_clients import CONNECTED
 from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
 from etcdops.hosts.next_start import NextStart
-from etcdops.pitr.member_wal import LOGS
+from etcdops.pitr.member_wal import WALS
 from etcdops.status.slow_requests import SLOW_REQUESTS, SlowRequests
 from tests.unit.probes import asked
 
@@ -189,7 +189,7 @@ def examined(
 ) -> HostCheckup:
     """A host that has answered all that doctor, check and upkeep ask."""
     answers = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
-    answered = asked(facts.view, *missing_writes.PROBES, LOGS, API_SERVER, CONNECTED)
+    answered = asked(facts.view, *missing_writes.PROBES, WALS, API_SERVER, CONNECTED)
     answered = replace(answered, probed={**answered.probed, **answers})
     return HostCheckup(**vars(replace(facts, view=answered)), **known)
 

@@ -24,7 +24,7 @@ Record = tuple[int, bytes]
 
 
 def set_members(monkeypatch: pytest.MonkeyPatch, *members: View) -> None:
-    """What the members say to those who look at the past. They have no logs."""
+    """What the members say to those who look at the past. They have no WALs."""
 
     def ask(run: Run, also: Probes) -> Answers[View]:
         views = [asked(member, *also) for member in members]
@@ -63,7 +63,7 @@ def write(
     folder: str = WAL,
     cluster: int = CLUSTER,
 ) -> None:
-    """One file of a log. ``DAMAGED`` stands for an entry with a wrong checksum."""
+    """One file of a WAL. ``DAMAGED`` stands for an entry with a wrong checksum."""
     data = b""
     checksum = 0
     head = [(wal.CHECKSUM, b""), (wal.METADATA, message((1, 5), (2, cluster)))]

@@ -1,4 +1,4 @@
-"""A stored log that is made up, and the backups from which it leads on."""
+"""A WAL archive that is made up, and the backups from which it leads on."""
 
 from __future__ import annotations
 

@@ -36,40 +36,40 @@ class CompressedStore(EncryptedStore):
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         if not self._compress:
             return super().add(source, manifest, progress)
-        packed = source.with_name(f".{source.name}.gz")
+        compressed = source.with_name(f".{source.name}.gz")
         try:
             with (
-                file_errors(packed),
-                create_private(packed) as file,
+                file_errors(compressed),
+                create_private(compressed) as file,
                 gzip.GzipFile(f"{manifest.name}.db", "wb", LEVEL, file) as stream,
             ):
                 stream.writelines(read_chunks(source))
-            manifest = stored_as(packed, manifest, compressed=True)
-            return super().add(packed, manifest, progress)
+            manifest = stored_as(compressed, manifest, compressed=True)
+            return super().add(compressed, manifest, progress)
         finally:
-            packed.unlink(missing_ok=True)
+            compressed.unlink(missing_ok=True)
 
     def fetch(self, manifest: Manifest, target: Path, progress: Progress) -> None:
         if not manifest.compressed:
             super().fetch(manifest, target, progress)
             return
         require_free_space(target.parent, manifest.stored_size + manifest.size)
-        packed = target.with_name(f".{target.name}.gz")
+        compressed = target.with_name(f".{target.name}.gz")
         try:
-            super().fetch(manifest, packed, progress)
+            super().fetch(manifest, compressed, progress)
             with file_errors(target):
-                _unpack(packed, target, manifest)
+                _decompress(compressed, target, manifest)
         except BaseException:
             target.unlink(missing_ok=True)
             raise
         finally:
-            packed.unlink(missing_ok=True)
+            compressed.unlink(missing_ok=True)
 
 
-def _unpack(packed: Path, target: Path, manifest: Manifest) -> None:
+def _decompress(compressed: Path, target: Path, manifest: Manifest) -> None:
     """Write no more bytes than ``manifest`` names: free space was checked for these."""
     try:
-        with gzip.open(packed) as stream, create_private(target) as file:
+        with gzip.open(compressed) as stream, create_private(target) as file:
             while chunk := stream.read(CHUNK):
                 if file.tell() + len(chunk) > manifest.size:
                     raise gzip.BadGzipFile(f"it has more than {manifest.size} bytes")

@@ -13,7 +13,7 @@ from etcdops.errors import UsageError
     "json",
     help={
         "file": "Also write it to this new file, or into this folder",
-        "follow": "Archive what is new in the WAL every few seconds, until Ctrl-C.",
+        "follow": "Run the WAL archiver: archive new writes until Ctrl-C.",
         "new_store": "Go on although backups or WAL are no longer in the store.",
         "new_timeline": "From now on back up the running cluster, not the stored one.",
     },

@@ -73,7 +73,7 @@ def ssh(run: Run) -> None:
         "lines": "How many lines of each member [100]",
         "since": "All lines from this time on: 14:00, or 1h for an hour ago",
         "errors": "Only warnings and errors.",
-        "follow": "Go on with new lines, until Ctrl-C.",
+        "follow": "Keep printing new lines, until Ctrl-C.",
     },
 )
 def logs(

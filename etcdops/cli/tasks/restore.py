@@ -99,7 +99,7 @@ def restore(
             "Instead of a prefix: a deleted object of Kubernetes with what it owned,"
             " such as deployment/web with --namespace, or crd/widgets.example.com"
         ),
-        "exact": "Only the key with this name, and none that begins so",
+        "exact": "Only the key with this name, not all with this prefix",
         "overwrite": "Also restore keys that exist, but have another value now.",
         "hex": "Read and print keys in hexadecimal.",
         "raw": RAW,

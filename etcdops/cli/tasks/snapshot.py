@@ -67,7 +67,7 @@ def changes(
 
     Use it when somebody has deleted or changed the wrong keys. A backup holds every
     change since the last compaction. Shows the largest ones, the newest first, and
-    ends with the commands that undo the worst.
+    ends with the commands that undo one of them, preferring deletions.
     """
     if snapshot and not prefix and _is_key_prefix(snapshot):
         prefix = snapshot
@@ -82,7 +82,7 @@ def changes(
     positional="snapshot",
     help={
         "snapshot": "A file, the name of a backup, or latest [latest]",
-        "drill": "Also restore it into a temporary etcd, and compare the data.",
+        "drill": "Also run a test restore into a temporary etcd, and compare the data.",
         "raw": RAW,
     },
 )
@@ -131,7 +131,7 @@ def sizes(
     sizes(run, snapshot, prefix, by=by, in_hex=hex, raw=raw)
 
 
-@task("dry_run", help={"keep": "Keep so many of the newest [as backup.keep says]"})
+@task("dry_run", help={"keep": "How many of the newest to keep [as backup.keep says]"})
 def prune(run: Run, keep: int = 0) -> None:
     """Delete the backups that backup.keep does not keep.
 

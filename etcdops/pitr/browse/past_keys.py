@@ -37,9 +37,7 @@ from etcdops.pitr.recovery_target import AtRevision, Wanted, parse_wanted
 from etcdops.pitr.replay.replay import Replayer, WalReplay
 from etcdops.runs.run import Run
 
-MAX_SIZE = (
-    256 * MIB
-)  # bytes of keys and values, which the control machine has in memory
+MAX_SIZE = 256 * MIB  # bytes of keys and values, which are all held in memory
 ELSEWHERE = (
     "to take them from elsewhere: --snapshot=NAME or --revision=N; inv snapshot.list"
     " shows both, and inv snapshot.changes what happened to the keys"

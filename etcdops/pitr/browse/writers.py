@@ -127,7 +127,7 @@ def find_writers(
             continue
         run.ui.step(f"Read the WAL of {name} to see who has written what")
         answers = run.fleet.try_all(
-            lambda host: _read_log(host, words, last, work / f"{host.name}.requests"),
+            lambda host: _read_wal(host, words, last, work / f"{host.name}.requests"),
             [name],
         )
         if not answers:
@@ -167,7 +167,7 @@ def one_for_each_client(writers: set[Writer]) -> set[Writer]:
     return clients if len(clients) < len(writers) else writers
 
 
-def _read_log(
+def _read_wal(
     host: Host, words: tuple[int, ...], last: int, path: Path
 ) -> tuple[int, list[Request]]:
     """The requests in the WAL of the member on ``host``, from shortly before a revision

@@ -1521,7 +1521,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         ),
         [
             "error -: writes are missing, because old data has come back, for example"
-            " with a snapshot of a virtual machine: the cluster is at revision 106, but"
+            " after a VM snapshot rollback: the cluster is at revision 106, but"
             " was at 211 before (data of etcd03); inv restore etcd03"
         ],
     ),

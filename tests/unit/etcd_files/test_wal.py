@@ -21,12 +21,12 @@ from etcdops.etcd_files.wal import Position
 from tests.unit.wal_files import NAMES, ZEROS, log, of, said
 
 
-def read(records: list[bytes]) -> wal.Log:
+def read(records: list[bytes]) -> wal.Wal:
     return wal.read(io.BytesIO(b"".join(records)))
 
 
 def frames(data: bytes) -> list[bytes]:
-    """The records of a log, each with the 8 bytes before it."""
+    """The records of a WAL, each with the 8 bytes before it."""
     records, at = [], 0
     while at < len(data):
         frame = struct.unpack_from("<Q", data, at)[0]
@@ -37,7 +37,7 @@ def frames(data: bytes) -> list[bytes]:
 
 
 def entries(data: bytes) -> list[tuple[int, int]]:
-    """Term and index of each entry, in the order of the log."""
+    """Term and index of each entry, in the order of the WAL."""
     positions = []
     for kind, content, *_ in wal.records(io.BytesIO(b"".join(frames(data)))):
         if kind == wal.ENTRY:
@@ -237,7 +237,7 @@ def test_every_record_of_a_real_log_has_the_right_checksum(name: str) -> None:
 
 @pytest.mark.parametrize("name", [name for name in NAMES if name != "segments"])
 def test_commit_record_is_the_same_as_etcds(name: str) -> None:
-    """Compares it with the records of the hard state in real logs."""
+    """Compares it with the records of the hard state in real WALs."""
     records = frames(log(name))
     states = [i for i, record in enumerate(records) if record[8:10] == b"\x08\x03"]
     compared = 0

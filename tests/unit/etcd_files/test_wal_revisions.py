@@ -1,4 +1,4 @@
-"""Which requests in the log of a real member can have written each revision."""
+"""Which requests in the WAL of a real member can have written each revision."""
 
 from __future__ import annotations
 

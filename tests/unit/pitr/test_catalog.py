@@ -16,7 +16,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd_files.wal import Beginning
 from etcdops.pitr.catalog import with_hosts
 from etcdops.pitr.coverage import NO_DAMAGE, Coverage
-from etcdops.pitr.member_wal import FOREVER, LOGS, TIMES, MemberWal, WalFile
+from etcdops.pitr.member_wal import FOREVER, TIMES, WALS, MemberWal, WalFile
 from etcdops.pitr.planner import backup_after, plan
 from etcdops.pitr.recovery_target import AtPoint, AtRevision, AtTime, RecoveryPoint
 from etcdops.pitr.recovery_window import how_far_back
@@ -56,7 +56,7 @@ def view(*logs: MemberWal, runs=0xA, revision=900, scheduled=(), times=()) -> Vi
     taken = " ".join(f"{hour(number):%Y%m%d%H%M%S}" for number in scheduled)
     report = answer_lines(schedule=f"now=0\nsince=0\ntaken={taken}\n") if taken else ""
     status = SimpleNamespace(cluster_id=runs, revision=revision) if runs else None
-    member = View(healthy=bool(runs), status=status, probed={LOGS: logs, TIMES: times})
+    member = View(healthy=bool(runs), status=status, probed={WALS: logs, TIMES: times})
     return asked(member, SCHEDULE, report=report)
 
 

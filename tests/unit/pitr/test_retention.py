@@ -1,4 +1,4 @@
-"""What is deleted of the stored log, and which backups it keeps and asks for."""
+"""What is deleted of the WAL archive, and which backups it keeps and asks for."""
 
 from __future__ import annotations
 

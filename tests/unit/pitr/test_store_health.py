@@ -81,7 +81,7 @@ def test_the_log_of_another_cluster_does_not_count() -> None:
         ([(11, 20, 0.05)], [(10, 1)], ["ends 3 min ago"]),
         ([(11, 20, -2)], [(10, 1)], ["dated 2 h ahead"]),
         ([(11, 20, 0.5), (31, 40, 0)], [(10, 1)], ["WAL archive is missing"]),
-        # the next piece will reach that backup
+        # the next segment will reach that backup
         ([(11, 20, 0.5), (31, 40, 0)], [(10, 1), (41, 0)], []),
     ],
 )

@@ -1,4 +1,4 @@
-"""Whether only one member has some writes, by its log and those of the others."""
+"""Whether only one member has some writes, by its WAL and those of the others."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from etcdops import programs
 from etcdops.hosts.script_report import Report
 from etcdops.pitr import unique_writes
-from etcdops.pitr.member_wal import LOGS
+from etcdops.pitr.member_wal import WALS
 from etcdops.ssh import Host
 from tests.unit.build import silent, view
 from tests.unit.fake_host import FakeHosts
@@ -51,8 +51,8 @@ def test_find(
     answers = {"etcd01": leader, "etcd02": silent()}
 
     def with_log(host: Host) -> object:
-        logs = LOGS.parse(Report(host.run(programs.MEMBER_WALS).stdout))
-        return replace(answers[host.name], probed={LOGS: logs})
+        logs = WALS.parse(Report(host.run(programs.MEMBER_WALS).stdout))
+        return replace(answers[host.name], probed={WALS: logs})
 
     reason = unique_writes.find(run, run.fleet.all(with_log, answers), "etcd02")
     assert bool(reason) is bool(lacking)

@@ -1,4 +1,4 @@
-"""Which logs the hosts report, and which entries are read from them."""
+"""Which WALs the hosts report, and which entries are read from them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from etcdops.etcd_files.protobuf import read_fields
 from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.pitr.archive.wal_archive import ArchiveReader, add_segment
 from etcdops.pitr.catalog import with_hosts
-from etcdops.pitr.member_wal import FOREVER, LOGS, TIMES
+from etcdops.pitr.member_wal import FOREVER, TIMES, WALS
 from etcdops.pitr.timeline import Timeline
 from etcdops.pitr.wal_reader import WalReader
 from tests.unit.fake_host import FakeHosts
@@ -41,12 +41,12 @@ DAMAGED = (wal.DAMAGED, put(0)[1])
 
 def timeline(hosts: FakeHosts) -> Timeline:
     reports = hosts.run().fleet.all(lambda host: host.run(programs.MEMBER_WALS).stdout)
-    views = {name: asked(View(), LOGS, report=text) for name, text in reports.items()}
+    views = {name: asked(View(), WALS, report=text) for name, text in reports.items()}
     (only,) = with_hosts(catalog(), views, [], None, NOW).followed
     return only
 
 
-# The log of each member; the term of each entry that is read; whether some are missing
+# The WAL of each member; the term of each entry that is read; whether some are missing
 CASES = {
     "one log": ([committed(1, 3)], [1, 1, 1], False),
     "another goes further": ([committed(1, 1), committed(1, 3)], [1, 1, 1], False),

@@ -460,9 +460,8 @@ def test_rotation_replaces_each_certificate_once(full: Keystore) -> None:
     assert {name for name in before if before[name] == after[name]} == CAS
     assert full.rotating_since(later) == later
     again = later + timedelta(days=3)
-    assert (
-        rotate(full, again) == []
-    )  # it was interrupted: what was issued for it will do
+    # it was interrupted: what was issued for it will do
+    assert rotate(full, again) == []
     assert full.rotating_since(again) == later
     full.for_rotation(again).end_rotation()
     assert files(full) == {

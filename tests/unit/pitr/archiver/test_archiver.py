@@ -1,4 +1,4 @@
-"""What goes from the logs of members into the store, through the real script."""
+"""What goes from the WALs of members into the store, through the real script."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ case "$*" in *" get "*) cat /run/read ;; *hashkv*) cat /run/hash ;;
 
 @dataclass
 class Cluster:
-    """Members with made-up logs, and a store whose log begins after entry 1."""
+    """Members with made-up WALs, and a store whose WAL begins after entry 1."""
 
     hosts: FakeHosts
     folder: Path

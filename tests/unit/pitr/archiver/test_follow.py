@@ -1,4 +1,4 @@
-"""Who is told what of backup --follow, and what upkeep does about the stored log."""
+"""Who is told what of backup --follow, and what upkeep does about the WAL archive."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from etcdops.errors import OpsError, Unhealthy, UsageError
 from etcdops.pitr.archiver import follow, notifications
 from etcdops.runs.archiver_record import LastTry
 from etcdops.runs.run import Run
-from etcdops.upkeep.due_jobs import archiver_due, log_due
+from etcdops.upkeep.due_jobs import archiver_due, archiving_due
 from tests.unit import build
 from tests.unit.snapshots import config
 from tests.unit.stored_log import base, file, health
@@ -95,10 +95,10 @@ def test_upkeep_finds_a_follower_that_has_stopped(seconds_ago, every, is_stopped
 @pytest.mark.parametrize(("behind", "is_due"), [(0, False), (1, True)])
 def test_upkeep_stores_what_the_store_lacks(behind: int, is_due: bool) -> None:
     quiet = look()
-    assert not log_due(quiet)
+    assert not archiving_due(quiet)
     applied = max(status.applied for status in quiet.statuses.values())
     id_ = {"cluster_id": quiet.cluster_id}
     files = [file(2, applied - behind, 0, **id_)]
     store = health(files, [base(1, 1, **id_)])
     state = look({"backup": {"continuous": {"keep": "7d"}}}, {"store_health": store})
-    assert bool(log_due(state)) is is_due
+    assert bool(archiving_due(state)) is is_due

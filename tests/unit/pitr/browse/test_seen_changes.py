@@ -1,4 +1,4 @@
-"""The changes that a log has, and who has written them."""
+"""The changes that a WAL has, and who has written them."""
 
 from __future__ import annotations
 
