@@ -7,7 +7,14 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from etcdops.errors import UsageError
-from etcdops.kubernetes.keys import CLAIMS, DEFINITIONS, NAMESPACES, VOLUMES, place_of
+from etcdops.kubernetes.keys import (
+    CLAIMS,
+    DEFINITIONS,
+    NAMESPACES,
+    VOLUMES,
+    Place,
+    place_of,
+)
 from etcdops.kubernetes.objects import Object
 
 SHORT_NAMES = {
@@ -50,11 +57,22 @@ class Target(NamedTuple):
         return shlex.join([*namespace, f"--object={self._object}"])
 
     def matches(self, one: Object) -> bool:
-        resource, namespace, name = one.place
-        plural, dot, group = resource.partition(".")
-        kind = one.kind.lower()
-        types = {resource, plural, kind, f"{kind}{dot}{group}"}
-        return self.type in types and (namespace, name) == (self.namespace, self.name)
+        _, namespace, name = one.place
+        is_named = (namespace, name) == (self.namespace, self.name)
+        return is_named and self.has_type(one.place, one.kind)
+
+    def has_type(self, place: Place, kind: str) -> bool:
+        """Whether it is the type of the object at this ``place``. An encrypted or
+        deleted object does not tell its ``kind``, so the plural is guessed, too."""
+        word, _, typed_group = self.type.partition(".")
+        resource, _, group = place.resource.partition(".")
+        # The keys of Kubernetes' own kinds do not have the group of deployment.apps.
+        is_built_in = "." not in typed_group.removesuffix(".k8s.io")
+        is_built_in |= typed_group == "rbac.authorization.k8s.io"
+        if typed_group not in ("", group) and (group or not is_built_in):
+            return False
+        plurals = (word, f"{word}s", f"{word}es", f"{word.removesuffix('y')}ies")
+        return resource in plurals or word == kind.lower()
 
     def choose(self, objects: Iterable[Object]) -> Object | None:
         """The one that is meant; ``UsageError`` if several groups have such a kind."""
@@ -90,7 +108,7 @@ def parse_target(namespace: str | None, object_: str | None) -> Target:
     type_, _, name = object_.partition("/")
     if not type_ or not name or "/" in name:
         raise UsageError(
-            f"--object is a kind and a name, such as deployment/web, not {object_!r}",
+            f"--object is KIND/NAME, such as deployment/web, not {object_!r}",
             hint="its namespace goes into --namespace",
         )
     return Target(SHORT_NAMES.get(type_.lower(), type_.lower()), namespace or "", name)

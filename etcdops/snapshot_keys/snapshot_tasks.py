@@ -19,11 +19,11 @@ from etcdops.keys import key_tasks
 from etcdops.kubernetes.encryption import decrypt
 from etcdops.kubernetes.for_kubectl import to_document, to_yaml
 from etcdops.kubernetes.object_names import (
-    is_of_kind,
     name_of,
     object_in_any_cluster,
     place_in_any_cluster,
 )
+from etcdops.kubernetes.target import Target, parse_target
 from etcdops.runs.run import Run
 from etcdops.snapshot_keys.snapshot_reader import SnapshotReader, Source, open_reader
 
@@ -140,11 +140,9 @@ def _for_output(
 
 def get_object(run: Run, source: Source, namespace: str, typed: str) -> None:
     """Print the object ``typed``, such as secret/db, for `kubectl apply`."""
-    kind, _, name = typed.partition("/")
-    if not kind or not name or "/" in name:
-        raise UsageError(f"--object is KIND/NAME, such as secret/db, not {typed!r}")
+    target = parse_target(namespace or None, typed)
     with open_reader(run, source) as reader:
-        stored = _find_object(reader, source, namespace, kind, name)
+        stored = _find_object(reader, source, target)
     entry = decrypt(stored, reader.encryption_keys)
     one = object_in_any_cluster(entry)
     stored_bytes = f"inv get {as_argument(entry.key)} {_flags(source)}"
@@ -172,16 +170,16 @@ def get_object(run: Run, source: Source, namespace: str, typed: str) -> None:
     run.emit(document, lambda: key_tasks.write_bytes(to_yaml(document)))
 
 
-def _find_object(
-    reader: SnapshotReader, source: Source, namespace: str, kind: str, name: str
-) -> KeyValue:
+def _find_object(reader: SnapshotReader, source: Source, target: Target) -> KeyValue:
+    kind, namespace, name = target
     ending = os.fsencode(f"/{name}")
     existing = {}  # by their whole names
     deletion = None
     other_namespaces = []
     for entry in reader.last_changes(lambda key: key.endswith(ending)):
         place = place_in_any_cluster(entry.key)
-        if not place or not is_of_kind(place, entry, kind):
+        one = object_in_any_cluster(entry)
+        if not place or not target.has_type(place, one.kind if one else ""):
             continue
         # kubectl also ignores the namespace for an object of the whole cluster
         if place.namespace not in (namespace, ""):
@@ -190,7 +188,7 @@ def _find_object(
             existing[name_of(place, entry)] = entry
         else:
             deletion = entry
-    what = f"{kind.lower()}/{name}"
+    what = f"{kind}/{name}"
     if len(existing) > 1 and what not in existing:
         choices = " or ".join(f"--object={whole}" for whole in existing)
         raise UsageError(f"several groups have a {what}", hint=f"write {choices}")

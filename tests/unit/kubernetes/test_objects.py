@@ -78,10 +78,18 @@ def test_plurals() -> None:
     assert [count_of_kind(2, kind)[2:] for kind in kinds] == plurals
 
 
-@pytest.mark.parametrize("typed", ["deploy/web", "Deployment/web", "deployments/web"])
+@pytest.mark.parametrize(
+    "typed", ["deploy/web", "Deployment/web", "deployments/web", "deployment.apps/web"]
+)
 def test_the_names_of_a_kind(typed: str) -> None:
     objects = registry.relations(registry.keys_at(522).values()).objects.values()
     assert str(parse_target("shop", typed).choose(objects)) == "Deployment shop/web"
+
+
+def test_the_name_that_kubectl_prints_for_a_role() -> None:
+    objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
+    assert parse_target("a", "role.rbac.authorization.k8s.io/b").choose(objects)
+    assert not parse_target("a", "role.iam.example.com/b").choose(objects)
 
 
 def test_a_kind_of_two_groups_needs_its_group() -> None:
