@@ -7,14 +7,17 @@ object has, also a volume with its data.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from etcdops.etcd.key_format import KeyValue
 from etcdops.kubernetes.keys import NAMESPACES, ONLY_DATA
-from etcdops.kubernetes.objects import UID, Object, read_object
+from etcdops.kubernetes.objects import Object, read_object
 from etcdops.kubernetes.way_back import Relations
+
+UID = re.compile(rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 class Overwrite(NamedTuple):
@@ -36,9 +39,16 @@ class Overwrite(NamedTuple):
         return self.old.uid != self.now.uid
 
     @property
+    def lost_versions(self) -> list[str]:
+        """The API server cannot read an object whose version its definition lacks."""
+        return sorted({*self.now.stored_versions} - {*self.old.stored_versions})
+
+    @property
     def is_harmless(self) -> bool:
-        """Whether it is the same object, with the same owners and claim."""
-        return not self.may_change_uid and self.old.references == self.now.references
+        """Whether it is the same object, with the same owners, claim and versions."""
+        if self.may_change_uid or self.lost_versions:
+            return False
+        return self.old.references == self.now.references
 
 
 class Living:
@@ -93,9 +103,10 @@ def harmful(
         if replacement.is_hidden:
             yield from _hidden_harm(replacement.old, old, living, uids)
         before, now, _ = replacement
-        for uid in {*now.claims} - {*before.claims, now.uid}:
-            if uid in living.by_uid:
-                yield f"{living.by_uid[uid]} uses it now"
+        if now.claim != before.claim and now.claim in living.by_uid:
+            yield f"{living.by_uid[now.claim]} uses it now"
+        for version in replacement.lost_versions:
+            yield f"its objects may be stored in the newer version {version} now"
         if before.references - now.references - uids:
             yield "its old owner or claim is gone, so Kubernetes would delete it"
 
@@ -141,9 +152,9 @@ def _hidden_harm(
                 yield f"an earlier {other} may have owned it"
 
 
-def taken(wanted: Iterable[Object], services: Iterable[Object]) -> Mapping[Object, str]:
-    """The ``wanted`` Services with an address or a port that another one has now."""
-    holders = {address: one for one in services for address in one.addresses}
+def taken(wanted: Iterable[Object], present: Iterable[Object]) -> Mapping[Object, str]:
+    """The ``wanted`` objects with an address or a port that another one has now."""
+    holders = {address: one for one in present for address in one.addresses}
     return {
         one: f"{holders[address]} has its {address} now"
         for one in wanted

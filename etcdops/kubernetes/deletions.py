@@ -172,7 +172,7 @@ class Deletions:
 
     def _cause_of(self, one: Object) -> Deletion | None:
         """The deletion of its owner, claim, namespace or definition."""
-        uids = [*(owner.uid for owner in one.owners), *one.claims]
+        uids = [*(owner.uid for owner in one.owners), one.claim]
         causes = [
             *map(self._by_uid.get, uids),
             *map(self._by_container.get, container_keys(one.place)),

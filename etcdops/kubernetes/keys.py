@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 REGISTRY = b"/registry/"
 EVENT_KEYS = b"/registry/events/"
+NODE_KEYS = b"/registry/minions/"
 SERVICE_KEYS = b"/registry/services/specs/"
 # Here the API servers agree on the revision up to which they drop etcd's history.
 COMPACTION_KEY = b"compact_rev_key"

@@ -20,6 +20,7 @@ from etcdops.kubernetes.keys import (
     API_SERVICES,
     DEFINITIONS,
     NAMESPACES,
+    NODE_KEYS,
     REGISTRY,
     SERVICE_KEYS,
     VOLUMES,
@@ -30,7 +31,6 @@ from etcdops.kubernetes.keys import (
 PROTOBUF = b"k8s\0"
 ENCRYPTED = b"k8s:enc:"
 BINARY = (PROTOBUF, ENCRYPTED)
-UID = re.compile(rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # for objects that are encrypted; other resources stand for their kind
 KINDS = {"secrets": "Secret", "configmaps": "ConfigMap", NAMESPACES: "Namespace"}
 # Kubernetes writes these all the time, and makes them again by itself.
@@ -59,10 +59,9 @@ class Object(NamedTuple):
     """An object at some revision. A tuple, because a cluster may have millions.
 
     ``deletion``: its deletionTimestamp. Kubernetes sets it when the deletion begins,
-    and deletes the key when all is cleaned up. ``claims``: of a volume, the UIDs in it;
-    one is that of its claim. ``addresses``: what only one Service may have, such as
-    'port 30519'. ``revision``: of its last change, 0 if unknown. ``digest``: of an
-    encrypted value, to compare it with another.
+    and deletes the key when all is cleaned up. ``addresses``: what only one Service or
+    Node may have, such as 'port 30519'. ``revision``: of its last change, 0 if unknown.
+    ``digest``: of an encrypted value, to compare it with another.
     """
 
     key: bytes
@@ -71,7 +70,9 @@ class Object(NamedTuple):
     uid: str = ""
     owners: tuple[OwnerReference, ...] = ()
     deletion: datetime | None = None
-    claims: tuple[str, ...] = ()
+    claim: str = ""  # of a volume: the UID of its claim
+    needs_claim: bool = False  # without it, Kubernetes deletes the volume's data
+    stored_versions: tuple[str, ...] = ()  # of a CustomResourceDefinition
     is_encrypted: bool = False
     addresses: tuple[str, ...] = ()
     revision: int = 0
@@ -88,7 +89,7 @@ class Object(NamedTuple):
     @property
     def references(self) -> set[str]:
         """The UIDs of its owners and of its claim."""
-        return {*(owner.uid for owner in self.owners), *self.claims} - {self.uid}
+        return {*(owner.uid for owner in self.owners), self.claim} - {"", self.uid}
 
     @property
     def is_custom(self) -> bool:
@@ -171,13 +172,30 @@ def _from_protobuf(key: bytes, place: Place, value: bytes) -> Object:
             owners.append(
                 OwnerReference(*(owner[number].decode() for number in (1, 3, 4)))
             )
-    uids = UID.findall(value) if place.resource == VOLUMES else []
-    claims = tuple(map(bytes.decode, uids))
-    addresses = tuple(_addresses(body[2])) if key.startswith(SERVICE_KEYS) else ()
-    kind = type_[2].decode()
-    return Object(
-        key, place, kind, uid, tuple(owners), deletion, claims, addresses=addresses
-    )
+    one = Object(key, place, type_[2].decode(), uid, tuple(owners), deletion)
+    spec = body[2]
+    if place.resource == VOLUMES:
+        return _with_claim(one, spec)
+    if key.startswith(SERVICE_KEYS):
+        return one._replace(addresses=tuple(_addresses(spec)))
+    if key.startswith(NODE_KEYS):
+        return one._replace(addresses=tuple(_pod_networks(spec)))
+    return one
+
+
+def _with_claim(volume: Object, spec: bytes) -> Object:
+    """The numbers are those of PersistentVolumeSpec and ObjectReference."""
+    _, fields = read_fields(spec)
+    _, reference = read_fields(fields[4])
+    claim = reference[4].decode()
+    is_retained = fields[5] == b"Retain"
+    return volume._replace(claim=claim, needs_claim=bool(claim) and not is_retained)
+
+
+def _pod_networks(spec: bytes) -> Iterator[str]:
+    for field, content in all_strings(spec):
+        if field in (1, 7) and content:  # podCIDR(s) of NodeSpec
+            yield f"pod network {content.decode()}"
 
 
 def _addresses(spec: bytes) -> Iterator[str]:
@@ -203,7 +221,11 @@ def _from_json(key: bytes, place: Place, value: bytes) -> Object:
     )
     time = metadata.get("deletionTimestamp")
     deletion = datetime.fromisoformat(time) if time else None
-    return Object(key, place, str(document["kind"]), uid, owners, deletion)
+    one = Object(key, place, str(document["kind"]), uid, owners, deletion)
+    if place.resource == DEFINITIONS and "status" in document:
+        versions = document["status"]["storedVersions"] or ()
+        return one._replace(stored_versions=tuple(map(str, versions)))
+    return one
 
 
 def names_routine(prefix: bytes) -> bool:

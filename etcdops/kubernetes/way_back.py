@@ -56,6 +56,15 @@ class Relations:
     def likely_owners(self, one: Object) -> list[Object]:
         return self.owners(one) or self.seeming_owners(one)
 
+    def needed_claims(self, one: Object) -> list[Object]:
+        """The claim without which Kubernetes deletes this volume, if that is known."""
+        claim = self._by_uid.get(one.claim)
+        return [claim] if claim and one.needs_claim else []
+
+    def needed(self, one: Object) -> list[Object]:
+        """What must exist when it is written."""
+        return [*self.likely_owners(one), *self.needed_claims(one)]
+
     def may_lack_owners(self, one: Object) -> bool:
         """Whether they may be outside of the prefix that was read."""
         if one.is_encrypted:
@@ -107,9 +116,9 @@ class Relations:
         """Each claim among the ``objects`` with its volume."""
         claims = {one.uid: one for one in objects if one.place.resource == CLAIMS}
         return [
-            (claims[uid], volume)
+            (claims[volume.claim], volume)
             for volume in self.objects.values()
-            for uid in claims.keys() & volume.claims
+            if volume.claim and volume.claim in claims
         ]
 
 
@@ -129,6 +138,9 @@ def left_out(
     """
     writing = {one.key: one for one in wanted}
 
+    def will_be_there(one: Object) -> bool:
+        return one.key in writing or is_there(one, present)
+
     def why_not(one: Object) -> str:
         if one.deletion:
             return "it was being deleted at that time"
@@ -138,6 +150,8 @@ def left_out(
                 return f"{container} is deleted"
         if one.place.resource in ALLOCATIONS and one.key in present:
             return "the API server notes there what the present Services have"
+        if one.needs_claim and not any(map(will_be_there, old.needed_claims(one))):
+            return "its claim is deleted or was made anew, and its policy is not Retain"
         owners = old.owners(one)
         if staying := [owner for owner in owners if is_there(owner, present)]:
             # With a pod too many, a ReplicaSet deletes the newest one.
@@ -172,7 +186,7 @@ def stages(
         # While its namespace is missing, no operator can be faster. Then an encrypted
         # object can wait for all that may own it.
         can_wait = any(above.key not in present for above in old.containers(one))
-        owners = old.owners(one) if can_wait else old.likely_owners(one)
+        owners = old.owners(one) if can_wait else old.needed(one)
         return {owner.key for owner in owners if owner.key in waiting}
 
     while waiting:

@@ -11,6 +11,7 @@ from etcdops.kubernetes import conflicts, way_back
 from etcdops.kubernetes.conflicts import Living, Overwrite
 from etcdops.kubernetes.keys import (
     EVENT_KEYS,
+    NODE_KEYS,
     REGISTRY,
     SERVICE_KEYS,
     container_keys,
@@ -25,11 +26,11 @@ class WritePlan:
     """What is written, and each object that cannot be with the reason."""
 
     stages: Sequence[Stage]
-    # for a key: those of its owners, without which it must not be written
+    # for a key: those of its owners or its claim, without which it must not be written
     needs: Mapping[bytes, set[bytes]]
     present: Objects
     left_out: Mapping[Object, str]
-    taken: Mapping[Object, str]  # of these, the Services whose address another one has
+    taken: Mapping[Object, str]  # of these, the objects whose address another one has
     harmful: Mapping[Object, str]  # with one of these, nothing may be written
     has_hidden_addresses: bool
 
@@ -46,9 +47,9 @@ def make_plan(
     objects = old.in_keys(wanted)
     volumes = [volume for _, volume in old.volumes(objects)]
     present = read_present(client, old, [*objects, *volumes])
-    services = [one for one in objects if one.key.startswith(SERVICE_KEYS)]
-    others = _read_services(client) if services else []
-    taken = conflicts.taken(services, others)
+    others = _address_holders(client, objects)
+    taken = conflicts.taken(objects, others)
+    services = [one for one in (*objects, *others) if one.key.startswith(SERVICE_KEYS)]
     free = [one for one in objects if one not in taken]
     left_out = {**taken, **way_back.left_out(old, free, present, asked_for)}
     coming = [one for one in objects if one not in left_out]
@@ -59,12 +60,12 @@ def make_plan(
     replacing = [one for one in coming if entries[one.key].changed]
     return WritePlan(
         stages=[stage for stage in stages if stage],
-        needs={one.key: _missing_owners(old, one, present) for one in coming},
+        needs={one.key: _missing_for(old, one, present) for one in coming},
         present=present,
         left_out=left_out,
         taken=taken,
         harmful=find_harmful(client, old, replacing, present, coming),
-        has_hidden_addresses=any(one.is_encrypted for one in (*services, *others)),
+        has_hidden_addresses=any(one.is_encrypted for one in services),
     )
 
 
@@ -75,7 +76,7 @@ def read_present(
     keys = set()
     for one in objects:
         keys |= {one.key, *container_keys(one.place)}
-        keys |= {owner.key for owner in old.likely_owners(one)}
+        keys |= {other.key for other in old.needed(one)}
     return read_objects(client.read_each(sorted(keys)))
 
 
@@ -103,22 +104,27 @@ def find_harmful(
 
 
 def with_present_owners(client: KeyClient, objects: Objects) -> Relations:
-    """The old ``objects`` below a prefix, and their owners outside of it that still
-    exist."""
-    named = {owner.uid for one in objects.values() for owner in one.owners}
+    """The old ``objects`` below a prefix, and their owners and claims outside of it
+    that still exist."""
+    named = {uid for one in objects.values() for uid in one.references}
     outside = named - {one.uid for one in objects.values()}
     by_uid = Living(_all_but_events(client)).by_uid if outside else {}
     owners = {one.key: one for uid, one in by_uid.items() if uid in outside}
     return Relations({**owners, **objects})
 
 
-def _missing_owners(old: Relations, one: Object, present: Objects) -> set[bytes]:
-    owners = old.likely_owners(one)
-    return {owner.key for owner in owners if not is_there(owner, present)}
+def _missing_for(old: Relations, one: Object, present: Objects) -> set[bytes]:
+    return {other.key for other in old.needed(one) if not is_there(other, present)}
 
 
-def _read_services(client: KeyClient) -> list[Object]:
-    entries = client.read(SERVICE_KEYS, range_end(SERVICE_KEYS))
+def _address_holders(client: KeyClient, wanted: Sequence[Object]) -> list[Object]:
+    """The present Services and Nodes, if one of the same kind is ``wanted``."""
+    entries = (
+        entry
+        for folder in (SERVICE_KEYS, NODE_KEYS)
+        if any(one.key.startswith(folder) for one in wanted)
+        for entry in client.read(folder, range_end(folder))
+    )
     return list(read_objects(entries).values())
 
 

@@ -199,4 +199,6 @@ def _restore(undo: Undo, plan: WritePlan, in_hex: bool) -> None:
         run.ui.result(f"{count(written, 'key')} restored")
     write_objects.require_none_was_dying(plan.left_out, undo.source)
     if not coming:
+        if root := undo.old.objects.get(undo.asked_for):
+            write_objects.refuse_without(root, plan)
         run.ui.result("nothing to do")

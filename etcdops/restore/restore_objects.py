@@ -22,9 +22,9 @@ from etcdops.pitr.browse.seen_changes import KeyFilter, Seen, seen_until_now
 from etcdops.pitr.recovery_target import AtRevision, AtTime, parse_wanted
 from etcdops.restore import write_objects
 from etcdops.restore.next_commands import Commands
-from etcdops.restore.plan_objects import WritePlan, find_harmful
+from etcdops.restore.plan_objects import find_harmful
 from etcdops.restore.write_keys import compare
-from etcdops.restore.write_objects import APPLY_AGAIN, Undo
+from etcdops.restore.write_objects import Undo
 from etcdops.runs.run import Run
 
 # After etcd's own history: the nearer the search begins, the less WAL it replays.
@@ -82,7 +82,7 @@ def restore_objects(
     if differences.changed and not overwrite:
         kept = f"kept as they are now: {summary(old.in_keys(differences.changed))}"
         undo.warn_of_kept(differences, plan, kept, "--overwrite replaces them")
-    _refuse_without(root, plan)
+    write_objects.refuse_without(root, plan)
     lines = write_objects.by_kind(old.in_keys(plan.entries))
     for line in () if run.dry_run else lines:
         run.ui.line(line)
@@ -93,22 +93,6 @@ def restore_objects(
         run.ui.result("nothing to do")
     elif not run.dry_run:
         run.ui.result(f"{root} is back: {count(written, 'object')} restored")
-
-
-def _refuse_without(root: Object, plan: WritePlan) -> None:
-    """``Refused`` if the plan lacks the very object that was asked for."""
-    if why := plan.taken.get(root):
-        raise Refused(
-            f"{root} cannot be restored: {why}",
-            hint=APPLY_AGAIN,
-            kind="service-address-taken",
-        )
-    if why := plan.left_out.get(root):
-        raise Refused(
-            f"Kubernetes would delete {root} again, because {why}",
-            hint="restore that instead; inv snapshot.changes names the command",
-            kind="owner-is-deleted",
-        )
 
 
 def _before_deletion(backups: find.Backups, target: Target) -> AtRevision:

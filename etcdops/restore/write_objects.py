@@ -30,7 +30,6 @@ from etcdops.runs.run import Run
 # Kubernetes begins to empty a namespace 5 s after it has seen its time of deletion.
 STAY_SECONDS = 10
 NAMES = 20  # of one kind in a line
-APPLY_AGAIN = "kubectl apply its manifest again, without that address or port"
 
 
 @dataclass(frozen=True)
@@ -87,7 +86,7 @@ class Undo:
                     " etcd does not have; delete the claim, or when the data is in your"
                     f" storage: {self.commands.restore(volume)}"
                 )
-            elif claim.uid not in plan.present[volume.key].claims:
+            elif claim.uid != plan.present[volume.key].claim:
                 yield f"{volume} is no longer reserved for {claim}, which may stay Lost"
 
     def _refusals(self, harmful: Mapping[Object, str]) -> list[Refused]:
@@ -222,9 +221,31 @@ class Undo:
             )
 
 
+def refuse_without(root: Object, plan: WritePlan) -> None:
+    """``Refused`` if the plan lacks the very object that was asked for."""
+    if why := plan.taken.get(root):
+        raise Refused(
+            f"{root} cannot be restored: {why}",
+            hint=_way_to_new_address(root),
+            kind="service-address-taken",
+        )
+    if why := plan.left_out.get(root):
+        raise Refused(
+            f"Kubernetes would delete {root} again, because {why}",
+            hint="restore that instead; inv snapshot.changes names the command",
+            kind="owner-is-deleted",
+        )
+
+
+def _way_to_new_address(one: Object) -> str:
+    if one.kind == "Node":
+        return "restart its kubelet, which registers it again"
+    return "kubectl apply its manifest again, without that address or port"
+
+
 def _without_address(plan: WritePlan) -> list[OpsError]:
     return [
-        OpsError(f"{one} cannot be restored: {why}", hint=APPLY_AGAIN)
+        OpsError(f"{one} cannot be restored: {why}", hint=_way_to_new_address(one))
         for one, why in plan.taken.items()
     ]
 

@@ -222,6 +222,40 @@ def test_a_new_volume_stays_until_somebody_gives_it_up(
         assert shop.contents()[name] == old[name]
 
 
+def test_a_retained_volume_keeps_its_files(shop: Shop, hosts: Hosts) -> None:
+    """Its old policy is Delete, and its claim is gone."""
+    name = shop.get("pvc/data")["spec"]["volumeName"]
+    volume = f"pv/{name}"
+    folder = shop.get(volume)["spec"]["hostPath"]["path"]
+    hosts.sh(HOST, f"echo 3 >{folder}/price")
+    before = shop.moment()
+    retain = '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
+    shop.kubectl(f"patch {volume} --patch='{retain}'")
+    shop.kubectl("delete pvc/data")
+    key = f"/registry/persistentvolumes/{name}"
+    try:
+        for words in (key, f"--object={volume}"):
+            shop.undo(words, before, "--overwrite").failed(3, "its claim is deleted")
+    finally:  # no other test expects a volume without its claim
+        shop.kubectl(f"delete {volume} --ignore-not-found")
+
+    printed = shop.undo(shop.flag, "--object=pvc/data", before).ok().stderr
+    assert shop.type(printed) == 1
+    hosts.eventually(lambda: shop.get("pvc/data")["status"]["phase"] == "Bound")
+    assert hosts.sh(HOST, f"cat {folder}/price") == "3"
+
+
+def test_a_pod_network_is_not_given_twice(kubernetes: Kubernetes) -> None:
+    shop = Shop(kubernetes, "default")
+    spec = {"podCIDR": "10.244.1.0/24"}
+    kubernetes.create(document("Node", "old", spec=spec))
+    shop.delete("node/old")
+    kubernetes.create(document("Node", "new", spec=spec))
+    done = shop.undo("--object=node/old")
+    shop.delete("nodes --all")
+    done.failed(3, "Node new has its pod network")
+
+
 def test_an_address_or_a_port_is_not_given_twice(shop: Shop) -> None:
     cluster = shop.cluster
     spec = shop.get("service/web")["spec"]

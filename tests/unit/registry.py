@@ -16,8 +16,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from etcdops.etcd.key_format import KeyValue
+from etcdops.etcd_files.protobuf import message
 from etcdops.etcd_files.read_keys import read_changes
-from etcdops.kubernetes.objects import read_objects
+from etcdops.kubernetes.objects import PROTOBUF, read_objects
 from etcdops.kubernetes.way_back import Relations
 from etcdops.pitr.browse.past_keys import newest
 from tests.unit import snapshots
@@ -55,6 +56,13 @@ def made_up(path: str, *owners: str, uid: str = "", dying: bool = False) -> KeyV
     }
     document = {"kind": resource.removesuffix("s").title(), "metadata": metadata}
     return KeyValue(f"/registry/{path}".encode(), json.dumps(document).encode(), 0)
+
+
+def with_spec(path: str, kind: bytes, *spec: tuple[int, bytes]) -> KeyValue:
+    """An object in protobuf, with these fields in its spec. Its UID is its ``path``."""
+    body = message((1, message((5, path.encode()))), (2, message(*spec)))
+    value = PROTOBUF + message((1, message((2, kind))), (2, body))
+    return KeyValue(f"/registry/{path}".encode(), value, 0)
 
 
 def gone(path: str) -> KeyValue:

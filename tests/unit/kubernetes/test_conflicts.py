@@ -82,6 +82,13 @@ def test_a_volume_is_not_taken_from_its_claim() -> None:
     )
 
 
+def test_a_definition_keeps_the_versions_of_its_objects() -> None:
+    folder = b"/registry/apiextensions.k8s.io/customresourcedefinitions/"
+    old = registry.keys_at(522)[folder + b"widgets.example.com"]
+    upgraded = old._replace(value=old.value.replace(b'["v1"]', b'["v1","v2"]'))
+    assert "version v2" in why_not([old], [upgraded])
+
+
 def test_the_tokens_of_pods_stay_valid() -> None:
     new = registry.keys_at(522)[b"/registry/serviceaccounts/shop/default"]
     old = made_up("serviceaccounts/shop/default")

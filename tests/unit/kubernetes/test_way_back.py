@@ -7,12 +7,14 @@ import codecs
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from etcdops.backup.manifest import Manifest
 from etcdops.errors import OpsError, Refused
 from etcdops.etcd.key_format import KeyValue, unchanged_since
+from etcdops.etcd_files.protobuf import message
 from etcdops.kubernetes import way_back
 from etcdops.kubernetes.target import parse_target
 from etcdops.output.text import error_lines
@@ -20,12 +22,13 @@ from etcdops.pitr import executor
 from etcdops.pitr.browse import seen_changes
 from etcdops.pitr.member_wal import TIMES
 from etcdops.restore import restore_keys, restore_objects, write_objects
+from etcdops.restore.plan_objects import WritePlan, make_plan, with_present_owners
 from etcdops.runs.run import Run
 from tests.unit import registry, snapshots
 from tests.unit.build import status, view
 from tests.unit.fleet import Answering, run_of
 from tests.unit.logs_on_hosts import set_members
-from tests.unit.registry import made_up
+from tests.unit.registry import made_up, with_spec
 
 WIDGET = b"/registry/example.com/widgets/blog/till"
 SECRET = b"/registry/secrets/blog/till-key"
@@ -74,6 +77,16 @@ class Cluster:
         flags = {"at": None, "revision": None, "overwrite": False} | given
         target = parse_target(namespace, object_)
         restore_objects.restore_objects(self.run, target, None, **flags)
+
+    def restore_prefix(self, prefix: str, revision: str) -> None:
+        flags = dict.fromkeys(("exact", "overwrite", "in_hex"), False)
+        restore_keys.restore_keys(
+            self.run, prefix, None, at=None, revision=revision, to=None, **flags
+        )
+
+    def plan(self, *wanted: KeyValue) -> WritePlan:
+        old = with_present_owners(self, registry.relations(wanted).objects)
+        return make_plan(self, old, wanted, b"")
 
 
 @pytest.fixture
@@ -148,17 +161,8 @@ def test_a_moment_within_the_deletion_is_an_error(cluster: Cluster) -> None:
 
 
 def test_a_prefix_writes_nothing_of_a_dying_namespace(cluster: Cluster) -> None:
-    flags = {
-        "at": None,
-        "to": None,
-        "exact": False,
-        "overwrite": False,
-        "in_hex": False,
-    }
     with pytest.raises(OpsError, match="Namespace shop is not restored") as raised:
-        restore_keys.restore_keys(
-            cluster.run, "/registry/", None, revision="530", **flags
-        )
+        cluster.restore_prefix("/registry/", "530")
     assert "restore-keys --namespace=shop" in raised.value.hint
     assert cluster.written
     assert not [key for key in cluster.written if b"shop" in key]
@@ -167,6 +171,15 @@ def test_a_prefix_writes_nothing_of_a_dying_namespace(cluster: Cluster) -> None:
 def test_an_object_of_a_deleted_namespace_is_refused(cluster: Cluster) -> None:
     with pytest.raises(Refused, match="because Namespace shop is deleted"):
         cluster.restore("shop", "deployment/web")
+
+
+def test_a_key_that_is_asked_for_and_left_out_is_refused(cluster: Cluster) -> None:
+    key = b"/registry/persistentvolumes/shop"
+    with patch.object(restore_keys, "read_history") as read:
+        read.return_value = {key: volume(b"Delete")._replace(key=key)}
+        del cluster.keys[key]
+        with pytest.raises(Refused, match="because its claim is deleted"):
+            cluster.restore_prefix(key.decode(), "522")
 
 
 def test_what_nobody_has_deleted(cluster: Cluster) -> None:
@@ -273,6 +286,46 @@ def test_a_volume_that_is_gone_is_named(cluster: Cluster, capsys: Any) -> None:
     cluster.restore("shop")
     said = capsys.readouterr().err
     assert "warning: PersistentVolume shop of PersistentVolumeClaim shop/data" in said
+
+
+def volume(policy: bytes) -> KeyValue:
+    claim = message((4, b"data"))
+    return with_spec(
+        "persistentvolumes/v", b"PersistentVolume", (4, claim), (5, policy)
+    )
+
+
+def test_a_volume_that_would_lose_its_data_needs_its_claim(cluster: Cluster) -> None:
+    assert cluster.plan(volume(b"Retain")).entries
+    assert not cluster.plan(volume(b"Delete")).entries
+    claim = made_up("persistentvolumeclaims/blog/data")
+    cluster.keys[claim.key] = claim
+    assert cluster.plan(volume(b"Delete")).entries
+
+
+def test_a_retained_volume_does_not_get_its_old_policy(cluster: Cluster) -> None:
+    retained = volume(b"Retain")._replace(changed=700)
+    cluster.keys[retained.key] = retained
+    assert not cluster.plan(volume(b"Delete")._replace(changed=700)).entries
+
+
+def test_a_volume_is_not_written_before_its_claim(cluster: Cluster) -> None:
+    owner = made_up("x.io/databases/blog/db")
+    claim = made_up("persistentvolumeclaims/blog/data", "db")
+    last = volume(b"Delete")
+    plan = cluster.plan(last, claim, owner)
+    assert plan.entries == [owner, claim, last]
+    assert plan.needs[last.key] == {claim.key}
+
+
+def test_a_node_whose_pod_network_is_taken_is_left_out(cluster: Cluster) -> None:
+    old, new = (
+        with_spec(f"minions/{name}", b"Node", (7, b"10.244.1.0/24")) for name in "ab"
+    )
+    assert cluster.plan(old).entries
+    cluster.keys[new.key] = new
+    (why,) = cluster.plan(old).taken.values()
+    assert why == "Node b has its pod network 10.244.1.0/24 now"
 
 
 def test_what_kubernetes_would_delete_again_is_left_out() -> None:
