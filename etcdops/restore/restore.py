@@ -178,6 +178,7 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     warn_of_cluster_elsewhere(run, stored)
     for line in handover.lines:
         run.ui.line(f"it will {line}")
+    patroni.warn_of_lost_login(run, handover.postgres)
     restoration = Restoration(backups, old, snapshot, handover)
     is_copy = of_cluster not in ("", run.config.cluster.name)
     later = afterwards.steps(
@@ -189,6 +190,8 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     steps = [firewall.add, *restoration.steps(), *later, firewall.remove]
     # the handover asks the applications
     carry_out(run, steps, restoration.ask, effects=())
+    if not run.dry_run:
+        patroni.require_resumed(run.without_password(), restoration.handover.postgres)
 
 
 def _refuse_other_time(old: OldCluster, source: Source) -> None:

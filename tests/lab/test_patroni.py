@@ -7,6 +7,7 @@ import re
 import shutil
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -184,6 +185,7 @@ def postgres(
 
 
 @pytest.mark.timeout(900)
+@pytest.mark.parametrize("postgres", ["4.1.5"], indirect=True)
 def test_a_restore_costs_no_commit_and_no_write(
     postgres: Postgres, hosts: Hosts
 ) -> None:
@@ -208,6 +210,39 @@ def test_a_restore_costs_no_commit_and_no_write(
     print(done.stderr, done.stdout)
     assert f"{postgres.primary} is the primary" in done.stdout
     assert new.inv("get", "/shop/1").ok().stdout.strip() == "good"
+    assert not postgres.is_paused
+    postgres.has_lost_nothing(since)
+
+
+@contextmanager
+def slow_start(hosts: Hosts) -> Iterator[None]:
+    """etcd needs more than twice Patroni's retry_timeout to start."""
+    folder = "/run/systemd/system/etcd.service.d"
+    delay = r"[Service]\nExecStartPre=/bin/sleep 25\n"
+    reload = "systemctl daemon-reload"
+    hosts.each(f"mkdir -p {folder}; printf '{delay}' >{folder}/slow.conf; {reload}")
+    try:
+        yield
+    finally:
+        hosts.each(f"rm {folder}/slow.conf; {reload}")
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(900)
+def test_a_restore_fails_if_patroni_stays_paused(
+    postgres: Postgres, hosts: Hosts
+) -> None:
+    """Debian's 3.0.2 never logs in again once its retries have run out."""
+    since = time.time_ns()
+    postgres.project.inv("config", "cluster.start_timeout", "90").ok()
+    with slow_start(hosts):
+        done = postgres.project.start("restore", "latest", "--yes").end(LONG)
+    print(done.stderr, done.stdout)
+    assert done.code == 5
+    assert "retry_timeout" in done.stderr
+    assert "restart Patroni on etcd04, etcd05" in done.stderr
+    postgres.restart_patroni()
+    hosts.eventually(lambda: "resume" in postgres.type_what_is_left(postgres.advice()))
     assert not postgres.is_paused
     postgres.has_lost_nothing(since)
 

@@ -90,7 +90,7 @@ def _harm_to_primary(
                 f"{cluster}: PostgreSQL takes no writes if Patroni logs in as {name}",
                 pause,
             )
-        case OnClients.RESTARTS if _loses_login(run, cluster):
+        case OnClients.RESTARTS if loses_login(run, cluster):
             yield Reason(
                 f"{cluster}: release {cluster.version or 'before 4.1.1'} loses its"
                 " login when members restart, and PostgreSQL may fail over",
@@ -130,7 +130,7 @@ def _harm_of_edit(cluster: Postgres, edit: KeyEdit) -> Iterator[Reason]:
         )
 
 
-def _loses_login(run: Run, cluster: Postgres) -> bool:
+def loses_login(run: Run, cluster: Postgres) -> bool:
     if postgres.keeps_login(cluster.version):
         return False
     said = own_keys.ask_any(run, lambda host: run_client(host, auth_state.IS_ON_SCRIPT))

@@ -196,8 +196,11 @@ def judge(now: Postgres, expected: Collection[str], *, is_renewed: bool) -> Reco
         return Recovered(False, words, [Reason(stop, now.patronictl("list"))])
     if is_renewed and has_primary(now):
         words = f"{now}: {printable(now.leader)} is the primary, and holds its lock"
-        words += f"; nothing was heard of {silent}" if silent else ""
-        return Recovered(not silent, words, _resume(now))
+        if not silent:
+            return Recovered(True, words, _resume(now))
+        words += f"; nothing was heard of {silent}"
+        restart = Reason(f"{now}: restart Patroni on {silent}")
+        return Recovered(False, words, [restart, *_resume(now)])
     words, to_do = _without_primary(now, silent)
     return Recovered(False, f"{now}: {words}{'; it is paused' * now.is_paused}", to_do)
 

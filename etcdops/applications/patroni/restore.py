@@ -18,9 +18,9 @@ from dataclasses import dataclass, replace
 from etcdops.applications import own_keys
 from etcdops.applications.known import KeysByName, Recovered, wait_at_most
 from etcdops.applications.patroni import postgres
-from etcdops.applications.patroni.patroni import Patroni
+from etcdops.applications.patroni.patroni import Patroni, loses_login
 from etcdops.applications.patroni.postgres import Postgres
-from etcdops.errors import OpsError, Reason
+from etcdops.errors import OpsError, Reason, Unhealthy
 from etcdops.etcd.key_format import request, unchanged_since
 from etcdops.keys.key_client import KeyClient
 from etcdops.runs.run import Run
@@ -86,6 +86,18 @@ def keys_by_folder(kept: Sequence[Kept]) -> dict[bytes, dict[bytes, bytes]]:
         }
         for folder in sorted(values)
     }
+
+
+def warn_of_lost_login(run: Run, kept: Sequence[Kept]) -> None:
+    """When its retries have run out, an older Patroni first asks for etcd's members. It
+    sends its old token, takes the refusal for an outage, and never logs in again."""
+    for one in kept:
+        if one.is_present and one.cluster.leader and loses_login(run, one.cluster):
+            run.ui.warn(
+                f"{one.cluster}: release {one.cluster.version or 'before 4.1.1'} does"
+                " not log in again if etcd is away for longer than its retry_timeout;"
+                " you may have to restart Patroni afterwards"
+            )
 
 
 @contextmanager
@@ -168,3 +180,16 @@ def resume(
             )
             outcome = replace(outcome, to_do=[check, *outcome.to_do])
         yield outcome
+
+
+def require_resumed(run: Run, kept: Sequence[Kept]) -> None:
+    """``Unhealthy`` unless the restored cluster shows that our pause has ended."""
+    for cluster in (one.cluster for one in kept if one.is_paused_by_us):
+        reading = own_keys.below(run, [cluster.folder])
+        if reading and not postgres.in_folder(cluster.folder, reading.keys).is_paused:
+            continue
+        state = "is still paused" if reading else "may still be paused"
+        raise Unhealthy(
+            f"the data is restored, but {cluster} {state}, and cannot fail over",
+            hint="do not restore again; inv doctor says what to do",
+        )

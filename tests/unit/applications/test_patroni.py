@@ -11,7 +11,7 @@ import pytest
 from etcdops.applications import own_keys
 from etcdops.applications.patroni import patroni, postgres, restore
 from etcdops.applications.patroni.patroni import Locks, Patroni
-from etcdops.errors import Refused
+from etcdops.errors import Refused, Unhealthy
 from etcdops.etcd.key_format import KeyValue
 from etcdops.runs.effects import NewLogin, OldValues, OnClients, Revoked
 
@@ -139,7 +139,7 @@ PROMOTE = "failover demo --candidate=b --force"
     [
         (cluster("a", a=PRIMARY, b=REPLICA), True, True, []),
         (cluster("a", a=PRIMARY, b=REPLICA), False, False, ["list demo"]),
-        (cluster("a", a=PRIMARY), True, False, []),
+        (cluster("a", a=PRIMARY), True, False, [""]),
         (cluster("a", a=PRIMARY, b=PRIMARY), True, False, ["list demo"]),
         (cluster("a", **PAUSED, a=PRIMARY, b=REPLICA), True, True, ["resume demo"]),
         (
@@ -258,3 +258,25 @@ def test_an_old_config_is_warned_of_also_while_paused():
     effect = OldValues(frozenset({f"{DEMO}config".encode()}))
     assert list(Patroni.find(keys("a", **PAUSED, a=PRIMARY)).harm(None, effect))
     assert not list(Patroni.find(keys()).harm(None, effect))
+
+
+@pytest.mark.parametrize("afterwards", [own_keys.Reading(keys(**PAUSED), 9), None])
+def test_a_restore_fails_unless_its_own_pause_has_ended(monkeypatch, afterwards):
+    running = keys("a", a=PRIMARY)
+    ours = restore.to_keep(running, {})
+    monkeypatch.setattr(own_keys, "below", lambda run, folders: afterwards)
+    restore.require_resumed(None, restore.to_keep(keys("a", **PAUSED, a=PRIMARY), {}))
+    with pytest.raises(Unhealthy, match="the data is restored, but Patroni"):
+        restore.require_resumed(None, ours)
+    monkeypatch.setattr(own_keys, "below", lambda *_: own_keys.Reading(running, 9))
+    restore.require_resumed(None, ours)
+
+
+@pytest.mark.parametrize(("version", "number"), [("3.0.2", 1), ("4.1.5", 0)])
+def test_a_restore_warns_of_an_older_patroni(monkeypatch, version, number):
+    monkeypatch.setattr(own_keys, "ask_any", lambda run, ask: "on\tyes")
+    warnings = []
+    run = SimpleNamespace(ui=SimpleNamespace(warn=warnings.append))
+    kept = restore.to_keep(keys("a", a=PRIMARY | {"version": version}), {})
+    restore.warn_of_lost_login(run, kept)
+    assert len(warnings) == number
