@@ -33,4 +33,4 @@ examine_port() { # NAME ADDRESS PORT
     report "route$tab$1$tab$3" "$(source_to "$2")"
 }
 each_port examine_port
-(report_firewall) || report firewall_unread yes
+(report_firewall)

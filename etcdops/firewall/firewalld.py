@@ -6,6 +6,7 @@ would do it at once, but it deletes the running rules of other people.
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -159,17 +160,16 @@ def _command(program: str, zone: str, flag: str, values: list[str]) -> Iterator[
 
 def parse(report: Report) -> Firewalld | None:
     """What files/firewall.sh reports; None if firewalld is off, and stays off."""
-    texts = report.texts("firewalld")
-    if "permanent" not in texts:
+    running = _zones(report, "running")
+    permanent = _zones(report, "permanent")
+    if not permanent:
         return None
-    running = _parse_zones(texts.get("running", ""))
-    permanent = _parse_zones(texts["permanent"])
     zone_of = {
         interface: name
         for name, zone in (running or permanent).items()
         for interface in zone["interfaces"]
     }
-    default = report.get("default_zone") or "public"
+    default = report["default_zone"]
     interfaces = [interface for interface, _ in report.of_kind("interface")]
     # On a host without the program ip, any interface may be the member's.
     own_zones = {zone_of.get(name, default) for name in interfaces or [*zone_of, ""]}
@@ -178,12 +178,27 @@ def parse(report: Report) -> Firewalld | None:
         permanent,
         starts_at_boot="firewalld_at_boot" in report,
         own_zones=sorted(own_zones),
-        services=_parse_services(texts.get("services", "")),
+        services=_parse_services(report.texts("firewalld")["services"]),
         has_policies="firewalld_policies" in report,
     )
 
 
-def _parse_zones(text: str) -> Zones:
+def _zones(report: Report, configuration: str) -> Zones:
+    if answers := report.of_kind(f"{configuration}_zone"):
+        return {name: _parse_dbus_zone(answer) for name, answer in answers}
+    return _parse_listing(report.texts("firewalld").get(configuration, ""))
+
+
+def _parse_dbus_zone(answer: str) -> FirewallZone:
+    """The output of busctl: {"data": [{"ports": {"data": [["2379", "tcp"]]}, ...}]}"""
+    [variants] = json.loads(answer)["data"]
+    settings = {name: variant["data"] for name, variant in variants.items()}
+    settings["target"] = [settings.get("target", "default")]
+    settings["ports"] = ["/".join(port) for port in settings.get("ports", [])]
+    return FirewallZone(settings, settings.get("rules_str", []))
+
+
+def _parse_listing(text: str) -> Zones:
     """The output of --list-all-zones: a name, and indented lines below it."""
     zones = {}
     for name, body in re.findall(r"(?m)^(\S+).*\n((?:[ \t].*\n)+)", text):

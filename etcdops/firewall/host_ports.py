@@ -8,11 +8,13 @@ from ipaddress import ip_network
 
 from etcdops import programs
 from etcdops.config.settings import Member
+from etcdops.errors import HostError
 from etcdops.firewall import firewalld, ufw
 from etcdops.firewall.rules import Firewall, Resolved
 from etcdops.hosts.script_report import Report
 from etcdops.programs import ShellProgram
 from etcdops.ssh import Host, retry_if_lost
+from etcdops.ssh.completed import saying
 
 # seconds; a firewall drops packets to a port that does not answer in this time
 CONNECT_TIMEOUT = 2
@@ -54,13 +56,23 @@ class HostPorts:
 
 
 def ask(host: Host, targets: Sequence[Member], *, with_firewall: bool) -> HostPorts:
-    """Try the ports of ``targets``. To read firewalld takes about a second."""
+    """Try the ports of ``targets``.
+
+    A firewall that cannot be read is a ``HostError`` only without ``targets``, because
+    it must not hide a closed port.
+    """
     program = with_targets(programs.PORTS, host.member, targets).given(
         NAMES=" ".join(host.dns_names),
         WITH_FIREWALL="yes" if with_firewall else "",
     )
-    # a firewall that cannot be read must not hide a closed port
-    report = Report(retry_if_lost(lambda: host.run(program, check=not targets)).stdout)
+    output = retry_if_lost(lambda: host.run(program))
+    report = Report(output.stdout)
+    if "firewall_unread" in report and not targets:
+        raise HostError(
+            f"firewalld does not list its rules{saying(output.stderr, lines=1)}",
+            host=host.name,
+            hint="on that host: systemctl status firewalld",
+        )
     return HostPorts(
         parse_connections(report),
         parse_firewall(report),

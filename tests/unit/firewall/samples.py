@@ -36,7 +36,11 @@ def firewalld(running: str, permanent: str = "") -> Firewall:
         "permanent": permanent or running,
         "services": SERVICES,
     }
-    lines = ["firewalld_at_boot\tyes", "interface\teth0\t192.0.2.11/24"]
+    lines = [
+        "firewalld_at_boot\tyes",
+        "default_zone\tpublic",
+        "interface\teth0\t192.0.2.11/24",
+    ]
     for name, text in texts.items():
         lines.append(f"firewalld\t{name}\t{base64.b64encode(text.encode()).decode()}")
     firewall = parse_firewall(Report("\n".join(lines)))
