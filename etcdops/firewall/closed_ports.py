@@ -161,6 +161,8 @@ def _way_in_firewall(config: Config, host: HostPorts, target: Target) -> str:
     way = f"on that host: {host.firewall.command_to_open(port)}"
     if config.firewall:
         return way
+    if len(config.members) == 1:
+        way += "; or, if all clients run there: inv config firewall.clients '[]'"
     return f"{way}; or let etcdops keep the rules: docs/hosts.md#firewalls"
 
 

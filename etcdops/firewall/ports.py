@@ -6,7 +6,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from etcdops.answers import Answers
+from etcdops.config.settings import Config
 from etcdops.errors import HostError, HostsFailed, Reason, Refused, reason_lines
+from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.firewall import closed_ports, host_ports
 from etcdops.firewall.closed_ports import ClosedPort
 from etcdops.firewall.host_ports import HostPorts
@@ -28,6 +30,23 @@ class RuleChanges:
     add: Step = NOTHING
     remove: Step = NOTHING
 
+    def sparing(
+        self,
+        config: Config,
+        members: Iterable[ClusterMember],
+        changed: ClusterMember | None,
+    ) -> RuleChanges:
+        """These changes, but no rule is removed while one of the cluster's ``members``
+        is at an address that ``config`` does not have: it may need that rule.
+
+        ``changed``: the member that leaves its address in this run.
+        """
+        known = {str(member.for_peers) for member in config.members}
+        staying = (member for member in members if member != changed)
+        if any(known.isdisjoint(member.peer_addresses) for member in staying):
+            return RuleChanges(add=self.add)
+        return self
+
 
 NO_CHANGES = RuleChanges()
 
@@ -38,16 +57,19 @@ def find_closed(run: Run, names: Collection[str]) -> list[ClosedPort]:
     A port counts as closed only if a second try fails, too. The firewalls are read
     then, or if there is no other host to try from.
     """
-    members = [run.config.member(name) for name in names]
+    is_alone = len(names) == 1
+    members = [] if is_alone else [run.config.member(name) for name in names]
 
     def ask(*, with_firewall: bool) -> list[ClosedPort]:
         hosts = run.fleet.try_all(
             lambda host: host_ports.ask(host, members, with_firewall=with_firewall),
             names,
         )
+        for error in hosts.errors.values():
+            run.ui.warn(f"ports not tested: {error}")
         return [*closed_ports.find(run.config, hosts)]
 
-    if len(names) == 1:
+    if is_alone:
         return ask(with_firewall=True)
     suspects = {port.target for port in ask(with_firewall=False)}
     if not suspects:
@@ -114,10 +136,15 @@ def check_and_plan(run: Run, names: Collection[str], member: str = "") -> RuleCh
 
 
 def for_restore(run: Run, facts: Facts) -> RuleChanges:
-    """``check_and_plan`` if a host is new. On the old ones, nothing must delay it."""
-    if all(fact.has_data for fact in facts.values()):
+    """``check_and_plan`` if a host or its address is new. On the old ones, the cluster
+    has worked, so a firewall that cannot be read does not stop a restore."""
+    if any(fact.has_moved or not fact.has_data for fact in facts.values()):
+        return check_and_plan(run, facts)
+    try:
+        return plan_rules(run, facts)
+    except HostsFailed as error:
+        run.ui.warn(f"no firewall rule is changed: {error.reasons[0]}")
         return NO_CHANGES
-    return check_and_plan(run, facts)
 
 
 def plan_rules(run: Run, names: Collection[str], member: str = "") -> RuleChanges:

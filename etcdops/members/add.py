@@ -119,7 +119,7 @@ def _steps(join: Join) -> list[Step]:
         join.certificates(replaces_keys=replaces_keys),
         join.download(),
         *join.steps(f"the cluster is as before, without {join.name}"),
-        firewall.remove,
+        firewall.sparing(join.run.config, join.survey.members, None).remove,
     ]
 
 

@@ -422,7 +422,8 @@ class Join:
         ports.remove_all_rules(run, name).do()
         rest = run.only([other for other in run.names if other != name])
         with suppress(HostsFailed):  # the next deploy removes the rules that are left
-            ports.plan_rules(rest, self.others).remove.do()
+            firewall = ports.plan_rules(rest, self.others)
+            firewall.sparing(rest.config, members, listed).remove.do()
         return ""
 
 

@@ -186,6 +186,8 @@ def _move(move: Move) -> None:
         if all(map(fact.has_address, run.config.member(name).own_addresses))
     ]
     firewall = ports.check_and_plan(run, in_place, move.name)
+    members = member_list.listed(views_of(move.facts))
+    firewall = firewall.sparing(run.config, members, move.listed)
     steps = [firewall.add, *move.steps(), firewall.remove]
     if not lines_of(steps):
         run.ui.result(f"nothing to do: {where}, and all members know it")

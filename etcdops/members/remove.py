@@ -82,7 +82,8 @@ class Removal:
         elif name in self.survey.facts.errors:
             steps.append(Step([], lambda: clean_host.warn_unreachable(run, name)))
         rest = run.only([other for other in run.names if other != name])
-        steps.append(ports.plan_rules(rest, self.others).remove)
+        firewall = ports.plan_rules(rest, self.others)
+        steps.append(firewall.sparing(rest.config, self.survey.members, member).remove)
         steps += member_list.write_everywhere(
             rest, self.others, self.edit, f"without {name}"
         )

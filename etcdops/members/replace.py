@@ -318,6 +318,7 @@ def _replace(plan: Replacement) -> None:
         " from the others"
     )
     firewall = ports.check_and_plan(run, join.survey.facts, join.name)
+    firewall = firewall.sparing(run.config, join.survey.members, plan.listed)
     done = carry_out(
         run,
         plan.steps(firewall),

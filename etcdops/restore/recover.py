@@ -84,7 +84,7 @@ def recover(run: Run) -> None:
         _cancel(run, part, hosts, not_lost[0])
         return
     refusals.refuse(_reasons_against(run, part, hosts, not_lost))
-    firewall = ports.for_restore(part, hosts.facts)
+    firewall = ports.for_restore(run, hosts.facts)
     _show(run, hosts)
     host_changes.warn_of_hand_edits(part, hosts.facts)
     with recover_from_wal.open_store_or_spare(part, hosts.recorded_id) as executor:
@@ -94,7 +94,7 @@ def recover(run: Run) -> None:
         if not hosts.survivors:
             recovery.read_wals()
         later = afterwards.steps(part, hosts.facts, executor.stored, recovery.hand_over)
-        steps = [firewall.add, *recovery.steps(), *later]
+        steps = [firewall.add, *recovery.steps(), *later, firewall.remove]
         # the handover asks the applications
         carry_out(run, steps, recovery.ask, effects=())
 

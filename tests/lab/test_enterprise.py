@@ -20,6 +20,8 @@ ALL = FIRST, SECOND, THIRD = tuple(ADDRESS)
 CLIENT = "etcd01"  # a host in the same network, without a member
 NETWORK = f"{network.IPV4}.0/24"
 INSTALL_TAR = "dnf -y install tar"
+MOVED = {name: address.replace(".10", ".11") for name, address in ADDRESS.items()}
+NEW_HOST_KEYS = {"host_keys": "accept-new", "known_hosts": "known_hosts"}
 SET_UP = ("gen-ca", "gen-server-cert", "install", "distribute", "configure", "start")
 
 
@@ -95,20 +97,16 @@ def firewall_of_init(project: Project) -> object:
 def test_the_steps_of_the_guide(new: Project, hosts: Hosts) -> None:
     new.inv("deploy").failed(3, "missing programs: tar", f"ssh all '{INSTALL_TAR}'")
     new.inv("ssh", "all", INSTALL_TAR).ok()
-    refused(new, ["deploy"], "firewalld keeps port 2380 closed")
 
     configure(new, firewall=firewall_of_init(new))
     assert new.config["firewall"] == {"clients": [NETWORK]}
-    hosts.sh(FIRST, "firewall-cmd --add-port=5432/tcp")  # a reload would delete it
     for step in SET_UP:
         new.inv(step).ok()
     assert open_ports(hosts, CLIENT, FIRST) == [2379]
-    assert peers(hosts, FIRST) == {ADDRESS[SECOND], ADDRESS[THIRD]}
 
     new.inv("move-leader", SECOND).ok()
     new.inv("remove-member", THIRD, "--yes").ok()
     assert open_ports(hosts, THIRD, FIRST) == [2379]
-    assert peers(hosts, THIRD) == set()
     new.inv("add-member", THIRD, ADDRESS[THIRD]).ok()
     assert open_ports(hosts, THIRD, FIRST) == [2379, 2380]
 
@@ -118,13 +116,16 @@ def test_the_steps_of_the_guide(new: Project, hosts: Hosts) -> None:
     new.inv("restore", "latest", "--yes").ok()
     assert new.inv("get", "/kept").ok().lines == ["before"]
     new.inv("status").ok()
+    # It is slow to start, so a deploy with nothing to do must not need it.
+    hosts.each("ln -sf false /usr/bin/firewall-cmd", ALL)
     assert new.inv("deploy").ok().stdout.startswith("nothing to do")
-    assert hosts.sh(FIRST, "firewall-cmd --list-ports") == "5432/tcp"
 
 
 @pytest.mark.slow
 def test_rules_by_hand_that_do_not_last(new: Project, hosts: Hosts) -> None:
-    hosts.each(f"{INSTALL_TAR}; firewall-cmd --add-port=2379-2380/tcp", ALL)
+    hosts.each(INSTALL_TAR, ALL)
+    refused(new, ["deploy"], "firewalld keeps port 2380 closed")
+    hosts.each("firewall-cmd --add-port=2379-2380/tcp", ALL)
     new.inv("deploy").ok()
     at_boot = "firewalld will close port 2379 at the next boot"
     assert at_boot in new.inv("doctor", "--json").failed(5).stdout
@@ -148,10 +149,14 @@ def test_rules_by_hand_that_do_not_last(new: Project, hosts: Hosts) -> None:
 @pytest.mark.slow
 def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) -> None:
     hosts.each(INSTALL_TAR, ALL)
+    new.config["ssh"] |= NEW_HOST_KEYS
     configure(new, members=members(FIRST))
     closed = "firewalld keeps port 2379 closed"
     assert closed in new.inv("check", "--json").failed(5).stdout
-    refused(new, ["deploy"], closed)
+    refused(new, ["deploy"], closed, "config firewall.clients '[]'")
+    new.inv("config", "firewall.clients", "[]").ok()
+    new.inv("deploy", "--dry-run").ok()
+    new.write()  # without that key again
     hosts.sh(FIRST, "firewall-cmd --add-service=etcd-client")
     new.inv("deploy").ok()
     new.inv("put", "/kept", "yes").ok()
@@ -164,7 +169,14 @@ def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) ->
     refused(new, replace, f"at {ADDRESS[THIRD]}, {closed}")
     assert len(new.inv("members", "--json").ok().json()) == 2
 
+    hosts.sh(SECOND, f"ip address add {MOVED[SECOND]}/24 dev host0")
+    hosts.sh(SECOND, "firewall-cmd --remove-port=2379/tcp")
+    move = ["move-member", SECOND, f"--address={MOVED[SECOND]}", "--yes"]
+    refused(new, move, f"at {MOVED[SECOND]}, {closed}")
+
     new.inv("stop", "--yes").ok()
+    configure(new, members=members(FIRST, THIRD))
+    refused(new, ["recover", "--yes"], f"{THIRD}: firewalld keeps port 2380 closed")
     configure(new, members=members(THIRD))
     restore = ["restore", "latest", "--yes"]
     refused(new, restore, closed)
@@ -177,9 +189,10 @@ def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) ->
 @pytest.mark.slow
 def test_rules_follow_the_members(new: Project, hosts: Hosts) -> None:
     hosts.each(INSTALL_TAR, ALL)
+    hosts.sh(FIRST, "firewall-cmd --add-port=5432/tcp")  # a reload would delete it
     # packets of the client arrive in another zone than those of the members
     hosts.sh(FIRST, f"firewall-cmd --zone=work --add-source={network.address(1)}")
-    new.config["ssh"] |= {"host_keys": "accept-new", "known_hosts": "known_hosts"}
+    new.config["ssh"] |= NEW_HOST_KEYS
     configure(new, members=members(FIRST, SECOND), firewall={"clients": [NETWORK]})
     findings = new.inv("check", "--json").json()["findings"]
     assert {one["level"] for one in findings if one["check"] == "reach"} == {"note"}
@@ -190,7 +203,7 @@ def test_rules_follow_the_members(new: Project, hosts: Hosts) -> None:
     assert peers(hosts, FIRST) == {ADDRESS[THIRD]}
     assert peers(hosts, SECOND) == set()
 
-    moved = f"{network.IPV4}.116"
+    moved = MOVED[THIRD]
     hosts.sh(THIRD, CHANGE.format(new=moved, old=ADDRESS[THIRD]))
     new.inv("move-member", SECOND, f"--address={moved}", "--yes").ok()
     assert peers(hosts, FIRST) == {moved}
@@ -198,7 +211,18 @@ def test_rules_follow_the_members(new: Project, hosts: Hosts) -> None:
     new.inv("config", "firewall.clients", "['fd00:1::/64']").ok()
     assert new.inv("deploy", "--json").ok().json()["restarted"] == []
     assert open_ports(hosts, CLIENT, FIRST) == []
+    hosts.sh(FIRST, "rm /usr/bin/busctl")  # firewall-cmd must list the same rules
     assert new.inv("deploy").ok().stdout.startswith("nothing to do")
+
+    # All hosts get new addresses, so no rule fits any more.
+    new.inv("stop", "--yes").ok()
+    hosts.sh(FIRST, CHANGE.format(new=MOVED[FIRST], old=ADDRESS[FIRST]))
+    hosts.sh(THIRD, CHANGE.format(new=MOVED[SECOND], old=moved))
+    two = [{"name": name, "address": MOVED[name]} for name in (FIRST, SECOND)]
+    configure(new, members=two)
+    new.inv("recover", "--yes").ok()
+    assert peers(hosts, FIRST) == {MOVED[SECOND]}
+    assert hosts.sh(FIRST, "firewall-cmd --list-ports") == "5432/tcp"
     new.inv("status").ok()
 
 
@@ -237,6 +261,11 @@ def test_ufw(new: Project, hosts: Hosts) -> None:
     assert open_ports(hosts, CLIENT, FIRST) == [2379]
     assert new.inv("deploy").ok().stdout.startswith("nothing to do")
     new.inv("reboot", FIRST).ok()
+    # The second member keeps its rules, although config.yaml no longer has it.
+    configure(new, members=members(FIRST))
+    plan = new.inv("remove-member", THIRD, "--dry-run").ok().stdout
+    assert set(re.findall(r"(\w+) +ufw delete", plan)) == {THIRD}
+    configure(new, members=members(*ALL))
     new.as_planned("remove-member", THIRD, "--yes")
     assert open_ports(hosts, THIRD, FIRST) == [2379]
     assert own_rule in hosts.sh(SECOND, "ufw show added")

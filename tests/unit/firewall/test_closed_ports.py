@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from etcdops.errors import HostsFailed
 from etcdops.firewall import closed_ports, host_ports, ports
 from etcdops.firewall.host_ports import Connection, HostPorts
 from etcdops.firewall.rules import Firewall
@@ -99,3 +100,18 @@ def test_the_script(
     monkeypatch.setattr(host_ports, "CONNECT_TIMEOUT", 60)
     fake_hosts["etcd01"].program("bash", bash)
     assert bool(ports.find_closed(fake_hosts.run(), NAMES[:2])) == is_closed
+
+
+@pytest.mark.linux
+def test_firewalld_that_does_not_answer(
+    fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str]
+) -> None:
+    host = fake_hosts["etcd01"]
+    host.program("systemctl", "echo ActiveState=active")
+    host.program("firewall-cmd", "echo 'Error: no reply' >&2; exit 1")
+    said = "etcd01: firewalld does not list its rules: Error: no reply"
+    run = fake_hosts.run()
+    assert not ports.find_closed(run, ["etcd01"])
+    assert f"ports not tested: {said}" in capsys.readouterr().err
+    with pytest.raises(HostsFailed):
+        ports.plan_rules(run.with_config(keeping(run.config)), ["etcd01"])

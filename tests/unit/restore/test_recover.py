@@ -362,6 +362,7 @@ def test_recovery_that_had_succeeded_is_finished_without_the_lost_host(
     assert output[:2] == [f"recorded {names}", f"{ID} set aside on {names}"]
 
 
+@pytest.mark.usefixtures("open_ports")
 def test_new_addresses_are_no_loss(
     run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
