@@ -26,6 +26,7 @@ HELPERS = {
     "pod-log",
     "reach",
     "report-member",
+    "selinux",
     "static-pods",
     "takeover",
     "wal-files",
@@ -146,10 +147,16 @@ WAL_SINCE = _for_member("wal-files", "wal-since")
 
 # Changes
 APPLY = _for_member(
-    "leave-kubeadm", "takeover", "data-folder", "wal-folder", "written-files", "apply"
+    "selinux",
+    "leave-kubeadm",
+    "takeover",
+    "data-folder",
+    "wal-folder",
+    "written-files",
+    "apply",
 )
 SERVICE = _for_member("old-wal", "service")
-RESTORE = _for_member("wal-folder", "restore")
+RESTORE = _for_member("selinux", "wal-folder", "restore")
 KEEP_BINARIES = _for_member("keep-binaries")
 CANARY = _for_member("client", "canary")
 RAFT_LOG = _for_member("client", "raft-snapshot")  # for the steps that ask etcd

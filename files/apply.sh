@@ -59,7 +59,7 @@ while IFS=$tab read -r step a b c d; do
         if [ -n "$taken" ] && [ -d "$c" ]; then
             late="$late $a,$b,$c" # the old etcd still runs as another user, and needs access until it has stopped
         else
-            make_folder "${c%/*}/"
+            make_labelled_folder "${c%/*}/"
             install -d -m "$a" -o "${b%:*}" -g "${b#*:}" -- "$c"
         fi
         ;;

@@ -40,7 +40,7 @@ move_data_folder() { # FOLDER UNIT: from now on /var/lib/etcd is this folder, wh
     [ "$1" != /var/lib/etcd ] || return 0
     # The mount would hide what is there, such as data that was set aside.
     [ -z "$(ls -A /var/lib/etcd 2>/dev/null)" ] || mv -T -- /var/lib/etcd "/var/lib/etcd.old-$(date -u +%Y%m%dT%H%M%SZ)"
-    make_folder "$1"
+    make_labelled_folder "$1"
     install -d -m 700 -o etcd -g etcd -- /var/lib/etcd "$1" "$1/default.etcd" # the unit asserts that the last exists
     install -m 644 -- "$2" "$mount_unit"
     to_disk "$mount_unit" "${mount_unit%/*}" # an empty unit, as a power cut may leave it, would mount nothing

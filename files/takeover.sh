@@ -17,7 +17,7 @@ reachable() { # gives up if the data cannot be renamed to its new place
     done
     if [ ! -d "$data/member" ] || same "$data" "$new"; then return; fi
     [ ! -e "$new/member" ] || give_up "there is data in $data and in $new"
-    make_folder "${new%/*}"
+    make_labelled_folder "${new%/*}"
     install -d -m 700 -- "$new"
     [ "$(stat -c %d -- "$data/member")" = "$(stat -c %d -- "$new")" ] ||
         give_up "$data is not on the file system of $new"

@@ -7,7 +7,7 @@ link_log() { # DATA LOG: the WAL of this data directory is in the folder LOG
 }
 put_log() { # DATA FOLDER: the WAL of this data directory moves to a new folder in FOLDER
     log=$2/etcd-$(date -u +%Y%m%dT%H%M%SZ)
-    make_folder "$2" && mkdir -- "$log" && mkdir -p -- "$1/member" || return 1
+    make_labelled_folder "$2" && mkdir -- "$log" && mkdir -p -- "$1/member" || return 1
     ln -sfnT -- "$log" "$1/member/log" || return 1 # before the WAL moves, so that delete_data finds a part of it, too
     if [ -d "$1/member/wal" ] && [ ! -L "$1/member/wal" ]; then mv -T -- "$1/member/wal" "$log/wal" || return 1; fi
     rm -rf -- "$1/member/old-wal" # of record-times.sh, which now has it beside the WAL
