@@ -169,12 +169,12 @@ def test_one_member_and_new_hosts_that_are_closed(new: Project, hosts: Hosts) ->
     refused(new, replace, f"at {ADDRESS[THIRD]}, {closed}")
     assert len(new.inv("members", "--json").ok().json()) == 2
 
-    hosts.sh(SECOND, f"ip address add {MOVED[SECOND]}/24 dev host0")
+    hosts.sh(SECOND, CHANGE.format(new=MOVED[SECOND], old=ADDRESS[SECOND]))
     hosts.sh(SECOND, "firewall-cmd --remove-port=2379/tcp")
     move = ["move-member", SECOND, f"--address={MOVED[SECOND]}", "--yes"]
     refused(new, move, f"at {MOVED[SECOND]}, {closed}")
 
-    new.inv("stop", "--yes").ok()
+    hosts.each("systemctl stop etcd", [FIRST, SECOND])
     configure(new, members=members(FIRST, THIRD))
     refused(new, ["recover", "--yes"], f"{THIRD}: firewalld keeps port 2380 closed")
     configure(new, members=members(THIRD))
@@ -222,7 +222,7 @@ def test_rules_follow_the_members(new: Project, hosts: Hosts) -> None:
     configure(new, members=two)
     new.inv("recover", "--yes").ok()
     assert peers(hosts, FIRST) == {MOVED[SECOND]}
-    assert hosts.sh(FIRST, "firewall-cmd --list-ports") == "5432/tcp"
+    assert hosts.sh(FIRST, "firewall-cmd --zone=public --list-ports") == "5432/tcp"
     new.inv("status").ok()
 
 
