@@ -1,0 +1,96 @@
+"""An etcd as a plain process on loopback, without a host."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from tests.ssh.conftest import free_port
+
+ENV = {"PATH": os.defpath}
+
+
+def free_url() -> str:
+    return f"http://127.0.0.1:{free_port()}"
+
+
+class Member:
+    """An etcd of one member, unless ``flags`` say otherwise."""
+
+    def __init__(self, programs: Path, folder: Path, *flags: str) -> None:
+        self.programs, self.folder, self.flags = programs, folder, flags
+        self.url, self.peer_url = free_url(), free_url()
+        folder.mkdir()
+
+    def start(self) -> Member:
+        self.log = (self.folder / "log").open("w+")
+        self.process = subprocess.Popen(
+            self.words(), stdout=self.log, stderr=subprocess.STDOUT, env=ENV
+        )
+        return self
+
+    def words(self) -> list[str]:
+        urls = {
+            "listen-client-urls": self.url,
+            "advertise-client-urls": self.url,
+            "listen-peer-urls": self.peer_url,
+        }
+        urls |= {
+            "initial-advertise-peer-urls": self.peer_url,
+            "initial-cluster": f"default={self.peer_url}",
+        }
+        mine = [f"--{name}={value}" for name, value in urls.items()]
+        return [
+            f"{self.programs}/etcd",
+            f"--data-dir={self.folder}/data",
+            "--unsafe-no-fsync",
+            *mine,
+            *self.flags,
+        ]
+
+    def ready(self) -> Member:
+        deadline = time.monotonic() + 60
+        while "is healthy" not in self.ctl("endpoint", "health"):
+            assert time.monotonic() < deadline, self.said()
+            time.sleep(0.1)
+        return self
+
+    def stop(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def last_words(self) -> str:
+        """What it logs until it ends by itself."""
+        self.start()
+        try:
+            self.process.wait(60)
+        finally:
+            self.stop()
+        return self.said()
+
+    def said(self) -> str:
+        return (self.folder / "log").read_text()
+
+    def ctl(self, *words: str, stdin: str = "", seconds: int = 5) -> str:
+        argv = [
+            f"{self.programs}/etcdctl",
+            f"--endpoints={self.url}",
+            f"--command-timeout={seconds}s",
+            *words,
+        ]
+        done = subprocess.run(
+            argv, input=stdin, capture_output=True, text=True, env=ENV, timeout=60
+        )
+        return done.stdout + done.stderr
+
+
+def until(text: str, ask: Callable[[], str]) -> str:
+    """The first answer that has ``text``."""
+    deadline = time.monotonic() + 60
+    while text not in (said := ask()):
+        assert time.monotonic() < deadline, said
+        time.sleep(0.1)
+    return said

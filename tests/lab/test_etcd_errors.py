@@ -1,0 +1,204 @@
+"""A real etcd says the texts of docs/etcd-errors.md: one test for each section."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import signal
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from datetime import UTC, datetime, timedelta
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+
+from etcdops.paths import ROOT
+from etcdops.pki.ca import CA, LeafRequest
+from tests.hosts import VERSION
+from tests.lab.plain_etcd import Member, until
+from tests.lab.releases import unpack
+
+pytestmark = pytest.mark.slow
+
+PAGE = (ROOT / "docs/etcd-errors.md").read_text()
+# the texts under each heading, except for those with the mark †
+TEXTS = {
+    section.partition("\n")[0]: texts
+    for section in PAGE.split("\n## ")
+    if (texts := re.findall(r"(?m)^\| `([^`]+)` \|", section))
+}
+NewMembers = Callable[..., list[Member]]
+
+
+@pytest.fixture(scope="module")
+def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return unpack(VERSION, tmp_path_factory.mktemp("programs"))
+
+
+@pytest.fixture
+def new_members(programs: Path, tmp_path: Path) -> Iterator[NewMembers]:
+    """Makes the members of one cluster, and stops them after the test."""
+    members: list[Member] = []
+
+    def make(count: int, *flags: str) -> list[Member]:
+        members.extend(Member(programs, tmp_path / f"m{n}") for n in range(count))
+        peers = ",".join(f"{one.folder.name}={one.peer_url}" for one in members)
+        for member in members:
+            name = f"--name={member.folder.name}"
+            member.flags = (name, f"--initial-cluster={peers}", *flags)
+        return members
+
+    yield make
+    for member in members:
+        member.stop()
+
+
+def started(members: list[Member]) -> list[Member]:
+    for member in members:
+        member.start()
+    return [member.ready() for member in members]
+
+
+def leader_first(members: list[Member]) -> list[Member]:
+    def follows(member: Member) -> bool:
+        status = member.ready().ctl("endpoint", "status", "--write-out=fields")
+        own, leader = re.findall(r'"(?:MemberID|Leader)" : (\d+)', status)
+        return own != leader
+
+    return sorted(members, key=follows)
+
+
+@contextmanager
+def paused(member: Member) -> Iterator[None]:
+    member.process.send_signal(signal.SIGSTOP)
+    yield
+    member.process.send_signal(signal.SIGCONT)
+
+
+def read(member: Member, seconds: float) -> str:
+    """One read over plain HTTP. Unlike etcdctl, it is sent at once, and not retried."""
+    address = member.url.partition("//")[2]
+    with closing(HTTPConnection(address, timeout=seconds)) as connection:
+        try:
+            connection.request("POST", "/v3/kv/range", '{"key": "YQ=="}')
+            return connection.getresponse().read().decode()
+        except OSError:
+            return ""
+
+
+def refused_requests(new_members: NewMembers) -> Iterator[str]:
+    (member,) = started(new_members(1, "--quota-backend-bytes=3000000"))
+    for value in "123":
+        member.ctl("put", "/a", value)
+    member.ctl("compact", "3")
+    yield member.ctl("get", "/a", "--rev=2")
+    yield member.ctl("get", "/a", "--rev=1000")
+    yield member.ctl("put", "/a", stdin="x" * 1_800_000)
+    yield until("Error", lambda: member.ctl("put", "/a", stdin="x" * 1_000_000))
+    for name in ("root", "guest"):
+        member.ctl("user", "add", f"{name}:secret")
+    member.ctl("user", "grant-role", "root", "root")
+    member.ctl("auth", "enable")
+    yield member.ctl("get", "/a")
+    yield member.ctl("get", "/a", "--user=root:wrong", "--dial-timeout=20s")
+    yield member.ctl("get", "/a", "--user=guest:secret", "--dial-timeout=20s")
+
+
+def lost_quorum(new_members: NewMembers) -> Iterator[str]:
+    survivor, other = started(new_members(2))
+    other.stop()
+    yield survivor.ctl("put", "/a", "1", seconds=1)
+    yield survivor.ctl("put", "/a", "1", seconds=30)
+    yield survivor.ctl("endpoint", "status")
+
+
+def paused_leader(new_members: NewMembers) -> Iterator[str]:
+    members = started(new_members(3))
+
+    def pause(seconds: float) -> str:
+        leader, follower, _ = leader_first(members)
+        with paused(leader):
+            answer = read(follower, seconds)
+        return answer + "".join(member.said() for member in members)
+
+    yield until("heartbeat on time", lambda: pause(0.5))  # too short for an election
+    yield until("leader changed", lambda: pause(20))
+
+
+def damaged_member(new_members: NewMembers) -> Iterator[str]:
+    members = started(new_members(3, "--snapshot-count=5"))
+    *_, member = leader_first(members)
+    until("saved snapshot", lambda: member.ctl("put", "/a", "good") + member.said())
+    member.ctl("put", "/a", "the last one")
+    member.stop()
+    data = member.folder / "data"
+    (data / "member/snap/db").unlink()
+    yield member.last_words()
+
+    (wal,) = data.glob("member/wal/*.wal")
+    wal.write_bytes(wal.read_bytes().replace(b"good", b"evil"))
+    yield member.last_words()
+
+    flags = member.flags
+    for state in ("new", "existing"):
+        shutil.rmtree(data)
+        member.flags = (*flags, f"--initial-cluster-state={state}")
+        yield member.last_words()
+
+    shutil.rmtree(data)
+    alone = f"--initial-cluster={member.folder.name}={member.peer_url}"
+    member.flags = (*flags, alone)
+    yield until("mismatch", member.start().said)
+
+
+def wrong_certificates(new_members: NewMembers) -> Iterator[str]:
+    (member,) = new_members(1)
+    now = datetime.now(UTC)
+    day = timedelta(days=1)
+    ca = CA.create("test", "ecdsa-p256", 9 * day, now - 3 * day)
+    request = LeafRequest("server", "test")
+    authority = member.folder / "ca.pem"
+    authority.write_bytes(ca.certificate_pem)
+    valid = member.folder / "valid.pem"
+    valid.write_bytes(ca.issue(request, "ecdsa-p256", day, now).pem)
+    expired = member.folder / "expired.pem"
+    expired.write_bytes(ca.issue(request, "ecdsa-p256", day, now - 2 * day).pem)
+    member.flags += (f"--cert-file={valid}", f"--key-file={valid}")
+    member.flags += (f"--trusted-ca-file={authority}", "--client-cert-auth")
+    member.url = member.url.replace("http:", "https:")
+    member.start()
+
+    def put(pair: Path, *flags: str) -> str:
+        files = (f"--cert={pair}", f"--key={pair}")
+        return member.ctl("put", "/a", "1", *files, *flags, seconds=2)
+
+    until("OK", lambda: put(valid, f"--cacert={authority}"))
+    read(member, 5)
+    yield put(valid)  # this client does not know the CA
+    put(expired, f"--cacert={authority}")
+    yield member.said()
+
+
+CAUSES = {
+    "A request is refused": refused_requests,
+    "A request gets no answer": lost_quorum,
+    "The cluster is slow": paused_leader,
+    "A member does not start or join": damaged_member,
+    "TLS fails": wrong_certificates,
+}
+
+
+@pytest.mark.parametrize("heading", sorted({*TEXTS, *CAUSES}))
+def test_etcd_says_each_text(new_members: NewMembers, heading: str) -> None:
+    said = "\n".join(CAUSES[heading](new_members))
+    for text in TEXTS[heading]:
+        pattern = re.sub(r"\bN\b", "[0-9a-f]+", re.escape(text))
+        assert re.search(pattern, said), text
+
+
+def test_the_binary_has_the_texts_that_are_not_provoked(programs: Path) -> None:
+    binary = (programs / "etcd").read_bytes()
+    texts = re.findall(r"`([^`]+)` †", PAGE)
+    assert texts
+    assert [text for text in texts if text.encode() not in binary] == []
