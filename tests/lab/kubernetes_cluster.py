@@ -12,7 +12,6 @@ import io
 import json
 import shutil
 import subprocess
-import sys
 import tarfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -21,15 +20,14 @@ from pathlib import Path
 from typing import Any
 
 from etcdops.lab.machine import Machine
-from etcdops.paths import ROOT
-from tests.hosts import NAMES, PLACE, VERSION, Hosts, Project, mirrors
+from tests.hosts import NAMES, PLACE, VERSION, Hosts, Project
 from tests.lab import guide
 from tests.lab.adoption import skeleton
+from tests.lab.conda import conda_programs
 from tests.lab.guide import ADDRESS
 from tests.lab.prometheus import unpacked
 
 RELEASE = "1.34.3"
-PROGRAMS = Path(f"/var/cache/etcdops-lab/kubernetes-{RELEASE}")
 FILES = Path(__file__).with_name("kubernetes_files")  # that each host gets
 PACKAGES = (
     "containerd",
@@ -166,11 +164,7 @@ def download() -> Path:
     packages = [
         f"kubernetes-{part}=={RELEASE}" for part in ("server", "node", "client")
     ]
-    install = [sys.executable, "-m", "dev.conda_forge", str(PROGRAMS), *packages]
-    with mirrors():
-        if not PROGRAMS.exists():
-            subprocess.run(install, cwd=ROOT, check=True, timeout=600)
-    return PROGRAMS / "bin"
+    return conda_programs(f"kubernetes-{RELEASE}", *packages)
 
 
 def _install(hosts: Hosts, names: Sequence[str]) -> None:

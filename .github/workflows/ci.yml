@@ -1,0 +1,24 @@
+# This workflow has never run on GitHub. tests/lab/test_workflow.py checks it with
+# actionlint. .ci/run itself has only run on Debian 12, for which GitHub has no runner.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    # No container, because the tests start their hosts with systemd-nspawn.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      # The runner's PATH has Go, which some slow tests need.
+      - run: sudo env "PATH=$PATH" .ci/run

@@ -1,0 +1,22 @@
+"""Programs from conda-forge, which stay in the lab's cache."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+from etcdops.lab.cache import CACHE
+from etcdops.paths import ROOT
+from tests.hosts import mirrors
+
+
+def conda_programs(name: str, *packages: str) -> Path:
+    """The folder with the programs of ``packages``. Other versions need another
+    ``name``."""
+    folder = CACHE / name
+    install = [sys.executable, "-m", "dev.conda_forge", str(folder), *packages]
+    with mirrors():
+        if not folder.exists():
+            subprocess.run(install, cwd=ROOT, check=True, timeout=600)
+    return folder / "bin"

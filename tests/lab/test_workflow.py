@@ -1,0 +1,27 @@
+"""The workflow for GitHub is valid. No test can run it."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from etcdops.paths import ROOT
+from tests.lab.conda import conda_programs
+
+RELEASE = "1.7.12"
+
+
+@pytest.mark.third_party
+def test_actionlint_finds_nothing() -> None:
+    programs = conda_programs(f"actionlint-{RELEASE}", f"actionlint=={RELEASE}")
+    shellcheck = Path(sys.executable).with_name("shellcheck")
+    workflow = ROOT / ".github/workflows/ci.yml"
+    subprocess.run(
+        [programs / "actionlint", f"-shellcheck={shellcheck}", workflow],
+        check=True,
+        timeout=60,
+    )
+    assert " .ci/run\n" in workflow.read_text()
