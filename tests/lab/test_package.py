@@ -1,18 +1,22 @@
-"""The installed package: a wheel, built here, in a fresh environment outside of the
-checkout."""
+"""The installed package: a wheel, built from the source archive, in a fresh
+environment outside of the checkout."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
+from email import message_from_bytes
 from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
 
+from etcdops import __version__
 from etcdops.doctor.dev_packages import LOCKED, UV
 from etcdops.paths import ROOT
+from tests import namespaces
 from tests.hosts import Hosts
 from tests.lab.conftest import NewProject
 from tests.process import Done, Process
@@ -21,25 +25,39 @@ from tests.process import Done, Process
 DEBIAN_PYTHON = "/usr/bin/python3"
 
 
+def build(kind: str, source: Path, empty_folder: Path) -> Path:
+    command = [sys.executable, "-m", "hatchling", "build", "-t", kind]
+    subprocess.run([*command, "-d", empty_folder], cwd=source, check=True, timeout=120)
+    (built,) = empty_folder.iterdir()
+    return built
+
+
+def files_in(top: Path, *folders: str) -> set[str]:
+    return {
+        str(path.relative_to(top))
+        for folder in folders
+        for path in (top / folder).rglob("*")
+        if path.is_file() and "__pycache__" not in path.parts
+    }
+
+
 @pytest.fixture(scope="module")
-def environment(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The source archive, unpacked."""
+    folder = tmp_path_factory.mktemp("source")
+    shutil.unpack_archive(build("sdist", ROOT, folder), folder)
+    return folder / f"etcdops-{__version__}"
+
+
+@pytest.fixture(scope="module")
+def wheel(source: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build("wheel", source, tmp_path_factory.mktemp("wheel"))
+
+
+@pytest.fixture(scope="module")
+def environment(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A virtual environment with what requirements.lock names, and etcdops."""
-    folder = tmp_path_factory.mktemp("package")
-    subprocess.run(
-        [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", folder],
-        cwd=ROOT,
-        check=True,
-    )
-    (wheel,) = folder.glob("*.whl")
-    with ZipFile(wheel) as archive:
-        packed = {name.removeprefix("etcdops/") for name in archive.namelist()}
-    for name in ("files", "templates"):  # without which a task would fail
-        assert {
-            str(path.relative_to(ROOT))
-            for path in (ROOT / name).rglob("*")
-            if path.is_file()
-        } <= packed
-    venv = folder / "venv"
+    venv = tmp_path_factory.mktemp("package") / "venv"
     is_new = (
         subprocess.run(
             [DEBIAN_PYTHON, "-c", "import sys; assert sys.version_info >= (3, 11)"]
@@ -68,7 +86,7 @@ def environment(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Path:
     ]
     # to compile all modules takes longer than what is run here
     install += ["--no-deps", "--no-compile"]
-    with hosts.outside():
+    with namespaces.outside():
         subprocess.run(
             [*UV, "install", "--python", venv, *LOCKED, ROOT / "requirements.lock"],
             check=True,
@@ -76,6 +94,31 @@ def environment(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Path:
         )
         subprocess.run([*install, wheel], check=True, timeout=60)
     return venv
+
+
+def test_the_wheel_has_every_file_and_its_metadata(wheel: Path) -> None:
+    info = f"etcdops-{__version__}.dist-info"
+    with ZipFile(wheel) as archive:
+        packed = {name.removeprefix("etcdops/") for name in archive.namelist()}
+        metadata = message_from_bytes(archive.read(f"{info}/METADATA"))
+    assert files_in(ROOT, "docs", "files", "templates") <= packed
+    assert files_in(ROOT / "etcdops", ".") <= packed
+    assert f"{info}/licenses/LICENSE" in packed
+    assert metadata["License-Expression"] == "Apache-2.0"
+    assert f"\n## {metadata['Version']}" in (ROOT / "CHANGELOG.md").read_text()
+
+
+@pytest.mark.slow
+def test_the_source_archive_works_as_a_checkout(source: Path, tmp_path: Path) -> None:
+    assert files_in(source, "dev", "tests") == files_in(ROOT, "dev", "tests")
+    copy = shutil.copytree(source, tmp_path / "copy")
+    with namespaces.outside():
+        subprocess.run(["./inv", "gen-ca"], cwd=copy, check=True, timeout=300)
+
+    # An archive of a checkout that is in use has none of its secrets.
+    shutil.copy(copy / "pki/ca-key.pem", copy / "identity.txt")
+    shutil.unpack_archive(build("sdist", copy, tmp_path / "dist"), tmp_path)
+    assert files_in(tmp_path / source.name, ".") == files_in(source, ".")
 
 
 # All that its tasks may import, but for the checks of `verify`, which needs more
@@ -90,7 +133,10 @@ for module in pkgutil.walk_packages(etcdops.__path__, "etcdops."):
 
 def test_no_module_needs_more_than_is_installed(environment: Path) -> None:
     subprocess.run(
-        [environment / "bin/python", "-c", EVERY_MODULE], check=True, timeout=60
+        [environment / "bin/python", "-c", EVERY_MODULE],
+        cwd=environment,
+        check=True,
+        timeout=60,
     )
 
 
