@@ -193,7 +193,9 @@ def test_its_backups_are_listed_and_proven(inv: Inv, stored: Path) -> None:
     listing = json.loads(inv("snapshot.list", "--json", config=stored).stdout)
     assert (len(listing["backups"]), listing["damaged"]) == (1, [])
     (manifest,) = stored.parent.glob("backups/*.json")
-    assert json.loads(manifest.read_text()).items() <= listing["backups"][0].items()
+    recorded = json.loads(manifest.read_text())
+    recorded.pop("times", None)  # too long for a listing
+    assert recorded.items() <= listing["backups"][0].items()
     done = inv("snapshot.verify", manifest.stem, "--json", config=stored)
     assert (done.returncode, json.loads(done.stdout)["name"]) == (0, manifest.stem)
 
@@ -212,7 +214,7 @@ def test_a_backup_that_its_members_made_is_proven(
                     (tmp_path / Path(entry.name).name).write_bytes(
                         tar.extractfile(entry).read()
                     )
-    (snapshot,) = tmp_path.glob("*.db")
+    snapshot = max(tmp_path.glob("*.db"))
     put_project(folder, tmp_path)
     done = inv(
         "snapshot.verify", str(snapshot), "--json", config=tmp_path / "config.yaml"

@@ -21,6 +21,9 @@ from tests.lab.members import keep_certificates, let_in
 # they may find something about the machine that the tests run on
 LOOKS = {"doctor", "check"}
 RELEASES = sorted(HERE.glob("stored-*"))
+without_revocation_list = pytest.mark.parametrize(
+    "release", [HERE / "stored-353b953"], ids=["353b953"], indirect=True
+)
 
 
 @pytest.fixture(
@@ -110,6 +113,7 @@ def test_its_backup_is_restored(old_cluster: Project) -> None:
 
 
 @pytest.mark.slow
+@without_revocation_list
 def test_the_first_revocation_gives_its_members_a_list(old_cluster: Project) -> None:
     """They have none, so this restarts them."""
     process = "systemctl show -P MainPID etcd"
@@ -128,6 +132,7 @@ def test_the_first_revocation_gives_its_members_a_list(old_cluster: Project) -> 
 
 
 @pytest.mark.slow
+@without_revocation_list
 def test_a_removed_member_is_shut_out_after_a_restart(old_cluster: Project) -> None:
     """The others were started without a list.
 
