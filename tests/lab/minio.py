@@ -35,17 +35,16 @@ class Minio:
             "MINIO_ROOT_PASSWORD": SECRET,
             "MINIO_BROWSER": "off",
             "MINIO_UPDATE": "off",
-            "MC_HOST_test": self.url.replace("//", f"//{ADMIN}:{SECRET}@"),
         }
 
     @contextmanager
     def running(self) -> Iterator[Minio]:
-        """With an empty bucket."""
+        """Without a bucket."""
         address = f"--address={self.url.removeprefix('http://')}"
         command = [self.programs / "minio", "server", address, self.folder / "data"]
         with subprocess.Popen(command, env=self._env) as process:
             try:
-                until("created", lambda: self._mc("mb", f"test/{BUCKET}", check=False))
+                until("Uptime", lambda: self.mc(ADMIN, "admin", "info", "test"))
                 yield self
             finally:
                 process.kill()
@@ -53,20 +52,23 @@ class Minio:
     def add_user(self, name: str, policy: str) -> None:
         file = self.folder / "policy.json"
         file.write_text(policy)
-        self._mc("admin", "user", "add", "test", name, SECRET)
-        self._mc("admin", "policy", "create", "test", name, str(file))
-        self._mc("admin", "policy", "attach", "test", name, f"--user={name}")
+        self.mc(ADMIN, "admin", "user", "add", "test", name, SECRET)
+        self.mc(ADMIN, "admin", "policy", "create", "test", name, str(file))
+        attach = ("admin", "policy", "attach", "test", name, f"--user={name}")
+        assert "Attached" in self.mc(ADMIN, *attach)
 
     def bucket(self, user: str) -> Any:
         session = boto3.Session(user, SECRET, region_name="us-east-1")
         return session.resource("s3", endpoint_url=self.url).Bucket(BUCKET)
 
-    def _mc(self, *words: str, check: bool = True) -> str:
+    def mc(self, user: str, *words: str) -> str:
+        """What MinIO's client prints. It knows this server as ``test``."""
+        login = self.url.replace("//", f"//{user}:{SECRET}@")
         return subprocess.run(
             [self.programs / "mc", *words],
-            env=self._env,
+            env={**self._env, "MC_HOST_test": login},
             stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
             text=True,
-            check=check,
             timeout=60,
         ).stdout

@@ -75,7 +75,7 @@ def copy_as_it_was(minio: Minio, when: datetime, folder: Path) -> None:
 def test_old_versions_and_the_identity_outlast_the_control_machine(
     hosts: Hosts, minio: Minio, tmp_path: Path
 ) -> None:
-    minio.bucket(ADMIN).Versioning().enable()
+    minio.bucket(ADMIN).create(ObjectLockEnabledForBucket=True)
     minio.add_user(CONTROL, POLICY)
     keys = age(tmp_path)
     public = {"recipients": keys.recipients}
@@ -108,6 +108,8 @@ def test_old_versions_and_the_identity_outlast_the_control_machine(
         named = {"Key": version.key, "VersionId": version.id}
         assert "Deleted" not in bucket.delete_objects(Delete={"Objects": [named]})
     for file in list(bucket.objects.all()):
+        purge = ("rm", "--force", "--purge", f"test/{BUCKET}/{file.key}")
+        assert "forbidden" in minio.mc(CONTROL, *purge)
         file.put(Body=b"overwritten")
         file.delete()
     assert snapshots(bucket) == []
@@ -121,6 +123,7 @@ def test_old_versions_and_the_identity_outlast_the_control_machine(
 
 
 def test_credentials_that_cannot_delete(hosts: Hosts, minio: Minio) -> None:
+    minio.bucket(ADMIN).create()
     minio.add_user(CONTROL, POLICY.replace('"s3:DeleteObject", ', ""))
     bucket = minio.bucket(CONTROL)
     control = machine(hosts, minio, CONTROL)
