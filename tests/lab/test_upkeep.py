@@ -4,7 +4,6 @@ has nothing to do."""
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -88,8 +87,11 @@ def backdate_certificates(project: Project, age: timedelta) -> None:
     make_leaves(keystore, config.members, issued)
     certificate.issue(keystore, Application(name="shop", prefix="/shop/"), issued)
     for name in NAMES:
-        for path in (paths.SERVER, paths.SERVER_KEY, paths.PEER, paths.PEER_KEY):
-            pem = (pki / MEMBERS / name / Path(path).name).read_text()
+        folder = pki / MEMBERS / name
+        for role, path in (("server", paths.SERVER), ("peer", paths.PEER)):
+            # on a host, a certificate and its key are one file
+            pem = (folder / f"{role}.pem").read_text()
+            pem += (folder / f"{role}-key.pem").read_text()
             write = f"printf %s '{pem}' >{path}; sha256sum {path} >>{paths.WRITTEN}"
             project.hosts.sh(name, write)
 
