@@ -261,11 +261,6 @@ def test_ufw(new: Project, hosts: Hosts) -> None:
     assert open_ports(hosts, CLIENT, FIRST) == [2379]
     assert new.inv("deploy").ok().stdout.startswith("nothing to do")
     new.inv("reboot", FIRST).ok()
-    # The second member keeps its rules, although config.yaml no longer has it.
-    configure(new, members=members(FIRST))
-    plan = new.inv("remove-member", THIRD, "--dry-run").ok().stdout
-    assert set(re.findall(r"(\w+) +ufw delete", plan)) == {THIRD}
-    configure(new, members=members(*ALL))
     new.as_planned("remove-member", THIRD, "--yes")
     assert open_ports(hosts, THIRD, FIRST) == [2379]
     assert own_rule in hosts.sh(SECOND, "ufw show added")

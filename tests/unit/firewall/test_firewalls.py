@@ -8,8 +8,11 @@ import pytest
 from pydantic import ValidationError
 
 from etcdops.config.settings import FirewallSection
+from etcdops.etcd.etcdctl_output import ClusterMember
+from etcdops.firewall.ports import RuleChanges
 from etcdops.firewall.rules import Rule, RuleCommands, due_commands, wanted_rules
 from etcdops.firewall.ufw import Ufw
+from etcdops.runs.steps import Step
 from tests.unit.build import config
 from tests.unit.firewall.samples import firewalld, keeping, rich_rule, zone
 
@@ -94,6 +97,17 @@ def test_the_rules_of_a_member() -> None:
         ("10.1.0.0/16", 2382),
         ("192.0.2.12/32", 2382),
     ]
+
+
+def test_no_rule_is_removed_while_config_yaml_lacks_another_member() -> None:
+    five = [
+        ClusterMember(n, f"etcd0{n}", (f"https://192.0.2.1{n}:2380",), (), False)
+        for n in range(1, 6)
+    ]
+    four = five[:4]
+    changes = RuleChanges(remove=Step(["etcd01  ufw delete ..."], lambda: None))
+    assert not changes.sparing(config(), five, five[-1]).remove.lines
+    assert changes.sparing(config(), four, four[-1]).remove.lines
 
 
 def test_no_rule_is_removed_without_the_key_or_the_dns() -> None:
