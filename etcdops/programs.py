@@ -116,7 +116,7 @@ CHECKUP = FACTS.including("firewall", "checkup")
 METRICS_STATE = FACTS.including("metrics-state")
 STATUS = _for_member("pod-log", "client", "etcd-status")
 SERVICE_STATUS = _for_member("pod-log", "etcd-status")
-DATA_REVISION = _for_member("client", "data-revision")
+DATA_REVISION = _for_member("client", "member-metric", "data-revision")
 FIND_ETCD = _program("find-etcd")
 # without client.sh, which only knows an etcd that is deployed or adopted
 INSPECT_ETCD = _for_member("pod-log", "inspect-etcd", "etcd-status")
@@ -142,7 +142,9 @@ DRILL = _for_member("temporary-etcd", "drill")
 REPLAY = _program("temporary-etcd", "replay")
 REPLAY_SITE = _for_member("replay-site")
 SEND_WAL_FILE = _program("find-wal-file", "send-wal-file")
-FOLLOW_WAL = _for_member("client", "wal-files", "find-wal-file", "follow-wal")
+FOLLOW_WAL = _for_member(
+    "client", "member-metric", "wal-files", "find-wal-file", "follow-wal"
+)
 WAL_SINCE = _for_member("wal-files", "wal-since")
 
 # Changes

@@ -1,6 +1,6 @@
 # Answers questions about the member's WAL, one on each line of standard input, until
 # that ends. An empty line ends each answer. etcdops/pitr/archiver/remote_wal.py asks
-# them. client.sh, wal-files.sh and find-wal-file.sh come before this.
+# them. client.sh, member-metric.sh, wal-files.sh and find-wal-file.sh come before this.
 trap '[ $? = 0 ] || echo failed' EXIT
 
 ask() { # KEY WORD...: reports what etcdctl prints last, which comes after its warnings
@@ -17,6 +17,8 @@ look() {
     ask status endpoint status
     # rounded up, so that nothing in that revision was written later
     report time $(($(date +%s) + 1))
+    # `etcdctl auth status` would add an entry to the WAL, and 3.4 does not have it.
+    report auth_revision "$(member_metric etcd_debugging_auth_revision)"
     # A restore may have put another folder in its place while etcdctl has waited.
     # shellcheck disable=SC2154 # member.sh sets it
     cd -- "$member_wal" 2>/dev/null || give_up 'its WAL is not there'

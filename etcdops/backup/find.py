@@ -35,7 +35,9 @@ class Snapshot:
     path: Path
     info: SnapshotInfo
     manifest: Manifest | None
-    made_for: int = 0  # if an etcd has made it in this run: for which revision
+    # If an etcd has made it in this run: for which revision, and with which users.
+    made_for: int = 0
+    auth_revision: int = 0
 
     @property
     def revision(self) -> int:
@@ -48,7 +50,8 @@ class Snapshot:
         if not self.made_for:
             return self.info.sha256[:8]
         origin = self.manifest.cluster_id if self.manifest else self.name
-        return hashlib.sha256(f"{origin} {self.made_for}".encode()).hexdigest()[:8]
+        point = f"{origin} {self.made_for} {self.auth_revision}"
+        return hashlib.sha256(point.encode()).hexdigest()[:8]
 
 
 @dataclass

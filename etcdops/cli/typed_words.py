@@ -72,6 +72,8 @@ def _words_of_time(begin: str, following: Sequence[str]) -> int:
     count = 0
     text = begin
     for number, word in enumerate(following, 1):
+        if word.startswith("--"):  # to compile all spellings takes 50 ms
+            break
         is_rest = REST_OF_A_TIME.fullmatch(word) and number == count + 1
         if is_spelling(f"{text} {word}") or (is_rest and is_time(text)):
             count = number

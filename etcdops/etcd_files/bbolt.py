@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import islice
-from operator import add, lt
+from operator import lt
 from pathlib import Path
 from typing import Any, NoReturn, Self
 
@@ -37,9 +37,9 @@ MAX_KEY = 32768  # bytes; bbolt accepts no longer key
 # id, flags, number of elements, number of pages that follow and belong to it
 PAGE = struct.Struct("<QHHI")
 HEADER = PAGE.size
-# bytes, in a branch (position, key size, page) and in a leaf (flags, position, key
-# size, value size)
-ELEMENT = 16
+BRANCH_ELEMENT = struct.Struct("<IIQ")  # position, key size, page
+LEAF_ELEMENT = struct.Struct("<IIII")  # flags, position, key size, value size
+ELEMENT = LEAF_ELEMENT.size
 
 MAGIC = 0xED0CDAED
 VERSION = 2
@@ -54,30 +54,18 @@ _META = struct.Struct("<IIIIQQQQQQ")
 BUCKET_HEADER = struct.Struct("<QQ")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Page:
     """The elements of a page. Values are read when they are asked for."""
 
     is_leaf: bool
     keys: list[bytes]
-    children: tuple[int, ...]
-    flags: tuple[int, ...]
+    children: list[int]
+    # each with its key, and where in the page it begins and ends
+    values: list[tuple[bytes, int, int]]
+    buckets: list[tuple[bytes, int, int]]
     read: Callable[[int, int], bytes]
-    value_starts: list[int]
-    value_ends: list[int]
-    offset: int = 0  # in the file
-
-    def place_of(self, key: bytes) -> int:
-        """Where in the file the value of ``key`` begins."""
-        return self.offset + self.value_starts[self.keys.index(key)]
-
-    def items(self, *, buckets: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """Keys and values of a leaf, without its buckets; or only its buckets."""
-        for key, flags, start, end in zip(
-            self.keys, self.flags, self.value_starts, self.value_ends, strict=True
-        ):
-            if (flags & BUCKET == BUCKET) is buckets:
-                yield key, self.read(start, end)
+    offset: int  # in the file
 
 
 @dataclass(frozen=True)
@@ -129,7 +117,8 @@ class Database:
         """The keys and values of a bucket, in order; none if it does not exist. Keeps
         one page in memory."""
         for leaf in self._bucket_leaves(name):
-            yield from leaf.items()
+            for key, start, end in leaf.values:
+                yield key, leaf.read(start, end)
 
     def last_key(self, name: bytes) -> bytes | None:
         leaf = next(self._bucket_leaves(name, backwards=True), None)
@@ -138,8 +127,9 @@ class Database:
     def place_of(self, name: bytes, key: bytes) -> int:
         """Where in the file the value of a key of this bucket begins."""
         for leaf in self._bucket_leaves(name):
-            if key in leaf.keys:
-                return leaf.place_of(key)
+            for other, start, _ in leaf.values:
+                if other == key:
+                    return leaf.offset + start
         raise DamagedData(f"{self.path}: has no {key.decode()}", hint=DamagedData.HINT)
 
     def buckets(self) -> list[bytes]:
@@ -230,24 +220,23 @@ class Database:
                 self._damaged(number)
             if not page.is_leaf:
                 waiting.extend(zip(page.children, keys, (*keys[1:], high), strict=True))
-            elif any(page.flags):
-                for _, value in page.items(buckets=True):
-                    bucket = self._open_bucket(value, number)
-                    if isinstance(bucket, int):
-                        roots.add(bucket)
-                        waiting.append((bucket, b"", None))
-                    elif not _in_order(bucket.keys):
-                        self._damaged(number)
+            for _, start, end in page.buckets:
+                bucket = self._open_bucket(page.read(start, end), number)
+                if isinstance(bucket, int):
+                    roots.add(bucket)
+                    waiting.append((bucket, b"", None))
+                elif not _in_order(bucket.keys):
+                    self._damaged(number)
 
     def _bucket_leaves(self, name: bytes, *, backwards: bool = False) -> Iterator[Page]:
         for leaf in self._leaves(self.meta.root):
-            for key, value in leaf.items(buckets=True):
+            for key, start, end in leaf.buckets:
                 if key == name:
-                    bucket = self._open_bucket(value)
+                    bucket = self._open_bucket(leaf.read(start, end))
                     if isinstance(bucket, int):
                         yield from self._leaves(bucket, backwards=backwards)
                     else:
-                        offset = leaf.place_of(name) + BUCKET_HEADER.size
+                        offset = leaf.offset + start + BUCKET_HEADER.size
                         yield replace(bucket, offset=offset)
 
     def _leaves(self, root: int, *, backwards: bool = False) -> Iterator[Page]:
@@ -271,7 +260,7 @@ class Database:
         data = value[BUCKET_HEADER.size :]
         inline = self._parse(page, lambda start, end: data[start:end], len(data))
         # such a bucket has no others in it
-        if not inline.is_leaf or any(inline.items(buckets=True)):
+        if not inline.is_leaf or inline.buckets:
             self._damaged(page)
         return inline
 
@@ -281,17 +270,14 @@ class Database:
 
         Marks all of them as ``used``; ``DamagedData`` if one is already.
         """
-        if not 1 < page < self.meta.pages:
+        meta = self.meta
+        if not 1 < page < meta.pages:
             self._damaged(page)
-        data = self._read(page * self.meta.page_size, self.meta.page_size)
+        data = self._read(page * meta.page_size, meta.page_size)
         number, flags, _, overflow = PAGE.unpack_from(data)
         end = page + overflow + 1
-        if (
-            number != page
-            or flags not in kinds
-            or end > self.meta.pages
-            or any(used[page:end])
-        ):
+        is_used = 1 in used[page:end]
+        if number != page or flags not in kinds or end > meta.pages or is_used:
             self._damaged(page)
         used[page:end] = b"\1" * (overflow + 1)
         return data, overflow
@@ -333,29 +319,30 @@ def parse_page(read: Callable[[int, int], bytes], length: int, offset: int = 0) 
     body = HEADER + ELEMENT * count
     if body > length:
         raise ValueError("more elements than there is room")
-    leaf = flags == LEAF
-    form = "<" + count * ("IIII" if leaf else "IIQ")
-    numbers = struct.unpack(form, read(HEADER, body))
-    positions = numbers[1::4] if leaf else numbers[0::3]
-    sizes = numbers[2::4] if leaf else numbers[1::3]
-    # a position counts from its element
-    starts = list(map(add, positions, range(HEADER, body, ELEMENT)))
-    ends = list(map(add, starts, sizes))
-    value_ends = list(map(add, ends, numbers[3::4])) if leaf else ends
-    if count and (
-        min(starts) < body or max(value_ends) > length or max(sizes) > MAX_KEY
-    ):
-        raise ValueError("an element that points out of the page")
-    return Page(
-        is_leaf=leaf,
-        keys=list(map(read, starts, ends)),
-        children=() if leaf else numbers[2::3],
-        flags=numbers[0::4] if leaf else (),
-        read=read,
-        value_starts=ends,
-        value_ends=value_ends,
-        offset=offset,
-    )
+    page = Page(flags == LEAF, [], [], [], [], read, offset)
+    form = LEAF_ELEMENT if page.is_leaf else BRANCH_ELEMENT
+    element = HEADER  # a position counts from its element
+    for numbers in form.iter_unpack(read(HEADER, body)):
+        if page.is_leaf:
+            flags, position, key_size, value_size = numbers
+        else:
+            position, key_size, child = numbers
+            value_size = 0
+        start = element + position
+        key_end = start + key_size
+        end = key_end + value_size
+        if start < body or end > length or key_size > MAX_KEY:
+            raise ValueError("an element that points out of the page")
+        key = read(start, key_end)
+        page.keys.append(key)
+        if not page.is_leaf:
+            page.children.append(child)
+        elif flags & BUCKET:
+            page.buckets.append((key, key_end, end))
+        else:
+            page.values.append((key, key_end, end))
+        element += ELEMENT
+    return page
 
 
 def _in_order(keys: Sequence[Any]) -> bool:

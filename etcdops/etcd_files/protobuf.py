@@ -4,13 +4,14 @@ without a schema."""
 from __future__ import annotations
 
 from collections import defaultdict
-from functools import lru_cache
 
 LONGEST_VARINT = 10  # bytes
 
 
 def read_varint(data: bytes, at: int) -> tuple[int, int]:
     """The integer that begins at ``at``, and where it ends."""
+    if at < len(data) and data[at] < 0x80:
+        return data[at], at + 1
     number = shift = 0
     for byte in data[at : at + LONGEST_VARINT]:
         number |= (byte & 0x7F) << shift
@@ -20,7 +21,6 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
     return number, at + shift // 7
 
 
-@lru_cache(maxsize=1024)  # lengths, and the revision that is being written
 def varint(number: int) -> bytes:
     """``number`` as protobuf writes it."""
     encoded = bytearray()

@@ -25,8 +25,11 @@ class Message:
 
     if TYPE_CHECKING:
 
+        def __init__(self, **fields: object) -> None:
+            """A field that is None is not set."""
+
         @classmethod
-        def FromString(cls, data: bytes) -> Self:
+        def FromString(cls, data: bytes | bytearray) -> Self:
             """``DecodeError`` if ``data`` is no protobuf."""
 
         def WhichOneof(self, name: str) -> str | None: ...

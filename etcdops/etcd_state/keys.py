@@ -1,7 +1,8 @@
 """The keys of a member, without their history.
 
 They are in a file of SQLite, so that millions need no more memory than a few. Each row
-is an element of etcd's bucket `key`, byte for byte, and the rows are in its order.
+has an element of etcd's bucket `key`, byte for byte: its place, followed by its record.
+The rows are in the order of that bucket.
 """
 
 from __future__ import annotations
@@ -11,12 +12,11 @@ import struct
 from collections.abc import Iterable, Iterator
 from heapq import merge
 from itertools import takewhile
+from operator import itemgetter
 from pathlib import Path
-from typing import NamedTuple
 
 from etcdops.etcd.key_format import KeyValue, range_end
-from etcdops.etcd_files.protobuf import message, varint
-from etcdops.etcd_files.schema import DecodeError, Message, declared, field
+from etcdops.etcd_files.schema import Message, declared, field
 from etcdops.etcd_state.history_hash import HistoryHash
 
 # The file lives as long as one run, so it needs no protection against a crash.
@@ -25,11 +25,12 @@ PRAGMA journal_mode = OFF;
 PRAGMA synchronous = OFF;
 PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA cache_size = -16000; -- KiB
-CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, place BLOB, record BLOB);
+CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, element BLOB);
 CREATE INDEX by_lease ON keys (lease, key) WHERE lease != 0;
 """
 PLACE = struct.Struct(">QcQ")
-PUT = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?)"
+RECORD = slice(PLACE.size, None)  # of an element
+PUT = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?)"
 # Bytes of new keys that wait in memory. SQLite is faster with many rows at a time, and
 # of a key that is written again and again it gets only the last value.
 MOST_WAITING = 1 << 20
@@ -37,51 +38,19 @@ OVERHEAD = 200  # bytes that a key takes there besides its name and value
 HASHES = 1 << 22  # each takes a byte of memory
 ALL_THAT_FOLLOW = b"\0"  # as the end of a range
 
+Row = tuple[bytearray, bytes | int, bytearray]
+
 
 @declared
-class _Record(Message):
+class Stored(Message):
+    """A record: etcd's mvccpb.KeyValue. That of a deletion has only the key."""
+
     key: bytes = field(1)
     created: int = field(2)
     changed: int = field(3)
     version: int = field(4)
     value: bytes = field(5)
     lease: int = field(6)
-
-
-class Stored(NamedTuple):
-    """An mvccpb.KeyValue. The defaults are what etcd compares a missing key as."""
-
-    key: bytes = b""
-    created: int = 0
-    changed: int = 0
-    version: int = 0
-    value: bytes = b""
-    lease: int = 0
-
-    @classmethod
-    def decode(cls, record: bytes) -> Stored:
-        """``ValueError`` if it is damaged. After a deletion, it has only the key."""
-        try:
-            one = _Record.FromString(record)
-        except DecodeError:
-            raise ValueError("the record of a key cannot be read") from None
-        return cls(one.key, one.created, one.changed, one.version, one.value, one.lease)
-
-    def encode(self) -> bytes:
-        """As etcd writes it. This takes a third of the time of ``protobuf.message``."""
-        key, created, changed, version, value, lease = self
-        record = b"\x0a%b%b\x10%b\x18%b\x20%b" % (
-            varint(len(key)),
-            key,
-            varint(created),
-            varint(changed),
-            varint(version),
-        )
-        if value:
-            record += b"\x2a%b%b" % (varint(len(value)), value)
-        if lease:
-            record += b"\x30%b" % varint(lease)
-        return record
 
 
 def place_of(revision: int, number: int = 0) -> bytes:
@@ -94,11 +63,10 @@ def _lease_column(lease: int) -> bytes | int:
     return lease and lease.to_bytes(8)
 
 
-def _row(key: bytes, lease: int, place: bytes, record: bytes) -> tuple[object, ...]:
+def _row(key: bytes, lease: int, element: bytes) -> Row:
     """sqlite3 looks for an adapter for each bytes and None, and so takes twice as long
     as with bytearray and 0."""
-    column = lease and _lease_column(lease)
-    return bytearray(key), column, bytearray(place), bytearray(record)
+    return bytearray(key), lease and _lease_column(lease), bytearray(element)
 
 
 class Keys:
@@ -115,9 +83,8 @@ class Keys:
         self._one_key = self._connection.cursor()  # a new one for each key takes longer
         self.history = HistoryHash()
         # `snapshot restore --bump-revision` writes a revision without a key
-        self._bump: list[tuple[bytes, bytes]] = []
-        # each with its place and its record
-        self._waiting: dict[bytes, tuple[Stored, bytes, bytes]] = {}
+        self._bump: list[bytes] = []
+        self._waiting: dict[bytes, Row] = {}
         self._waiting_size = 0
         # 1 for the hash of each key so far; it tells most new keys without a query
         self._hashes = bytearray(HASHES)
@@ -130,11 +97,7 @@ class Keys:
         return self._connection
 
     def _write_waiting(self) -> None:
-        rows = [
-            _row(new.key, new.lease, place, record)
-            for new, place, record in self._waiting.values()
-        ]
-        self._connection.executemany(PUT, rows)
+        self._connection.executemany(PUT, self._waiting.values())
         self._waiting.clear()
         self._waiting_size = 0
 
@@ -146,47 +109,49 @@ class Keys:
     def load(self, elements: Iterable[tuple[bytes, bytes]]) -> None:
         """Add what is left after these elements of a snapshot's bucket."""
 
-        def rows() -> Iterator[tuple[object, ...]]:
+        def rows() -> Iterator[Row]:
             for place, record in elements:
-                self.history.add(int.from_bytes(place[:8]), place + record)
+                element = place + record
+                self.history.add(int.from_bytes(place[:8]), element)
                 if not record:
-                    self._bump = [(place, record)]
+                    self._bump = [element]
                     continue
-                key, _, _, version, _, lease = Stored.decode(record)
+                stored = Stored.FromString(record)
+                key = stored.key
                 self._hashes[hash(key) % HASHES] = 1
-                yield _row(key, lease, place, record if version else b"")
+                yield _row(key, stored.lease, element if stored.version else b"")
 
         self._db.executemany(PUT, rows())
-        self._db.execute("DELETE FROM keys WHERE length(record) = 0")
+        self._db.execute("DELETE FROM keys WHERE length(element) = 0")
 
-    def elements(self) -> Iterator[tuple[bytes, bytes]]:
+    def elements(self) -> Iterator[bytes]:
         """The content of etcd's bucket, as it is after a compaction."""
-        return self._db.execute("SELECT place, record FROM keys ORDER BY rowid")
+        rows = self._db.execute("SELECT element FROM keys ORDER BY rowid")
+        return map(itemgetter(0), rows)
 
     def hash(self, compacted: int) -> int:
         """etcd's HashKV, if its history begins after the revision ``compacted``."""
         end = place_of(compacted + 1)
         elements = merge(self.elements(), self._bump)
-        older = takewhile(lambda element: element[0] < end, elements)
-        return self.history.after(map(b"".join, older), compacted)
+        older = takewhile(lambda element: element < end, elements)
+        return self.history.after(older, compacted)
 
     def get(self, key: bytes) -> Stored | None:
         if not self._hashes[hash(key) % HASHES]:
             return None
-        if waiting := self._waiting.get(key):
-            stored, _, _ = waiting
-            return stored
-        query = "SELECT record FROM keys WHERE key = ?"
-        row = self._one_key.execute(query, (bytearray(key),)).fetchone()
-        return Stored.decode(row[0]) if row else None
+        row = self._waiting.get(key)
+        if not row:
+            query = "SELECT element FROM keys WHERE key = ?"
+            row = self._one_key.execute(query, (bytearray(key),)).fetchone()
+        return Stored.FromString(row[-1][RECORD]) if row else None
 
     def in_range(self, key: bytes, end: bytes) -> Iterator[Stored]:
-        return map(Stored.decode, self._select("record", key, end))
+        for element in self._select("element", key, end):
+            yield Stored.FromString(element[RECORD])
 
     def with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
-        for stored in self.in_range(prefix, range_end(prefix)):
-            key, _, changed, version, value, lease = stored
-            yield KeyValue(key, value, changed, lease, version)
+        for one in self.in_range(prefix, range_end(prefix)):
+            yield KeyValue(one.key, one.value, one.changed, one.lease, one.version)
 
     def names_in_range(self, key: bytes, end: bytes) -> list[bytes]:
         return list(self._select("key", key, end))
@@ -206,22 +171,28 @@ class Keys:
         query = "SELECT lease, count(*) FROM keys WHERE lease != 0 GROUP BY lease"
         return {int.from_bytes(id_): number for id_, number in self._db.execute(query)}
 
-    def put(self, new: Stored, number: int) -> KeyValue:
+    def put(self, new: KeyValue, created: int, number: int) -> None:
         """Write a key as the change ``number`` of its revision."""
-        key, _, changed, version, value, lease = new
+        key, value, changed, lease, version = new
+        record = Stored(
+            key=key,
+            created=created,
+            changed=changed,
+            version=version,
+            value=value or None,  # etcd leaves out a field that is empty
+            lease=lease or None,
+        )
+        element = PLACE.pack(changed, b"_", number) + record.SerializeToString()
+        self.history.add(changed, element)
         self._hashes[hash(key) % HASHES] = 1
         self._waiting.pop(key, None)  # the order is that of the last changes
-        place = PLACE.pack(changed, b"_", number)
-        record = new.encode()
-        self.history.add(changed, place + record)
-        self._waiting[key] = new, place, record
-        self._waiting_size += len(key) + len(value) + OVERHEAD
+        self._waiting[key] = _row(key, lease, element)
+        self._waiting_size += len(element) + OVERHEAD
         if self._waiting_size > MOST_WAITING:
             self._write_waiting()
-        return KeyValue(key, value, changed, lease, version)
 
     def delete(self, key: bytes, revision: int, number: int = 0) -> KeyValue:
         tombstone = place_of(revision, number) + b"t"
-        self.history.add(revision, tombstone + message((1, key)))
+        self.history.add(revision, tombstone + Stored(key=key).SerializeToString())
         self._db.execute("DELETE FROM keys WHERE key = ?", (key,))
         return KeyValue(key, b"", revision, version=0)

@@ -13,6 +13,7 @@ from pathlib import Path
 from etcdops.errors import DamagedData, OpsError
 from etcdops.etcd_files.bbolt import Database
 from etcdops.etcd_files.protobuf import read_fields
+from etcdops.etcd_files.schema import DecodeError
 from etcdops.etcd_files.verify import compaction
 from etcdops.etcd_state.keys import Keys, Stored, place_of
 from etcdops.etcd_state.state import State
@@ -78,10 +79,10 @@ def has_keys_of(state: State, snapshot: Path) -> bool:
         for place, record in _elements_until(db, state.revision):
             if not record:  # `snapshot restore --bump-revision` has written it
                 continue
-            if (place, record) == expected:
+            if place + record == expected:
                 expected = next(own, None)
                 continue
-            change = Stored.decode(record)
+            change = Stored.FromString(record)
             stored = state.keys.get(change.key)
             if stored and stored.changed < int.from_bytes(place[:8]):
                 return False
@@ -108,9 +109,11 @@ def have_same_keys(first: Path, second: Path, revision: int) -> bool:
 def _damage_in(snapshot: Path) -> Iterator[None]:
     try:
         yield
-    except ValueError as error:
-        hint = DamagedData.HINT
-        raise DamagedData(f"{snapshot}: is damaged: {error}", hint=hint) from None
+    except DecodeError:
+        raise DamagedData(
+            f"{snapshot}: is damaged: the record of a key cannot be read",
+            hint=DamagedData.HINT,
+        ) from None
 
 
 def _elements_until(db: Database, revision: int) -> Iterator[tuple[bytes, bytes]]:

@@ -11,7 +11,7 @@ from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.protobuf import read_fields
 from etcdops.etcd_files.schema import DecodeError
 from etcdops.etcd_files.wal_entries import KINDS, WITHOUT_LOG, Request
-from etcdops.etcd_state.keys import Keys, Stored
+from etcdops.etcd_state.keys import Keys
 from etcdops.etcd_state.operations import (
     DECODERS,
     Condition,
@@ -112,11 +112,10 @@ class State:
         # etcd decides everything before it changes anything
         steps: list[Put | Delete] = []
         self._add_steps(operation, steps)
-        revision = self.revision + 1
         changes: list[KeyValue] = []
         for step in steps:
             if isinstance(step, Put):
-                changes.append(self.keys.put(self._new(step, revision), len(changes)))
+                changes.append(self._put(step, len(changes)))
             else:
                 names = self.keys.names_in_range(step.key, step.end)
                 changes += self._delete(names, len(changes))
@@ -156,14 +155,18 @@ class State:
         first = next(keys, None)
         return all(holds_for(condition, key) for key in chain([first], keys))
 
-    def _new(self, put: Put, revision: int) -> Stored:
+    def _put(self, put: Put, number: int) -> KeyValue:
+        """``number``: how many changes the new revision has already."""
         key = put.key
-        old = self.keys.get(key)
-        if not old:
-            return Stored(key, revision, revision, 1, put.value, put.lease)
-        value = old.value if put.keeps_value else put.value
-        lease = old.lease if put.keeps_lease else put.lease
-        return Stored(key, old.created, revision, old.version + 1, value, lease)
+        revision = self.revision + 1
+        if old := self.keys.get(key):
+            value = old.value if put.keeps_value else put.value
+            lease = old.lease if put.keeps_lease else put.lease
+            new = KeyValue(key, value, revision, lease, old.version + 1)
+        else:
+            new = KeyValue(key, put.value, revision, put.lease)
+        self.keys.put(new, old.created if old else revision, number)
+        return new
 
     def _check_rights(
         self, request: Request, part: Condition | Get | Put | Delete

@@ -49,22 +49,13 @@ class StoredRight(NamedTuple):
 
 
 @dataclass
-class StoredUser:
-    roles: set[bytes] = field(default_factory=set)
-
-    @classmethod
-    def decode(cls, data: bytes) -> StoredUser:
-        return cls(set(_repeated(data, 3)))
-
-
-@dataclass
 class Users:
     """``revision`` counts the changes. etcd rejects a request that was sent before the
-    last of them."""
+    last of them. ``users`` has the roles of each user."""
 
     is_enabled: bool = False
     revision: int = 1
-    users: dict[bytes, StoredUser] = field(default_factory=dict)
+    users: dict[bytes, set[bytes]] = field(default_factory=dict)
     roles: dict[bytes, list[StoredRight]] = field(default_factory=dict)
 
     @classmethod
@@ -72,7 +63,7 @@ class Users:
         return cls(
             auth.get(b"authEnabled") == b"\1",
             int.from_bytes(auth.get(b"authRevision", b"\1")),
-            {name: StoredUser.decode(data) for name, data in users.items()},
+            {name: set(_repeated(data, 3)) for name, data in users.items()},
             {
                 name: [*map(StoredRight.decode, _repeated(data, 2))]
                 for name, data in roles.items()
@@ -80,8 +71,8 @@ class Users:
         )
 
     def is_admin(self, request: Request) -> bool:
-        user = self.users.get(request.client.encode())
-        return not self.is_enabled or (user is not None and ROOT in user.roles)
+        roles = self.users.get(request.client.encode(), ())
+        return not self.is_enabled or ROOT in roles
 
     def check(self, request: Request, type_: int, key: bytes, end: bytes = b"") -> None:
         """``Rejected`` unless the client may read, or write, this range of keys."""
@@ -92,7 +83,7 @@ class Users:
             return
         rights = [
             right
-            for role in self._user(request.client.encode()).roles
+            for role in self._roles_of(request.client.encode())
             for right in self.roles.get(role, ())
             if right.type in (type_, READ_WRITE)
         ]
@@ -107,7 +98,7 @@ class Users:
         name = fields[1]
         match request.kind.split(maxsplit=1):
             case ["auth", "enable"]:
-                require(ROOT in self._user(ROOT).roles)
+                require(ROOT in self._roles_of(ROOT))
                 self.is_enabled = True
                 return  # the only change that etcd does not count
             case ["auth", "disable"]:
@@ -124,9 +115,9 @@ class Users:
     ) -> None:
         if action == "add":
             require(name and name not in self.users)
-            self.users[name] = StoredUser()
+            self.users[name] = set()
             return
-        user = self._user(name)
+        roles = self._roles_of(name)
         is_needed = self.is_enabled and name == ROOT
         role = fields[2]
         match action:
@@ -136,11 +127,11 @@ class Users:
             case "password" if not BASE64.fullmatch(fields[3]):
                 raise Doubt("a password whose hash is not base64")
             case "grant role":
-                require(role not in user.roles and role in (ROOT, *self.roles))
-                user.roles.add(role)
+                require(role not in roles and role in (ROOT, *self.roles))
+                roles.add(role)
             case "revoke role":
-                require(role in user.roles and not (is_needed and role == ROOT))
-                user.roles.remove(role)
+                require(role in roles and not (is_needed and role == ROOT))
+                roles.remove(role)
 
     def _change_role(
         self, action: str, name: bytes, fields: Mapping[int, bytes]
@@ -155,8 +146,8 @@ class Users:
             case "delete":
                 require(not (self.is_enabled and name == ROOT))
                 del self.roles[name]
-                for user in self.users.values():
-                    user.roles.discard(name)
+                for roles in self.users.values():
+                    roles.discard(name)
             case "grant permission":
                 _grant(rights, StoredRight.decode(fields[2]))
             case "revoke permission":
@@ -165,7 +156,7 @@ class Users:
                 require(kept != rights)
                 self.roles[name] = kept
 
-    def _user(self, name: bytes) -> StoredUser:
+    def _roles_of(self, name: bytes) -> set[bytes]:
         require(name in self.users)
         return self.users[name]
 

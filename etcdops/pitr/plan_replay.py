@@ -18,12 +18,12 @@ from etcdops.pitr.archive.segments import RELEASE
 from etcdops.pitr.coverage import Damage
 from etcdops.pitr.executor import Executor, PlanFailed
 from etcdops.pitr.planner import Plan
-from etcdops.pitr.recovery_target import END
+from etcdops.pitr.recovery_target import END, AtRevision, command_for
 from etcdops.pitr.replay import replay
 from etcdops.pitr.replay.by_etcd import EtcdReplayer
 from etcdops.pitr.replay.recording import Recording
 from etcdops.pitr.replay.replay import Replayer, WalReplay
-from etcdops.pitr.replay.witnesses import Contradiction, Witness
+from etcdops.pitr.replay.witnesses import AuthWitness, Contradiction, Witness
 from etcdops.pitr.timeline import Timeline
 from etcdops.pitr.wal_reader import WalReader
 
@@ -56,7 +56,7 @@ class PlanReplay:
     def by_etcd(self, work: Callable[[WalReplay[EtcdReplayer]], T]) -> T:
         """For all that a cluster gets, or a test restore judges. ``work`` may be called
         again."""
-        with self._recording() as recording:
+        with self._recording(needs_witnesses=True) as recording:
             sites = self._executor.sites
             return replay.by_etcd(
                 sites, recording, work, trusts_wal=self._run.trusts_wal
@@ -64,7 +64,7 @@ class PlanReplay:
 
     def to_look(self, work: Callable[[WalReplay[Replayer]], T]) -> T:
         """For what is only shown. ``work`` may be called again."""
-        with self._recording() as recording:
+        with self._recording(needs_witnesses=not self._later) as recording:
             return replay.to_look(self._executor.sites, recording, work)
 
     @property
@@ -102,7 +102,7 @@ class PlanReplay:
         (ui.line if is_confirmed else ui.warn)(verdict)
 
     @contextmanager
-    def _recording(self) -> Iterator[Recording]:
+    def _recording(self, *, needs_witnesses: bool) -> Iterator[Recording]:
         timeline = self._plan.timeline
         base = self._plan.base
         releases = self._archive.releases
@@ -116,7 +116,7 @@ class PlanReplay:
         recording = Recording(
             self._base,
             release,
-            self._entries,
+            partial(self._entries, needs_witnesses),
             self._witnesses(),
             releases,
             has_one_member=len(members) == 1,
@@ -128,13 +128,15 @@ class PlanReplay:
             contradiction.hint = self._advice(contradiction.held.revision)
             raise
 
-    def _entries(self, first: int) -> Iterator[WalEntry | None]:
+    def _entries(self, needs_witnesses: bool, first: int) -> Iterator[WalEntry | None]:
         work = self._executor.backups.work
         timeline = self._plan.timeline
-        self._reader = WalReader(self._run, timeline, work, first, self._archive)
+        self._reader = WalReader(
+            self._run, timeline, work, first, self._archive, needs_witnesses
+        )
         return self._reader.entries_with_pauses()
 
-    def _witnesses(self) -> list[Witness]:
+    def _witnesses(self) -> list[Witness | AuthWitness]:
         """The archive adds its own while it is read."""
         timeline = self._plan.timeline
         # After a VM snapshot rollback, hosts and archive have different writes.
@@ -148,9 +150,9 @@ class PlanReplay:
 
     def _advice(self, held: int) -> str:
         run = self._run
-        back = f"inv restore --revision={held}"
-        if len(self._executor.catalog.timelines) > 1:
-            back += f" --timeline={self._plan.timeline.id}"
+        has_several = len(self._executor.catalog.timelines) > 1
+        timeline = self._plan.timeline.id if has_several else ""
+        back = command_for(AtRevision(held, timeline=timeline))
         if run.task in ("restore", "recover"):
             return (
                 f"to go back to that point: {back}; to take what the WAL gives,"

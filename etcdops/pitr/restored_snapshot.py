@@ -209,7 +209,7 @@ def later_changes(then: Users, later: Users) -> list[str]:
     """
     changes = []
     for kind, old, new in (
-        ("user", _roles_by_user(then), _roles_by_user(later)),
+        ("user", then.users, later.users),
         ("role", then.roles, later.roles),
     ):
         for name in sorted({*old, *new}):
@@ -219,10 +219,6 @@ def later_changes(then: Users, later: Users) -> list[str]:
             if old.get(name) != new.get(name):
                 changes.append(f"{kind} {name.decode(errors='replace')} was {what}")
     return changes
-
-
-def _roles_by_user(users: Users) -> dict[bytes, set[bytes]]:
-    return {name: user.roles for name, user in users.users.items()}
 
 
 def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snapshot:
@@ -331,4 +327,4 @@ def _described(
             **dict.fromkeys(("sha256", "stored_sha256"), info.sha256),
         }
     )
-    return Snapshot(name, saved.path, info, manifest, revision)
+    return Snapshot(name, saved.path, info, manifest, revision, saved.auth_revision)

@@ -8,6 +8,7 @@ time.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -51,13 +52,15 @@ def _name_of(host: str, log: MemberWal) -> str:
 @dataclass
 class WalReader:
     """``next_entry`` is the index of the entry that is read next. ``errors``: why a
-    WAL or a part of it was not read."""
+    WAL or a part of it was not read. ``needs_witnesses``: ``stored`` is read also
+    while a host has the entries, because only it has hashes and releases."""
 
     run: Run
     timeline: Timeline
     work: Path
     next_entry: int
     stored: ArchiveReader | None = None
+    needs_witnesses: bool = False
     errors: list[OpsError] = field(default_factory=list)
     _sources: list[_Source] = field(default_factory=list)
     # WALs that have more after a record that cannot be read, and the entry there
@@ -79,7 +82,7 @@ class WalReader:
             _Source(
                 _name_of(host, log),
                 log.files[0].first_entry,
-                partial(self._on_host, host, log),
+                partial(self._beside_archive, host, log),
             )
             for host, log in sorted(self.timeline.wals, key=self._turn)
         ]
@@ -163,6 +166,17 @@ class WalReader:
                 raise
             self.errors.append(error)  # the hosts may have all that is needed
 
+    def _beside_archive(self, host: str, log: MemberWal) -> Iterator[WalEntry]:
+        """The entries of a host. The archive is read one entry ahead of them."""
+        entries = self._on_host(host, log)
+        if self.stored and self.needs_witnesses:
+            for index in _readable_indexes(self.stored, self.next_entry):
+                while self.next_entry < index:
+                    if not (entry := next(entries, None)):
+                        return
+                    yield entry
+        yield from entries
+
     def _on_host(self, host: str, log: MemberWal) -> Iterator[WalEntry]:
         first = log.file_with(self.next_entry)
         assert first  # ``_next_source`` has seen to that
@@ -202,6 +216,12 @@ class WalReader:
         raise_local(answers.errors.values())
         self.errors += answers.errors.values()
         return answers.get(name)
+
+
+def _readable_indexes(archive: ArchiveReader, first: int) -> Iterator[int]:
+    with suppress(OpsError):  # the replay says how far its proof reaches
+        for entry in archive.entries_from(first):
+            yield entry.index
 
 
 def fetch_wal_file(host: Host, log: MemberWal, number: int, path: Path) -> bool:

@@ -78,13 +78,19 @@ class Etcd:
     def ask(self, path: str, body: Body, user: str = "root") -> Body:
         """etcd's answer, also if it refuses."""
         headers = {"Authorization": self.tokens[user]} if self.tokens.get(user) else {}
-        address = self.url.removeprefix("http://")
-        with contextlib.closing(
-            http.client.HTTPConnection(address, timeout=30)
-        ) as link:
+        with self._connect() as link:
             link.request("POST", f"/v3/{path}", json.dumps(body), headers)
             answer: Body = json.load(link.getresponse())
         return answer
+
+    def metrics(self) -> str:
+        with self._connect() as link:
+            link.request("GET", "/metrics")
+            return link.getresponse().read().decode()
+
+    def _connect(self) -> contextlib.closing[http.client.HTTPConnection]:
+        address = self.url.removeprefix("http://")
+        return contextlib.closing(http.client.HTTPConnection(address, timeout=30))
 
     def ask_as(self, user: str, path: str, body: Body) -> Body:
         """It logs in only if it must, because that takes long."""

@@ -21,7 +21,8 @@ from etcdops.pitr.replay.by_etcd import EtcdReplayer
 from etcdops.pitr.replay.recording import Recording
 from etcdops.pitr.replay.replay import END, Replayer, WalReplay
 from etcdops.pitr.replay.sites import Sites
-from etcdops.pitr.replay.witnesses import Witness
+from etcdops.pitr.replay.temporary_etcd import Gauges
+from etcdops.pitr.replay.witnesses import AuthWitness, Witness
 from etcdops.runs.run import Run
 from tests.lab.random_requests import PASSWORD, Body, Etcd, coded
 from tests.namespaces import outside
@@ -61,7 +62,7 @@ class Recorded:
     version: str
     sites: Sites
     base: Snapshot | None = None
-    witnesses: list[Witness] = field(default_factory=list)
+    witnesses: list[Witness | AuthWitness] = field(default_factory=list)
 
     def send(self, path: str, body: Body, user: str = "root") -> bool:
         """Whether etcd has accepted it."""
@@ -109,7 +110,10 @@ class Recorded:
             hash=hashed["hash"],
             compacted=max(hashed.get("compact_revision", 0), 0),
         )
-        self.witnesses.append(witness)
+        auth = AuthWitness(
+            witness.entry, Gauges.parse(self.etcd.metrics()).auth_revision
+        )
+        self.witnesses += witness, auth
         return witness
 
     @property

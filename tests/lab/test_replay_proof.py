@@ -13,7 +13,7 @@ import pytest
 
 from etcdops.paths import ROOT
 from tests.hosts import NAMES, VERSION, Hosts, Project, members
-from tests.lab import kept
+from tests.lab import kept, restores
 from tests.lab.archiver import CONTINUOUS, ArchiverProcess
 from tests.lab.conftest import NewProject
 from tests.lab.random_requests import Etcd, coded
@@ -32,11 +32,11 @@ import sys
 sys.path.insert(0, {str(ROOT)!r})
 from etcdops.cli import main
 from etcdops.etcd_state.state import State
-right = State._new
-def wrong(*arguments):
-    new = right(*arguments)
-    return new._replace(value=new.value.replace(b"80", b"100"))
-State._new = wrong
+right = State._put
+def wrong(state, put, number):
+    put.value = put.value.replace(b"80", b"100")
+    return right(state, put, number)
+State._put = wrong
 main()
 """
 
@@ -45,6 +45,12 @@ def archive(project: Project) -> None:
     """A new archiver begins with a hash."""
     with ArchiverProcess(project) as archiver:
         archiver.catches_up()
+
+
+def falsify(project: Project, right: bytes, wrong: bytes) -> None:
+    for segment in project.folder.glob("backups/log/*.gz"):
+        content = gzip.decompress(segment.read_bytes())
+        segment.write_bytes(gzip.compress(content.replace(right, wrong)))
 
 
 @pytest.fixture
@@ -104,9 +110,7 @@ def test_a_contradiction_and_both_ways_on(archived: Project, hosts: Hosts) -> No
     archived.etcdctl(NAMES[0], "put /balance the-truth")
     archived.etcdctl(NAMES[0], "put /last 1")
     archive(archived)
-    for segment in archived.folder.glob("backups/log/*.gz"):
-        content = gzip.decompress(segment.read_bytes())
-        segment.write_bytes(gzip.compress(content.replace(b"the-truth", b"not-right")))
+    falsify(archived, b"the-truth", b"not-right")
     archived.inv("snapshot.verify", "latest", "--drill").failed(3, "HashKV")
     hosts.bare()
     refused = archived.inv("restore", "latest", "--yes")
@@ -120,6 +124,41 @@ def test_a_contradiction_and_both_ways_on(archived: Project, hosts: Hosts) -> No
     hosts.bare()
     assert CONFIRMED in archived.inv(*back, "--yes").ok().stderr
     assert kept.keys(archived) == {"/balance": "90"}
+
+
+def test_the_archive_proves_roles_and_the_wal_of_hosts(
+    archived: Project, hosts: Hosts
+) -> None:
+    """Authentication is off, so no request tells the auth revision."""
+    archived.etcdctl(NAMES[0], "role add reader")
+    archived.etcdctl(NAMES[0], "role add writer")
+    archived.etcdctl(NAMES[0], "put /balance 90")
+    then = f"--revision={kept.revision(archived)}"
+    archive(archived)
+    hosts.each("systemctl stop etcd")
+    said = archived.inv("restore", then, "--dry-run").ok().stderr
+    assert "read the WAL of etcd0" in said
+    assert CONFIRMED in said
+
+    falsify(archived, b"writer", b"reader")
+    refused = archived.inv("restore", "latest", "--dry-run")
+    refused.failed(3, "their auth revision is 2, not 3")
+
+
+def test_a_restore_that_was_cut_short_knows_its_data_again(archived: Project) -> None:
+    """etcd writes other bytes each time. Two points may differ only in a role."""
+    archived.etcdctl(NAMES[0], "put /balance 90")
+    before_role = f"--revision={kept.revision(archived)}"
+    archived.etcdctl(NAMES[0], "role add reader")
+    with ArchiverProcess(archived) as archiver:
+        after_role = f"--at={archiver.catches_up():%Y-%m-%dT%H:%M:%SZ}"
+    for target in ("latest", after_role):
+        restores.killed(archived, target, "setting aside")
+        archived.etcdctl(NAMES[0], "put /since 1")
+        assert "is complete now" in restores.restore(archived, target).ok().stdout
+        assert kept.keys(archived) == {"/balance": "90", "/since": "1"}
+    restores.killed(archived, after_role, "setting aside")
+    restores.restore(archived, before_role).failed(3, "is another snapshot")
 
 
 def test_a_wrong_rule_in_python_reaches_no_cluster(project: NewProject) -> None:

@@ -24,7 +24,7 @@ from etcdops.errors import OpsError
 from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.output import MIB
 from etcdops.pitr.archive.file_names import End
-from etcdops.pitr.replay.witnesses import Witness
+from etcdops.pitr.replay.witnesses import AuthWitness, Witness
 
 FORMAT = 1
 # Bytes, compressed or not. The archiver writes far less, so more means damage.
@@ -45,6 +45,7 @@ class Segment:
     times: Sequence[RevisionTime] = ()
     release: str = ""
     hashed: Witness | None = None
+    auth: AuthWitness | None = None
 
     @property
     def first(self) -> int:
@@ -66,6 +67,8 @@ class Segment:
                 "compact_revision": hashed.compacted,
                 "hash": hashed.hash,
             }
+        if self.auth:
+            head["auth"] = self.auth._asdict()
         parts = [json.dumps(head).encode() + b"\n"]
         for entry in self.entries:
             parts.append(ENTRY_HEAD.pack(entry.index, entry.term, len(entry.data)))
@@ -79,6 +82,7 @@ class SegmentHead(NamedTuple):
     times: list[RevisionTime]
     release: str
     hashed: Witness | None
+    auth: AuthWitness | None
 
     @classmethod
     def parse(cls, head: Any) -> SegmentHead:
@@ -93,9 +97,12 @@ class SegmentHead(NamedTuple):
                 hash=int(fields["hash"]),
                 compacted=int(fields["compact_revision"]),
             )
+        auth = None
+        if fields := head.get("auth"):
+            auth = AuthWitness(int(fields["entry"]), int(fields["revision"]))
         times = revision_times.parse_records(head["times"])
         # it becomes a part of a URL and of a path
-        return cls(times, release if RELEASE.fullmatch(release) else "", hashed)
+        return cls(times, release if RELEASE.fullmatch(release) else "", hashed, auth)
 
 
 def unpack(name: str, packed: bytes) -> tuple[SegmentHead, list[WalEntry]]:

@@ -19,7 +19,7 @@ from etcdops.pitr.archive import segments
 from etcdops.pitr.archive.bundles import read_whole, segments_in
 from etcdops.pitr.archive.file_names import BUNDLE, FOLDER, ArchiveFile, files_in
 from etcdops.pitr.archive.segments import Segment
-from etcdops.pitr.replay.witnesses import Witness
+from etcdops.pitr.replay.witnesses import AuthWitness, Witness
 
 
 def archive_files(store: Store) -> list[ArchiveFile]:
@@ -51,7 +51,7 @@ class ArchiveReader:
     files: Sequence[ArchiveFile]
     times: set[RevisionTime]
     errors: list[OpsError] = field(default_factory=list)
-    witnesses: list[Witness] = field(default_factory=list)
+    witnesses: list[Witness | AuthWitness] = field(default_factory=list)
     releases: dict[int, str] = field(default_factory=dict)  # each from an entry on
 
     def read_times_around(self, time: datetime) -> None:
@@ -142,8 +142,7 @@ class ArchiveReader:
             )
         self.times.update(head.times)
         self.witnesses.extend(map(Witness.of, head.times))
-        if head.hashed:
-            self.witnesses.append(head.hashed)
+        self.witnesses.extend(filter(None, (head.hashed, head.auth)))
         if head.release:
             self.releases[named.end.entry + 1] = head.release
         return entries

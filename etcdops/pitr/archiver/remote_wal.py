@@ -25,7 +25,7 @@ from etcdops.etcd.etcdctl_output import (
     parse_view,
 )
 from etcdops.hosts.script_report import Report, decode
-from etcdops.pitr.replay.witnesses import Witness
+from etcdops.pitr.replay.witnesses import AuthWitness, Witness
 from etcdops.ssh import Completed, Host
 from etcdops.ssh.background import by_line, in_background
 
@@ -43,6 +43,7 @@ class Look:
     time: datetime
     revision: int
     status: EndpointStatus
+    auth: AuthWitness | None = None
 
     @property
     def cluster_id(self) -> str:
@@ -66,6 +67,7 @@ class RemoteWal:
         self._requests: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
         self._script: Future[Completed] | None = None
+        self._auth_revision = ""  # at the end of the last look
 
     def look(self) -> Look:
         report = self._ask("look", LOOK_TIMEOUT)
@@ -74,7 +76,17 @@ class RemoteWal:
         if not status or "revision" not in header:
             raise HostError("etcdctl has not told its revision", host=self.name)
         time = datetime.fromtimestamp(int(report["time"]), UTC)
-        return Look(time, header["revision"], status)
+        auth = self._auth_witness(status.applied, report.get("auth_revision", ""))
+        return Look(time, header["revision"], status, auth)
+
+    def _auth_witness(self, entry: int, revision: str) -> AuthWitness | None:
+        """It is exact if the member has told the same revision before and after it
+        has told the entry."""
+        before = self._auth_revision
+        self._auth_revision = revision
+        if revision != before or not revision.isdecimal() or not int(revision):
+            return None
+        return AuthWitness(entry, int(revision))
 
     def count_members(self) -> int:
         report = self._ask("members", LOOK_TIMEOUT)

@@ -76,7 +76,7 @@ class WalTail:
         self._hash_if_due(look)
         release = look.status.version
         return Segment(
-            self._cluster_id, self.end, entries, times, release, self._hashed
+            self._cluster_id, self.end, entries, times, release, self._hashed, look.auth
         )
 
     def _hash_if_due(self, look: Look) -> None:

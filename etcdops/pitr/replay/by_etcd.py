@@ -37,6 +37,7 @@ class SavedData:
     info: SnapshotInfo
     keys: int
     release: str
+    auth_revision: int = 0
 
 
 class EtcdReplayer:
@@ -170,7 +171,8 @@ class EtcdReplayer:
             )
         before = base.manifest.keys if base and base.manifest else None
         keys = count_keys(target) if before is None else before + self._added_keys
-        return SavedData(target, replace(info, members=()), keys, self.release)
+        info = replace(info, members=())
+        return SavedData(target, info, keys, self.release, self.auth_revision)
 
     @contextmanager
     def _copy(self) -> Iterator[Path]:

@@ -25,6 +25,7 @@ from etcdops.etcd_state.snapshots import alarms_in
 from etcdops.etcd_state.state import CHANGES_USERS, DISARM, RAISE
 from etcdops.etcd_state.users import Doubt
 from etcdops.pitr.replay.recording import Recording
+from etcdops.pitr.replay.witnesses import Witness
 
 
 def first_entries(recording: Recording) -> list[int]:
@@ -77,7 +78,8 @@ def _before_next_write(
         nonlocal known
         new = recording.witnesses[known:]
         known += len(new)
-        later.update(one.entry for one in new if one.revision > revision)
+        looks = (one for one in new if isinstance(one, Witness))
+        later.update(one.entry for one in looks if one.revision > revision)
         return entry.index not in later
 
     return takewhile(is_before, filter(None, recording.entries(first)))

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from etcdops.backup.find import Snapshot
 from etcdops.etcd_files.wal_entries import Request, WalEntry
-from etcdops.pitr.replay.witnesses import Witness
+from etcdops.pitr.replay.witnesses import AuthWitness, Witness
 
 MAY_WRITE = {"put", "delete", "txn", "lease revoke"}  # these raise the revision by one
 
@@ -33,7 +33,7 @@ class Recording:
     base: Snapshot | None
     release: str
     entries: Callable[[int], Iterator[WalEntry | None]]
-    witnesses: Sequence[Witness] = ()
+    witnesses: Sequence[Witness | AuthWitness] = ()
     releases: Mapping[int, str] = field(default_factory=dict)
     has_one_member: bool = False
 

@@ -12,8 +12,9 @@ from typing import Generic, Protocol, TypeVar
 from etcdops.backup.find import Snapshot
 from etcdops.errors import OpsError
 from etcdops.etcd.key_format import KeyValue
-from etcdops.etcd.releases import NEWEST, minor
+from etcdops.etcd.releases import NEWEST, minor, saves_index_too_early
 from etcdops.etcd_files.wal_entries import Request, WalEntry, parse_request
+from etcdops.etcd_state.state import CHANGES_USERS
 from etcdops.etcd_state.users import Doubt
 from etcdops.output import MIB
 from etcdops.pitr.recovery_target import END
@@ -100,7 +101,12 @@ class WalReplay(Generic[R]):
         self._is_paused = False
         self._error: OpsError | None = None  # of the entry after those ahead
         self._witness_count = 0
-        self._auth_revision = 0
+        self._auth_revision = 0  # the highest one in a request
+        # That if etcd has accepted every change of users. A request with a higher one
+        # has a JWT from before a restore, which etcd accepts.
+        self._possible_auth_revision = replayer.auth_revision
+        if saves_index_too_early(recording.release):  # the backup may lack a change
+            self._possible_auth_revision += 1
         self._shown = time.monotonic()
 
     @property
@@ -220,8 +226,9 @@ class WalReplay(Generic[R]):
             if not request:
                 continue
             logged = Logged(entry.data, request)
-            if request.auth_revision:
-                self._auth_revision = max(self._auth_revision, request.auth_revision)
+            auth_revision = request.auth_revision
+            if self._auth_revision < auth_revision <= self._possible_auth_revision:
+                self._auth_revision = auth_revision
             if request.kind in MAY_WRITE:
                 batch.append(logged)
                 writes -= 1
@@ -231,6 +238,7 @@ class WalReplay(Generic[R]):
                     break
             else:
                 batch.append(logged)
+                self._possible_auth_revision += request.kind in CHANGES_USERS
                 if request.kind == "compact":
                     break
         return batch
@@ -266,10 +274,13 @@ class WalReplay(Generic[R]):
         self._read_ahead()  # a witness may be stored after its entry
         replayer = self.replayer
         witnesses = self.witnesses
+        entry = self.next_entry - 1
         with self._checking():
-            witnesses.check_auth_revision(self._auth_revision, replayer.auth_revision)
+            witnesses.check_auth_revision(
+                entry, replayer.auth_revision, self._auth_revision
+            )
         with self._checking():
-            witnesses.check_revision(self.next_entry - 1, replayer.revision)
+            witnesses.check_revision(entry, replayer.revision)
         with self._checking():
             witnesses.check_hash(replayer.revision, replayer.compacted, replayer.hash)
 

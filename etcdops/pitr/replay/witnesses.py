@@ -10,6 +10,7 @@ from bisect import insort
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from typing import NamedTuple
 
 from etcdops.backup.revision_times import RevisionTime
 from etcdops.errors import Refused
@@ -46,6 +47,14 @@ class Witness:
         return f"revision {self.revision}{when}"
 
 
+class AuthWitness(NamedTuple):
+    """After ``entry`` the cluster had exactly this auth ``revision``, which counts the
+    changes of users and roles."""
+
+    entry: int
+    revision: int
+
+
 class Contradiction(Refused):
     """The replay is not what the cluster was. It was at the point ``held``."""
 
@@ -71,10 +80,14 @@ class Witnesses:
         self._looks: dict[int, list[Witness]] = {}  # by entry
         self._entries: list[int] = []
         self._hashes: list[Witness] = []
+        self._auth: list[AuthWitness] = []
         self._late = 0
 
-    def add(self, witnesses: Iterable[Witness]) -> None:
+    def add(self, witnesses: Iterable[Witness | AuthWitness]) -> None:
         for witness in witnesses:
+            if isinstance(witness, AuthWitness):
+                insort(self._auth, witness)
+                continue
             if witness.hash is not None:
                 self.has_hashes = True
                 insort(self._hashes, witness, key=_point)
@@ -86,7 +99,8 @@ class Witnesses:
     @property
     def next_entry(self) -> int | None:
         """After which the replay must be checked next."""
-        return next(iter(self._entries), None)
+        of_auth = [witness.entry for witness in self._auth[:1]]
+        return min(self._entries[:1] + of_auth, default=None)
 
     def next_hashed(self, after: int) -> int | None:
         """The next revision whose hash is known."""
@@ -144,13 +158,22 @@ class Witnesses:
             )
         self.prove(_latest(agreeing), "the cluster's own HashKV")
 
-    def check_auth_revision(self, seen: int, own: int) -> None:
-        """``seen``: the highest one in a request so far. A lower one proves nothing,
-        because a request may have been on its way while a user was changed."""
-        if seen > own > 0:
+    def check_auth_revision(self, entry: int, own: int, in_requests: int) -> None:
+        """The replay has the auth revision ``own`` after ``entry``; 0 if not known.
+
+        ``in_requests``: the highest one in a request so far. A lower one proves
+        nothing, because a request may have been on its way while a user was changed.
+        """
+        recorded = []
+        while self._auth and self._auth[0].entry <= entry:
+            witness = self._auth.pop(0)
+            if witness.entry == entry:
+                recorded.append(witness.revision)
+        expected = recorded or [max(own, in_requests)]
+        if own and own not in expected:
             raise Contradiction(
                 "the WAL leads to other users or roles than the cluster had: their auth"
-                f" revision is {own}, not {seen}",
+                f" revision is {own}, not {expected[0]}",
                 self.agreed,
             )
 

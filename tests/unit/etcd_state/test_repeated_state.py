@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import DamagedData
+from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd_files.protobuf import message
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.etcd_files.verify import verify_snapshot
 from etcdops.etcd_files.wal_entries import Request, WalEntry, parse_request
 from etcdops.etcd_state import keys
 from etcdops.etcd_state import snapshots as states
-from etcdops.etcd_state.keys import Stored
 from etcdops.etcd_state.state import DISARM, RAISE, State
 from etcdops.etcd_state.users import Doubt
 from etcdops.pitr.replay.by_python import PythonReplayer
@@ -84,9 +84,10 @@ def test_any_other_key_is_noticed(fault, tmp_path):
         if fault == "missing":
             state.keys.delete(b"/after", 36)
         elif fault == "added":
-            state.keys.put(Stored(b"/new", 36, 36, 1), 1)
+            state.keys.put(KeyValue(b"/new", b"", 36), 36, 1)
         elif fault == "value":
-            state.keys.put(changed._replace(value=b"other"), 0)
+            other = KeyValue(changed.key, b"other", 35, 0, changed.version)
+            state.keys.put(other, changed.created, 0)
         assert not states.has_keys_of(state, source)
 
 

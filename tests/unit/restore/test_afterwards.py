@@ -9,7 +9,7 @@ import pytest
 from etcdops import paths
 from etcdops.backup import create
 from etcdops.errors import OpsError
-from etcdops.etcd_state.users import READ, WRITE, StoredRight, StoredUser, Users
+from etcdops.etcd_state.users import READ, WRITE, StoredRight, Users
 from etcdops.pitr.restored_snapshot import later_changes
 from etcdops.restore import afterwards
 from etcdops.runs.run import Run
@@ -75,7 +75,7 @@ def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
 
 def test_later_changes_of_users_and_roles():
     def users(right: int, **roles: set[bytes]) -> Users:
-        named = {name.encode(): StoredUser(own) for name, own in roles.items()}
+        named = {name.encode(): own for name, own in roles.items()}
         return Users(users=named, roles={b"read": [StoredRight(b"/", b"", right)]})
 
     then = users(READ, anna=set(), blog=set(), shop=set())

@@ -14,7 +14,7 @@ from etcdops.errors import OpsError
 from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.pitr.archive import segments
 from etcdops.pitr.archive.segments import Segment, unpack
-from etcdops.pitr.replay.witnesses import Witness
+from etcdops.pitr.replay.witnesses import AuthWitness, Witness
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import ID, end_at
 
@@ -37,7 +37,7 @@ def error_of(packed: bytes) -> OpsError:
 def test_the_bytes_of_a_segment():
     assert SEGMENT.first == 7
     assert gzip.decompress(SEGMENT.packed()) == CONTENT
-    assert unpack("a.gz", PACKED) == ((SEGMENT.times, "", None), ENTRIES)
+    assert unpack("a.gz", PACKED) == ((SEGMENT.times, "", None, None), ENTRIES)
 
 
 def test_the_release_and_the_hash_in_the_first_line():
@@ -54,8 +54,14 @@ def test_the_release_and_the_hash_in_the_first_line():
         },
     }
     head, _ = unpack("a.gz", packed)
-    assert head == (SEGMENT.times, "3.6.14", hashed)
+    assert head == (SEGMENT.times, "3.6.14", hashed, None)
     assert head.hashed.time.tzinfo is UTC
+
+
+def test_the_auth_revision_in_the_first_line():
+    packed = replace(SEGMENT, entries=[], auth=AuthWitness(8, 3)).packed()
+    assert json.loads(gzip.decompress(packed))["auth"] == {"entry": 8, "revision": 3}
+    assert unpack("a.gz", packed)[0].auth == (8, 3)
 
 
 def test_a_release_that_is_no_version_is_ignored():

@@ -23,6 +23,7 @@ from etcdops.pitr.archive.wal_archive import ArchiveReader, add_segment, archive
 from etcdops.pitr.archiver import archiver as archiver_module
 from etcdops.pitr.archiver import tail
 from etcdops.pitr.archiver.archiver import Archiver
+from etcdops.pitr.archiver.remote_wal import RemoteWal
 from etcdops.pitr.archiver.tail import OtherWrites
 from etcdops.runs.run import Run
 from tests.unit import build
@@ -307,6 +308,13 @@ def test_an_empty_cluster_on_new_hosts_gets_no_backup(cluster: Cluster) -> None:
     with pytest.raises(Refused, match="this cluster is new"):
         cluster.archiver().copy()
     assert len(cluster.store.manifests()) == 2
+
+
+def test_an_auth_revision_counts_only_if_two_looks_agree() -> None:
+    log = RemoteWal(SimpleNamespace(name="etcd01"))
+    told = ["", "", "4", "4", "5", "5", "0", "0"]
+    witnesses = [log._auth_witness(*look) for look in enumerate(told)]
+    assert [*filter(None, witnesses)] == [(3, 4), (5, 5)]
 
 
 def test_segments_have_the_release_and_seldom_a_new_hash(

@@ -17,12 +17,13 @@ from etcdops.pitr.replay.by_python import PythonReplayer, python_replayer
 from etcdops.pitr.replay.recording import Recording
 from etcdops.pitr.replay.replay import END, WalReplay
 from etcdops.pitr.replay.sites import distance
-from etcdops.pitr.replay.witnesses import Contradiction, Witness
+from etcdops.pitr.replay.witnesses import AuthWitness, Contradiction, Witness
 from etcdops.runs.run import Run
 from tests.unit.build import config
 from tests.unit.snapshots import NOW
 
 PUTS = [message((4, message((1, b"/%d" % number)))) for number in range(10)]
+ADD_ROLE = message((1200, message((1, b"app"))))
 Start = Callable[..., WalReplay[PythonReplayer]]
 
 
@@ -102,10 +103,29 @@ def test_after_another_hash_only_a_hash_has_held(start):
     assert (knowingly.revision, knowingly.contradiction.held.revision) == (11, 3)
 
 
+def sent_at(auth_revision: int) -> bytes:
+    return PUTS[0] + message((HEADER, message((3, auth_revision))))
+
+
 def test_a_request_that_has_seen_more_changes_of_users(start):
-    start(requests=[PUTS[0] + message((HEADER, message((3, 1))))]).go_to(END)
-    with pytest.raises(Contradiction, match="auth revision is 1, not 2"):
-        start(requests=[PUTS[0] + message((HEADER, message((3, 2))))]).go_to(END)
+    start(requests=[ADD_ROLE, ADD_ROLE, sent_at(2), sent_at(1)]).go_to(END)
+    with pytest.raises(Contradiction, match="auth revision is 2, not 3"):
+        start(requests=[ADD_ROLE, ADD_ROLE, sent_at(3)]).go_to(END)
+
+
+def test_a_token_from_before_a_restore_refuses_nothing(start):
+    wal = start(requests=[ADD_ROLE, sent_at(9)])
+    wal.go_to(END)
+    assert wal.revision == 2
+
+
+@pytest.mark.parametrize("wrong", [1, 3])
+def test_a_recorded_auth_revision(start, wrong):
+    requests = [PUTS[0], ADD_ROLE, *PUTS]
+    start(AuthWitness(1, 1), AuthWitness(3, 2), requests=requests).go_to(END)
+    wal = start(look(2, 1), look(3, 3), AuthWitness(3, wrong), requests=requests)
+    with pytest.raises(Contradiction, match=f"is 2, not {wrong}; .* is revision 2"):
+        wal.go_to(END)
 
 
 def test_the_verdict(start):
