@@ -2,14 +2,16 @@
 
     ./inv dev.bench --what=follow      # or: python bench/follow.py
 
-One member gets 100 puts of 300 random bytes a second, for two minutes. It measures the
-processor time of all that the WAL archiver runs on the host, with its sshd, and how old
-the end of the WAL archive is at most.
+One member with 125 MiB of data gets 100 puts of 300 random bytes a second, for two
+minutes. It measures the processor time of all that the archiver runs on the host, with
+its sshd; how long etcd computes hashes for it; and how old the end of the WAL archive
+is at most.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -21,7 +23,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "bench")]
 
-from past import Past, ask, coded  # noqa: E402
+from past import VALUE, Past, ask, coded, in_transactions  # noqa: E402
 
 from etcdops.backup.stores.folder import FolderStore  # noqa: E402
 from etcdops.lab import lab_tasks  # noqa: E402
@@ -29,6 +31,7 @@ from etcdops.pitr.archive.file_names import FOLDER, ArchiveFile, files_in  # noq
 
 SECONDS = 120
 CLIENTS = 4
+LARGE_VALUES = 32_000  # of 3,600 bytes
 WRITES_A_SECOND = 100
 # The clock ticks of the script, with its children, and of the sshd that has started it.
 TICKS = r"""
@@ -55,6 +58,15 @@ class Followed(Past):
         done = self._run.fleet.on(self._names[0], lambda host: host.run(TICKS))
         return sum(map(int, done.stdout.split())) / os.sysconf("SC_CLK_TCK")
 
+    def hashes(self) -> tuple[float, float]:
+        """For how many seconds etcd has computed a HashKV so far, and how often."""
+        connection = self.connect()
+        connection.request("GET", "/metrics")
+        metrics = connection.getresponse().read().decode()
+        pattern = r"\netcd_mvcc_hash_rev_duration_seconds_(?:sum|count) (\S+)"
+        seconds, number = map(float, re.findall(pattern, metrics))
+        return seconds, number
+
 
 def stored(store: FolderStore) -> list[ArchiveFile]:
     return files_in(store.files(FOLDER))
@@ -67,9 +79,12 @@ def main() -> None:
         bench = Followed(Path(name), 1)
         bench.reset()
         bench.deploy()
+        bench.write(in_transactions(0, LARGE_VALUES), VALUE * 18)
         store = FolderStore(Path(name, "store"))
         for key, value in (("dir", store.where), ("continuous.keep", "7d")):
             subprocess.run([*inv, "config", f"backup.{key}", value], check=True)
+        # the lab may have had another cluster
+        subprocess.run([*inv, "backup", "--new-timeline"], check=True)
         archiver = subprocess.Popen([*inv, "backup", "--follow"])
         try:
             measure(bench, store)
@@ -80,7 +95,11 @@ def main() -> None:
 
 
 def measure(bench: Followed, store: FolderStore) -> None:
-    time.sleep(15)  # for its backup and its first segment
+    for _ in range(SECONDS):  # it begins with a backup
+        if stored(store):
+            break
+        time.sleep(1)
+    hashing_before, hashes_before = bench.hashes()
     before = bench.seconds_on_host()
     began = time.monotonic()
     oldest = 0.0
@@ -95,10 +114,14 @@ def measure(bench: Followed, store: FolderStore) -> None:
         client.result()
     seconds = time.monotonic() - began
     share = (bench.seconds_on_host() - before) / seconds
+    hashing, hashes = bench.hashes()
+    hashes -= hashes_before
+    hash_share = (hashing - hashing_before) / seconds
     rate = SECONDS * WRITES_A_SECOND / seconds
     files = stored(store)
     size = sum(file.size for file in files) / (files[-1].end.entry - files[0].first)
     print(f"{share:6.1%}    of a processor on the host, at {rate:.0f} writes a second")
+    print(f"{hash_share:6.1%}    more in etcd, for {hashes:.0f} hashes")
     print(f"{oldest:6.1f} s  would have been lost at most")
     print(f"{size:6.0f} B  in the store for each write")
 
