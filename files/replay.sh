@@ -51,6 +51,7 @@ start() {
     start_temporary_etcd "$@" --pre-vote --max-wals 0 --snapshot-count 5000 ||
         give_up 'the temporary etcd does not start'
     report port "$port"
+    ! grep -q 'resume scheduled compaction' said || report resumes_compaction yes
 }
 
 # This etcd never starts again, so it needs only the WAL file that it writes to.

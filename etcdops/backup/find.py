@@ -35,14 +35,8 @@ class Snapshot:
     path: Path
     info: SnapshotInfo
     manifest: Manifest | None
-    # If an etcd has made it in this run: for which revision, and with which users.
-    made_for: int = 0
-    auth_revision: int = 0
-
-    @property
-    def revision(self) -> int:
-        """That whose keys it has. To take keys back, etcd makes newer revisions."""
-        return self.made_for or self.info.revision
+    # if an etcd has made it in this run: for which revision and auth revision
+    made_for: tuple[int, int] | None = None
 
     @property
     def fingerprint(self) -> str:
@@ -50,8 +44,7 @@ class Snapshot:
         if not self.made_for:
             return self.info.sha256[:8]
         origin = self.manifest.cluster_id if self.manifest else self.name
-        point = f"{origin} {self.made_for} {self.auth_revision}"
-        return hashlib.sha256(point.encode()).hexdigest()[:8]
+        return hashlib.sha256(f"{origin} {self.made_for}".encode()).hexdigest()[:8]
 
 
 @dataclass

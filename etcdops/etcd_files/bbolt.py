@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import os
 import struct
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -132,8 +133,26 @@ class Database:
                     return leaf.offset + start
         raise DamagedData(f"{self.path}: has no {key.decode()}", hint=DamagedData.HINT)
 
+    def headers_to_cut(self, name: bytes, end: bytes) -> list[tuple[int, bytes]]:
+        """What to write where, so that a bucket ends before the key ``end``.
+
+        bbolt can then read it, but it must be defragmented before any key is deleted:
+        a branch may have only one page below it.
+        """
+        headers = []
+        used = bytearray(self.meta.pages)
+        page = self._root_of(name)
+        while page:
+            count = bisect_left(page.keys, end)
+            below = page.children[:count]
+            id_, _, _, overflow = PAGE.unpack(page.read(0, HEADER))
+            header = PAGE.pack(id_, BRANCH if below else LEAF, count, overflow)
+            headers.append((page.offset, header))
+            page = self._tree_page(below[-1], used) if below else None
+        return headers
+
     def buckets(self) -> list[bytes]:
-        return [key for leaf in self._leaves(self.meta.root) for key in leaf.keys]
+        return [key for leaf in self._leaves([self.meta.root]) for key in leaf.keys]
 
     @cached_property
     def meta(self) -> Meta:
@@ -228,19 +247,26 @@ class Database:
                 elif not _in_order(bucket.keys):
                     self._damaged(number)
 
-    def _bucket_leaves(self, name: bytes, *, backwards: bool = False) -> Iterator[Page]:
-        for leaf in self._leaves(self.meta.root):
+    def _root_of(self, name: bytes) -> Page | None:
+        for leaf in self._leaves([self.meta.root]):
             for key, start, end in leaf.buckets:
                 if key == name:
                     bucket = self._open_bucket(leaf.read(start, end))
                     if isinstance(bucket, int):
-                        yield from self._leaves(bucket, backwards=backwards)
-                    else:
-                        offset = leaf.offset + start + BUCKET_HEADER.size
-                        yield replace(bucket, offset=offset)
+                        return self._tree_page(bucket, bytearray(self.meta.pages))
+                    offset = leaf.offset + start + BUCKET_HEADER.size
+                    return replace(bucket, offset=offset)
+        return None
 
-    def _leaves(self, root: int, *, backwards: bool = False) -> Iterator[Page]:
-        waiting = [root]
+    def _bucket_leaves(self, name: bytes, *, backwards: bool = False) -> Iterator[Page]:
+        root = self._root_of(name)
+        if root and root.is_leaf:
+            yield root
+        elif root:
+            yield from self._leaves(root.children, backwards=backwards)
+
+    def _leaves(self, pages: list[int], *, backwards: bool = False) -> Iterator[Page]:
+        waiting = list(pages if backwards else reversed(pages))
         used = bytearray(self.meta.pages)
         while waiting:
             page = self._tree_page(waiting.pop(), used)

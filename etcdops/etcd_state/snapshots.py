@@ -65,6 +65,13 @@ def users_in(snapshot: Path) -> Users:
         return Users.from_buckets(*(dict(db.bucket(name)) for name in names))
 
 
+def has_unfinished_compaction(snapshot: Path) -> bool:
+    """One that etcd goes on with. Old releases drop it if its revision is gone."""
+    with Database(snapshot) as db:
+        finished, scheduled = compaction(dict(db.bucket(b"meta")))
+        return finished < scheduled <= int.from_bytes((db.last_key(b"key") or b"")[:8])
+
+
 def has_keys_of(state: State, snapshot: Path) -> bool:
     """Whether a snapshot had the keys of ``state`` at its revision, with the same
     values, revisions, versions and leases.

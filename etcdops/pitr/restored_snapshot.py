@@ -27,8 +27,9 @@ from etcdops.pitr.plan_replay import PlanReplay
 from etcdops.pitr.planner import Plan
 from etcdops.pitr.recovery_target import EndOfWal, RecoveryPoint, Wanted
 from etcdops.pitr.replay.by_etcd import EtcdReplayer, SavedData
-from etcdops.pitr.replay.edit import LEASE_SECONDS, editing
+from etcdops.pitr.replay.edit import editing
 from etcdops.pitr.replay.replay import WalReplay
+from etcdops.pitr.replay.rewind import LEASE_SECONDS, rewind
 from etcdops.pitr.replay.sites import EtcdFailed
 from etcdops.pitr.replay.witnesses import Contradiction
 from etcdops.pitr.timeline import Timeline
@@ -144,7 +145,6 @@ def _at_point(executor: Executor, plan: Plan) -> Snapshot:
     later = executor.later(plan)  # first, so that the WAL has all of it
     try:
         saved = _replayed(executor, plan, later)
-        revision = saved.info.revision  # a recorded entry may be a write later
     except EtcdFailed:
         raise
     except OpsError as why:
@@ -153,8 +153,7 @@ def _at_point(executor: Executor, plan: Plan) -> Snapshot:
         has_keys = later and has_keys_of(later, end.revision)
         if not later or not has_keys or (differs and not executor.named):
             raise
-        revision = end.revision
-        saved = _without_wal(executor, revision, later, why)
+        saved = _without_wal(executor, end.revision, later, why)
     executor.warn_of_old_timeline(plan)
     run.ui.line(f"back to {end.words}")
     if later:
@@ -164,8 +163,9 @@ def _at_point(executor: Executor, plan: Plan) -> Snapshot:
     known = plan.timeline.times([plan.later] if plan.later else [])
     taken = end.time or revision_times.time_of(end.revision, known)
     origin = executor.named.name if executor.named else run.config.cluster.name
-    name = f"{origin} at revision {revision}"
-    snapshot = _described(name, saved, source, taken, revision)
+    # a recorded entry may be a write later than the revision of the plan
+    name = f"{origin} at revision {saved.info.revision}"
+    snapshot = _described(name, saved, source, taken)
     # It has a SHA-256 now, but damage in a database without one may have come along.
     raw = later is not None and later.info.raw
     return replace(snapshot, info=replace(snapshot.info, raw=raw))
@@ -182,24 +182,19 @@ def _without_wal(
     # the cluster may drop this history at any time
     if manifest and is_new and not run.dry_run:
         backups.add_rescue(later.path, manifest)
-    with editing(executor.sites, later) as editor:
-        short_lived = editor.take_keys_back(revision)
-        editor.drop_history()
-        saved = editor.save(backups.work / f"revision-{revision}.db")
+    saved, short_lived = rewind(executor.sites, later, revision)
     when = typed_times.show(manifest.taken) if manifest else later.name
     run.ui.warn(
         f"only the keys go back; users, roles, passwords and leases are those of"
         f" {when}: {why.message}"
     )
-    if revision < later.info.revision:
-        run.ui.line("keys that have changed since then get new revisions and versions")
     if short_lived:
         run.ui.warn(
             f"{count(short_lived, 'key')} with a lease that has ended since: etcd"
             f" deletes them {LEASE_SECONDS} s after the restore, unless their"
             " application renews the lease"
         )
-    return saved
+    return _within_quota(executor, saved)
 
 
 def later_changes(then: Users, later: Users) -> list[str]:
@@ -302,21 +297,15 @@ def rewritten(snapshot: Snapshot, saved: SavedData) -> Snapshot:
 
 
 def _described(
-    name: str,
-    saved: SavedData,
-    source: Manifest | None,
-    taken: datetime | None,
-    revision: int = 0,
+    name: str, saved: SavedData, source: Manifest | None, taken: datetime | None
 ) -> Snapshot:
-    """The new snapshot, with a manifest if its ``source`` has one. ``revision``: whose
-    keys it has, if that is not its own."""
+    """The new snapshot, with a manifest if its ``source`` has one."""
     info = saved.info
-    revision = revision or info.revision
     manifest = source and source.model_copy(
         update={
             "taken": taken or source.taken,
             "etcd_version": saved.release,
-            "revision": revision,
+            "revision": info.revision,
             "compact_revision": info.compact_revision,
             "keys": saved.keys,
             "hash": None,
@@ -327,4 +316,5 @@ def _described(
             **dict.fromkeys(("sha256", "stored_sha256"), info.sha256),
         }
     )
-    return Snapshot(name, saved.path, info, manifest, revision, saved.auth_revision)
+    point = info.revision, saved.auth_revision
+    return Snapshot(name, saved.path, info, manifest, point)

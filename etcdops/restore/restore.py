@@ -501,7 +501,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
     """Show what is restored and what is lost, for the user who has to confirm it."""
     info = snapshot.info
     manifest = snapshot.manifest
-    head = f"{snapshot.name}: revision {snapshot.revision}, {format_size(info.size)}"
+    head = f"{snapshot.name}: revision {info.revision}, {format_size(info.size)}"
     if manifest:
         keys = f", {count(manifest.keys, 'key')}" if manifest.keys is not None else ""
         age = describe_age(run.now() - manifest.taken)
@@ -546,7 +546,7 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
     connected = "no client on another host"
     if clients:
         connected = f"{count(len(clients), 'client host')} connected"
-    newer = old.revision - snapshot.revision
+    newer = old.revision - info.revision
     lost = ""
     if newer > 0:
         lost = f"; {count(newer, 'revision')} newer than the snapshot will be lost"

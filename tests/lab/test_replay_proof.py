@@ -145,7 +145,7 @@ def test_the_archive_proves_roles_and_the_wal_of_hosts(
     refused.failed(3, "their auth revision is 2, not 3")
 
 
-def test_a_restore_that_was_cut_short_knows_its_data_again(archived: Project) -> None:
+def test_a_restore_that_was_interrupted_knows_its_data_again(archived: Project) -> None:
     """etcd writes other bytes each time. Two points may differ only in a role."""
     archived.etcdctl(NAMES[0], "put /balance 90")
     before_role = f"--revision={kept.revision(archived)}"
@@ -155,10 +155,10 @@ def test_a_restore_that_was_cut_short_knows_its_data_again(archived: Project) ->
     for target in ("latest", after_role):
         restores.killed(archived, target, "setting aside")
         archived.etcdctl(NAMES[0], "put /since 1")
-        assert "is complete now" in restores.restore(archived, target).ok().stdout
+        assert "is complete now" in archived.inv("restore", target, "--yes").ok().stdout
         assert kept.keys(archived) == {"/balance": "90", "/since": "1"}
     restores.killed(archived, after_role, "setting aside")
-    restores.restore(archived, before_role).failed(3, "is another snapshot")
+    archived.inv("restore", before_role, "--yes").failed(3, "is another snapshot")
 
 
 def test_a_wrong_rule_in_python_reaches_no_cluster(project: NewProject) -> None:

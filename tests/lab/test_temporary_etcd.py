@@ -14,6 +14,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from etcdops.etcd_files.bbolt import Database
 from etcdops.etcd_files.read_keys import read_changes
 from etcdops.etcd_state.snapshots import alarms_in
 from etcdops.paths import ROOT
@@ -22,6 +23,7 @@ from etcdops.pitr.replay import temporary_etcd
 from etcdops.pitr.replay.by_etcd import SavedData
 from etcdops.pitr.replay.edit import editing
 from etcdops.pitr.replay.etcd_requests import own_request
+from etcdops.pitr.replay.rewind import rewind
 from etcdops.pitr.replay.sites import EtcdFailed
 from tests.hosts import VERSION, Hosts
 from tests.lab.random_requests import Etcd
@@ -113,8 +115,9 @@ def test_keys_are_changed_despite_users_and_alarms(live: Recorded) -> None:
     with live.full():
         later = live.snapshot("later")
     result = later.path.with_name("result.db")
-    with editing(live.sites, later) as editor:
-        assert editor.take_keys_back(revision) == 1
+    saved, short_lived = rewind(live.sites, later, revision)
+    assert short_lived == len(held_in(saved.path)["leases"]) == 1
+    with editing(live.sites, restored_snapshot.rewritten(later, saved)) as editor:
         editor.replace(b"/pg/", {b"/pg/config": b"paused"})
         editor.drop_history()
         count = editor.save(result).keys
@@ -125,6 +128,30 @@ def test_keys_are_changed_despite_users_and_alarms(live: Recorded) -> None:
         (b"/pg/config", b"paused", 0),
     ]
     assert (count, alarms_in(result)) == (4, {(7, 1)})
+
+
+@pytest.mark.parametrize("version", ["3.4.23", VERSION])
+def test_keys_go_back_with_their_revisions_and_versions(live: Recorded) -> None:
+    """The history has three levels of pages, and is cut at its ends and in between."""
+    earlier = []
+    for number in range(400):
+        if number in (0, 1, 250):
+            earlier.append(live.snapshot(f"after-{number}"))
+        live.put(f"/{number % 7}", "v" * 1500)
+    later = live.snapshot("later")
+    for then in (*earlier, later):
+        saved, _ = rewind(live.sites, later, then.info.revision)
+        assert held_in(saved.path) == held_in(then.path)
+        assert saved.keys == min(then.info.revision - 1, 7)
+
+    # as if the snapshot was taken while a compaction to revision 200 ran
+    assert live.send("kv/compaction", {"revision": 2, "physical": True})
+    later = live.snapshot("compacting")
+    with Database(later.path) as db, later.path.open("r+b") as file:
+        file.seek(db.place_of(b"meta", b"scheduledCompactRev"))
+        file.write((200).to_bytes(8))
+    saved, _ = rewind(live.sites, later, 251)
+    assert held_in(saved.path)["keys"] == held_in(earlier[-1].path)["keys"]
 
 
 @pytest.mark.parametrize("version", [VERSION])

@@ -12,9 +12,8 @@ from pathlib import Path
 from etcdops.backup.find import Snapshot
 from etcdops.etcd.key_format import KeyValue
 from etcdops.etcd.releases import minor, parse_version
-from etcdops.etcd_files.bbolt import Database
 from etcdops.etcd_files.read_keys import count_keys, read_changes
-from etcdops.etcd_files.verify import SnapshotInfo, compaction, seal
+from etcdops.etcd_files.verify import SnapshotInfo, seal
 from etcdops.etcd_files.wal_entries import Request
 from etcdops.etcd_state import snapshots
 from etcdops.pitr.replay import temporary_etcd
@@ -58,8 +57,6 @@ class EtcdReplayer:
         self._sites.run.ui.line(f"with {site}")
         running = temporary_etcd.running(site, snapshot, self._sites.work)
         self._etcd = self._running.enter_context(running)
-        if snapshot and _has_unfinished_compaction(snapshot):
-            self._etcd.wait_until(lambda gauges: gauges.compactions > 0)
 
     def close(self) -> None:
         self._running.close()
@@ -155,14 +152,15 @@ class EtcdReplayer:
         with self._copy() as path:
             yield from (one for one in read_changes(path) if one.key.startswith(prefix))
 
-    def save(self, target: Path, *, goes_on: bool = False) -> SavedData:
+    def save(
+        self, target: Path, *, goes_on: bool = False, defragment: bool = False
+    ) -> SavedData:
         """This ends the etcd, unless it ``goes_on``."""
         base = self._base
         self._etcd.commit()
         has_grown = self._etcd.gauges.size > GROWTH * (base.info.size if base else 0)
-        self._etcd.copy_database(
-            target, defragment=has_grown or self._has_compacted, goes_on=goes_on
-        )
+        defragment = defragment or has_grown or self._has_compacted
+        self._etcd.copy_database(target, defragment=defragment, goes_on=goes_on)
         info = seal(target)
         if info.revision != self.revision:
             raise EtcdFailed(
@@ -193,10 +191,3 @@ def etcd_replayer(
     with closing(EtcdReplayer(sites, base, is_alone)) as replayer:
         replayer.start(sites.find(release), base.path if base else None)
         yield replayer
-
-
-def _has_unfinished_compaction(snapshot: Path) -> bool:
-    """One that etcd goes on with. Old releases drop it if its revision is gone."""
-    with Database(snapshot) as db:
-        finished, scheduled = compaction(dict(db.bucket(b"meta")))
-        return finished < scheduled <= int.from_bytes((db.last_key(b"key") or b"")[:8])

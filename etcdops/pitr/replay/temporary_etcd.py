@@ -27,6 +27,7 @@ from etcdops.atomic_file import file_errors, read_chunks
 from etcdops.backup.fetch_file import fetch_file, require_free_space
 from etcdops.backup.temporary_certificates import START_TIMEOUT, certificates
 from etcdops.etcd_files.raft_messages import RaftMessage
+from etcdops.etcd_state.snapshots import has_unfinished_compaction
 from etcdops.hosts.script_report import Report
 from etcdops.output import MIB
 from etcdops.pitr.replay import channels
@@ -271,13 +272,18 @@ def running(site: Site, base: Path | None, work: Path) -> Iterator[TemporaryEtcd
             script.send("release", site.archive)
         if site.host and base:
             script.send(name, base)
-        port = int(script.ask("start")["port"])
+        started = script.ask("start")
+        port = int(started["port"])
         tls = _tls_with(keys, work)
         peer = _Port(site, port + 1, tls)
         metrics = _Port(site, port + 2, tls)
         stack.callback(peer.end)
         stack.callback(metrics.end)
-        yield TemporaryEtcd(site, script, peer, metrics)
+        etcd = TemporaryEtcd(site, script, peer, metrics)
+        # In 3.4, `snapshot restore` may have finished it already.
+        if base and "resumes_compaction" in started and has_unfinished_compaction(base):
+            etcd.wait_until(lambda gauges: gauges.compactions > 0)
+        yield etcd
 
 
 def _tls_with(keys: bytes, work: Path) -> ssl.SSLContext:

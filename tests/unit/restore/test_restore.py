@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
@@ -22,7 +22,6 @@ from etcdops.hosts.facts import HostFacts, PathFact
 from etcdops.pitr import executor, restored_snapshot
 from etcdops.pitr.recovery_target import AtRevision
 from etcdops.pitr.replay.by_etcd import SavedData
-from etcdops.pitr.replay.edit import SnapshotEditor
 from etcdops.pitr.restored_snapshot import snapshot_at
 from etcdops.restore import restore, swap_data
 from etcdops.restore.hosts_with_old_data import OldCluster
@@ -460,12 +459,11 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             snapshots.put(target, path.read_bytes())
             return snapshots.manifest()
 
-        editor = Mock(spec=SnapshotEditor)
-        editor.take_keys_back.return_value = 0
-        editor.save.return_value = SavedData(path, snapshots.info(NAME), 1, "3.6.16")
-        monkeypatch.setattr(
-            restored_snapshot, "editing", lambda *_: nullcontext(editor)
-        )
+        def rewind(sites: object, later: Snapshot, revision: int) -> object:
+            info = replace(snapshots.info(NAME), revision=revision)
+            return SavedData(path, info, 1, "3.6.16"), 0
+
+        monkeypatch.setattr(restored_snapshot, "rewind", rewind)
         monkeypatch.setattr(Backups, "find", find)
         monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
         answer = view(status=status(cluster_id=0xB, revision=present))
@@ -484,7 +482,6 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
         chosen = Backups(run, store, tmp_path / "work", "b")
         moment = AtRevision(wanted, Backup("source") if raw else None)
         snapshot = snapshot_at(chosen, moment)
-        editor.take_keys_back.assert_called_once_with(wanted)
         return asked[0], snapshot
 
     return choose
@@ -513,7 +510,7 @@ def test_the_backup_that_has_a_revision(
     name, snapshot = chosen(5, present, *backups)
     assert name.endswith(f"-r{expected}-rescue" if expected else "")
     assert bool(name) == bool(expected)
-    assert snapshot.revision == 5
+    assert snapshot.info.revision == 5
 
 
 def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(
