@@ -37,6 +37,7 @@ class Snapshot:
     manifest: Manifest | None
     # if an etcd has made it in this run: for which revision and auth revision
     made_for: tuple[int, int] | None = None
+    last_entry: int = 0  # up to which a restore has replayed the WAL for it
 
     @property
     def fingerprint(self) -> str:

@@ -156,10 +156,11 @@ def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
     if not fork or coverage.timeline.stored_revision or catalog.listing.unreadable:
         return None
     parent = Coverage(catalog.timeline(fork.parent).until(fork.began), coverage.damage)
-    point = RecoveryPoint(fork.fork_revision, fork.began)
+    point = RecoveryPoint(fork.fork_revision, fork.began, fork.fork_entry)
     # The rescue of a restore is what it has replaced, perhaps with other users.
     for backup in reversed(parent.backups if fork.cause == "recover" else parent.bases):
-        if backup.revision == point.revision:
+        lacks_entries = point.entry and end_of(backup).entry < point.entry
+        if backup.revision == point.revision and not lacks_entries:
             return Plan(parent.timeline, point, backup, replays=False)
     with suppress(Refusal):
         return _plan_point(catalog, parent, point)

@@ -109,6 +109,7 @@ def _replayed(executor: Executor, plan: Plan, later: Snapshot | None) -> SavedDa
         replay.go_to_end(wal)
         path = backups.work / f"revision-{wal.revision}.db"
         saved = wal.replayer.save(path, goes_on=not plan.end.is_end)
+        saved = replace(saved, last_entry=wal.next_entry - 1)
         replay.confirm(wal)
         if wal.base and _may_have_later_users(wal.base, plan.end):
             backups.run.ui.warn(
@@ -133,7 +134,7 @@ def _within_quota(executor: Executor, saved: SavedData) -> SavedData:
     snapshot = _described(saved.path.name, saved, None, None)
     with editing(executor.sites, snapshot, saved.release) as editor:
         editor.drop_history()
-        return editor.save(saved.path)
+        return replace(editor.save(saved.path), last_entry=saved.last_entry)
 
 
 def _at_point(executor: Executor, plan: Plan) -> Snapshot:
@@ -317,4 +318,4 @@ def _described(
         }
     )
     point = info.revision, saved.auth_revision
-    return Snapshot(name, saved.path, info, manifest, point)
+    return Snapshot(name, saved.path, info, manifest, point, saved.last_entry)

@@ -43,6 +43,8 @@ class TimelineRecord(BaseModel):
     chosen: bool = False
     parent: Hex = ""  # the timeline whose data it begins with
     fork_revision: int = 0  # the revision of that data
+    # Its last entry, if a restore has replayed it: users change without a new revision.
+    fork_entry: int = 0
     began: UtcTime
     # Records count in this order. It is later than ``began`` if a clock was wrong.
     order: UtcTime

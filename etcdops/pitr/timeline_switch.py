@@ -53,7 +53,9 @@ def warn_of_cluster_elsewhere(run: Run, catalog: Catalog) -> None:
             )
 
 
-def begin_timeline(run: Run, cause: str, source: Manifest | None = None) -> None:
+def begin_timeline(
+    run: Run, cause: str, source: Manifest | None = None, last_entry: int = 0
+) -> None:
     """Record that the task ``cause`` has just started a cluster with a new id.
 
     ``source`` describes the data with which it began. The cluster runs already, so an
@@ -65,7 +67,11 @@ def begin_timeline(run: Run, cause: str, source: Manifest | None = None) -> None
         return
     record = _new_record(run, cause, id_)
     if source and source.cluster == record.cluster:
-        fork = {"parent": source.cluster_id, "fork_revision": source.revision}
+        fork = {
+            "parent": source.cluster_id,
+            "fork_revision": source.revision,
+            "fork_entry": last_entry,
+        }
         record = record.model_copy(update=fork)
     try:
         with open_store(run.config) as store:

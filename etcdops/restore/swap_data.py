@@ -62,6 +62,7 @@ class DataSwap:
     bump: int  # by how much revisions are raised
     changes: Mapping[str, Sequence[Change]]
     source: Manifest | None = None  # of the data before any application has changed it
+    last_entry: int = 0  # of that data
 
     @classmethod
     def plan(
@@ -109,7 +110,17 @@ class DataSwap:
                 if not isinstance(resource, WalFolder)
             ]
             changes[name] = diff(resources, old.facts[name])
-        return cls(run, old, data, id_, token, bump, changes, snapshot.manifest)
+        return cls(
+            run,
+            old,
+            data,
+            id_,
+            token,
+            bump,
+            changes,
+            snapshot.manifest,
+            snapshot.last_entry,
+        )
 
     @property
     def revision(self) -> int:
@@ -260,7 +271,9 @@ class DataSwap:
         """Set the old data aside, and record the new timeline. After this the swap
         cannot be undone."""
         try:
-            record = partial(begin_timeline, self.run, task, self.source)
+            record = partial(
+                begin_timeline, self.run, task, self.source, self.last_entry
+            )
             set_old_data_aside(self.run, self.id, self.run.names, record)
         except HostsFailed as error:
             hint = (

@@ -37,6 +37,7 @@ class SavedData:
     keys: int
     release: str
     auth_revision: int = 0
+    last_entry: int = 0  # of the WAL, if that is known
 
 
 class EtcdReplayer:

@@ -152,9 +152,11 @@ class TestLatest:
         )
 
 
-def forked(revision: int, *backups, **listed):
+def forked(revision: int, *backups, entry: int = 0, **listed):
     """Timeline c2 has begun five hours ago with this revision of c1."""
-    fork = record("c2", "restore", ago(5), parent=ID, fork_revision=revision)
+    fork = record(
+        "c2", "restore", ago(5), parent=ID, fork_revision=revision, fork_entry=entry
+    )
     return catalog(ARCHIVE, [*BACKUPS, *backups], [fork], **listed)
 
 
@@ -184,6 +186,11 @@ class TestAfterARestore:
             store.timeline(ID), end, NEW, replays=False
         )
         assert plan(store, Latest(), damaged(NEW)).base == OLD
+
+    def test_unless_users_have_changed_after_that_backup(self):
+        assert not plan(forked(30, entry=NEW.entry), Latest()).replays
+        made = plan(forked(30, entry=NEW.entry + 1), Latest())
+        assert (made.base, made.replays, made.end.entry) == (NEW, True, NEW.entry + 1)
 
     def test_but_not_one_of_old_hosts_that_came_back(self):
         assert plan(forked(40, base(40, 1)), Latest()).base == NEW
