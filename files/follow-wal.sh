@@ -58,7 +58,8 @@ record_recovery_point() { # TIME OBJECTIVE, as record-metrics.sh does
     echo "$1 $2" >$new && mv -fT $new /var/lib/etcdops/recovery-point
 } 2>/dev/null
 
-command -v gzip >/dev/null || give_up 'it has no gzip, which compresses the WAL; install it'
+command -v gzip >/dev/null ||
+    give_up 'it has no gzip, which compresses the WAL; install it'
 while read -r question first second third; do
     case $question in
     look) look ;;
