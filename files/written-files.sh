@@ -28,7 +28,7 @@ stage_digests() {
     {
         # the last 20 of each file, so that renewed certificates push out no others
         [ ! -f "$written" ] ||
-            awk 'NR == FNR { left[$2]++; next } left[$2]-- <= 20' "$written" "$written"
+            awk 'NR <= FNR { left[$2]++; next } left[$2]-- <= 20' "$written" "$written"
         printf '%s\n' "$digests" | sed 's/\.etcdops-new$//'
     } >"$written.etcdops-new"
 }
