@@ -14,7 +14,7 @@ from etcdops.config.settings import Config, NotifySection
 from etcdops.config.types import NOTIFICATION_URL, NOTIFICATION_URL_RULE
 from etcdops.errors import UsageError
 
-HINT = "docs/upkeep.md#notices"
+HINT = "docs/upkeep.md#notifications"
 
 
 def with_real_url(config: Config) -> NotifySection:

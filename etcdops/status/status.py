@@ -275,7 +275,7 @@ def headline(document: Mapping[str, Any], views: Views, backup: str = NO_BACKUP)
     elif views.errors and not is_without_quorum(views):
         state = "does not answer"
     elif all(view.is_new for view in views.values()):
-        state = "is not deployed yet"
+        state = "is not deployed on these hosts"
     else:
         state = "is down: nobody can write"
     rows = document["members"]

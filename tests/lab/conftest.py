@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import threading
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 
 from tests.hosts import BARE, NAMES, Hosts, Project, install, members
 from tests.lab import kept
+from tests.lab.notifications import Listener
 from tests.lab.random_requests import Etcd
 from tests.lab.recorded import Recorded, programs_of, sites_in
 
@@ -111,3 +113,11 @@ def live(
     etcd = Etcd(programs_of(sites, version), tmp_path / "data")
     with etcd.running():
         yield Recorded(etcd, version, sites)
+
+
+@pytest.fixture
+def listener(hosts: Hosts) -> Iterator[Listener]:
+    with Listener() as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield server
+        server.shutdown()

@@ -54,6 +54,15 @@ def install_on_operators_host(new: Project) -> None:
     config["ssh"] |= {"key": "id_ed25519", "known_hosts": "known_hosts"}
     config["release"]["archive"] = archive.name
     (new.folder / "operator.yaml").write_text(json.dumps(config))
+    install_program(hosts, f"{HOME}/etcdops")
+    send(hosts, hosts.folder / "lab", ["id_ed25519", "known_hosts"], HOME)
+    send(hosts, new.folder, ["pki", "operator.yaml"], HOME)
+    send(hosts, archive.parent, [archive.name], HOME)
+    hosts.sh(OPERATOR, f"chown -R ops '{HOME}'")
+
+
+def install_program(hosts: Hosts, clone: str) -> None:
+    """Python, and this project with its .venv in the folder ``clone``."""
     there = set(hosts.sh(OPERATOR, "find /lib/ /usr/lib -name '*.so*'").splitlines())
     libraries = (
         set(output("sh", "-c", LIBRARIES, f"/usr/lib/{PYTHON}", ROOT / PACKAGES))
@@ -65,7 +74,7 @@ def install_on_operators_host(new: Project) -> None:
         [f"usr/bin/{PYTHON}", f"usr/lib/{PYTHON}", *libraries],
         "/",
     )
-    hosts.sh(OPERATOR, f"ldconfig; mkdir -p '{HOME}/etcdops'")
+    hosts.sh(OPERATOR, f"ldconfig; mkdir -p '{clone}'")
     tracked = output(
         "git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard"
     )
@@ -73,14 +82,9 @@ def install_on_operators_host(new: Project) -> None:
         hosts,
         ROOT,
         [*tracked, PACKAGES, ".venv/requirements.lock", ".venv/bin/inv"],
-        f"{HOME}/etcdops",
+        clone,
     )
     hosts.sh(
         OPERATOR,
-        f"cd '{HOME}/etcdops/.venv' && ln -s /usr/bin/{PYTHON} bin/python && :"
-        " >pyvenv.cfg",
+        f"cd '{clone}/.venv' && ln -s /usr/bin/{PYTHON} bin/python && : >pyvenv.cfg",
     )
-    send(hosts, hosts.folder / "lab", ["id_ed25519", "known_hosts"], HOME)
-    send(hosts, new.folder, ["pki", "operator.yaml"], HOME)
-    send(hosts, archive.parent, [archive.name], HOME)
-    hosts.sh(OPERATOR, f"chown -R ops '{HOME}'")

@@ -30,6 +30,7 @@ from tests.stores.conftest import age
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 OLD = NAMES[:2]
+SFTP = "sftp '{host: backup.example.net, user: etcd-backup, path: prod}'"
 BY_UPKEEP = {"keep": "7d", "every": "6h"}
 
 
@@ -84,7 +85,7 @@ def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
     *set_up, restore = recipe_for_a_lost_folder(
         {
             **{f"10.0.0.1{name[-1]}": address(name) for name in NAMES},
-            "sftp '{host: backup.example.net, path: prod}'": f"dir {store}",
+            SFTP: f"dir {store}",
             "PUBLIC_KEY": key.recipients[0],
         }
     )

@@ -32,6 +32,7 @@ from etcdops.ssh import Clock
 from etcdops.status.health import health
 from etcdops.status.members import members
 from etcdops.status.status import PROBES, status
+from tests import tutorial
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering
 from tests.unit.json_manual import ROOT, documented
@@ -68,7 +69,7 @@ def test_the_newest_releases_of_etcd_are_named_as_tested(version: str) -> None:
 def test_the_readme_leads_to_every_page() -> None:
     readme, *pages = MANUAL
     index = readme.read_text().partition("## Documentation")[2]
-    assert [page.name for page in pages if f"(docs/{page.name}" not in index] == []
+    assert [page.name for page in pages if f"(docs/{page.name})" not in index] == []
 
 
 @pytest.mark.parametrize("page", MANUAL, ids=lambda page: page.name)
@@ -87,12 +88,40 @@ def test_the_program_has_one_spelling(page: Path) -> None:
     assert others == []
 
 
+def test_the_recipe_of_the_readme_is_a_part_of_the_tutorial() -> None:
+    recipe = dict(FENCE.findall((ROOT / "README.md").read_text()))["sh"]
+    installation, *lines = re.findall(r"(?m)^[^#\n].*", recipe)
+    # tests/lab/test_install.py types that one
+    assert installation in (ROOT / "docs/install.md").read_text()
+    assert installation in tutorial.PAGE
+    # An iterator, so that each line has to come after the one before it.
+    typed = (command.typed for command in tutorial.commands(tutorial.PAGE))
+    assert lines
+    assert [line for line in lines if line not in typed] == []
+
+
+@pytest.mark.parametrize(
+    ("printed", "is_shown"),
+    [
+        ("==> Look\ndone in 2 min: etcd02 is healthy\ngreen", True),
+        ("done in 3 s: etcd01 is healthy\nblue\n", False),
+        ("done in 3 s: etcd01 is not healthy\ngreen\n", False),
+        ("done in 3 s: etcd01 is healthy\ngreen\nwarning: late\n", False),
+    ],
+)
+def test_the_tutorial_may_differ_from_a_run_only_in_numbers(
+    printed: str, is_shown: bool
+) -> None:
+    shown = ["...", "done in 4.1 s: etcd01 is healthy", "green"]
+    assert tutorial.Command("./inv", shown).shows(printed) == is_shown
+
+
 def test_the_cost_of_losing_all_hosts_follows_from_the_defaults() -> None:
     defaults = config()
     random_delay = defaults.upkeep.every / 10
     lost = defaults.backup.schedule.every + defaults.upkeep.every + random_delay
     hours = lost / timedelta(hours=1)
-    assert f"**{hours:g} hours**" in (ROOT / "docs/backup.md").read_text()
+    assert f"**{hours:g} hours**" in (ROOT / "docs/recovery.md").read_text()
 
 
 @each_page
@@ -283,7 +312,7 @@ def test_refusals_are_worded_as_in_the_code() -> None:
             if piece.strip(" ,;") and piece.strip() not in code:
                 missing.append(f"{message}: {piece.strip()}")
     assert rows
-    assert not missing
+    assert missing == []
 
 
 @pytest.mark.parametrize(

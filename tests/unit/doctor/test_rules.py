@@ -1472,7 +1472,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             config=USUAL.model_copy(update={"notify": NotifySection(url="env:UNSET")}),
         ),
         [
-            "warning -: notify.url: the variable UNSET has no value; docs/upkeep.md#notices"
+            "warning -: notify.url: the variable UNSET has no value; docs/upkeep.md#notifications"
         ],
     ),
     "upkeep that failed, and stopped": (

@@ -158,7 +158,7 @@ NO_QUORUM = View(healthy=False, error="context deadline exceeded")
         (
             [silent(is_new=True)] * 3,
             None,
-            "prod is not deployed yet: 0 of 3 members, no backup yet",
+            "prod is not deployed on these hosts: 0 of 3 members, no backup yet",
         ),
     ],
 )

@@ -113,7 +113,7 @@ def test_keys_of_json_are_documented(
         20,
         new.name,
     )
-    manifest = (Path(__file__).parents[3] / "docs" / "backup.md").read_text()
+    manifest = (Path(__file__).parents[3] / "docs" / "store-format.md").read_text()
     page = manifest + documented("snapshot.list")
     rows = {key for row in listed["backups"] for key in row}
     assert [

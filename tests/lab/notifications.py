@@ -1,0 +1,59 @@
+"""A service that receives notifications, and the programs that hosts call it with."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+from etcdops.lab.network import IPV4
+from tests.hosts import NAMES, Hosts, install
+
+
+class Listener(ThreadingHTTPServer):
+    """A service for cron jobs. ``calls`` has the path and the body of each request."""
+
+    daemon_threads = True
+
+    def __init__(self) -> None:
+        self.calls: list[tuple[str, str]] = []
+        self.silent = False
+        super().__init__((f"{IPV4}.1", 0), Handler)
+        self.url = f"http://{IPV4}.1:{self.server_port}"
+
+
+class Handler(BaseHTTPRequestHandler):
+    server: Listener
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        self.server.calls.append((self.path, body))
+        if self.server.silent:
+            self.rfile.read()  # until the caller has given up
+        self.send_response(200)
+        self.end_headers()
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+def add_program(hosts: Hosts, name: str) -> None:
+    """``name`` of this machine on all hosts, which have the same Debian, with its
+    libraries."""
+    install([name])
+    program = f"/usr/bin/{name}"
+    libraries = re.findall(
+        r"=> (/\S+)",
+        subprocess.run(["ldd", program], capture_output=True, text=True).stdout,
+    )
+    for host in NAMES:
+        folder = Path(f"/proc/{hosts.pid(host)}/root/usr/local/lib/etcdops-test")
+        folder.mkdir(exist_ok=True)
+        subprocess.run(["cp", "-L", program, *libraries, folder], check=True)
+        hosts.put(
+            host,
+            f"/usr/local/bin/{name}",
+            "#!/bin/sh\nLD_LIBRARY_PATH=/usr/local/lib/etcdops-test exec"
+            f' /usr/local/lib/etcdops-test/{name} "$@"',
+        )
