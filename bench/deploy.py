@@ -50,8 +50,10 @@ class Bench:
 
     def __init__(self, folder: Path, hosts: int) -> None:
         self._run = Run(lab_tasks.CONFIG)
-        # hosts that are not measured would take their part of this machine
-        lab_tasks.open_lab(self._run).down()
+        lab = lab_tasks.open_lab(self._run)
+        if owner := lab.other_owner:
+            raise SystemExit(f"the lab belongs to {owner}; delete it: inv lab.down")
+        lab.down()  # hosts that are not measured would take their part of this machine
         lab_tasks.up(self._run, hosts, "", plain=True)
         machines = lab_tasks.open_lab(self._run).status()
         lab_tasks.CONFIG.write_text(config_text(machines, *self._release()))
