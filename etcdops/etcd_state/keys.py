@@ -11,7 +11,7 @@ import sqlite3
 import struct
 from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import takewhile
+from itertools import chain, takewhile
 from operator import itemgetter
 from pathlib import Path
 
@@ -23,6 +23,7 @@ from etcdops.etcd_state.history_hash import HistoryHash
 SCHEMA = """
 PRAGMA journal_mode = OFF;
 PRAGMA synchronous = OFF;
+PRAGMA secure_delete = OFF;
 PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA cache_size = -16000; -- KiB
 CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, element BLOB);
@@ -31,6 +32,8 @@ CREATE INDEX by_lease ON keys (lease, key) WHERE lease != 0;
 PLACE = struct.Struct(">QcQ")
 RECORD = slice(PLACE.size, None)  # of an element
 PUT = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?)"
+ROWS = 100  # in one statement, which takes half the time of one for each
+PUT_ROWS = PUT + ", (?, ?, ?)" * (ROWS - 1)
 # Bytes of new keys that wait in memory. SQLite is faster with many rows at a time, and
 # of a key that is written again and again it gets only the last value.
 MOST_WAITING = 1 << 20
@@ -63,12 +66,6 @@ def _lease_column(lease: int) -> bytes | int:
     return lease and lease.to_bytes(8)
 
 
-def _row(key: bytes, lease: int, element: bytes) -> Row:
-    """sqlite3 looks for an adapter for each bytes and None, and so takes twice as long
-    as with bytearray and 0."""
-    return bytearray(key), lease and _lease_column(lease), bytearray(element)
-
-
 class Keys:
     """The keys in the new file ``path``.
 
@@ -96,8 +93,23 @@ class Keys:
             self._write_waiting()
         return self._connection
 
+    def _add(self, key: bytes, lease: int, element: bytes) -> None:
+        self._hashes[hash(key) % HASHES] = 1
+        self._waiting.pop(key, None)  # the order is that of the last changes
+        # sqlite3 looks for an adapter for each bytes and None, and so takes twice as
+        # long as with bytearray and 0.
+        column = lease and _lease_column(lease)
+        self._waiting[key] = bytearray(key), column, bytearray(element)
+        self._waiting_size += len(element) + OVERHEAD
+        if self._waiting_size > MOST_WAITING:
+            self._write_waiting()
+
     def _write_waiting(self) -> None:
-        self._connection.executemany(PUT, self._waiting.values())
+        rows = list(self._waiting.values())
+        rest = len(rows) % ROWS
+        self._connection.executemany(PUT, rows[:rest])
+        for first in range(rest, len(rows), ROWS):
+            self._connection.execute(PUT_ROWS, [*chain(*rows[first : first + ROWS])])
         self._waiting.clear()
         self._waiting_size = 0
 
@@ -108,20 +120,14 @@ class Keys:
 
     def load(self, elements: Iterable[tuple[bytes, bytes]]) -> None:
         """Add what is left after these elements of a snapshot's bucket."""
-
-        def rows() -> Iterator[Row]:
-            for place, record in elements:
-                element = place + record
-                self.history.add(int.from_bytes(place[:8]), element)
-                if not record:
-                    self._bump = [element]
-                    continue
+        for place, record in elements:
+            element = place + record
+            self.history.add(int.from_bytes(place[:8]), element)
+            if record:
                 stored = Stored.FromString(record)
-                key = stored.key
-                self._hashes[hash(key) % HASHES] = 1
-                yield _row(key, stored.lease, element if stored.version else b"")
-
-        self._db.executemany(PUT, rows())
+                self._add(stored.key, stored.lease, element if stored.version else b"")
+            else:
+                self._bump = [element]
         self._db.execute("DELETE FROM keys WHERE length(element) = 0")
 
     def elements(self) -> Iterator[bytes]:
@@ -184,12 +190,7 @@ class Keys:
         )
         element = PLACE.pack(changed, b"_", number) + record.SerializeToString()
         self.history.add(changed, element)
-        self._hashes[hash(key) % HASHES] = 1
-        self._waiting.pop(key, None)  # the order is that of the last changes
-        self._waiting[key] = _row(key, lease, element)
-        self._waiting_size += len(element) + OVERHEAD
-        if self._waiting_size > MOST_WAITING:
-            self._write_waiting()
+        self._add(key, lease, element)
 
     def delete(self, key: bytes, revision: int, number: int = 0) -> KeyValue:
         tombstone = place_of(revision, number) + b"t"

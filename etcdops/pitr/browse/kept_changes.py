@@ -23,6 +23,7 @@ MAX_SIZE = 256 * MIB  # of a longer WAL nothing is kept
 # A batch ends after so many changes, or bytes.
 BATCH = 500
 BATCH_SIZE = MIB
+MARSHAL_VERSION = 2  # later ones look for repeated objects, and take twice as long
 
 
 def noting(changes: Iterable[KeyValue], backups: Backups) -> Iterator[KeyValue]:
@@ -36,7 +37,7 @@ def noting(changes: Iterable[KeyValue], backups: Backups) -> Iterator[KeyValue]:
     if not backups.run.config.backup.age:
         with file_errors(path), create_private(path) as file:
             for batch in batches:
-                data = marshal.dumps(list(map(tuple, batch)))
+                data = marshal.dumps(list(map(tuple, batch)), MARSHAL_VERSION)
                 file.write(len(data).to_bytes(8) + data)
                 yield from batch
                 if file.tell() > MAX_SIZE:
