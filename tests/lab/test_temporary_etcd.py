@@ -20,7 +20,6 @@ from etcdops.etcd_state.snapshots import alarms_in
 from etcdops.paths import ROOT
 from etcdops.pitr import restored_snapshot
 from etcdops.pitr.replay import temporary_etcd
-from etcdops.pitr.replay.by_etcd import SavedData
 from etcdops.pitr.replay.edit import editing
 from etcdops.pitr.replay.etcd_requests import own_request
 from etcdops.pitr.replay.rewind import rewind
@@ -191,7 +190,9 @@ def test_history_that_would_fill_the_quota_is_dropped(live: Recorded) -> None:
     run = live.sites.run
     run.config = config(VERSION, settings={"quota-backend-bytes": 20 << 20})
     executor = SimpleNamespace(backups=SimpleNamespace(run=run), sites=live.sites)
-    saved = SavedData(full.path, full.info, 1, VERSION)
+    with editing(live.sites, full) as editor:
+        saved = editor.save(full.path.with_name("replayed.db"))
+    assert saved.info.size > 20_000_000
     smaller = restored_snapshot._within_quota(executor, saved)
     assert smaller.info.size < 2_000_000
     assert held_in(smaller.path)["keys"] == keys
