@@ -15,7 +15,7 @@ from etcdops.cli.task import Run, end, task
         "tier": (
             "lint, unit, ssh, stores, cli, guide, infra, lab, chaos, vagrant or selinux"
         ),
-        "part": "One part of the slow tests: 2/12, or commit (the commit chooses)",
+        "part": "One part of the slow tests: 2/18, or commit (the commit chooses)",
     },
 )
 def test(run: Run, tier: str = "", part: str = "") -> None:

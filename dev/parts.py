@@ -14,8 +14,8 @@ from etcdops.paths import ROOT
 # {"tests/lab/test_who.py::test_who_writes_most": 12}
 SECONDS_FILE = ROOT / "tests" / "seconds.json"
 # So many parts take less than ``LONGEST_PART`` seconds each.
-PARTS = 12
-LONGEST_PART = 15 * 60
+PARTS = 18
+LONGEST_PART = 12 * 60
 # Three workers, each with its own hosts: with real hosts, a test waits half of the
 # time. Four workers make two cores so busy that etcd misses its elections.
 WORKERS = 3
