@@ -45,8 +45,8 @@ class _Source:
         return self.name
 
 
-def _name_of(host: str, log: MemberWal) -> str:
-    return f"{host} in {log.aside}" if log.aside else host
+def _name_of(host: str, member_wal: MemberWal) -> str:
+    return f"{host} in {member_wal.aside}" if member_wal.aside else host
 
 
 @dataclass
@@ -80,11 +80,11 @@ class WalReader:
         """With a None where one WAL ends, and the next one would be fetched."""
         self._sources = [
             _Source(
-                _name_of(host, log),
-                log.files[0].first_entry,
-                partial(self._beside_archive, host, log),
+                _name_of(host, member_wal),
+                member_wal.files[0].first_entry,
+                partial(self._beside_archive, host, member_wal),
             )
-            for host, log in sorted(self.timeline.wals, key=self._turn)
+            for host, member_wal in sorted(self.timeline.wals, key=self._turn)
         ]
         if (stored := self.stored) and stored.files:
             read = partial(self._in_store, replace(stored, errors=self.errors))
@@ -126,14 +126,14 @@ class WalReader:
         why = self.trouble or f"the WAL ends at revision {revision}"
         return Gap(self.timeline.id, end, why)
 
-    def _turn(self, host_log: tuple[str, MemberWal]) -> tuple[bool, bool, float]:
+    def _turn(self, host_and_wal: tuple[str, MemberWal]) -> tuple[bool, bool, float]:
         """Members that serve come first, and of these the leader last: it has more to
         do than the others."""
-        host, log = host_log
-        view = None if log.aside else self.timeline.running.get(host)
+        host, member_wal = host_and_wal
+        view = None if member_wal.aside else self.timeline.running.get(host)
         serves = view is not None and view.has_quorum
         is_leader = view is not None and view.is_leader
-        return not serves, is_leader, -log.written.timestamp()
+        return not serves, is_leader, -member_wal.written.timestamp()
 
     def _next_source(self) -> _Source | None:
         usable = (one for one in self._sources if one.next_entry <= self.next_entry)
@@ -155,10 +155,10 @@ class WalReader:
                 break
         self._sources.remove(source)
 
-    def _in_store(self, log: ArchiveReader) -> Iterator[WalEntry]:
+    def _in_store(self, archive: ArchiveReader) -> Iterator[WalEntry]:
         # with the last one that was read, to compare it
         try:
-            yield from log.entries_from(
+            yield from archive.entries_from(
                 self._last.index if self._last else self.next_entry
             )
         except OpsError as error:
@@ -166,9 +166,9 @@ class WalReader:
                 raise
             self.errors.append(error)  # the hosts may have all that is needed
 
-    def _beside_archive(self, host: str, log: MemberWal) -> Iterator[WalEntry]:
+    def _beside_archive(self, host: str, member_wal: MemberWal) -> Iterator[WalEntry]:
         """The entries of a host. The archive is read one entry ahead of them."""
-        entries = self._on_host(host, log)
+        entries = self._on_host(host, member_wal)
         if self.stored and self.needs_witnesses:
             for index in _readable_indexes(self.stored, self.next_entry):
                 while self.next_entry < index:
@@ -177,15 +177,15 @@ class WalReader:
                     yield entry
         yield from entries
 
-    def _on_host(self, host: str, log: MemberWal) -> Iterator[WalEntry]:
-        first = log.file_with(self.next_entry)
+    def _on_host(self, host: str, member_wal: MemberWal) -> Iterator[WalEntry]:
+        first = member_wal.file_with(self.next_entry)
         assert first  # ``_next_source`` has seen to that
         number = first.number
         reader = EntryReader()
         path = self.work / "log.wal"
         goes_on: bool | None = True
         while goes_on:
-            goes_on = self._fetch(host, log, number, path)
+            goes_on = self._fetch(host, member_wal, number, path)
             if goes_on is None:
                 return
             with path.open("rb") as stream:
@@ -193,10 +193,10 @@ class WalReader:
                 yield from reader.committed_in(stream)
                 if _has_more(stream):
                     end = self.next_entry + len(reader.tail)
-                    self._ends_early[_name_of(host, log)] = end
+                    self._ends_early[_name_of(host, member_wal)] = end
             number += 1
         # A WAL says late what is committed. But its member has said what is applied.
-        view = None if log.aside else self.timeline.running.get(host)
+        view = None if member_wal.aside else self.timeline.running.get(host)
         applied = view.status.applied if view and view.status else 0
         while reader.tail and reader.tail[0].index <= applied:
             yield reader.tail.popleft()
@@ -206,12 +206,14 @@ class WalReader:
             if reader.tail[0].index > self.next_entry:
                 yield reader.tail[0]
 
-    def _fetch(self, name: str, log: MemberWal, number: int, path: Path) -> bool | None:
+    def _fetch(
+        self, name: str, member_wal: MemberWal, number: int, path: Path
+    ) -> bool | None:
         """Copy a file of the WAL to ``path``. Returns whether another one follows it;
         None if the host has failed."""
         require_free_space(self.work, FILE_SIZE)
         path.unlink(missing_ok=True)
-        fetch = partial(fetch_wal_file, log=log, number=number, path=path)
+        fetch = partial(fetch_wal_file, member_wal=member_wal, number=number, path=path)
         answers = self.run.fleet.try_all(fetch, [name])
         raise_local(answers.errors.values())
         self.errors += answers.errors.values()
@@ -224,9 +226,9 @@ def _readable_indexes(archive: ArchiveReader, first: int) -> Iterator[int]:
             yield entry.index
 
 
-def fetch_wal_file(host: Host, log: MemberWal, number: int, path: Path) -> bool:
-    """Copy a file of ``log`` to ``path``. Returns whether another one follows it."""
-    send = partial(host.run, programs.SEND_WAL_FILE, log.folder, str(number))
+def fetch_wal_file(host: Host, member_wal: MemberWal, number: int, path: Path) -> bool:
+    """Copy a file of that WAL to ``path``. Returns whether another one follows it."""
+    send = partial(host.run, programs.SEND_WAL_FILE, member_wal.folder, str(number))
     return "goes_on" in fetch_file(host, send, path)
 
 

@@ -24,7 +24,7 @@ class Commands:
 
     selection: str
     backup: str | None
-    moment: AtRevision | AtTime | None
+    wanted: AtRevision | AtTime | None
     raw: bool = False
     in_hex: bool = False
 
@@ -75,7 +75,7 @@ class Commands:
         flags = [f"--snapshot={self.backup}"] if self.backup else []
         if self.raw:
             flags.append("--raw")
-        match self.moment:
+        match self.wanted:
             case AtRevision(revision):
                 flags.append(f"--revision={revision}")
             case AtTime(time):

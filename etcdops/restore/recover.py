@@ -520,11 +520,11 @@ def _save_stopped(
     work = backups.work
     run.ui.step(f"Stop {', '.join(names)}, and save the data")
     run.fleet.all(lambda host: on_host.step(host, "halt", paths.RECOVERY), names)
-    logs = run.fleet.try_all(
+    wals = run.fleet.try_all(
         lambda host: _read_wal(host, work / f"{host.name}.wal"), names
     )
-    raise_local(logs.errors.values())
-    logs.raise_errors()
+    raise_local(wals.errors.values())
+    wals.raise_errors()
     snapshots: dict[str, Snapshot] = {}  # the newest WAL comes first
     with_short_wal = set()
 
@@ -532,9 +532,9 @@ def _save_stopped(
         path = work / f"{host.name}.db"
         cluster = run.config.cluster
         folder = runtime.programs(cluster.version)
-        return save_stopped_member(host, cluster.name, folder, path, *logs[host.name])
+        return save_stopped_member(host, cluster.name, folder, path, *wals[host.name])
 
-    for name in sorted(names, key=lambda name: logs[name][0].position, reverse=True):
+    for name in sorted(names, key=lambda name: wals[name][0].position, reverse=True):
         saved = run.fleet.try_all(save_host, [name])
         raise_local(saved.errors.values())
         if error := saved.errors.get(name):
@@ -560,7 +560,7 @@ def _save_stopped(
         path = work / f"{name}.db"
         manifest = recover_from_wal.try_to_rescue(backups, path, manifest)
         snapshots[name] = Snapshot(manifest.name, path, verify_snapshot(path), manifest)
-        position = logs[name][0].position
+        position = wals[name][0].position
         run.ui.line(
             f"{name}: its WAL ends at term {position.term}, index {position.index}"
             f" (known as committed: up to index {position.committed}); revision"
@@ -570,7 +570,7 @@ def _save_stopped(
         {name: snapshot.info.revision for name, snapshot in snapshots.items()},
         with_short_wal,
     )
-    return furthest, snapshots[furthest], logs[furthest][0].position
+    return furthest, snapshots[furthest], wals[furthest][0].position
 
 
 def newest_survivor(

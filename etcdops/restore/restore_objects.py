@@ -57,20 +57,20 @@ def restore_objects(
     these, as right before the target was deleted.
     """
     stored = None if which is None else parse_stored(which, raw=raw)
-    moment = parse_wanted(run, stored, at, revision)
+    wanted = parse_wanted(run, stored, at, revision)
     client = KeyClient(run)
     with find.open_backups(run, client.cluster_id()) as backups:
-        if not moment and not stored:
-            moment = _before_deletion(backups, target)
+        if not wanted and not stored:
+            wanted = _before_deletion(backups, target)
         source, keys, _ = read_from(
-            backups, moment or stored, REGISTRY, target.may_concern
+            backups, wanted or stored, REGISTRY, target.may_concern
         )
     old = Relations(read_objects(keys.values()))
     root = target.choose(old.objects.values())
     if not root:
         raise OpsError(f"{source} has no {target}", hint=NAME_THE_TIME)
     write_objects.require_none_was_dying([root], source)
-    commands = Commands(target.flags, which, moment, raw)
+    commands = Commands(target.flags, which, wanted, raw)
     undo = Undo(run, client, old, source, commands, root.key, "object")
     family = _family(run, client, old, root)
     run.ui.step("Compare them with the cluster")

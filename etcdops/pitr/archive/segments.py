@@ -51,7 +51,7 @@ class Segment:
     def first(self) -> int:
         return self.end.entry - len(self.entries) + 1
 
-    def packed(self) -> bytes:
+    def compressed(self) -> bytes:
         lines = revision_times.as_lines(self.times)
         times = [
             f"{line} {one.entry}" for line, one in zip(lines, self.times, strict=True)
@@ -105,12 +105,12 @@ class SegmentHead(NamedTuple):
         return cls(times, release if RELEASE.fullmatch(release) else "", hashed, auth)
 
 
-def unpack(name: str, packed: bytes) -> tuple[SegmentHead, list[WalEntry]]:
+def unpack(name: str, compressed: bytes) -> tuple[SegmentHead, list[WalEntry]]:
     """The first line and the entries of the segment ``name``."""
-    if not packed:
+    if not compressed:
         raise OpsError(f"{name}: is empty")
     try:
-        line, _, records = _unzipped(packed).partition(b"\n")
+        line, _, records = _unzipped(compressed).partition(b"\n")
         head = json.loads(line)
         if head["format"] != FORMAT:
             raise OpsError(
@@ -130,9 +130,9 @@ def unpack(name: str, packed: bytes) -> tuple[SegmentHead, list[WalEntry]]:
         raise OpsError(f"{name}: is damaged: {error}") from None
 
 
-def _unzipped(packed: bytes) -> bytes:
+def _unzipped(compressed: bytes) -> bytes:
     content = bytearray()
-    with gzip.GzipFile(fileobj=io.BytesIO(packed)) as stream:
+    with gzip.GzipFile(fileobj=io.BytesIO(compressed)) as stream:
         while chunk := stream.read(MIB):
             content += chunk
             if len(content) > MAX_SIZE:

@@ -29,7 +29,9 @@ def archive_files(store: Store) -> list[ArchiveFile]:
 
 def add_segment(config: Config, store: Store, segment: Segment) -> ArchiveFile:
     keys = AgeKeys(config.backup.age, config.resolve)
-    content = keys.encrypt(segment.packed()) if keys.recipients else segment.packed()
+    content = (
+        keys.encrypt(segment.compressed()) if keys.recipients else segment.compressed()
+    )
     kind = "gz.age" if keys.recipients else "gz"
     file = ArchiveFile(
         segment.cluster_id, segment.first, segment.end, kind, len(content)
@@ -133,8 +135,8 @@ class ArchiveReader:
 
     def _unpack(self, name: str, stored: bytes) -> list[WalEntry]:
         keys = AgeKeys(self.config.backup.age, self.config.resolve)
-        packed = keys.decrypt(name, stored) if name.endswith(".age") else stored
-        head, entries = segments.unpack(name, packed)
+        compressed = keys.decrypt(name, stored) if name.endswith(".age") else stored
+        head, entries = segments.unpack(name, compressed)
         named = ArchiveFile.parse(name, 0)
         if not named or not named.fits(entries):
             raise OpsError(

@@ -80,7 +80,7 @@ class Archiver:
         try:
             if self._tail:
                 limit = objective(self._run.config)
-                self._tail.log.record_recovery_point(newest.end.time, limit)
+                self._tail.remote.record_recovery_point(newest.end.time, limit)
         except HostError:
             self._give_up_member()
 
@@ -98,7 +98,7 @@ class Archiver:
 
     def close(self) -> None:
         if self._tail:
-            self._tail.log.close()
+            self._tail.remote.close()
             self._tail = None
 
     def _send(self, segment: Segment) -> ArchiveFile:
@@ -114,7 +114,7 @@ class Archiver:
         if self._tail:
             # a new search says what is wrong
             with suppress(HostError, OtherWrites, NotChosen):
-                self.look = self._look_at(self._tail.log)
+                self.look = self._look_at(self._tail.remote)
                 return self._tail.next_segment(self.look)
             self._give_up_member()
         self._list_again()
@@ -144,18 +144,18 @@ class Archiver:
 
     def _search(self, name: str) -> Segment:
         """Find the end of the WAL archive in the WAL of a member, and read on."""
-        log = RemoteWal(self._run.fleet[name])
+        remote = RemoteWal(self._run.fleet[name])
         with ExitStack() as on_error:
-            on_error.callback(log.close)
-            look = self._look_at(log)
+            on_error.callback(remote.close)
+            look = self._look_at(remote)
             self._refuse_passwords(look)
             files = self._files_of(look)
             end = self._end_of(look, files)
             if is_stopped(files):
                 raise OtherWrites(end, name)
-            tail = WalTail(log, look.cluster_id, end)
+            tail = WalTail(remote, look.cluster_id, end)
             # again, because the store may have got more from another run since then
-            self.look = self._look_at(log)
+            self.look = self._look_at(remote)
             try:
                 segment = tail.next_segment(self.look)
             except OtherWrites:
@@ -167,13 +167,13 @@ class Archiver:
         self._tail = tail
         return segment
 
-    def _look_at(self, log: RemoteWal) -> Look:
+    def _look_at(self, remote: RemoteWal) -> Look:
         """Ask a member how far it is. Raises if its WAL must not be archived."""
-        look = log.look()
+        look = remote.look()
         # A member that is made a cluster of its own elects itself, in a new term.
-        if self._not_split != (log.name, look.status.term):
-            _refuse_split_off(self._run, log, look)
-            self._not_split = (log.name, look.status.term)
+        if self._not_split != (remote.name, look.status.term):
+            _refuse_split_off(self._run, remote, look)
+            self._not_split = (remote.name, look.status.term)
         self._require_chosen(look.cluster_id)
         return look
 
@@ -235,13 +235,13 @@ class Archiver:
         )
 
 
-def _refuse_split_off(run: Run, log: RemoteWal, look: Look) -> None:
+def _refuse_split_off(run: Run, remote: RemoteWal, look: Look) -> None:
     """Separate clusters with one id would write their WALs under the same names.
 
     A cluster that has most of the hosts is archived without asking the others, so that
     a host that is down does not delay it.
     """
-    if log.count_members() >= quorum(len(run.names)):
+    if remote.count_members() >= quorum(len(run.names)):
         return
     with_same_id = {
         name: view
@@ -250,7 +250,8 @@ def _refuse_split_off(run: Run, log: RemoteWal, look: Look) -> None:
     }
     if find_split(with_same_id):
         raise HostError(
-            "the hosts are separate clusters, so the WAL is not archived", host=log.name
+            "the hosts are separate clusters, so the WAL is not archived",
+            host=remote.name,
         )
 
 

@@ -46,8 +46,8 @@ class OtherWrites(OpsError):
 class WalTail:
     """Goes on after ``end``, in the cluster with the id ``cluster_id``."""
 
-    def __init__(self, log: RemoteWal, cluster_id: str, end: End) -> None:
-        self.log = log
+    def __init__(self, remote: RemoteWal, cluster_id: str, end: End) -> None:
+        self.remote = remote
         self.end = end
         self._cluster_id = cluster_id
         self._reader = EntryReader()
@@ -61,9 +61,9 @@ class WalTail:
     def next_segment(self, look: Look) -> Segment:
         """The entries up to ``look``, or the next part of them if they are many."""
         if look.cluster_id != self._cluster_id:
-            raise MissingEntry("it is in another cluster now", host=self.log.name)
+            raise MissingEntry("it is in another cluster now", host=self.remote.name)
         if look.status.applied < self.end.entry:
-            raise OtherWrites(self.end, self.log.name)
+            raise OtherWrites(self.end, self.remote.name)
         entries = self._read_up_to(look)
         end = self.end
         if entries:
@@ -85,7 +85,7 @@ class WalTail:
         if is_known or began < self._next_hash:
             return
         with suppress(HostError):  # the segment must be stored all the same
-            self._hashed = self.log.hash_after(look)
+            self._hashed = self.remote.hash_after(look)
         self._next_hash = began + (time.monotonic() - began) / HASH_SHARE
 
     def _read_up_to(self, look: Look) -> list[WalEntry]:
@@ -98,7 +98,7 @@ class WalTail:
                 tries += 1
                 if tries == TRIES_AT_END:
                     message = f"its WAL ends before entry {look.status.applied}"
-                    raise HostError(message, host=self.log.name)
+                    raise HostError(message, host=self.remote.name)
                 time.sleep(PAUSE)
             for entry in committed or ():
                 seen = max(seen, entry.index)
@@ -112,7 +112,7 @@ class WalTail:
             raise self._gap(index)
         end = self.end
         if entry.index == end.entry and end.mark not in (NO_MARK, mark_of(entry)):
-            raise OtherWrites(end, self.log.name)
+            raise OtherWrites(end, self.remote.name)
         return entry.index == index
 
     def _read_on(self, look: Look) -> list[WalEntry] | None:
@@ -134,9 +134,9 @@ class WalTail:
         if self._file is None:
             self._file = self._first_file()
         head = wal.encode_record(wal.CHECKSUM, b"", self._crc)
-        content, is_complete = self.log.read(self._file, self._offset, WINDOW)
+        content, is_complete = self.remote.read(self._file, self._offset, WINDOW)
         if len(content) == WINDOW and (size := wal.size_of_first(content)) > WINDOW:
-            content, is_complete = self.log.read(self._file, self._offset, size)
+            content, is_complete = self.remote.read(self._file, self._offset, size)
         if self._offset == 0:
             self._require_own(content)
         records = head + content
@@ -157,11 +157,11 @@ class WalTail:
         """The entries of the cluster before a restore have the same numbers."""
         id_ = wal.read_beginning(io.BytesIO(beginning)).cluster_id
         if id_ and f"{id_:x}" != self._cluster_id:
-            raise HostError("its WAL is that of another cluster", host=self.log.name)
+            raise HostError("its WAL is that of another cluster", host=self.remote.name)
 
     def _first_file(self) -> int:
         for entry in (self.end.entry, self.end.entry + 1):
-            if (file := self.log.file_with(entry)) is not None:
+            if (file := self.remote.file_with(entry)) is not None:
                 return file
         raise self._gap(self.end.entry + 1)
 
@@ -170,11 +170,11 @@ class WalTail:
             return []
         return [
             record
-            for record in self.log.recorded_times(self._cluster_id)
+            for record in self.remote.recorded_times(self._cluster_id)
             if self.end.time < record.time < look.time
             and self.end.revision <= record.revision <= look.revision
         ]
 
     def _gap(self, index: int) -> MissingEntry:
         message = f"its WAL has no entry {index}, or a damaged one"
-        return MissingEntry(message, host=self.log.name)
+        return MissingEntry(message, host=self.remote.name)

@@ -36,13 +36,13 @@ def error_of(packed: bytes) -> OpsError:
 
 def test_the_bytes_of_a_segment():
     assert SEGMENT.first == 7
-    assert gzip.decompress(SEGMENT.packed()) == CONTENT
+    assert gzip.decompress(SEGMENT.compressed()) == CONTENT
     assert unpack("a.gz", PACKED) == ((SEGMENT.times, "", None, None), ENTRIES)
 
 
 def test_the_release_and_the_hash_in_the_first_line():
     hashed = Witness(NOW, 5, 8, is_exact=True, hash=77, compacted=3)
-    packed = replace(SEGMENT, entries=[], release="3.6.14", hashed=hashed).packed()
+    packed = replace(SEGMENT, entries=[], release="3.6.14", hashed=hashed).compressed()
     assert json.loads(gzip.decompress(packed)) == json.loads(HEAD) | {
         "etcd": "3.6.14",
         "hashkv": {
@@ -59,13 +59,13 @@ def test_the_release_and_the_hash_in_the_first_line():
 
 
 def test_the_auth_revision_in_the_first_line():
-    packed = replace(SEGMENT, entries=[], auth=AuthWitness(8, 3)).packed()
+    packed = replace(SEGMENT, entries=[], auth=AuthWitness(8, 3)).compressed()
     assert json.loads(gzip.decompress(packed))["auth"] == {"entry": 8, "revision": 3}
     assert unpack("a.gz", packed)[0].auth == (8, 3)
 
 
 def test_a_release_that_is_no_version_is_ignored():
-    head, _ = unpack("a.gz", replace(SEGMENT, release="3.6.14/..").packed())
+    head, _ = unpack("a.gz", replace(SEGMENT, release="3.6.14/..").compressed())
     assert head.release == ""
 
 
