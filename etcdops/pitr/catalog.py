@@ -41,6 +41,7 @@ class Listing:
     unreadable: Sequence[str] = ()  # such as 'NAME.json: is not a manifest'; likewise
     archived: Mapping[str, str] = field(default_factory=dict)  # as ``Store.archived``
     keys: KeyFit = field(default_factory=KeyFit)
+    why_gone: str = ""  # the last backup of the control machine, if the store lacks it
 
     @property
     def unreadable_backups(self) -> list[RevisionTime]:

@@ -14,7 +14,7 @@ from typing import ClassVar
 from etcdops.backup import last_backup
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason
-from etcdops.pitr.catalog import Catalog, Listing
+from etcdops.pitr.catalog import Catalog
 from etcdops.pitr.recovery_window import Span, stored_window
 from etcdops.runs.local_record import LocalRecord
 from etcdops.runs.typed_times import show
@@ -28,17 +28,8 @@ class KnownWindow(LocalRecord):
 
 def shortfall(config: Config, catalog: Catalog, now: datetime) -> Reason | None:
     """What the store has lost of that which the control machine has seen in it."""
-    return _lost_backup(config, catalog.listing) or _lost_window(config, catalog, now)
-
-
-def _lost_backup(config: Config, listing: Listing) -> Reason | None:
-    """Then the next backup is refused. An unreadable backup is damaged, not lost."""
-    files = [backup.document for backup in listing.backups]
-    why = last_backup.why_gone(config, listing.where, files)
-    return Reason(why, last_backup.WAY) if why and not listing.unreadable else None
-
-
-def _lost_window(config: Config, catalog: Catalog, now: datetime) -> Reason | None:
+    if catalog.listing.why_gone:
+        return Reason(catalog.listing.why_gone, last_backup.WAY)
     promised = _promised(config, catalog.listing.where, now)
     if not promised:
         return None

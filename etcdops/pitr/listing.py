@@ -10,6 +10,7 @@ from typing import ClassVar
 from pydantic import ValidationError
 
 from etcdops import file_encoding
+from etcdops.backup import last_backup
 from etcdops.backup.manifest import FILE_NAME, Manifest
 from etcdops.backup.stores.key_fit import fit_keys
 from etcdops.backup.stores.store import NO_MANIFEST, Store
@@ -65,7 +66,17 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
         unreadable,
         dict(store.archived),
         fit_keys(config, store, backups),
+        _why_gone(config, store, backups),
     )
+
+
+def _why_gone(config: Config, store: Store, backups: list[Manifest]) -> str:
+    """The store is asked again: the last backup may only be damaged, or another run may
+    have stored it after the ``backups`` were listed."""
+    files = [backup.document for backup in backups]
+    if not last_backup.why_gone(config, store.where, files):
+        return ""
+    return last_backup.why_gone(config, store.where, store.files())
 
 
 def _is_backup_of(cluster: str, why: str) -> bool:

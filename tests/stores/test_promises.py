@@ -9,11 +9,15 @@ from types import SimpleNamespace
 
 import pytest
 
+from etcdops.answers import Answers
 from etcdops.backup.last_backup import LastBackup
 from etcdops.backup.manifest import Manifest
+from etcdops.backup.stores.choose import open_store
 from etcdops.pitr import expire
 from etcdops.pitr.known_window import forget_window
+from etcdops.pitr.listing import read_listing
 from etcdops.runs.archiver_record import LastTry
+from etcdops.status.look_at_store import health_of, list_store
 from etcdops.store_tasks.prune import prune
 from tests.stores.conftest import age
 from tests.stores.made_up_archive import Archive
@@ -73,6 +77,16 @@ def test_the_last_backup_is_gone(archive: Archive) -> None:
     assert "--new-store" not in archive.findings()
     (store / last.document).unlink()
     assert f"is no longer in {store}; mount its disk" in archive.findings()
+
+
+def test_a_backup_ends_while_status_looks(archive: Archive) -> None:
+    config = archive.run.config
+    with open_store(config) as store:
+        listed = store.manifests()
+        listing = list_store(config)
+        LastBackup(store=store.where, manifest=archive.back_up(0)).write(config)
+        for seen in (listing, read_listing(config, store, listed)):
+            assert not health_of(archive.run, seen, Answers({})).shortfall
 
 
 def test_a_machine_without_the_secret_key(archive: Archive) -> None:
