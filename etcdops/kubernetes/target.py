@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -29,6 +30,9 @@ SHORT_NAMES = {
     "sts": "statefulsets",
     "svc": "services",
 }
+BUILT_IN_GROUP = re.compile(
+    r"apps|autoscaling|batch|extensions|policy|(\w+|rbac\.authorization)\.k8s\.io"
+)
 
 
 class Target(NamedTuple):
@@ -67,8 +71,7 @@ class Target(NamedTuple):
         word, _, typed_group = self.type.partition(".")
         resource, _, group = place.resource.partition(".")
         # The keys of Kubernetes' own kinds do not have the group of deployment.apps.
-        is_built_in = "." not in typed_group.removesuffix(".k8s.io")
-        is_built_in |= typed_group == "rbac.authorization.k8s.io"
+        is_built_in = BUILT_IN_GROUP.fullmatch(typed_group)
         if typed_group not in ("", group) and (group or not is_built_in):
             return False
         plurals = (word, f"{word}s", f"{word}es", f"{word.removesuffix('y')}ies")

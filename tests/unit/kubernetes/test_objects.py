@@ -92,6 +92,11 @@ def test_the_name_that_kubectl_prints_for_a_role() -> None:
     assert not parse_target("a", "role.iam.example.com/b").choose(objects)
 
 
+def test_a_short_group_of_a_custom_kind_is_not_built_in() -> None:
+    objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
+    assert not parse_target("a", "role.iam/b").choose(objects)
+
+
 def test_a_kind_of_two_groups_needs_its_group() -> None:
     paths = ("a.io/gateways/shop/web", "b.io/gateways/shop/web")
     objects = registry.relations(map(registry.made_up, paths)).objects.values()
