@@ -480,7 +480,10 @@ def _check_is_restored(run: Run, id_: str, snapshot: Snapshot) -> None:
     if not id_.endswith(snapshot.fingerprint):
         raise Refused(
             f"{snapshot.name} is another snapshot, and was not restored",
-            hint="to restore it, run the same command again",
+            hint=(
+                "to restore it, run the same command again; that also replaces what"
+                " clients have written since"
+            ),
             kind="other-snapshot",
         )
     _wait(

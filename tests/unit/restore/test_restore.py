@@ -186,7 +186,7 @@ def test_another_snapshot_is_only_restored_by_the_next_command(
     with pytest.raises(Refused, match="asked is another snapshot") as caught:
         restore_again(SUCCEEDED[case], sha="ffffffff")
     assert output == FINISHED
-    assert caught.value.hint == "to restore it, run the same command again"
+    assert caught.value.hint.startswith("to restore it, run the same command again")
 
 
 def test_slow_member_does_not_start_a_second_restore(
