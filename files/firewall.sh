@@ -60,7 +60,8 @@ zones_by_dbus() {
     for zone in $(zones_in_use "$active" | sort -u); do
         settings=$(call_firewalld $firewalld zone getZoneSettings2 s "$zone") || return
         report "running_zone$tab$zone" "$settings"
-        object=$(call_firewalld $firewalld/config config getZoneByName s "$zone") || return
+        object=$(call_firewalld $firewalld/config config getZoneByName s "$zone") ||
+            return
         object=${object%\"*} # it was {"type":"o","data":["PATH"]}
         settings=$(call_firewalld "${object##*\"}" config.zone getSettings2) || return
         report "permanent_zone$tab$zone" "$settings"
@@ -74,7 +75,8 @@ zones_in_use() { # ACTIVE: these, the default zone, and those that somebody has 
 call_firewalld() { # OBJECT INTERFACE METHOD [SIGNATURE ARGUMENT]
     service=org.fedoraproject.FirewallD1 object=$1 interface=$2
     shift 2
-    busctl --auto-start=no --json=short call $service "$object" "$service.$interface" "$@"
+    busctl --auto-start=no --json=short call \
+        $service "$object" "$service.$interface" "$@"
 }
 
 has_ufw() {

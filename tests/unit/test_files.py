@@ -61,6 +61,7 @@ def test_no_long_options_that_busybox_lacks(name: str) -> None:
 
 # They belong to systemd, or the scripts do without them.
 OPTIONAL = {
+    "busctl",  # without it, firewall-cmd answers
     "findmnt",
     "awk",
     "bash",
