@@ -244,8 +244,10 @@ def _advise_restore(
 
 
 def _last_backup(store: StoreHealth, scheduled: ScheduleStatus | None) -> str:
-    """Such as 'last backup 2 h ago'. One that only a host has does not count."""
-    times = [base.taken for one in store.catalog.followed for base in one.bases]
+    """Such as 'last backup 2 h ago'. One that only a host has does not count, nor one
+    of a timeline that was replaced."""
+    chosen = map(store.catalog.timeline, store.catalog.history.chosen)
+    times = [base.taken for timeline in chosen for base in timeline.bases]
     if times:
         return f"last backup {format_duration(store.now - max(times))} ago"
     return "backups only on the hosts" if scheduled and scheduled.newest else NO_BACKUP

@@ -176,6 +176,12 @@ def test_the_answer_comes_first(
     assert status.headline(document, views, status._last_backup(store, None)) == line
 
 
+def test_a_backup_of_a_replaced_timeline_is_not_the_last_one() -> None:
+    store = health([], [base(5, 1)])
+    store.catalog.history.chosen = ["c2"]
+    assert status._last_backup(store, None) == "no backup yet"
+
+
 def test_a_host_that_answers_only_the_second_question_stays_silent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
