@@ -7,7 +7,6 @@ import os
 import re
 import shlex
 from collections.abc import Sequence
-from contextlib import closing
 from datetime import UTC, datetime
 
 from etcdops import atomic_file, paths
@@ -22,6 +21,7 @@ from etcdops.lab.engine import LabHost
 from etcdops.lab.host_kind import KINDS
 from etcdops.lab.lab import Lab, config_text
 from etcdops.pitr.timeline_switch import begin_timeline
+from etcdops.program_name import remember_config
 from etcdops.runs.run import Run
 from etcdops.runs.upkeep_record import LastRun
 from etcdops.status import status as health
@@ -160,7 +160,9 @@ def demo(run: Run, engine: str = "") -> None:
             kind="lab-of-other-checkout",
         )
     _up(run, lab, 3)
-    with closing(Run(CONFIG, run.ui, command=run.command, task="deploy")) as cluster:
+    remember_config(str(CONFIG))  # for the commands that the tasks print
+    cluster = Run(CONFIG, run.ui, command=run.command, task="deploy")
+    with cluster.changing("lab.demo"):
         if deploy.deploy(cluster):
             # It replaces the cluster of an earlier lab, which may have left backups.
             begin_timeline(cluster, "lab.demo")

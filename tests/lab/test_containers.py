@@ -64,6 +64,7 @@ def printed(done: Done, pattern: str) -> str:
 def test_the_demo_leaves_a_healthy_cluster_and_a_tested_backup(demo: Demo) -> None:
     assert demo.engine in demo.done.stderr
     demo.type(printed(demo.done, r"to try the cluster: (.*?);")).ok()
+    demo.type(*re.findall(r"to list them: (.*)", demo.done.stderr)).ok()
     assert demo.type(f"{CLUSTER} get /demo/hello").ok().lines == ["world"]
     demo.type(f"{CLUSTER} snapshot.verify latest").ok()
     # etcd's ports are known as its own, so nothing is refused
