@@ -111,7 +111,7 @@ def restore_keys(
             run, client.cluster_id(), wanted or stored, start
         )
     selection = Selection(start, target, exact, in_hex)
-    run.ui.step("Compare them with the cluster")
+    run.ui.step("Compare the old keys with the cluster")
     differences = _look(run, client, selection, source, old, elsewhere)
     if differences.missing and {which, wanted, to} == {None}:
         last, newer = _before_deletion(client, start, differences.missing)

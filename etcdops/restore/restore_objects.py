@@ -73,7 +73,7 @@ def restore_objects(
     commands = Commands(target.flags, which, wanted, raw)
     undo = Undo(run, client, old, source, commands, root.key, "object")
     family = _family(run, client, old, root)
-    run.ui.step("Compare them with the cluster")
+    run.ui.step("Compare the old objects with the cluster")
     ending = [] if overwrite else _wait_for_deletion(run, client, old, family)
     present = client.read_each([one.key for one in family if one not in ending])
     differences = compare([keys[one.key] for one in family], present)

@@ -74,10 +74,10 @@ def test_the_readme_leads_to_every_page() -> None:
 
 @pytest.mark.parametrize("page", MANUAL, ids=lambda page: page.name)
 def test_the_program_has_one_spelling(page: Path) -> None:
-    """Only the tasks that leave ``./inv`` in a new folder cannot be started by it."""
+    """There is no ``./inv`` before init or adopt, nor beside a snapshot file."""
     commands = re.findall(
         r"(?:`|\$ |^ {4,})((?:\S*/)?(?:inv|etcdops))\s([\w.-]+)",
-        page.read_text(),
+        re.sub(r"etcdops (keys|get) .*--snapshot=snapshot\.db", "", page.read_text()),
         re.MULTILINE,
     )
     others = [
