@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 from etcdops.errors import UsageError
 from etcdops.hosts import facts
@@ -28,6 +28,8 @@ FORMATS = (
     "such as 14:31, '2026-12-20 14:31', '2026-12-20 14:31 UTC', or 10m for ten minutes"
     " ago"
 )
+# status shows the end of the recovery window rounded up, and by the clock of one host.
+ROUNDING = timedelta(seconds=2)
 
 
 def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
@@ -45,7 +47,7 @@ def parse_time(text: str, now: datetime | None, flag: str) -> datetime:
         raise UsageError(
             f"{flag} is a time, not {text!r}", hint=next(advice, FORMATS)
         ) from None
-    if now and parsed > now:
+    if now and parsed > now + ROUNDING:
         raise UsageError(
             f"{flag} is {show(parsed)}, which is in the future: it is {show(now)} now"
         )
@@ -70,7 +72,8 @@ def take_time(run: Run, text: str, flag: str) -> datetime:
 
 def say_taken(run: Run, when: datetime, flag: str) -> None:
     """A user may have meant another time: 21:50 is of yesterday until 21:50 today."""
-    run.ui.line(f"{flag} is {show(when)}, {format_duration(run.now() - when)} ago")
+    age = max(run.now() - when, timedelta())
+    run.ui.line(f"{flag} is {show(when)}, {format_duration(age)} ago")
 
 
 def _ask_for_time(host: Host) -> None:

@@ -379,3 +379,9 @@ def test_it_says_which_time_it_took(monkeypatch, capsys):
     said = capsys.readouterr()
     assert said.err.strip() == "--since is 2026-12-19 14:50:00 CET, 23 h ago"
     assert not said.out
+
+
+def test_a_time_that_status_has_rounded_up_is_not_in_the_future():
+    assert parse_time(NOW.isoformat(), NOW - timedelta(seconds=0.9), "--at") == NOW
+    with pytest.raises(UsageError, match="in the future"):
+        parse_time(NOW.isoformat(), NOW - timedelta(seconds=3), "--at")
