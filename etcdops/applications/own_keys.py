@@ -102,11 +102,7 @@ def parse(report: str) -> Reading:
 
 
 def in_snapshot(path: Path) -> KeysByName:
-    last = {
-        change.key: change
-        for change in read_changes(path)
-        if DESCRIBES.search(change.key)
-    }
+    last = {change.key: change for change in read_changes(path, DESCRIBES.search)}
     return {name_of(key): change for key, change in last.items() if change.version}
 
 

@@ -3,7 +3,7 @@
 A client's login token ends with the index at which it logged in, and etcd does not
 answer until it has reached that index. A restored cluster counts from 1 again, so such
 a client would wait for ever. With a higher index, etcd says at once that the token is
-invalid, and the client WALs in again.
+invalid, and the client logs in again.
 
 The data then looks as if the member had been sent a snapshot of that index.
 """

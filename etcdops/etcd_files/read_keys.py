@@ -9,7 +9,7 @@ history begins and ends: `compact_revision` and `revision`.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from etcdops.errors import DamagedData
@@ -29,10 +29,13 @@ _FIELDS = re.compile(
 )
 
 
-def read_changes(path: Path) -> Iterator[KeyValue]:
+def read_changes(
+    path: Path, is_wanted: Callable[[bytes], object] | None = None
+) -> Iterator[KeyValue]:
     """Each change of a key, the oldest first.
 
-    One transaction changes several keys at the same revision.
+    One transaction changes several keys at the same revision. To skip a key with
+    ``is_wanted`` is much faster than to parse its changes.
     """
     with Database(path) as db:
         for revision, data in db.bucket(b"key"):
@@ -41,7 +44,8 @@ def read_changes(path: Path) -> Iterator[KeyValue]:
                 continue
             number = int.from_bytes(revision[:8])
             try:
-                yield parse(number, data)
+                if not is_wanted or is_wanted(_key_in(data)[0]):
+                    yield parse(number, data)
             except ValueError as error:
                 raise _damaged(path, number, error) from None
 
@@ -76,11 +80,7 @@ def parse(revision: int, data: bytes) -> KeyValue:
 
     ``ValueError`` if it is damaged.
     """
-    key_size, key_start = read_varint(data, 1)
-    key_end = key_start + key_size
-    if key_end > len(data):
-        raise ValueError("the key is longer than its record")
-    key = data[key_start:key_end]
+    key, key_end = _key_in(data)
     fields = _FIELDS.match(data, key_end)
     if not fields:
         return KeyValue(key, b"", revision, version=0)
@@ -93,6 +93,15 @@ def parse(revision: int, data: bytes) -> KeyValue:
     # Only the lease can follow, after a byte with the number of its field.
     lease, _ = read_varint(data, value_end + 1)
     return KeyValue(key, value, revision, lease, version)
+
+
+def _key_in(data: bytes) -> tuple[bytes, int]:
+    """The key with which a record begins, and where that key ends."""
+    size, start = read_varint(data, 1)
+    end = start + size
+    if end > len(data):
+        raise ValueError("the key is longer than its record")
+    return data[start:end], end
 
 
 def count_keys(path: Path) -> int:

@@ -151,7 +151,7 @@ class EtcdReplayer:
 
     def changes_below(self, prefix: bytes) -> Iterator[KeyValue]:
         with self._copy() as path:
-            yield from (one for one in read_changes(path) if one.key.startswith(prefix))
+            yield from read_changes(path, lambda key: key.startswith(prefix))
 
     def save(
         self, target: Path, *, goes_on: bool = False, defragment: bool = False

@@ -86,7 +86,11 @@ def test_a_standby_cluster_has_a_source(section, is_standby):
 def restored(tmp_path: Path, present, past):
     """All keys after a restore of a snapshot with the keys ``past``."""
     changes = [*past.values(), KeyValue(b"/shop", b"1", 5)]
-    with patch.object(own_keys, "read_changes", return_value=changes):
+
+    def read_changes(_, is_wanted):
+        return [change for change in changes if is_wanted(change.key)]
+
+    with patch.object(own_keys, "read_changes", read_changes):
         kept = restore.to_keep(present, own_keys.in_snapshot(tmp_path))
     values = {change.key: change.value for change in changes}
     for folder, new in restore.keys_by_folder(kept).items():

@@ -33,6 +33,14 @@ def test_changes_of_a_snapshot(name: str, tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.parametrize("key", [b"/after", b"/registry/pods/default/pod-29"])
+def test_only_the_wanted_keys(key, tmp_path):
+    path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
+    expected = [change for change in read_changes(path) if change.key == key]
+    assert expected
+    assert list(read_changes(path, lambda other: other == key)) == expected
+
+
 @given(
     st.binary(min_size=1, max_size=300),
     st.binary(max_size=300),
@@ -71,10 +79,9 @@ def test_deletion_has_only_the_key() -> None:
         (b"\x2a\x0acompaction", b"\x2a\x7fcompaction", "value"),
     ],
 )
-def test_a_damaged_length_is_an_error(
-    good: bytes, damaged: bytes, what: str, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize("is_wanted", [None, lambda key: key == b"/after"])
+def test_a_damaged_length_is_an_error(good, damaged, what, is_wanted, tmp_path):
     content = snapshots.content("3.6.16").replace(good, damaged)
     path = snapshots.put(tmp_path / "a.db", content)
     with pytest.raises(DamagedData, match=f"revision 34, the {what} is longer"):
-        list(read_changes(path))
+        list(read_changes(path, is_wanted))
