@@ -52,7 +52,7 @@ def old_cluster(
 
 
 def test_deploy_restarts_nobody(old_cluster: Project) -> None:
-    """It only adds the record of times, which that release did not have."""
+    """It only adds what that release did not have, such as the record of times."""
     pids = old_cluster.hosts.each("pidof etcd")
     old_cluster.inv("deploy").ok()
     assert old_cluster.hosts.each("pidof etcd") == pids
