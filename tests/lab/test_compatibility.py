@@ -46,7 +46,8 @@ def old_cluster(
     put_project(release, project.folder)
     furnish(project)
     put_hosts(release, project)
-    hosts.each("systemctl daemon-reload && systemctl start etcdops-backup.timer")
+    timers = "$(cd /etc/systemd/system/timers.target.wants && echo etcdops-*)"
+    hosts.each(f"systemctl daemon-reload && systemctl start {timers}")  # as at boot
     project.inv("start").ok()
     return project  # whoever uses the hosts next makes them bare
 
