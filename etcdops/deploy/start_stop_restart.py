@@ -31,7 +31,7 @@ from etcdops.etcd.etcdctl_output import View
 from etcdops.etcd.quorum_and_leader import Views, leader_last, quorum
 from etcdops.etcd.why_unhealthy import hanging_members
 from etcdops.hosts import apply, desired, refusals
-from etcdops.hosts.facts import Facts, read_facts, views_of
+from etcdops.hosts.facts import Facts, HostFacts, read_facts, views_of
 from etcdops.output import count
 from etcdops.runs.effects import OnClients
 from etcdops.runs.run import Run
@@ -109,6 +109,11 @@ def _is_down_between_releases(config: Config, facts: Facts) -> bool:
     )
 
 
+def _is_down(fact: HostFacts) -> bool:
+    """An etcd that fails at every start has a process whenever systemd tries again."""
+    return not fact.is_running or fact.unit.active == "activating"
+
+
 def _require_data(facts: Facts) -> None:
     """``HostsFailed`` if members have lost their data while others, which have theirs,
     are down."""
@@ -119,7 +124,7 @@ def _require_data(facts: Facts) -> None:
     ]
     hosts = {reason.host for reason in lost}
     if lost and any(
-        fact.has_data and not fact.is_running and fact.name not in hosts
+        fact.has_data and _is_down(fact) and fact.name not in hosts
         for fact in facts.values()
     ):
         raise HostsFailed(lost)
@@ -137,7 +142,7 @@ def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) 
     refusals.refuse_hosts(facts, refusals.host.interrupted_restore)
     members = {name: fact for name, fact in facts.items() if fact.may_serve}
     wanted = [name for name in members if name in (chosen or members)]
-    stopped = [name for name in wanted if not facts[name].is_running]
+    stopped = [name for name in wanted if _is_down(facts[name])]
     hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
     refusals.refuse(refusals.next_start.data_in_danger(facts, [*stopped, *hanging]))
     has_quorum = len(members) >= quorum(len(run.names))

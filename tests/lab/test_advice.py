@@ -170,6 +170,24 @@ def test_advice_for_a_fault_of_the_host(
     cluster.adopt()
 
 
+FAILS_SLOWLY = f"""
+mkdir -p {DROP_IN.rpartition("/")[0]}
+printf '[Service]\\nRestartSec=0\\nExecStart=\\nExecStart=/bin/sleep 20\\n' >{DROP_IN}
+systemctl daemon-reload; systemctl stop etcd; systemctl start --no-block etcd
+"""
+
+
+@pytest.mark.slow
+def test_a_start_that_is_going_to_fail_is_no_success(cluster, hosts):
+    """Its unit has a process, which never becomes ready."""
+    hosts.sh("etcd02", FAILS_SLOWLY)
+    done = cluster.inv("start", "etcd02")
+    hosts.sh("etcd02", f"rm {DROP_IN}; systemctl daemon-reload; systemctl stop etcd")
+    cluster.inv("start").ok()
+    cluster.adopt()
+    done.failed(4, "etcd02")
+
+
 @pytest.mark.slow
 def test_two_of_five_hang(project: NewProject, five: Hosts) -> None:
     """They are restarted one after the other, and the others serve all the time."""

@@ -74,6 +74,11 @@ def test_a_member_without_a_quorum_is_started_and_not_waited_for(start: Start) -
     assert start(stopped("etcd02")) == [("begin", ["etcd02"])]
 
 
+def test_a_member_that_systemd_is_starting_is_waited_for(start):
+    starting = serving("etcd02", unit=UnitFact("activating", "enabled", pid=700))
+    assert start(serving("etcd01"), starting) == [("until ready", ["etcd02"])]
+
+
 def test_member_that_would_not_start_at_boot_stays_down(start: Start) -> None:
     """Its host may have come back after `inv recover`, and two of them would be a
     quorum of the old cluster."""
