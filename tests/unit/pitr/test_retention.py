@@ -181,6 +181,21 @@ def test_a_backup_is_due_after_damage_and_after_a_restore() -> None:
     assert "no backup leads" in why_backup_is_due(store, NO_DAMAGE, "c2", "3.6.16")
 
 
+def test_a_backup_is_due_if_the_newest_manifest_cannot_be_read():
+    unreadable = [f"{base(41, 7).document}: is bad"]
+    store = catalog(ARCHIVE, BACKUPS, unreadable=unreadable)
+    assert "lacks 1 later write" in why_backup_is_due(store, NO_DAMAGE, ID)
+
+
+@pytest.mark.parametrize(
+    ("backups", "words"), [([], "has no backup"), ([base(None, 1)], "no backup leads")]
+)
+def test_only_the_archiver_asks_for_a_backup_under_the_wal(backups, words):
+    store = catalog([], backups)
+    assert why_backup_is_due(store, NO_DAMAGE, ID) == ""
+    assert words in why_backup_is_due(store, NO_DAMAGE, ID, "3.6.16")
+
+
 def test_nothing_is_said_of_an_empty_store_or_deleted_of_another_cluster() -> None:
     for store in (
         catalog(records=[record(ID, "deploy", NOW)]),
