@@ -135,6 +135,7 @@ def restore_keys(
     commands = Commands(selection.arguments, backup, wanted, raw, in_hex)
     undo = Undo(run, client, relations, source, commands, start, "key")
     plan = undo.plan(differences.wanted(overwrite=overwrite))
+    write_objects.refuse_without_namespace(relations, plan)
     if differences.changed and not overwrite:
         undo.warn_of_kept(
             differences,

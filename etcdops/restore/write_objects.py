@@ -12,8 +12,9 @@ from etcdops.errors import OpsError, Refused, reason_lines
 from etcdops.etcd.key_format import KeyValue, on_one_line
 from etcdops.keys.key_client import KeyClient
 from etcdops.kubernetes import way_back
+from etcdops.kubernetes.keys import NAMESPACES, container_keys
 from etcdops.kubernetes.objects import Object, count_of_kind, summary
-from etcdops.kubernetes.target import target_of
+from etcdops.kubernetes.target import Target, target_of
 from etcdops.kubernetes.way_back import Objects, Relations, is_there
 from etcdops.output import count
 from etcdops.restore import write_keys
@@ -235,6 +236,20 @@ def refuse_without(root: Object, plan: WritePlan) -> None:
             hint="restore that instead; inv snapshot.changes names the command",
             kind="owner-is-deleted",
         )
+
+
+def refuse_without_namespace(old: Relations, plan: WritePlan) -> None:
+    """A prefix may leave out the deleted namespace of an object. The API server changes
+    nothing in there, so an object with a finalizer could not even be deleted again."""
+    keys = {*plan.present, *(entry.key for entry in plan.entries)}
+    for one in old.in_keys(plan.entries):
+        namespace = Target(NAMESPACES, "", one.place.namespace)
+        if namespace.name and container_keys(one.place)[0] not in keys:
+            raise Refused(
+                f"{one} cannot be restored, because {namespace} is deleted",
+                hint=f"restore that first: inv restore-keys {namespace.flags}",
+                kind="owner-is-deleted",
+            )
 
 
 def _way_to_new_address(one: Object) -> str:

@@ -245,6 +245,15 @@ def test_a_retained_volume_keeps_its_files(shop: Shop, hosts: Hosts) -> None:
     assert hosts.sh(HOST, f"cat {folder}/price") == "3"
 
 
+def test_nothing_is_written_into_a_deleted_namespace(shop):
+    old = shop.contents()
+    before = shop.delete()
+    done = shop.undo(f"/registry/persistentvolumeclaims/{shop.name}/", before)
+    assert not shop.get("pvc")["items"]
+    assert shop.type(done.failed(3, "is deleted").stderr) == 1
+    assert shop.contents()["Secret db-password"] == old["Secret db-password"]
+
+
 def test_a_pod_network_is_not_given_twice(kubernetes: Kubernetes) -> None:
     shop = Shop(kubernetes, "default")
     spec = {"podCIDR": "10.244.1.0/24"}

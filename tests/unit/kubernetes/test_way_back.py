@@ -173,6 +173,13 @@ def test_an_object_of_a_deleted_namespace_is_refused(cluster: Cluster) -> None:
         cluster.restore("shop", "deployment/web")
 
 
+def test_a_prefix_in_a_deleted_namespace_is_refused(cluster):
+    with pytest.raises(Refused, match="because namespace shop is deleted") as raised:
+        cluster.restore_prefix("/registry/configmaps/shop/", "522")
+    assert raised.value.hint.endswith("inv restore-keys --namespace=shop")
+    assert not cluster.written
+
+
 def test_a_key_that_is_asked_for_and_left_out_is_refused(cluster: Cluster) -> None:
     key = b"/registry/persistentvolumes/shop"
     with patch.object(restore_keys, "read_history") as read:
