@@ -13,8 +13,10 @@ from etcdops.kubernetes.keys import (
     DEFINITIONS,
     NAMESPACES,
     container_keys,
+    place_of,
 )
 from etcdops.kubernetes.objects import Object
+from etcdops.kubernetes.target import Target
 
 Objects = Mapping[bytes, Object]  # by key
 
@@ -128,6 +130,22 @@ def is_there(one: Object, present: Objects) -> bool:
     return now is not None and now.uid == one.uid and not now.deletion
 
 
+def deleted_container(
+    one: Object, old: Relations, coming: Collection[bytes], present: Objects
+) -> Target | None:
+    """Its namespace or its definition, if that is deleted or being deleted, and its key
+    is not ``coming`` back."""
+    for key in container_keys(one.place):
+        place = place_of(key)
+        assert place
+        # some of Kubernetes' own kinds have a group, but no definition
+        is_needed = place.resource == NAMESPACES or key in old.objects
+        stays = key in present and not present[key].deletion
+        if is_needed and not stays and key not in coming:
+            return Target(*place)
+    return None
+
+
 def left_out(
     old: Relations, wanted: Iterable[Object], present: Objects, asked_for: bytes = b""
 ) -> dict[Object, str]:
@@ -144,10 +162,8 @@ def left_out(
     def why_not(one: Object) -> str:
         if one.deletion:
             return "it was being deleted at that time"
-        for container in old.containers(one):
-            now = present.get(container.key)
-            if container.key not in writing and (not now or now.deletion):
-                return f"{container} is deleted"
+        if container := deleted_container(one, old, writing, present):
+            return f"{container} is deleted"
         if one.place.resource in ALLOCATIONS and one.key in present:
             return "the API server notes there what the present Services have"
         if one.needs_claim and not any(map(will_be_there, old.needed_claims(one))):

@@ -12,9 +12,8 @@ from etcdops.errors import OpsError, Refused, reason_lines
 from etcdops.etcd.key_format import KeyValue, on_one_line
 from etcdops.keys.key_client import KeyClient
 from etcdops.kubernetes import way_back
-from etcdops.kubernetes.keys import NAMESPACES, container_keys
 from etcdops.kubernetes.objects import Object, count_of_kind, summary
-from etcdops.kubernetes.target import Target, target_of
+from etcdops.kubernetes.target import target_of
 from etcdops.kubernetes.way_back import Objects, Relations, is_there
 from etcdops.output import count
 from etcdops.restore import write_keys
@@ -241,10 +240,9 @@ def refuse_without(root: Object, plan: WritePlan) -> None:
 def refuse_without_namespace(old: Relations, plan: WritePlan) -> None:
     """A prefix may leave out the deleted namespace of an object. The API server changes
     nothing in there, so an object with a finalizer could not even be deleted again."""
-    keys = {*plan.present, *(entry.key for entry in plan.entries)}
-    for one in old.in_keys(plan.entries):
-        namespace = Target(NAMESPACES, "", one.place.namespace)
-        if namespace.name and container_keys(one.place)[0] not in keys:
+    for one in plan.left_out:
+        namespace = way_back.deleted_container(one, old, old.objects, plan.present)
+        if namespace and not one.deletion:
             raise Refused(
                 f"{one} cannot be restored, because {namespace} is deleted",
                 hint=f"restore that first: inv restore-keys {namespace.flags}",

@@ -196,8 +196,8 @@ def test_a_definition_comes_back_and_an_emergency_needs_nothing_else(
 
     delete_namespace(cluster, "shop")
     _, whole = ways_back(ours)
-    without_owner = ("restore-keys", "/registry/replicasets/shop/", whole[-1], "--yes")
-    ours.inv(*without_owner).failed(3, "namespace shop is deleted")
+    only_part = ("restore-keys", "/registry/replicasets/shop/", whole[-1], "--yes")
+    ours.inv(*only_part).failed(3, "namespace shop is deleted")
     hosts.sh(FIRST, DAMAGE_DATABASE)
     hosts.eventually(lambda: "invalid database" in ours.inv("status").stderr)
     restore(ours, *whole)

@@ -254,6 +254,13 @@ def test_nothing_is_written_into_a_deleted_namespace(shop):
     assert shop.contents()["Secret db-password"] == old["Secret db-password"]
 
 
+def test_a_prefix_without_its_owner_is_no_success(shop):
+    before = shop.delete("deployment/web")
+    done = shop.undo(f"/registry/replicasets/{shop.name}/", before)
+    done.failed(1, "its owner, Deployment web, was not restored with it")
+    assert not shop.get("replicasets")["items"]
+
+
 def test_a_pod_network_is_not_given_twice(kubernetes: Kubernetes) -> None:
     shop = Shop(kubernetes, "default")
     spec = {"podCIDR": "10.244.1.0/24"}

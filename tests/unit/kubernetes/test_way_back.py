@@ -169,7 +169,7 @@ def test_a_prefix_writes_nothing_of_a_dying_namespace(cluster: Cluster) -> None:
 
 
 def test_an_object_of_a_deleted_namespace_is_refused(cluster: Cluster) -> None:
-    with pytest.raises(Refused, match="because Namespace shop is deleted"):
+    with pytest.raises(Refused, match="because namespace shop is deleted"):
         cluster.restore("shop", "deployment/web")
 
 
@@ -345,9 +345,25 @@ def test_what_kubernetes_would_delete_again_is_left_out() -> None:
         made_up("configmaps/a/fine", "stayed"),
     ]
     old = registry.relations([*owners, *missing])
-    present = registry.relations([made_up("deployments/a/anew", uid="2"), owners[1]])
+    anew = made_up("deployments/a/anew", uid="2")
+    present = registry.relations([made_up("namespaces/a"), anew, owners[1]])
     wanted = [old.objects[entry.key] for entry in missing]
     assert {*way_back.left_out(old, wanted, present.objects)} == {*wanted[:-1]}
+
+
+@pytest.mark.parametrize(
+    ("namespaces", "reasons"),
+    [
+        ([], ["namespace a is deleted"]),
+        ([made_up("namespaces/a", dying=True)], ["namespace a is deleted"]),
+        ([made_up("namespaces/a")], []),
+    ],
+    ids=["deleted", "terminating", "active"],
+)
+def test_a_namespace_outside_of_the_prefix_must_be_active(namespaces, reasons):
+    old = registry.relations([made_up("example.com/widgets/a/db")])
+    present = registry.relations(namespaces).objects
+    assert [*way_back.left_out(old, old.objects.values(), present).values()] == reasons
 
 
 def test_only_what_has_a_controller_counts_as_replaced() -> None:
