@@ -186,14 +186,21 @@ def test_more_than_one_that_is_lost(ours: Project, five: Hosts) -> None:
     )
     five.sh("etcd03", "systemctl start etcd")
     assert (ours.folder / "config.yaml").read_text() == text
-    # The new one never starts: the old one is out, and the same command goes on once
-    # that is mended.
     with cut_off(five, "etcd04"):
-        left = (
+        ours.inv(*task).failed(3, "etcd02 cannot reach")
+    assert listed(ours, "etcd01") == set(NAMES)
+    # The network fails after that check, so the new one never starts. The old one is
+    # out, and the same command goes on once that is mended.
+    held = five.hold("etcd04", "systemctl", '[ "$2" = --no-block ]')
+    replacing = ours.start(*task)
+    held.reached(120)
+    with cut_off(five, "etcd04"):
+        held.release()
+        replacing.end().failed(
+            4,
             "etcd02 is removed, and etcd02 is not added yet: run the same command again"
-            " to continue"
+            " to continue",
         )
-        ours.inv(*task).failed(4, left)
     assert listed(ours, "etcd01") == set(OTHERS)
     assert (ours.folder / "config.yaml").read_text() == text
     done = ours.inv(*task).ok()
