@@ -50,6 +50,7 @@ class Followed(Past):
         pause = CLIENTS / WRITES_A_SECOND
         began = time.monotonic()
         for number in range(int(SECONDS / pause)):
+            # counted from the start, so that a slow write does not lower the rate
             time.sleep(max(began + number * pause - time.monotonic(), 0))
             key = coded(b"/fill/%d/%d" % (client, number))
             ask(connection, "put", {"key": key, "value": coded(os.urandom(300))})
@@ -95,7 +96,7 @@ def main() -> None:
 
 
 def measure(bench: Followed, store: FolderStore) -> None:
-    for _ in range(SECONDS):  # it begins with a backup
+    for _ in range(SECONDS):  # the first segment comes only after a backup
         if stored(store):
             break
         time.sleep(1)
@@ -109,7 +110,7 @@ def measure(bench: Followed, store: FolderStore) -> None:
             # a segment's time is rounded up
             end = stored(store)[-1].end.time.timestamp() - 1
             oldest = max(oldest, time.time() - end)
-            time.sleep(0.1)
+            time.sleep(0.1)  # the precision of that age
     for client in clients:
         client.result()
     seconds = time.monotonic() - began

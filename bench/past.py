@@ -151,7 +151,7 @@ def measure_program(
             memory = max(memory, memory_of(process.pid))
             if until and not is_done and (is_done := until in said.read_bytes()):
                 process.kill()
-            time.sleep(0.05)
+            time.sleep(0.05)  # Linux keeps no peak for a tree of processes, so sample
         _, process.returncode, used = ended
         if process.returncode and not is_done:
             raise SystemExit(f"{name} has failed:\n{said.read_text()}")

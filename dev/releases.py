@@ -196,7 +196,7 @@ def _metrics(folder: Path) -> str:
             with contextlib.suppress(OpsError):
                 open_url(f"{url}/health").close()
                 return fetch_text(f"{url}/metrics")
-            time.sleep(0.1)
+            time.sleep(0.1)  # it does not listen yet
         raise OpsError(f"etcd did not start within {START_SECONDS:g} s")
     finally:
         process.kill()

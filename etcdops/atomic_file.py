@@ -67,7 +67,7 @@ def write(files: Sequence[NewFile]) -> None:
             with file_errors(file.path):
                 _write_temporary(file)
         _sync_folders(files)
-    except BaseException:
+    except BaseException:  # also after Ctrl-C: these files may hold private keys
         for path in written:
             path.unlink(missing_ok=True)
         raise

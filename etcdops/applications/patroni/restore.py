@@ -112,7 +112,7 @@ def paused(run: Run, kept: Sequence[Kept]) -> Iterator[None]:
         if ours:
             _wait_until_paused(run, ours)
         yield
-    except BaseException:
+    except BaseException:  # also after Ctrl-C: a paused Patroni does not fail over
         with run.interrupts.defer("Patroni was being resumed"):
             run.reconnect()  # Ctrl-C has closed every connection
             for cluster in ours.values():

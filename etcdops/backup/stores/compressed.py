@@ -59,7 +59,7 @@ class CompressedStore(EncryptedStore):
             super().fetch(manifest, compressed, progress)
             with file_errors(target):
                 _decompress(compressed, target, manifest)
-        except BaseException:
+        except BaseException:  # also after Ctrl-C, no part of a database may stay
             target.unlink(missing_ok=True)
             raise
         finally:
