@@ -104,7 +104,7 @@ def _is_down_between_releases(config: Config, facts: Facts) -> bool:
     hosts = facts.values()
     return (
         any(any(refusals.host.runs_other_minor(config, fact)) for fact in hosts)
-        and any(fact.may_serve and not fact.is_running for fact in hosts)
+        and any(fact.may_serve and _is_down(fact) for fact in hosts)
         and len({fact.token for fact in hosts}) == 1
     )
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from etcdops import paths
 from etcdops.deploy import start_stop_restart
 from etcdops.errors import HostsFailed, Refused
 from etcdops.hosts.facts import HostFacts, UnitFact
@@ -77,6 +78,18 @@ def test_a_member_without_a_quorum_is_started_and_not_waited_for(start: Start) -
 def test_a_member_that_systemd_is_starting_is_waited_for(start):
     starting = serving("etcd02", unit=UnitFact("activating", "enabled", pid=700))
     assert start(serving("etcd01"), starting) == [("until ready", ["etcd02"])]
+
+
+@pytest.mark.parametrize(
+    ("state", "is_down"), [("activating", True), ("active", False)]
+)
+def test_a_member_that_never_gets_ready_after_half_an_upgrade(state, is_down):
+    old = serving(
+        unit=UnitFact(state, "enabled", pid=700),
+        executable=f"{paths.RELEASES}/3.5.30/etcd",
+    )
+    facts = three(serving, old)
+    assert start_stop_restart._is_down_between_releases(config(), facts) == is_down
 
 
 def test_member_that_would_not_start_at_boot_stays_down(start: Start) -> None:
