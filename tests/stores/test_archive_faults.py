@@ -119,6 +119,18 @@ def test_random_faults_cost_no_entry(
     assert archive.entries() == {*range(entry_at[30] + 1, archive.entry + 1)}
 
 
+def test_two_looks_within_a_second_overwrite_nothing(archive, s3):
+    """That happens when the first one has waited for a backup."""
+    with open_store(archive.run.config) as store:
+        archiver = MadeUpArchiver(archive.run, store, pytest.fail)
+        (file,) = archiver.copy()
+        content = (s3.bucket / file.path).read_bytes()
+        archiver.hours_ago = 0
+        assert archiver.copy() == [file]
+        assert (s3.bucket / file.path).read_bytes() == content
+        assert archiver.copy() != [file]
+
+
 @pytest.mark.parametrize("fault", [SLOW_DOWN, DENIED], ids=["passing", "lasting"])
 def test_nothing_is_deleted_while_a_manifest_cannot_be_read(
     archive: Archive, faulty: FaultyS3, fault: Fault

@@ -23,7 +23,7 @@ from etcdops.backup.revision_times import RevisionTime
 from etcdops.errors import OpsError
 from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.output import MIB
-from etcdops.pitr.archive.file_names import End
+from etcdops.pitr.archive.file_names import ArchiveFile, End
 from etcdops.pitr.replay.witnesses import AuthWitness, Witness
 
 FORMAT = 1
@@ -50,6 +50,10 @@ class Segment:
     @property
     def first(self) -> int:
         return self.end.entry - len(self.entries) + 1
+
+    def is_stored_as(self, file: ArchiveFile) -> bool:
+        place = self.cluster_id, self.first, self.end
+        return bool(file.size) and place == (file.cluster_id, file.first, file.end)
 
     def compressed(self) -> bytes:
         lines = revision_times.as_lines(self.times)

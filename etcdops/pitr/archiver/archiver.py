@@ -56,6 +56,7 @@ class Archiver:
         self._names = list(run.names)  # one that has failed goes to the end
         self._tail: WalTail | None = None
         self._unsent: Segment | None = None
+        self._sent: ArchiveFile | None = None  # the last one
         # by cluster id: the backup from which the next segment leads on
         self._begins: dict[str, End] = {}
         # the member and its term, when it was last found not to be split off
@@ -91,10 +92,10 @@ class Archiver:
         if segment := self._unsent:
             # Only the answer may have been lost. Some buckets refuse to overwrite, and
             # age makes a file of another size each time.
-            wanted = (segment.cluster_id, segment.first, segment.end)
             for file in archive_files(store):
-                if file.size and (file.cluster_id, file.first, file.end) == wanted:
+                if segment.is_stored_as(file):
                     self._unsent = None
+                    self._sent = file
 
     def close(self) -> None:
         if self._tail:
@@ -102,11 +103,14 @@ class Archiver:
             self._tail = None
 
     def _send(self, segment: Segment) -> ArchiveFile:
+        # On a quiet cluster, two looks within one second give the same name.
+        if self._sent and segment.is_stored_as(self._sent):
+            return self._sent
         self._unsent = segment  # while the store is away, the hosts are left alone
         self._begins.pop(segment.cluster_id, None)
-        file = add_segment(self._run.config, self._store, segment)
+        self._sent = add_segment(self._run.config, self._store, segment)
         self._unsent = None
-        return file
+        return self._sent
 
     def _next_segment(self) -> Segment:
         if time.monotonic() >= self._next_listing:

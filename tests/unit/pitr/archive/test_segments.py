@@ -13,10 +13,11 @@ from etcdops.backup.revision_times import RevisionTime
 from etcdops.errors import OpsError
 from etcdops.etcd_files.wal_entries import WalEntry
 from etcdops.pitr.archive import segments
+from etcdops.pitr.archive.file_names import ArchiveFile
 from etcdops.pitr.archive.segments import Segment, unpack
 from etcdops.pitr.replay.witnesses import AuthWitness, Witness
 from tests.unit.snapshots import NOW
-from tests.unit.stored_log import ID, end_at
+from tests.unit.stored_log import ID, end_at, piece
 
 ENTRIES = [WalEntry(7, 2, b""), WalEntry(8, 3, b"a\nb")]
 SEGMENT = Segment(ID, end_at(8, 0), ENTRIES, [RevisionTime(NOW, 5, 8)])
@@ -102,3 +103,13 @@ def test_no_more_is_unpacked_than_a_segment_may_have(monkeypatch):
     # Whoever read it to its end would find that it is cut off.
     large = gzip.compress(CONTENT + bytes(1 << 20))[:-1]
     assert error_of(large).message == "a.gz: is damaged: it is too large for a segment"
+
+
+@pytest.mark.parametrize(
+    "other", [{"size": 0}, {"cluster_id": "ff"}, {"first": 3}, {"end": piece(2, 5).end}]
+)
+def test_a_segment_knows_its_file(other):
+    segment = piece(2, 4)
+    file = ArchiveFile(segment.cluster_id, 2, segment.end, "gz", size=80)
+    assert segment.is_stored_as(file)
+    assert not segment.is_stored_as(replace(file, **other))
