@@ -106,11 +106,19 @@ def refused_requests(new_members: NewMembers) -> Iterator[str]:
 
 
 def lost_quorum(new_members: NewMembers) -> Iterator[str]:
-    survivor, other = started(new_members(2))
+    members = started(new_members(2))
+
+    def write_alone() -> str:
+        """The leader must take the request before it notices that it is alone."""
+        leader, follower = leader_first(members)
+        with paused(follower):
+            return leader.ctl("put", "/a", "1", seconds=10)
+
+    yield until("request timed out", write_alone)
+    survivor, other = members
     other.stop()
     yield survivor.ctl("put", "/a", "1", seconds=1)
-    yield survivor.ctl("put", "/a", "1", seconds=30)
-    yield survivor.ctl("endpoint", "status")
+    yield until("no leader", lambda: survivor.ctl("endpoint", "status"))
 
 
 def paused_leader(new_members: NewMembers) -> Iterator[str]:
