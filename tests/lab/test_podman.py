@@ -34,7 +34,8 @@ def test_podman_s_etcd(in_podman: Project, hosts: Hosts) -> None:
     ours.inv("compact", "--keep=0").ok()
     ours.inv("restore-keys", "/a", "--revision=2", "--yes").ok()
     assert ours.inv("get", "/a").ok().lines == ["precious"]
-    # without an archive on this machine, the programs of the container do the drill
+    # without the release on this machine, the programs of the container do the drill
+    ours.env["XDG_CACHE_HOME"] = str(ours.folder / "empty-cache")
     config = ours.folder / "config.yaml"
     config.write_text(config.read_text().replace("archive: ", "archive: /none #"))
     ours.inv("backup").ok()
