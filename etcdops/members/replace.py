@@ -217,6 +217,7 @@ def _plan(
         join.look_at_old_data()
     if not join.entry.listed:
         staying = [other for other in members if other != join.entry.remove_first]
+        refusals.refuse(refusals.member_list.at_unknown_addresses(run.config, staying))
         _refuse_if_others_are_down(join, staying)
     return Replacement(old_run, old, listed, own, join)
 

@@ -245,6 +245,24 @@ def test_run_that_is_killed_is_finished_by_the_next_one(
 
 
 @pytest.mark.slow
+def test_an_old_config_costs_no_member(ours, five):
+    """Somebody has added a member from another folder."""
+    path = ours.folder / "config.yaml"
+    old = path.read_text()
+    ours.inv("add-member", "etcd04", address("etcd04")).ok()
+    new = path.read_text()
+    before = members(ours, "etcd02")
+    path.write_text(old)
+    task = ("replace-member", "etcd01", "etcd05", address("etcd05"), "--yes")
+    ours.refuses(3, "is in the running cluster, but not in config.yaml", task=task)
+    ours.inv("add-member", "etcd05", address("etcd05")).failed(3, "etcd04")
+    assert members(ours, "etcd02") == before
+    path.write_text(new)
+    ours.inv(*task).ok()
+    assert listed(ours, "etcd02") == set(FIVE[1:])
+
+
+@pytest.mark.slow
 def test_two_lost_of_five(project: NewProject, five: Hosts) -> None:
     five.each(BARE, FIVE)
     ours = project(members=[{"name": name, "address": address(name)} for name in FIVE])

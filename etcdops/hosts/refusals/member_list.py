@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from urllib.parse import urlsplit
 
 from etcdops.config.settings import Config
@@ -98,6 +98,21 @@ def members_differ_from_config(config: Config, facts: Facts) -> Iterator[Refused
                 hint=f"inv add-member {name} adds it; or remove it from config.yaml",
                 kind="not-a-member",
             )
+
+
+def at_unknown_addresses(
+    config: Config, members: Iterable[ClusterMember]
+) -> Iterator[Refused]:
+    """A new member gets its list of peers from config.yaml, and etcd does not start it
+    if one of the ``members`` is missing there."""
+    addresses = {str(member.for_peers) for member in config.members}
+    for listed in members:
+        if addresses.intersection(listed.peer_addresses):
+            continue
+        if listed.name in config.names:
+            yield _is_at_other_address(config, listed.name, listed)
+        else:
+            yield _is_not_in_config(config, listed)
 
 
 def _is_at_other_address(config: Config, name: str, listed: ClusterMember) -> Refused:

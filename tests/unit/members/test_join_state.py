@@ -11,6 +11,7 @@ from etcdops.config.settings import Member
 from etcdops.errors import Refused
 from etcdops.etcd.etcdctl_output import ClusterMember
 from etcdops.hosts.facts import HostFacts
+from etcdops.hosts.refusals.member_list import at_unknown_addresses
 from etcdops.members.join_state import Entry, find_entry
 from tests.unit.build import (
     NAMES,
@@ -195,3 +196,17 @@ def test_data_on_a_mount_point_is_refused(data: str) -> None:
     assert find_entry(
         config(), (*THREE, learner()), NEW, serving("etcd04", mounted=True)
     ) == Entry(listed=learner())
+
+
+@pytest.mark.parametrize(
+    ("listed", "kinds"),
+    [
+        (member("etcd03"), []),
+        (member("etcd04"), ["not-in-config"]),
+        (member("etcd03", peer_urls=(URL,)), ["other-address"]),
+    ],
+    ids=["known", "added elsewhere", "moved elsewhere"],
+)
+def test_a_new_member_needs_the_address_of_each_other_one(listed, kinds):
+    reasons = at_unknown_addresses(config(), [*THREE[:2], listed])
+    assert [reason.kind for reason in reasons] == kinds
