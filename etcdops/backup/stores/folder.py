@@ -133,7 +133,7 @@ class FolderStore(Store):
                     part_of(target).replace(target)
                     part_of(document).replace(document)
                     atomic_file.sync(self._folder)
-                except BaseException:
+                except BaseException:  # also after Ctrl-C, no half backup may stay
                     self._delete_unfinished()
                     raise
         return manifest

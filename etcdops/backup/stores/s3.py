@@ -138,7 +138,7 @@ class S3Store(Store):
                 expected_etag([document]),
                 sha256([document]),
             )
-        except BaseException:
+        except BaseException:  # also after Ctrl-C, no half backup may stay
             with suppress(OpsError):
                 self.remove(manifest)
             raise

@@ -116,7 +116,7 @@ class SftpStore(Store):
                 self._write(
                     sftp, document, [manifest.dump()], sha256([manifest.dump()])
                 )
-            except BaseException:
+            except BaseException:  # also after Ctrl-C, no half backup may stay
                 with suppress(OpsError):
                     for path in own:
                         sftp.remove(path)
