@@ -83,6 +83,8 @@ def _call(url: str, body: bytes) -> str:
         urllib.request.urlopen(url, body, timeout=ANSWER_TIMEOUT).close()  # noqa: S310 - http or https
     except urllib.error.HTTPError as error:
         return f"HTTP {error.code}"
+    except TimeoutError:
+        raise  # the caller waits just as long, and has one message for both timeouts
     except (OSError, ValueError, http.client.HTTPException) as error:
         return str(getattr(error, "reason", "") or type(error).__name__)
     return ""

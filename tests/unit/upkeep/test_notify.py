@@ -9,10 +9,12 @@ import json
 import os
 import re
 import shutil
+import socket
 import sys
 import threading
 import urllib.error
 import urllib.request
+from concurrent.futures import wait
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any, ClassVar
@@ -21,6 +23,7 @@ import pytest
 
 from etcdops.config.settings import NotifySection
 from etcdops.runs import notify
+from etcdops.ssh.background import in_background
 from tests.hosts import install
 from tests.unit.build import config
 from tests.unit.fleet import Fleet, ended, run_of
@@ -135,6 +138,20 @@ def test_service_that_fails_is_a_warning(
     assert tell("fail", url=f"{URL}/{service}") == [
         f"notify.url was not reached: {problem}"
     ]
+
+
+def test_the_warning_is_the_same_if_the_socket_times_out_first(monkeypatch) -> None:
+    def as_on_a_busy_machine(work):
+        calling = in_background(work)
+        wait([calling], timeout=30)
+        return calling
+
+    monkeypatch.setattr(notify, "in_background", as_on_a_busy_machine)
+    monkeypatch.setattr(notify, "ANSWER_TIMEOUT", 1.0)
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        warnings = tell("fail", url=f"http://127.0.0.1:{silent.getsockname()[1]}/key")
+    assert warnings == ["notify.url was not reached: no answer within 1 s"]
 
 
 @pytest.fixture
