@@ -168,7 +168,7 @@ class Store(ABC):
                     stream.writelines(
                         checked(self.read(manifest.file), manifest, progress)
                     )
-            except BaseException:
+            except BaseException:  # also after Ctrl-C, no half file may stay
                 target.unlink(missing_ok=True)
                 raise
 
