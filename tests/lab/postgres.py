@@ -7,12 +7,13 @@ import hashlib
 import re
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from etcdops.lab import cache, image
 from etcdops.lab.process import run
-from tests.hosts import Project
+from tests.hosts import Project, mirrors
 from tests.lab.findings import findings
 from tests.lab.members import address
 
@@ -87,7 +88,7 @@ class Postgres:
     def install(self) -> None:
         """Fetch the packages out where the mirrors are, and install them on the
         hosts."""
-        with self.hosts.outside():
+        with mirrors():
             base = image.ensure(print, "bookworm")
             (CACHE / "partial").mkdir(parents=True, exist_ok=True)
             settings = (
@@ -104,23 +105,11 @@ class Postgres:
             ]
             run(["apt-get", *options, *words], seconds=300)
         names = "\n".join(sorted(path.name for path in CACHE.glob("*.deb")))
-        installed = (
-            CACHE / f"{base.name}-{hashlib.sha256(names.encode()).hexdigest()[:12]}.tar"
-        )
-        # takes minutes, so the second host and later runs get what the first one has
-        # then
-        if not installed.exists():
-            packages = subprocess.Popen(
-                ["tar", "-cf", "-", "-C", CACHE, *names.split()], stdout=-1
-            )
-            self._root(
-                self.primary,
-                "mkdir -p /root/debs && tar -xf - -C /root/debs",
-                stdin=packages.stdout,
-            )
-            with installed.with_suffix(".part").open("wb") as file:
-                self._root(self.primary, INSTALL, stdout=file)
-            installed.with_suffix(".part").rename(installed)
+        digest = hashlib.sha256(names.encode()).hexdigest()[:12]
+        installed = CACHE / "installed" / f"{base.name}-{digest}.tar"
+        # dpkg takes minutes, so the second host and later runs copy what it has written
+        install = partial(self._install_on_primary, names.split())
+        cache.make_once(installed, 900, "the files of PostgreSQL", install)
         for name in self.names:
             with installed.open("rb") as file:
                 self._root(
@@ -128,6 +117,16 @@ class Postgres:
                     "tar -xf - -C / && install -d -o postgres /run/postgresql",
                     stdin=file,
                 )
+
+    def _install_on_primary(self, packages: list[str], work: Path) -> Path:
+        """Run dpkg there, and return an archive of the files that it has written."""
+        tar = subprocess.Popen(["tar", "-cf", "-", "-C", CACHE, *packages], stdout=-1)
+        unpack = "mkdir -p /root/debs && tar -xf - -C /root/debs"
+        self._root(self.primary, unpack, stdin=tar.stdout)
+        archive = work / "installed.tar"
+        with archive.open("wb") as file:
+            self._root(self.primary, INSTALL, stdout=file)
+        return archive
 
     def update_patroni(self) -> None:
         """Put a newer release before that of Debian."""

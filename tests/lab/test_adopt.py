@@ -4,9 +4,7 @@ without a lost write."""
 from __future__ import annotations
 
 import json
-import shutil
 import signal
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +12,7 @@ import pytest
 
 from etcdops.etcd.releases import NEWEST
 from etcdops.etcd.runtime import AdoptedUnit
-from tests.hosts import NAMES, Hosts
+from tests.hosts import NAMES, Hosts, install
 from tests.lab import guide
 from tests.lab.adoption import reread, skeleton, taken_over
 from tests.lab.certificates import greet
@@ -27,7 +25,6 @@ from tests.lab.restarts import leader
 from tests.lab.writer import Writer
 
 VERSION = "3.5.30"
-CFSSL = ["apt-get", "install", "--yes", "--no-install-recommends", "golang-cfssl"]
 RUNS = (
     "systemctl show -P MainPID etcd member; stat -c %i"
     " /var/lib/etcd/default.etcd/member /data/etcd/member; true"
@@ -47,9 +44,7 @@ NOT_TO_START = (
 def by_hand(hosts: Hosts) -> Iterator[Hosts]:
     """Hosts with nothing of the guide's, before and after; cfssl, Debian's, on this
     machine."""
-    if not shutil.which("cfssl"):
-        with hosts.outside():
-            subprocess.run(CFSSL, check=True, capture_output=True, timeout=300)
+    install(["golang-cfssl"])
     for _ in ("before", "after"):
         hosts.bare()
         hosts.each(guide.CLEAN)
