@@ -14,7 +14,7 @@ report_service() {
         [ "$member_kind" != kubeadm ] || report_pod_log
         return
     fi
-    state=$(systemctl show "$member_unit" --property=ActiveState,Result,ExecMainStatus,MainPID 2>/dev/null)
+    read_state
     for line in $state; do
         fact "${line%%=*}" "${line#*=}"
         case $line in MainPID=*) pid=${line#*=} ;; esac
@@ -47,6 +47,28 @@ report_service() {
     [ -w "$dir" ] || fact read_only yes
     [ -z "$(find "$member_data/member/old-wal" -name '*.wal' -links 1 2>/dev/null)" ] || fact old_wal yes
     is_adopted || report_files_of_service # an adopted etcd has its own paths, and needs its drop-ins
+}
+# Sets $state. systemd starts a failing etcd again and again, and each try looks like a
+# member that waits for the others. So a new try gets 10 seconds to fail or to be ready.
+read_state() {
+    properties=ActiveState,Result,ExecMainStatus,MainPID
+    properties=$properties,NRestarts,ExecMainStartTimestampMonotonic
+    looks=0
+    while [ $((looks += 1)) -le 40 ]; do
+        state=$(systemctl show "$member_unit" --property="$properties" 2>/dev/null)
+        has_just_restarted || return 0
+        sleep 0.25
+    done
+}
+has_just_restarted() {
+    case $state in
+    *MainPID=0* | *NRestarts=0*) return 1 ;;
+    *ActiveState=activating*) ;;
+    *) return 1 ;;
+    esac
+    microseconds=$(echo "$state" | sed -n 's/^ExecMainStartTimestampMonotonic=//p')
+    read -r since_boot _ </proc/uptime
+    [ $((${since_boot%.*} - ${microseconds:-0} / 1000000)) -lt 10 ]
 }
 report_assertion() { # the one that has kept the unit from its last start; fails if there is none
     systemctl show --property=AssertResult "$member_unit" 2>/dev/null | grep -qx AssertResult=no || return 1

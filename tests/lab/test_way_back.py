@@ -18,6 +18,17 @@ DATA = "/var/lib/etcd/default.etcd"
 LATE = f"{kept.PREFIX}late/"
 # What a host has beside etcd's own files
 WORK_FILES = "find /var/tmp /var/lib/etcd /dev/shm -name '.etcdops-*'"
+# As on a busy host, each start takes some seconds until etcd opens its database.
+START_SLOWLY = """
+mkdir -p /etc/systemd/system/etcd.service.d
+cat >/etc/systemd/system/etcd.service.d/slow.conf <<END
+[Service]
+ExecStart=
+ExecStart=/bin/sh -c 'sleep 5; exec /usr/local/bin/etcd'
+RestartSec=2
+END
+systemctl daemon-reload
+"""
 
 
 def compact(project: Project) -> None:
@@ -102,6 +113,23 @@ def test_every_database_is_damaged(
         assert kept.keys(new, name) == keys
     new.inv("restore", f"--revision={revision}", "--yes").ok()
     assert kept.keys(new) == before
+
+
+@pytest.mark.slow
+def test_damage_is_found_while_systemd_tries_again(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Most of the time there is a process of etcd, which has not failed yet."""
+    new = project().deployed()
+    kept.fill(new, "early")
+    hosts.each("systemctl kill --signal=KILL etcd; systemctl stop etcd")
+    hosts.each(START_SLOWLY + DAMAGE_DATABASE)
+    restarts = "systemctl show -P NRestarts etcd"
+    hosts.eventually(lambda: "0" not in hosts.each(restarts).values())
+
+    for _ in range(3):
+        advice = printed(new.inv("status").stderr, "recover")
+        assert "unconfirmed" in new.inv(*advice, "--dry-run").ok().stderr
 
 
 @pytest.mark.slow
