@@ -51,14 +51,21 @@ report_service() {
 # Sets $state. systemd starts a failing etcd again and again, and each try looks like a
 # member that waits for the others. So a new try gets 10 seconds to fail or to be ready.
 read_state() {
+    state=$(unit_state)
+    pauses_left=40
+    while has_just_restarted && [ $((pauses_left -= 1)) -ge 0 ]; do
+        sleep 0.25
+        later_state=$(unit_state)
+        # It was still starting when it was asked. A member that is active and has not
+        # answered would count as hung.
+        case $later_state in *ActiveState=active*) return ;; esac
+        state=$later_state
+    done
+}
+unit_state() {
     properties=ActiveState,Result,ExecMainStatus,MainPID
     properties=$properties,NRestarts,ExecMainStartTimestampMonotonic
-    looks=0
-    while [ $((looks += 1)) -le 40 ]; do
-        state=$(systemctl show "$member_unit" --property="$properties" 2>/dev/null)
-        has_just_restarted || return 0
-        sleep 0.25
-    done
+    systemctl show "$member_unit" --property="$properties" 2>/dev/null
 }
 has_just_restarted() {
     case $state in
