@@ -115,6 +115,10 @@ class Prometheus:
             for alert in self.query('ALERTS{alertstate="firing"}')
         }
 
+    def pending_or_firing(self) -> list[dict[str, Any]]:
+        """All alerts but those about speed, which a busy test machine causes."""
+        return self.query('ALERTS{alertname!~"Etcd(Disk|Network)Slow"}')
+
     def answers(self, expression: str, seconds: float = WAIT) -> list[dict[str, Any]]:
         """Wait until an expression gives something."""
         until = time.monotonic() + seconds

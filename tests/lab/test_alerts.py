@@ -126,13 +126,7 @@ def test_no_alert_while_a_healthy_cluster_is_maintained(
         prometheus.answers(
             f'count(etcd_server_version{{server_version="{VERSION}"}}) == 3'
         )
-        # None is about to fire, either. The disk of a busy machine is slow, but that is
-        # no matter of maintenance.
-        hosts.eventually(
-            lambda: (
-                prometheus.query('ALERTS{alertname!~"Etcd(Disk|Network)Slow"}') == []
-            )
-        )
+        hosts.eventually(lambda: prometheus.pending_or_firing() == [])
         assert (
             prometheus.query('count_over_time(ALERTS{alertstate="firing"}[1h])') == []
         )

@@ -102,7 +102,7 @@ def test_prometheus_reads_what_the_members_say_and_export(
             sample["value"][1]
             for sample in prometheus.query("etcdops_alarm or etcdops_start_blocked")
         } == {"0"}
-        assert prometheus.query("ALERTS") == []
+        assert prometheus.pending_or_firing() == []
     cluster.inv("export-metrics", "--remove").ok()
     hosts.each("systemctl stop test-exporter")
 
@@ -125,4 +125,4 @@ def test_every_panel_has_an_answer(
             f"count(etcdops_backup_newest_timestamp_seconds) == {len(NAMES)}"
         )
         hosts.eventually(lambda: every_panel_answers(new, prometheus))
-        assert prometheus.query("ALERTS") == []
+        assert prometheus.pending_or_firing() == []
