@@ -3,6 +3,7 @@ none while it is maintained."""
 
 from __future__ import annotations
 
+import json
 import re
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -130,3 +131,43 @@ def test_no_alert_while_a_healthy_cluster_is_maintained(
         assert (
             prometheus.query('count_over_time(ALERTS{alertstate="firing"}[1h])') == []
         )
+
+
+@pytest.mark.parametrize(
+    ("seconds", "alerts"),
+    [(0.1, []), (1, ["EtcdDiskSlow", "EtcdNetworkSlow"])],
+    ids=["fast", "slow"],
+)
+def test_alerts_about_speed(
+    cluster: Project, tmp_path: Path, seconds: float, alerts: list[str]
+) -> None:
+    """The samples are made up, because real ones depend on the test machine."""
+    labels = 'job="etcd", cluster="test", member="etcd01"'
+    series = [
+        f'etcd_{metric}_seconds_bucket{{{labels}, le="{limit}"}}'
+        for metric in (
+            "disk_wal_fsync_duration",
+            "disk_backend_commit_duration",
+            "network_peer_round_trip_time",
+        )
+        for limit in (seconds, "+Inf")
+    ]
+    series.append(f"etcd_disk_wal_fsync_duration_seconds_count{{{labels}}}")
+    check = {
+        "expr": 'count by (alertname) (ALERTS{alertname=~".*Slow"})',
+        "eval_time": "25m",
+        "exp_samples": [
+            {"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts
+        ],
+    }
+    case = {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": "0+60x30"} for name in series],
+        "promql_expr_test": [check],
+    }
+    folder = tmp_path / "monitoring"
+    cluster.inv("monitoring", f"--dir={folder}").ok()
+    test_file = folder / "speed_test.json"
+    test_file.write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [case]}))
+    prometheus = Prometheus(folder, tmp_path / "data")
+    assert "SUCCESS" in prometheus.promtool("test", "rules", test_file.name)
