@@ -107,7 +107,7 @@ def test_a_member_whose_api_server_does_not_come_back_returns_to_its_pod(
     with api_servers(ours, hosts) as servers:
         held = hosts.hold(second, "tar", '[ "$1" = -cPf ]')
         run = ours.start("deploy", "--from-kubeadm")
-        held.reached()
+        held.reached(180)  # another member moves first
         servers[second].is_broken = True
         held.release()
         said = "its API server is not ready: etcd; it is back to its pod"
@@ -136,7 +136,7 @@ def test_a_move_that_is_cut_short_goes_on(
     with api_servers(ours, hosts):
         held = hosts.hold(second, "chown", '[ "$1" = -R ]')
         run = ours.start("deploy", "--from-kubeadm")
-        held.reached()
+        held.reached(180)  # another member moves first
         run.signal(signal.SIGKILL)
         run.end()
         if not script_goes_on:
