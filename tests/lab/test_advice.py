@@ -335,6 +335,9 @@ def test_restart_while_the_data_of_a_member_is_gone(
 ) -> None:
     """It serves until it stops, so nothing is restarted, and the message says what to
     do."""
+    # etcd purges old files every 30 s from its start, and exits if the folder is gone.
+    hosts.sh("etcd03", "systemctl restart etcd")
+    cluster.healthy()
     hosts.sh("etcd03", f"mv {DATA} {DATA}.moved")
     cluster.inv("restart").failed(
         3, f"etcd03: has been a member, but {DATA} is empty or not mounted"
