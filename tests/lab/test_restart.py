@@ -9,10 +9,17 @@ import pytest
 
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab.outages import without
-from tests.lab.restarts import PROCESS, leader, left, one_at_a_time, watched
+from tests.lab.restarts import CANARY, PROCESS, leader, left, one_at_a_time, watched
 from tests.lab.writer import Writer
 
 RESTART = '[ "$2" = systemctl ] && [ "$3" = restart ]'
+
+
+def revoke_canary_lease(cluster: Project) -> None:
+    """Its key says which lease it is: one of an earlier canary may still be listed."""
+    answer = cluster.etcdctl("etcd01", f"get --prefix {CANARY} --write-out=json")
+    (key,) = json.loads(answer)["kvs"]
+    cluster.etcdctl("etcd01", f"lease revoke {key['lease']:x}")
 
 
 @pytest.mark.slow
@@ -77,8 +84,7 @@ def test_restart_stops_between_two_members_when_a_lock_is_lost(
     held = hosts.hold(first, "timeout", when=RESTART)
     run = cluster.start("restart", "--canary")
     held.reached()
-    (lease,) = json.loads(cluster.etcdctl(led, "lease list --write-out=json"))["leases"]
-    cluster.etcdctl(led, f"lease revoke {lease['id']:x}")
+    revoke_canary_lease(cluster)
     held.release()
     run.end().failed(
         5,
@@ -151,13 +157,8 @@ def test_the_canary_loses_its_lease_and_no_write(
     held = hosts.hold("etcd02", "timeout", when=RESTART)
     run = cluster.start("restart", "etcd02", "--canary", "--max-gap=60")
     held.reached()
-
-    def leases() -> list[str]:
-        return cluster.etcdctl("etcd01", "lease list").splitlines()[1:]
-
-    for lease in leases():
-        cluster.etcdctl("etcd01", f"lease revoke {lease}")
-    hosts.eventually(leases)
+    revoke_canary_lease(cluster)
+    hosts.eventually(lambda: left(cluster)[0] == 1)
     held.release()
     said = run.end().stderr
     hosts.sh("etcd02", "rm /usr/local/sbin/timeout")
