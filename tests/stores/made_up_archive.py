@@ -75,3 +75,10 @@ class Archive:
         with open_store(config) as store:
             reader = ArchiveReader(config, store, archive_files(store), set())
             return {entry.index for entry in reader.entries_from(1)}
+
+    def stored_entries(self) -> set[int]:
+        """Those that the names of the files promise."""
+        files = self.health().catalog.listing.archive
+        return {
+            entry for file in files for entry in range(file.first, file.end.entry + 1)
+        }

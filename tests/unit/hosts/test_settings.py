@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -116,6 +117,15 @@ def test_a_setting_is_shown_with_its_value_and_the_command_that_keeps_it() -> No
         )
     ]
     assert edits("ETCD_MAX_TXN_OPS=1024", settings={"max-txn-ops": 1024}) == []
+
+
+def test_a_setting_that_was_edited_in_place_is_shown() -> None:
+    ours = config(settings={"max-wals": 3})
+    want = DesiredHost(ours, ours.member("etcd01"), serving(), TOKEN)
+    conf = parse_conf(desired.etcd_conf(want).decode()) | {"ETCD_MAX_WALS": "9"}
+    facts = serving(conf=conf, paths={paths.CONF: replace(path(), is_ours=False)})
+    (reason,) = hand_edits.in_file(ours, facts, paths.CONF)
+    assert "max-wals 9" in reason.hint
 
 
 @pytest.mark.parametrize(
