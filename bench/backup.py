@@ -27,7 +27,7 @@ sys.path[:0] = [str(ROOT), str(ROOT / "bench")]
 
 from deploy import Bench, seconds  # noqa: E402
 
-from etcdops.lab import lab_tasks  # noqa: E402
+from etcdops.tasks.lab import lab_tasks  # noqa: E402
 
 FLAGS = (
     "--cacert=/etc/etcd/ssl/ca.pem --cert=/etc/etcd/ssl/server.pem"

@@ -27,12 +27,12 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))
 
 from etcdops import paths as layout  # noqa: E402
-from etcdops.cluster import health_gate  # noqa: E402
 from etcdops.config.load import load_config  # noqa: E402
 from etcdops.config.settings import Config  # noqa: E402
-from etcdops.lab import lab_tasks  # noqa: E402
-from etcdops.lab.lab import config_text  # noqa: E402
-from etcdops.runs.run import Run  # noqa: E402
+from etcdops.remote.cluster import health_gate  # noqa: E402
+from etcdops.remote.runs.run import Run  # noqa: E402
+from etcdops.tasks.lab import lab_tasks  # noqa: E402
+from etcdops.tasks.lab.lab import config_text  # noqa: E402
 
 RESET = """systemctl stop etcd 2>/dev/null; systemctl disable --quiet etcd 2>/dev/null
 rm -rf /etc/etcd /etc/systemd/system/etcd.service /etc/systemd/system/etcd.service.d /var/lib/etcd /opt/etcd

@@ -24,17 +24,17 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))
 
-from etcdops.backup.manifest import Manifest  # noqa: E402
-from etcdops.backup.stored import Latest  # noqa: E402
 from etcdops.config.settings import Config, KeepSection  # noqa: E402
-from etcdops.etcd_files.verify import RecordedMember, verify_snapshot  # noqa: E402
-from etcdops.pitr.archive.file_names import ArchiveFile, end_of  # noqa: E402
-from etcdops.pitr.catalog import Catalog, Listing, catalog_of  # noqa: E402
-from etcdops.pitr.coverage import NO_DAMAGE  # noqa: E402
-from etcdops.pitr.planner import plan  # noqa: E402
-from etcdops.pitr.recovery_target import AtRevision, AtTime  # noqa: E402
-from etcdops.pitr.retention import retention_of  # noqa: E402
-from etcdops.pitr.store_health import StoreHealth  # noqa: E402
+from etcdops.formats.etcd_files.verify import RecordedMember, verify_snapshot  # noqa: E402
+from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of  # noqa: E402
+from etcdops.recovery.plan.coverage import NO_DAMAGE  # noqa: E402
+from etcdops.recovery.plan.planner import plan  # noqa: E402
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime  # noqa: E402
+from etcdops.recovery.repository.retention import retention_of  # noqa: E402
+from etcdops.recovery.repository.store_health import StoreHealth  # noqa: E402
+from etcdops.recovery.snapshots.stored import Latest  # noqa: E402
+from etcdops.recovery.store.archive.file_names import ArchiveFile, end_of  # noqa: E402
+from etcdops.recovery.store.manifest import Manifest  # noqa: E402
 
 SIZES = (1000, 2000, 4000, 8760)
 SNAPSHOT = ROOT / "tests/golden/snapshots/3.6.16.db.gz"

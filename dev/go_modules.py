@@ -7,8 +7,8 @@ import shutil
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from etcdops.lab import archives
-from etcdops.lab.process import ENVIRONMENT, run
+from etcdops.tasks.lab import archives
+from etcdops.tasks.lab.process import ENVIRONMENT, run
 
 # Go's instructions install it there, and sudo's PATH does not have it
 GO_FOLDER = "/usr/local/go/bin"

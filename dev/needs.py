@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops.errors import Refused
-from etcdops.lab import debian
+from etcdops.tasks.lab import debian
 
 SSHD = Path("/usr/sbin/sshd")
 # Debian's unit does not start sshd while this file exists.

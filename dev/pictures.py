@@ -17,13 +17,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdops.errors import OpsError
-from etcdops.lab import lab_tasks
 from etcdops.paths import DATA_DIR, LAB, ROOT
+from etcdops.tasks.lab import lab_tasks
 
 if TYPE_CHECKING:
     from rich.text import Text
 
-    from etcdops.runs.run import Run
+    from etcdops.remote.runs.run import Run
 
 FOLDER = ROOT / "docs" / "images"
 WIDTH = 100  # characters, in all pictures, so that the letters have the same size
@@ -99,7 +99,7 @@ def draw_all(run: Run) -> None:
 
 
 def _draw_in(run: Run, config: Path) -> None:
-    from etcdops.runs.run import Run
+    from etcdops.remote.runs.run import Run
 
     text = lab_tasks.CONFIG.read_text(encoding="utf-8")
     for name in ("id_ed25519", "known_hosts"):
@@ -128,7 +128,7 @@ def _draw_in(run: Run, config: Path) -> None:
 
 def _draw_undo(run: Run, config: Path) -> None:
     """The film of the README: keys are deleted, found and brought back."""
-    from etcdops.runs.run import Run
+    from etcdops.remote.runs.run import Run
 
     cluster = Run(config, run.ui)
     try:

@@ -18,28 +18,28 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdops.config.settings import ReleaseSection
-from etcdops.doctor.dev_packages import call, install
 from etcdops.errors import OpsError
-from etcdops.etcd import messages, releases
-from etcdops.etcd.releases import minor, parse_version, top_folder
-from etcdops.hosts import release_archives
-from etcdops.hosts.release_archives import NotFound, fetch_text, open_url
-from etcdops.lab.process import ENVIRONMENT
-from etcdops.lab.process import run as run_program
+from etcdops.formats.etcd import messages, releases
+from etcdops.formats.etcd.releases import minor, parse_version, top_folder
+from etcdops.remote.hosts import release_archives
+from etcdops.remote.hosts.release_archives import NotFound, fetch_text, open_url
+from etcdops.tasks.doctor.dev_packages import call, install
+from etcdops.tasks.lab.process import ENVIRONMENT
+from etcdops.tasks.lab.process import run as run_program
 
 from . import go_modules
 
 if TYPE_CHECKING:
-    from etcdops.runs.run import Run
+    from etcdops.remote.runs.run import Run
 
 SERVER = "go.etcd.io/etcd/server/v3"  # the module exists since 3.5
 START_SECONDS = 30.0
 TESTS = ("tests/unit/etcd", "tests/lab/test_messages.py", "tests/lab/test_upgrade.py")
 # What is compared, and where etcdops depends on it.
 USED_IN = {
-    "flag": "etcdops/etcd/flags.py",
-    "metric": "templates/monitoring/ and etcdops/monitoring/",
-    "message": "etcdops/etcd/messages.py",
+    "flag": "etcdops/formats/etcd/flags.py",
+    "metric": "templates/monitoring/ and etcdops/tasks/monitoring/",
+    "message": "etcdops/formats/etcd/messages.py",
 }
 
 

@@ -16,16 +16,16 @@ from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from etcdops.doctor.dev_packages import install
 from etcdops.errors import Refused, UsageError
 from etcdops.paths import ROOT
+from etcdops.tasks.doctor.dev_packages import install
 
 from . import needs
 from .needs import LeftOut, Machine
 from .parts import LONGEST_PART, PARTS, WORKERS, Part
 
 if TYPE_CHECKING:
-    from etcdops.runs.run import Run
+    from etcdops.remote.runs.run import Run
 
 # The tiers are the folders of tests/. tests/conftest.py decides their order.
 WITHOUT_HOSTS = ("lint", "unit", "ssh", "stores", "cli")

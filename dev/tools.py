@@ -7,12 +7,12 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-from etcdops.doctor.dev_packages import DEV_LOCK, LOCKED, UV, call, install
 from etcdops.errors import UsageError
 from etcdops.paths import ROOT
+from etcdops.tasks.doctor.dev_packages import DEV_LOCK, LOCKED, UV, call, install
 
 if TYPE_CHECKING:
-    from etcdops.runs.run import Run
+    from etcdops.remote.runs.run import Run
 
 LOCK = ROOT / "requirements.lock"
 EXTRAS_LOCK = ROOT / "requirements-extras.lock"

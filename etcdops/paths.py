@@ -25,7 +25,7 @@ LAB = PROJECT / "lab"  # the lab's key, known hosts and config.yaml
 
 USER = "etcd"
 ACCOUNTS = "/etc/passwd"
-UNPACKING = "/opt"  # files/apply.sh unpacks there what it is sent
+UNPACKING = "/opt"  # apply.sh unpacks there what it is sent
 CONF_DIR = "/etc/etcd"
 CONF = f"{CONF_DIR}/etcd.conf"
 # not on the data disk, with which it would be lost
@@ -55,7 +55,7 @@ UNIT = f"{UNITS}/{SERVICE}"
 DROP_INS = f"{UNIT}.d"
 # only for a member that was adopted; systemd reads it after the others
 GUARD = f"{DROP_INS}/zz-etcdops.conf"
-# only with `data_dir` in config.yaml; see files/data-folder.sh
+# only with `data_dir` in config.yaml; see data-folder.sh
 MOUNT = f"{UNITS}/var-lib-etcd.mount"
 
 LIBRARY = "/usr/local/lib/etcdops"
@@ -92,7 +92,7 @@ TIMES_FILES = (
 STATE_DIR = "/var/lib/etcd"
 DATA_DIR = f"{STATE_DIR}/default.etcd"
 WAL_DIR = f"{DATA_DIR}/member/wal"
-# with `wal_dir` in config.yaml; see files/wal-folder.sh
+# with `wal_dir` in config.yaml; see wal-folder.sh
 LINKED_WAL_DIR = f"{DATA_DIR}/member/log/wal"
 # etcd does not start while this exists; holds the id of a restore
 RESTORING = f"{STATE_DIR}/restoring"
@@ -106,6 +106,12 @@ PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 CLIENT_PORT = 2379
 PEER_PORT = 2380
 METRICS_PORT = 2381  # on loopback
+
+
+def script(name: str) -> Path:
+    """A file in a folder of files/, such as 'apply.sh'. No two have the same name."""
+    (path,) = FILES.glob(f"*/{name}")
+    return path
 
 
 def program() -> Path:

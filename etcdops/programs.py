@@ -38,7 +38,7 @@ HELPERS = {
 
 @functools.cache
 def _read(script: str) -> str:
-    return (paths.FILES / f"{script}.sh").read_text(encoding="utf-8")
+    return paths.script(f"{script}.sh").read_text(encoding="utf-8")
 
 
 @dataclass(frozen=True)

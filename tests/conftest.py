@@ -13,7 +13,7 @@ from hypothesis import settings
 
 from dev import parts
 from dev.testing import WITH_HOSTS, WITHOUT_HOSTS
-from etcdops.lab import archives
+from etcdops.tasks.lab import archives
 from tests.hosts import Hosts, Project, real
 
 TESTS = Path(__file__).parent

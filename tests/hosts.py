@@ -25,15 +25,15 @@ from pathlib import Path
 from typing import Any
 
 from dev import go_modules
-from etcdops.etcd.releases import NEWEST
-from etcdops.lab import debian, image, network
-from etcdops.lab.cgroup import ControlGroup
-from etcdops.lab.host_kind import KINDS
-from etcdops.lab.lab import Lab
-from etcdops.lab.machine import Machine
-from etcdops.lab.nspawn import Nspawn
+from etcdops.formats.etcd.releases import NEWEST
 from etcdops.paths import ROOT
-from etcdops.runs import history
+from etcdops.tasks.lab import debian, image, network
+from etcdops.tasks.lab.cgroup import ControlGroup
+from etcdops.tasks.lab.host_kind import KINDS
+from etcdops.tasks.lab.lab import Lab
+from etcdops.tasks.lab.machine import Machine
+from etcdops.tasks.lab.nspawn import Nspawn
+from etcdops.tasks.status import history
 from tests.launcher import CLOCK, REFUSALS
 from tests.namespaces import Namespaces, outside
 from tests.process import Done, Launcher, Process

@@ -31,15 +31,15 @@ CONFIG = (
 )
 CLOCK = "ETCDOPS_TESTS_CLOCK"  # by how many seconds the clock of a run is ahead
 REFUSALS = "ETCDOPS_TESTS_REFUSALS"  # the file for the kinds of a run's refusals
-UNUSED = "etcdops.doctor.verify."  # what pytest loads in `inv verify`
+UNUSED = "etcdops.tasks.doctor.verify."  # what pytest loads in `inv verify`
 
 
 def load() -> None:
     """All modules that a task may import."""
     import etcdops
-    from etcdops.cluster import canary
     from etcdops.config.load import parse_config
     from etcdops.output import Reporter
+    from etcdops.remote.cluster import canary
 
     for module in pkgutil.walk_packages(etcdops.__path__, "etcdops."):
         if not module.name.startswith(UNUSED):

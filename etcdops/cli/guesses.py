@@ -11,7 +11,7 @@ import re
 import shlex
 from collections.abc import Collection, Iterable, Mapping
 
-from etcdops.etcd import flags
+from etcdops.formats.etcd import flags
 
 NEW_PASSWORD = "inv client.renew NAME --password"  # noqa: S105 - a command
 OWN_CA = "inv rotate-ca --ca-cert=FILE --ca-key=FILE"

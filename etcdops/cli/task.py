@@ -25,9 +25,9 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.output import discard, ignore_write_errors, sign_of_life
 
 if TYPE_CHECKING:
-    from etcdops.applications.watch import Watch
-    from etcdops.runs.effects import Effect
-    from etcdops.runs.run import Run as Run
+    from etcdops.remote.runs.effects import Effect
+    from etcdops.remote.runs.run import Run as Run
+    from etcdops.tasks.applications.watch import Watch
 else:
     # for the annotations of tasks: --list and completion must not wait for the real one
     Run = Any
@@ -116,7 +116,7 @@ def task(
         def body(context: Context, **given: Any) -> None:
             complete_environment()
             # --list and completion must not wait for this module and all that it needs
-            from etcdops.runs.run import Run
+            from etcdops.remote.runs.run import Run
 
             gc.freeze()
             gc.set_threshold(GARBAGE)
@@ -213,11 +213,11 @@ class _Applications:
     watch: Watch | None = None
 
     def announce(self, run: Run, effects: set[Effect]) -> None:
-        from etcdops.applications.usual_keys import may_concern_application
+        from etcdops.tasks.applications.usual_keys import may_concern_application
 
         if not any(map(may_concern_application, effects)):
             return
-        from etcdops.applications.watch import Watch
+        from etcdops.tasks.applications.watch import Watch
 
         self.watch = self.watch or Watch()
         self.watch.announce(run, effects)

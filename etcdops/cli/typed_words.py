@@ -67,7 +67,7 @@ def _words_of_time(begin: str, following: Sequence[str]) -> int:
     """How many of the ``following`` words belong to the time that starts with
     ``begin``."""
     # --list and completion must not wait for this module
-    from etcdops.runs.time_spellings import is_spelling, is_time
+    from etcdops.remote.runs.time_spellings import is_spelling, is_time
 
     count = 0
     text = begin

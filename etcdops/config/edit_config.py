@@ -27,7 +27,7 @@ from etcdops.config.load import (
 from etcdops.config.settings import Config, Member
 from etcdops.config.yaml_reader import new_reader
 from etcdops.errors import Refused, UsageError
-from etcdops.etcd.flags import is_setting
+from etcdops.formats.etcd.flags import is_setting
 
 
 @dataclass(frozen=True)

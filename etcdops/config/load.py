@@ -33,7 +33,7 @@ from etcdops.config.settings import (
 from etcdops.config.types import certificate_name
 from etcdops.config.yaml_reader import MAX_SIZE, TOO_LARGE, RefusedYAML, new_reader
 from etcdops.errors import UsageError
-from etcdops.etcd import flag_values, flags
+from etcdops.formats.etcd import flag_values, flags
 
 Location = tuple[int | str, ...]  # of a value in the file
 MISSING = "is missing"

@@ -13,10 +13,10 @@ from pydantic import BaseModel, ConfigDict, Discriminator, Field, PrivateAttr, T
 from etcdops import paths
 from etcdops.config import types
 from etcdops.errors import UsageError
-from etcdops.etcd.default_settings import default_settings
-from etcdops.etcd.flag_values import with_unit
-from etcdops.etcd.flags import shown
-from etcdops.etcd.releases import minor
+from etcdops.formats.etcd.default_settings import default_settings
+from etcdops.formats.etcd.flag_values import with_unit
+from etcdops.formats.etcd.flags import shown
+from etcdops.formats.etcd.releases import minor
 
 LOOPBACK = "127.0.0.1"
 # cluster.settings must not have these, because they follow from the rest of the file.

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo
 
 from etcdops import paths
-from etcdops.etcd.releases import NEWEST, SUPPORTED_MINORS
+from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS
 
 ANY = "0.0.0.0"  # noqa: S104 - all addresses of a host, IPv6 too
 LOOPBACK6 = "::1"  # where the API servers of kubeadm with IPv6 look for etcd

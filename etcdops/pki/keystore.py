@@ -11,7 +11,7 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
-from etcdops.etcd.credentials import ROOT
+from etcdops.formats.etcd.credentials import ROOT
 from etcdops.pki import other_cas, revocation
 from etcdops.pki.ca import BACKDATE, CA, LeafRequest, Pair
 from etcdops.pki.folder import (

@@ -8,7 +8,7 @@ from typing import Any
 
 import pyrage
 
-from etcdops.lab.image import SUDO_PASSWORD
+from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.hosts import NAMES, Done, Hosts
 from tests.lab.authentication import SECRET, WORD, every_task, joins_and_leaves
 from tests.lab.conftest import NewProject

@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 
 from dev import tools as dev
 from etcdops.errors import OpsError, UsageError
-from etcdops.runs.run import Run
+from etcdops.remote.runs.run import Run
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
-from etcdops.config.folder_script import missing_script
 from etcdops.config.load import load_config
+from etcdops.tasks.config.folder_script import missing_script
 
 Done = subprocess.CompletedProcess[str]
 Shell = Callable[[str, Path], Done]

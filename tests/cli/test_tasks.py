@@ -20,7 +20,7 @@ import tasks
 from etcdops.cli.program import Inv
 from etcdops.cli.task import _words, boundary
 from etcdops.cli.typed_words import prepare
-from etcdops.runs.run import Run
+from etcdops.remote.runs.run import Run
 
 ROOT = Path(__file__).resolve().parents[2]
 CHAPTERS = [
@@ -228,28 +228,32 @@ def test_a_flag_takes_any_value(line: Line, name: str, word: str) -> None:
 def test_a_lone_dash_is_a_value(line: Line) -> None:
     assert line("put", "/key", "-") == 0
     assert line.calls == [
-        ("etcdops.keys.key_tasks.put", ["/key", "-", None], {"in_hex": False})
+        ("etcdops.tasks.keys.key_tasks.put", ["/key", "-", None], {"in_hex": False})
     ]
 
 
 def test_a_value_may_be_the_name_of_a_task(line: Line) -> None:
     assert line("put", "/key", "reboot") == 0
     assert line.calls == [
-        ("etcdops.keys.key_tasks.put", ["/key", "reboot", None], {"in_hex": False})
+        (
+            "etcdops.tasks.keys.key_tasks.put",
+            ["/key", "reboot", None],
+            {"in_hex": False},
+        )
     ]
 
 
 def test_a_bare_argument_may_be_the_name_of_a_task(line: Line) -> None:
     assert line("get", "deploy") == 0
     assert line.calls == [
-        ("etcdops.keys.key_tasks.get", ["deploy", 0], {"in_hex": False})
+        ("etcdops.tasks.keys.key_tasks.get", ["deploy", 0], {"in_hex": False})
     ]
 
 
 def test_flags_of_the_program_may_stand_among_bare_arguments(line: Line) -> None:
     assert line("put", "-f", "a.yaml", "/key", "--json", "value") == 0
     assert line.calls == [
-        ("etcdops.keys.key_tasks.put", ["/key", "value", None], {"in_hex": False})
+        ("etcdops.tasks.keys.key_tasks.put", ["/key", "value", None], {"in_hex": False})
     ]
 
 
@@ -269,7 +273,7 @@ def test_a_key_or_value_may_begin_with_a_dash(
 ) -> None:
     assert line("put", *words) == 0
     assert line.calls == [
-        ("etcdops.keys.key_tasks.put", [key, value, None], {"in_hex": False})
+        ("etcdops.tasks.keys.key_tasks.put", [key, value, None], {"in_hex": False})
     ]
 
 
@@ -315,7 +319,7 @@ def test_a_time_needs_no_quotes(quoted: str) -> None:
 def test_the_task_gets_the_whole_time(line: Line) -> None:
     assert line("who", "--since", "2026-12-26", "04:49") == 0
     assert line.calls == [
-        ("etcdops.status.who.who", ["", "2026-12-26 04:49"], {"in_hex": False})
+        ("etcdops.tasks.status.who.who", ["", "2026-12-26 04:49"], {"in_hex": False})
     ]
 
 
@@ -344,7 +348,7 @@ def test_restore_takes_a_backup_or_a_moment(
 ) -> None:
     assert line("restore", *words) == 0
     assert line.calls == [
-        ("etcdops.restore.restore.restore", [snapshot], NOT_GIVEN | flags)
+        ("etcdops.tasks.restore.restore.restore", [snapshot], NOT_GIVEN | flags)
     ]
     assert line("restore") == 2
     assert line.calls == []
@@ -380,9 +384,7 @@ def test_the_list_waits_for_nothing_heavy(heavy: str) -> None:
 
 
 def test_status_does_not_wait_for_the_library_of_protobuf() -> None:
-    code = (
-        "import sys, etcdops.status.status; sys.exit('google.protobuf' in sys.modules)"
-    )
+    code = "import sys, etcdops.tasks.status.status; sys.exit('google.protobuf' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], cwd=ROOT).returncode == 0
 
 

@@ -1,4 +1,4 @@
-"""``verify``: the checks of etcdops/doctor/verify, on a cluster that is as it should
+"""``verify``: the checks of tasks/doctor/verify, on a cluster that is as it should
 be, and on one that is not."""
 
 from __future__ import annotations

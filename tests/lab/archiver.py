@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Self
 
-from etcdops.pitr.archive.file_names import ArchiveFile, files_in
+from etcdops.recovery.store.archive.file_names import ArchiveFile, files_in
 from tests.hosts import NAMES, Project
 from tests.launcher import CLOCK
 

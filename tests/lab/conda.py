@@ -6,8 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from etcdops.lab.cache import CACHE
 from etcdops.paths import ROOT
+from etcdops.tasks.lab.cache import CACHE
 from tests.hosts import mirrors
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from dev import go_modules
 from etcdops.atomic_file import file_lock
-from etcdops.lab.cache import CACHE
+from etcdops.tasks.lab.cache import CACHE
 from tests.hosts import Hosts, Project, mirrors
 from tests.lab.members import address
 

@@ -1,9 +1,9 @@
-"""Every task that etcdops/hosts/task_table.py allows for a kind, on real hosts."""
+"""Every task that hosts/task_table.py allows for a kind, on real hosts."""
 
 from __future__ import annotations
 
-from etcdops.etcd.runtime import Runtime
-from etcdops.hosts.task_table import ROWS
+from etcdops.formats.etcd.runtime import Runtime
+from etcdops.remote.hosts.task_table import ROWS
 from tests.hosts import Project
 
 # What follows the name of a task. No task here restarts a member.

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
-from etcdops.etcd.flags import variable_of
+from etcdops.formats.etcd.flags import variable_of
 from etcdops.pki.ca import CA, LeafRequest
 from tests.hosts import NAMES, Hosts
 from tests.lab import guide

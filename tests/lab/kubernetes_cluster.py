@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from etcdops.lab.machine import Machine
+from etcdops.tasks.lab.machine import Machine
 from tests.hosts import NAMES, PLACE, VERSION, Hosts, Project
 from tests.lab import guide
 from tests.lab.adoption import skeleton

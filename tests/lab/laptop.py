@@ -17,11 +17,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dev import go_modules
-from etcdops.lab import containers, debian, image
-from etcdops.lab.cache import make_once
-from etcdops.lab.cgroup import ControlGroup
-from etcdops.lab.process import run
 from etcdops.paths import ROOT
+from etcdops.tasks.lab import containers, debian, image
+from etcdops.tasks.lab.cache import make_once
+from etcdops.tasks.lab.cgroup import ControlGroup
+from etcdops.tasks.lab.process import run
 from tests.hosts import VERSION, install, mirrors
 from tests.process import Done, Process
 

@@ -7,7 +7,7 @@ import subprocess
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from etcdops.lab.network import IPV4
+from etcdops.tasks.lab.network import IPV4
 from tests.hosts import NAMES, Hosts, install
 
 

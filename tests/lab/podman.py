@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from etcdops.lab.process import run
+from etcdops.tasks.lab.process import run
 from tests.hosts import VERSION, Hosts, mirrors
 from tests.lab import guide
 from tests.lab.members import address

@@ -11,8 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from etcdops.lab import cache, image
-from etcdops.lab.process import run
+from etcdops.tasks.lab import cache, image
+from etcdops.tasks.lab.process import run
 from tests.hosts import Project, mirrors
 from tests.lab.findings import findings
 from tests.lab.members import address

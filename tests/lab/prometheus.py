@@ -15,9 +15,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from etcdops.lab import apt, debian
-from etcdops.lab.cache import CACHE
-from etcdops.lab.process import run
+from etcdops.tasks.lab import apt, debian
+from etcdops.tasks.lab.cache import CACHE
+from etcdops.tasks.lab.process import run
 from tests.hosts import NAMES, WAIT, Hosts, mirrors
 
 URL = "http://127.0.0.1:9090"

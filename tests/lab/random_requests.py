@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from etcdops.etcd_files.wal_entries import WalEntry, read_entries
+from etcdops.formats.etcd_files.wal_entries import WalEntry, read_entries
 
 KEYS = [f"/{folder}/{name}" for folder in "abc" for name in "123"]
 ENDS = ["", "", "", "/a0", "/b/2", "/c0", "\0"]

@@ -9,21 +9,21 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from dev import go_modules
-from etcdops.backup.find import Snapshot
-from etcdops.etcd.key_format import KeyValue
-from etcdops.etcd_files.bbolt import Database
-from etcdops.etcd_files.protobuf import read_fields
-from etcdops.etcd_files.read_keys import read_changes
-from etcdops.etcd_files.verify import verify_snapshot
-from etcdops.lab.archives import RELEASES
-from etcdops.pitr.replay import replay
-from etcdops.pitr.replay.by_etcd import EtcdReplayer
-from etcdops.pitr.replay.recording import Recording
-from etcdops.pitr.replay.replay import END, Replayer, WalReplay
-from etcdops.pitr.replay.sites import Sites
-from etcdops.pitr.replay.temporary_etcd import Gauges
-from etcdops.pitr.replay.witnesses import AuthWitness, Witness
-from etcdops.runs.run import Run
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.protobuf import read_fields
+from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.replay import replay
+from etcdops.recovery.replay.by_etcd import EtcdReplayer
+from etcdops.recovery.replay.recording import Recording
+from etcdops.recovery.replay.replay import END, Replayer, WalReplay
+from etcdops.recovery.replay.sites import Sites
+from etcdops.recovery.replay.temporary_etcd import Gauges
+from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.store.witnesses import AuthWitness, Witness
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.lab.archives import RELEASES
 from tests.lab.random_requests import PASSWORD, Body, Etcd, coded
 from tests.namespaces import outside
 from tests.unit.build import config

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.etcd.releases import NEWEST
-from etcdops.etcd.runtime import AdoptedUnit
+from etcdops.formats.etcd.releases import NEWEST
+from etcdops.formats.etcd.runtime import AdoptedUnit
 from tests.hosts import NAMES, Hosts, install
 from tests.lab import guide
 from tests.lab.adoption import reread, skeleton, taken_over

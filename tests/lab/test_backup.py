@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.backup.manifest import Manifest, by_age
-from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.store.manifest import Manifest, by_age
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab import kept
 from tests.lab.conftest import NewProject

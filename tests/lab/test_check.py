@@ -9,8 +9,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from etcdops.doctor.check_hosts import CHECK
 from etcdops.pki.ca import CA
+from etcdops.tasks.doctor.check_hosts import CHECK
 from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.findings import OFF_CLOCK, calm, findings, states

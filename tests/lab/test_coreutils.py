@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from etcdops.lab import image
-from etcdops.lab.image import SUDO_PASSWORD
+from etcdops.tasks.lab import image
+from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests import hosts as lab
 from tests.hosts import BARE, NEW, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from etcdops.lab.image import SUDO_PASSWORD
+from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.hosts import NAMES, NEW, VERSION, Hosts, members
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled, shown

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.backup.manifest import Manifest
-from etcdops.doctor.doctor import DOCTOR
 from etcdops.pki.ca import CA, LeafRequest
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.tasks.doctor.doctor import DOCTOR
 from tests.hosts import NAMES, VERSION, Hosts, Project
 from tests.lab.certificates import old_authorities
 from tests.lab.conftest import NewProject

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from etcdops.config.load import load_config
-from etcdops.lab import network
-from etcdops.lab.host_kind import ENTERPRISE
+from etcdops.tasks.lab import network
+from etcdops.tasks.lab.host_kind import ENTERPRISE
 from tests.hosts import Hosts, Project
 from tests.lab.addresses import CHANGE
 from tests.process import Done

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from etcdops.etcd.runtime import Container, KubeadmPods
+from etcdops.formats.etcd.runtime import Container, KubeadmPods
 from tests.hosts import NAMES, VERSION, Held, Hosts, Project
 from tests.lab import guide, kubeadm
 from tests.lab.adoption import reread, skeleton, taken_over

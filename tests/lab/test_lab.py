@@ -20,10 +20,10 @@ import pytest
 
 from etcdops.config.load import load_config
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.lab import image, network
-from etcdops.lab.cgroup import ControlGroup
-from etcdops.lab.lab import Lab, config_text
-from etcdops.lab.nspawn import Nspawn
+from etcdops.tasks.lab import image, network
+from etcdops.tasks.lab.cgroup import ControlGroup
+from etcdops.tasks.lab.lab import Lab, config_text
+from etcdops.tasks.lab.nspawn import Nspawn
 from tests.hosts import prepare
 from tests.namespaces import Namespaces
 

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import OpsError, Refused
-from etcdops.lab import debian, network, overlay, process
-from etcdops.lab.cgroup import hierarchies
-from etcdops.lab.lab import Lab
-from etcdops.lab.nspawn import Nspawn
-from etcdops.lab.process import run
+from etcdops.tasks.lab import debian, network, overlay, process
+from etcdops.tasks.lab.cgroup import hierarchies
+from etcdops.tasks.lab.lab import Lab
+from etcdops.tasks.lab.nspawn import Nspawn
+from etcdops.tasks.lab.process import run
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.etcd import messages
-from etcdops.etcd.releases import NEWEST
+from etcdops.formats.etcd import messages
+from etcdops.formats.etcd.releases import NEWEST
 from etcdops.pki.ca import CA, LeafRequest
 from tests.hosts import OLD, VERSION
 from tests.lab.plain_etcd import ENV, Member, free_url, until

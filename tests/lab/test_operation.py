@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from etcdops.lab.image import SUDO_PASSWORD
+from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.hosts import NAMES, Held, Hosts, Process, Project
 
 REFUSED = ": inv install by root@"

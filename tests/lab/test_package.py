@@ -14,8 +14,8 @@ from zipfile import ZipFile
 import pytest
 
 from etcdops import __version__
-from etcdops.doctor.dev_packages import LOCKED, UV
 from etcdops.paths import ROOT
+from etcdops.tasks.doctor.dev_packages import LOCKED, UV
 from tests import namespaces
 from tests.hosts import Hosts
 from tests.lab.conftest import NewProject
@@ -126,7 +126,7 @@ def test_the_source_archive_works_as_a_checkout(source: Path, tmp_path: Path) ->
 EVERY_MODULE = """
 import importlib, pkgutil, etcdops
 for module in pkgutil.walk_packages(etcdops.__path__, "etcdops."):
-    if not module.name.startswith("etcdops.doctor.verify."):
+    if not module.name.startswith("etcdops.tasks.doctor.verify."):
         importlib.import_module(module.name)
 """
 

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.backup.manifest import Manifest
-from etcdops.etcd_files import wal
+from etcdops.formats.etcd_files import wal
+from etcdops.recovery.store.manifest import Manifest
 from tests.hosts import (
     BARE,
     LISTING,

@@ -31,7 +31,7 @@ WRONG_RULE = f"""
 import sys
 sys.path.insert(0, {str(ROOT)!r})
 from etcdops.cli import main
-from etcdops.etcd_state.state import State
+from etcdops.formats.etcd_state.state import State
 right = State._put
 def wrong(state, put, number):
     put.value = put.value.replace(b"80", b"100")

@@ -15,7 +15,7 @@ from pathlib import Path
 import pyrage
 import pytest
 
-from etcdops.backup.manifest import Manifest
+from etcdops.recovery.store.manifest import Manifest
 from tests.hosts import NAMES, NEW, VERSION, Done, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.conftest import NewProject

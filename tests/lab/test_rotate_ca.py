@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.hosts.facts import CA_VARIABLES, fingerprints
 from etcdops.pki.ca import CA
+from etcdops.remote.hosts.facts import CA_VARIABLES, fingerprints
 from tests.hosts import NAMES, NEW, Held, Hosts, Project
 from tests.lab.certificates import SSL, expire, issued, shown
 from tests.lab.conftest import NewProject

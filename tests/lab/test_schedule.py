@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from etcdops.backup.manifest import Manifest
-from etcdops.etcd_files.verify import verify_snapshot
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.store.manifest import Manifest
 from tests.hosts import NAMES, VERSION, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pyrage
 
-from etcdops.lab.image import SUDO_PASSWORD
+from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests.hosts import NAMES, PLACE, Hosts
 from tests.lab.conftest import NewProject
 from tests.lab.leaks import SLIP, unseen

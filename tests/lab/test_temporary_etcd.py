@@ -14,16 +14,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.etcd_files.bbolt import Database
-from etcdops.etcd_files.read_keys import read_changes
-from etcdops.etcd_state.snapshots import alarms_in
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.etcd_state.snapshots import alarms_in
 from etcdops.paths import ROOT
-from etcdops.pitr import restored_snapshot
-from etcdops.pitr.replay import temporary_etcd
-from etcdops.pitr.replay.edit import editing
-from etcdops.pitr.replay.etcd_requests import own_request
-from etcdops.pitr.replay.rewind import rewind
-from etcdops.pitr.replay.sites import EtcdFailed
+from etcdops.recovery.execution import restored_snapshot
+from etcdops.recovery.replay import temporary_etcd
+from etcdops.recovery.replay.edit import editing
+from etcdops.recovery.replay.etcd_requests import own_request
+from etcdops.recovery.replay.rewind import rewind
+from etcdops.recovery.replay.sites import EtcdFailed
 from tests.hosts import VERSION, Hosts
 from tests.lab.random_requests import Etcd
 from tests.lab.recorded import Recorded, held_in, programs_of, put
@@ -33,8 +33,8 @@ pytestmark = pytest.mark.slow
 WAITS = """
 import sys
 from pathlib import Path
-from etcdops.pitr.replay.sites import Site
-from etcdops.pitr.replay.temporary_etcd import running
+from etcdops.recovery.replay.sites import Site
+from etcdops.recovery.replay.temporary_etcd import running
 with running(Site(*sys.argv[1:]), None, Path(sys.argv[-1])):
     print("runs", flush=True)
     input()

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.lab.machine import Machine
 from etcdops.paths import ROOT
+from etcdops.tasks.lab.machine import Machine
 from tests import tutorial
 from tests.hosts import NAMES, PATCH, PLACE, Hosts, install
 from tests.lab.members import address

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.lab import debian
 from etcdops.paths import ROOT
+from etcdops.tasks.lab import debian
 from tests.hosts import PLACE, VERSION, Hosts
 
 UBUNTU = ("unshare", "--mount", Path(__file__).with_name("ubuntu.sh"))
 
 DEPLOY = """
 from pathlib import Path
-from etcdops.lab import apt
+from etcdops.tasks.lab import apt
 from tests.hosts import Project, real
 
 with real(Path.cwd()) as hosts:

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.clients import certificate
-from etcdops.clients.application import Application
 from etcdops.config.load import load_config
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.keystore import Keystore
+from etcdops.tasks.clients import certificate
+from etcdops.tasks.clients.application import Application
 from tests.chaos import leftovers
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept

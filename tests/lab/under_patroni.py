@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from etcdops.runs import history
+from etcdops.tasks.status import history
 from tests.hosts import Project
 
 ROLLING = (

@@ -18,11 +18,11 @@ from pathlib import Path
 import pytest
 
 from dev import go_modules
-from etcdops.lab import image
-from etcdops.lab.cache import CACHE, make_once
-from etcdops.lab.machine import new_ssh_key
-from etcdops.lab.process import run
 from etcdops.paths import ROOT
+from etcdops.tasks.lab import image
+from etcdops.tasks.lab.cache import CACHE, make_once
+from etcdops.tasks.lab.machine import new_ssh_key
+from etcdops.tasks.lab.process import run
 from tests import hosts
 from tests.namespaces import Namespaces
 from tests.process import Done, Process

@@ -31,7 +31,7 @@ from typing import Any
 import pytest
 
 from etcdops.config.settings import Member, SshSection
-from etcdops.ssh import Fleet
+from etcdops.remote.ssh import Fleet
 
 # name, uid, shell: root; root by another name; somebody with sudo; somebody without a
 # shell

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 
-from etcdops.ssh import Fleet
+from etcdops.remote.ssh import Fleet
 from tests.ssh.conftest import Ground, Sshd
 
 PASSWORD = "s3cret pass'word"

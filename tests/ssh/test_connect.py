@@ -22,8 +22,8 @@ from paramiko import ProxyCommandFailure
 
 from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, Unreachable, UsageError
-from etcdops.ssh import Fleet
-from etcdops.ssh.ssh_config import ignore_ctrl_c, proxy_command, without_wrapper
+from etcdops.remote.ssh import Fleet
+from etcdops.remote.ssh.ssh_config import ignore_ctrl_c, proxy_command, without_wrapper
 from tests.macos import remove_what_is_missing
 
 if TYPE_CHECKING:
@@ -358,7 +358,7 @@ def test_an_agent_that_does_not_sign_is_named(
         == "login as root refused, tried the agent's key (the agent refused to sign)"
     )
     (ground.folder / "confirm").write_text("sleep 3")
-    monkeypatch.setattr("etcdops.ssh.login.SIGNATURE", 0.5)
+    monkeypatch.setattr("etcdops.remote.ssh.login.SIGNATURE", 0.5)
     message = refused(
         Fleet(one(sshd), no_key(ground, connect_timeout=0.5), Path, ask=None)
     ).message

@@ -16,7 +16,7 @@ import pytest
 
 from etcdops.config.settings import Member
 from etcdops.errors import HostError, HostsFailed, Refused
-from etcdops.ssh import Fleet, Host
+from etcdops.remote.ssh import Fleet, Host
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
@@ -204,7 +204,7 @@ from pathlib import Path
 from etcdops.config.settings import Member, SshSection
 from etcdops.config.settings import Member
 from etcdops.errors import HostError
-from etcdops.ssh import Fleet
+from etcdops.remote.ssh import Fleet
 
 key, known, started, *ports = sys.argv[1:]
 members = [

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdops.errors import HostError
-from etcdops.ssh import known_hosts
-from etcdops.ssh.known_hosts import HostKey, KnownHosts, known_name, parse
+from etcdops.remote.ssh import known_hosts
+from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_name, parse
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
@@ -214,7 +214,7 @@ def test_a_disk_that_is_full_leaves_no_part_of_a_key(tmp_path: Path) -> None:
     file.write_text(f"host1 {LINE_A}\n")
     code = (
         "import resource, signal, sys; from pathlib import Path; from"
-        " etcdops.ssh.known_hosts import *\nsignal.signal(signal.SIGXFSZ,"
+        " etcdops.remote.ssh.known_hosts import *\nsignal.signal(signal.SIGXFSZ,"
         " signal.SIG_IGN); resource.setrlimit(resource.RLIMIT_FSIZE, (49, 49))\ntry:"
         " KnownHosts(Path(sys.argv[1]), accept_new=True).check('host2',"
         " HostKey('ssh-ed25519', b'key b'))\nexcept HostError as error: print(error)"
@@ -244,7 +244,7 @@ def test_a_file_that_cannot_be_read_or_written_is_told(
 def test_parallel_writers_add_whole_lines(tmp_path: Path) -> None:
     file = tmp_path / "known_hosts"
     code = (
-        "import sys; from pathlib import Path; from etcdops.ssh.known_hosts import *\n"
+        "import sys; from pathlib import Path; from etcdops.remote.ssh.known_hosts import *\n"
         "known = KnownHosts(Path(sys.argv[1]), accept_new=True)\n"
         "for n in range(40): known.check(f'host{n}', HostKey('ssh-ed25519', b'key a'))"
     )

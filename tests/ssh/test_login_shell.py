@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdops.errors import HostError
-from etcdops.ssh.sudo import command_line
+from etcdops.remote.ssh.sudo import command_line
 from tests.hosts import install
 from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
 

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from paramiko.channel import Channel
 
 from etcdops.errors import HostError
-from etcdops.ssh import Fleet, Host, sudo
+from etcdops.remote.ssh import Fleet, Host, sudo
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
@@ -278,7 +278,7 @@ def test_output_of_a_background_process_is_read_to_its_end(
 
 
 def test_output_that_cannot_be_read_is_not_cut_short() -> None:
-    from etcdops.ssh.link import OutputReader
+    from etcdops.remote.ssh.link import OutputReader
 
     def broken(size: int) -> bytes:
         raise EOFError
@@ -354,7 +354,7 @@ def test_many_commands_leave_no_files_open(host: Host) -> None:
 
 def test_importing_costs_nothing_until_a_host_is_used() -> None:
     code = (
-        "import etcdops.ssh, sys; assert not {'fabric', 'paramiko', 'invoke'} &"
+        "import etcdops.remote.ssh, sys; assert not {'fabric', 'paramiko', 'invoke'} &"
         " set(sys.modules)"
     )
     subprocess.run(

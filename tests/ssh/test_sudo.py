@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdops.errors import HostError, OpsError
-from etcdops.ssh import Fleet
+from etcdops.remote.ssh import Fleet
 from tests.ssh.fake_sudo import PASSWORD, Ask, Sudo
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from etcdops.errors import UsageError
-from etcdops.ssh.openssh import ask_ssh, split_address
-from etcdops.ssh.ssh_config import FileConfig, UserConfig, read_user_config
+from etcdops.remote.ssh.openssh import ask_ssh, split_address
+from etcdops.remote.ssh.ssh_config import FileConfig, UserConfig, read_user_config
 
 pytestmark = pytest.mark.sshd
 

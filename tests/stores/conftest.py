@@ -23,14 +23,14 @@ import pytest
 from botocore.loaders import JSONFileLoader
 from botocore.retries.standard import ExponentialBackoff
 
-from etcdops.backup.stores.compressed import CompressedStore
-from etcdops.backup.stores.encrypted import EncryptedStore
-from etcdops.backup.stores.folder import FolderStore
-from etcdops.backup.stores.s3 import S3Store
-from etcdops.backup.stores.sftp import SftpStore
-from etcdops.backup.stores.store import Store
 from etcdops.config.settings import AgeSection, BackupSection, S3Section, SftpSection
-from etcdops.ssh.sftp import Sftp
+from etcdops.recovery.store.compressed import CompressedStore
+from etcdops.recovery.store.encrypted import EncryptedStore
+from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.s3 import S3Store
+from etcdops.recovery.store.sftp import SftpStore
+from etcdops.recovery.store.store import Store
+from etcdops.remote.ssh.sftp import Sftp
 from tests.ssh.conftest import Ground, Sshd, free_port, ground  # noqa: F401
 from tests.stores.faulty_s3 import FaultyS3, faulty_s3
 

@@ -8,15 +8,19 @@ from types import SimpleNamespace
 from typing import Any
 
 from etcdops.answers import Answers
-from etcdops.backup.manifest import Manifest
-from etcdops.backup.stores.choose import open_store
-from etcdops.pitr.archive.wal_archive import ArchiveReader, add_segment, archive_files
-from etcdops.pitr.archiver.tidy import tidy
-from etcdops.pitr.listing import read_catalog
-from etcdops.pitr.scrub import scrub
-from etcdops.pitr.store_health import StoreHealth
-from etcdops.runs.run import Run
-from etcdops.status.look_at_store import health_of, list_store
+from etcdops.recovery.repository.listing import read_catalog
+from etcdops.recovery.repository.look_at_store import health_of, list_store
+from etcdops.recovery.repository.scrub import scrub
+from etcdops.recovery.repository.store_health import StoreHealth
+from etcdops.recovery.store.archive.wal_archive import (
+    ArchiveReader,
+    add_segment,
+    archive_files,
+)
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.archiver.tidy import tidy
 from tests.unit.snapshots import NOW, config, no_progress
 from tests.unit.stored_log import ID, base, piece
 

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.backup.stores import s3 as s3_module
-from etcdops.backup.stores.choose import open_store
-from etcdops.backup.stores.store import DeletionRefused
 from etcdops.errors import HostError, OpsError
-from etcdops.pitr.archive.segments import Segment
-from etcdops.pitr.archiver.archiver import Archiver
+from etcdops.recovery.store import s3 as s3_module
+from etcdops.recovery.store.archive.segments import Segment
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.store import DeletionRefused
+from etcdops.tasks.backup.archiver.archiver import Archiver
 from tests.stores.conftest import BUCKET, S3Server, age
 from tests.stores.faulty_s3 import (
     DENIED,

@@ -8,9 +8,13 @@ from pathlib import Path
 import pytest
 
 from etcdops.config.settings import Config
-from etcdops.pitr.archive.bundles import bundle_segments
-from etcdops.pitr.archive.file_names import ArchiveFile, ranges_of
-from etcdops.pitr.archive.wal_archive import ArchiveReader, add_segment, archive_files
+from etcdops.recovery.store.archive.bundles import bundle_segments
+from etcdops.recovery.store.archive.file_names import ArchiveFile, ranges_of
+from etcdops.recovery.store.archive.wal_archive import (
+    ArchiveReader,
+    add_segment,
+    archive_files,
+)
 from tests.stores.conftest import Place, age
 from tests.unit.snapshots import NOW, config
 from tests.unit.stored_log import HOUR, base, piece

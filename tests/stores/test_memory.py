@@ -26,10 +26,10 @@ PROGRAM = """
 import sys
 from pathlib import Path
 from etcdops.config.settings import AgeSection, BackupSection, S3Section, SftpSection, SshSection
-from etcdops.backup.stores.compressed import CompressedStore
-from etcdops.backup.manifest import Manifest
-from etcdops.backup.stores.s3 import S3Store
-from etcdops.backup.stores.sftp import SftpStore
+from etcdops.recovery.store.compressed import CompressedStore
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.s3 import S3Store
+from etcdops.recovery.store.sftp import SftpStore
 
 source, target = Path(sys.argv[1]), Path(sys.argv[2])
 manifest = Manifest.load(sys.argv[3].encode(), "argv")

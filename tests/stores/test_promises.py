@@ -10,15 +10,15 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.backup.last_backup import LastBackup
-from etcdops.backup.manifest import Manifest
-from etcdops.backup.stores.choose import open_store
-from etcdops.pitr import expire
-from etcdops.pitr.known_window import forget_window
-from etcdops.pitr.listing import read_listing
-from etcdops.runs.archiver_record import LastTry
-from etcdops.status.look_at_store import health_of, list_store
-from etcdops.store_tasks.prune import prune
+from etcdops.recovery.repository import expire
+from etcdops.recovery.repository.known_window import forget_window
+from etcdops.recovery.repository.listing import read_listing
+from etcdops.recovery.repository.look_at_store import health_of, list_store
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.last_backup import LastBackup
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.tasks.backup.prune import prune
 from tests.stores.conftest import age
 from tests.stores.made_up_archive import Archive
 from tests.unit.snapshots import NOW

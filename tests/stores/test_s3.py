@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from botocore.exceptions import ClientError
 
-from etcdops.backup.stores.s3 import S3Store
-from etcdops.backup.stores.s3_errors import refusal
-from etcdops.backup.stores.store import NoAccess
 from etcdops.config.settings import S3Section
 from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.recovery.store.s3 import S3Store
+from etcdops.recovery.store.s3_errors import refusal
+from etcdops.recovery.store.store import NoAccess
 from tests.ssh.conftest import free_port
 from tests.stores.conftest import KEY, SECRET
 from tests.stores.faulty_s3 import faulty_s3
@@ -290,7 +290,7 @@ def test_boto3_prints_nothing(s3: S3Server) -> None:
     """Runs a whole process: stdout has only the list, and stderr nothing."""
     code = f"""
 from etcdops.config.settings import S3Section
-from etcdops.backup.stores.s3 import S3Store
+from etcdops.recovery.store.s3 import S3Store
 print(S3Store(S3Section(bucket='backups', endpoint='http://127.0.0.1:{s3.port}')).manifests())
 """
     done = subprocess.run(

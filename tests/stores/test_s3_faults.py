@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from etcdops.backup.manifest import Manifest
-from etcdops.backup.stores.encrypted import EncryptedStore
-from etcdops.backup.stores.s3 import S3Store
-from etcdops.backup.stores.store import AT_ONCE, Archived, DeletionRefused, Store
 from etcdops.errors import HostError, OpsError
 from etcdops.pki.ca import CA, LeafRequest
+from etcdops.recovery.store.encrypted import EncryptedStore
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.s3 import S3Store
+from etcdops.recovery.store.store import AT_ONCE, Archived, DeletionRefused, Store
 from tests.stores.conftest import KEY, SECRET, S3Server
 from tests.stores.faulty_s3 import (
     DENIED,

@@ -15,9 +15,9 @@ from unittest.mock import Mock
 import pytest
 from paramiko import SFTPFile
 
-from etcdops.backup.stores.sftp import SftpStore
 from etcdops.config.settings import SftpSection
 from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.recovery.store.sftp import SftpStore
 from tests.stores.conftest import SFTP_ONLY, descendants
 from tests.unit.snapshots import make, no_progress
 
@@ -314,7 +314,7 @@ def test_changed_bytes_are_found(
     monkeypatch: pytest.MonkeyPatch,
     options: tuple[str, ...],
 ) -> None:
-    from etcdops.ssh.sftp import Sftp
+    from etcdops.remote.ssh.sftp import Sftp
 
     folder = ground.folder / "backups"
     write = Sftp.write

@@ -12,19 +12,19 @@ from typing import Any
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.applications.api_server import API_SERVER
-from etcdops.backup import missing_writes
 from etcdops.config.settings import Config
-from etcdops.doctor.checkup import WRITE_SECONDS, HostCheckup
-from etcdops.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
-from etcdops.etcd.restore_state import RestoreState
-from etcdops.etcd.runtime import OWN
-from etcdops.etcd.why_down import ServiceFacts
-from etcdops.hosts.connected_clients import CONNECTED
-from etcdops.hosts.facts import HostFacts, Listener, PathFact, UnitFact
-from etcdops.hosts.next_start import NextStart
-from etcdops.pitr.member_wal import WALS
-from etcdops.status.slow_requests import SLOW_REQUESTS, SlowRequests
+from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus, View
+from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.formats.etcd.runtime import OWN
+from etcdops.formats.etcd.why_down import ServiceFacts
+from etcdops.recovery.plan.member_wal import WALS
+from etcdops.recovery.snapshots import missing_writes
+from etcdops.remote.hosts.connected_clients import CONNECTED
+from etcdops.remote.hosts.facts import HostFacts, Listener, PathFact, UnitFact
+from etcdops.remote.hosts.next_start import NextStart
+from etcdops.tasks.applications.api_server import API_SERVER
+from etcdops.tasks.doctor.checkup import WRITE_SECONDS, HostCheckup
+from etcdops.tasks.status.slow_requests import SLOW_REQUESTS, SlowRequests
 from tests.unit.probes import asked
 
 NAMES = ("etcd01", "etcd02", "etcd03")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from etcdops.cluster import health_gate
+from etcdops.remote.cluster import health_gate
 
 
 class Clock:

@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.etcd import known_bugs, releases
-from etcdops.firewall import ports
-from etcdops.pitr.replay.sites import Sites
-from etcdops.ssh import Fleet
+from etcdops.formats.etcd import known_bugs, releases
+from etcdops.recovery.replay.sites import Sites
+from etcdops.remote.firewall import ports
+from etcdops.remote.ssh import Fleet
 from tests.unit.fake_host import FakeHosts
 
 

@@ -7,7 +7,7 @@ The fixture ``fake_hosts`` puts them behind every ``Fleet``, in the place of SSH
     assert fake_hosts["etcd02"].files() == {}
 
 A command runs on this machine, with the folder before each of its paths, and its output
-comes back without that. Paths in standard input stay as they are, so files/apply.sh
+comes back without that. Paths in standard input stay as they are, so apply.sh
 cannot work here. A command finds only the programs that are named below, and never runs
 as root. So a path that was missed cannot change this machine's system.
 """
@@ -30,10 +30,10 @@ from typing import IO, Any
 
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Unreachable
-from etcdops.runs.run import Run
-from etcdops.ssh import Completed, sudo
-from etcdops.ssh.background import in_background
-from etcdops.ssh.link import OutputReader, Relay
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Completed, sudo
+from etcdops.remote.ssh.background import in_background
+from etcdops.remote.ssh.link import OutputReader, Relay
 from tests.unit import build
 
 # The programs of this machine that a command may call: they only work on files.

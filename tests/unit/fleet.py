@@ -7,11 +7,11 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from etcdops import ssh
 from etcdops.answers import Answers
 from etcdops.errors import OpsError
-from etcdops.runs.run import Run
-from etcdops.ssh import Completed
+from etcdops.remote import ssh
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Completed
 from tests.unit.build import NAMES, config
 
 Answer = Completed | OpsError

@@ -7,13 +7,13 @@ from collections.abc import Iterable
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.etcd.etcdctl_output import View
-from etcdops.etcd_files import wal
-from etcdops.etcd_files.crc32c import crc32c
-from etcdops.etcd_files.protobuf import message
-from etcdops.hosts.probe import Probes
-from etcdops.pitr import executor
-from etcdops.runs.run import Run
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.crc32c import crc32c
+from etcdops.formats.etcd_files.protobuf import message
+from etcdops.recovery.execution import executor
+from etcdops.remote.hosts.probe import Probes
+from etcdops.remote.runs.run import Run
 from tests.unit.build import NAMES
 from tests.unit.fake_host import FakeHost
 from tests.unit.probes import asked

@@ -6,9 +6,9 @@ import base64
 from dataclasses import replace
 from typing import Any
 
-from etcdops.etcd.etcdctl_output import View
-from etcdops.hosts.probe import Probe
-from etcdops.hosts.script_report import Report
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.remote.hosts.probe import Probe
+from etcdops.remote.hosts.script_report import Report
 
 
 def asked(view: View, *probes: Probe[Any], report: str = "") -> View:

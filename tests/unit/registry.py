@@ -15,12 +15,12 @@ from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from etcdops.etcd.key_format import KeyValue
-from etcdops.etcd_files.protobuf import message
-from etcdops.etcd_files.read_keys import read_changes
-from etcdops.kubernetes.objects import PROTOBUF, read_objects
-from etcdops.kubernetes.way_back import Relations
-from etcdops.pitr.browse.past_keys import newest
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.protobuf import message
+from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.kubernetes.objects import PROTOBUF, read_objects
+from etcdops.formats.kubernetes.way_back import Relations
+from etcdops.tasks.keys.past.past_keys import newest
 from tests.unit import snapshots
 
 AFTER_THREE_DELETIONS = 609

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from etcdops import programs
+from etcdops import paths, programs
 from etcdops.programs import ShellProgram
 
 ALL = {
@@ -17,3 +17,11 @@ ALL = {
 def functions_of(program: ShellProgram) -> str:
     """The program without its last script, which calls the functions of the others."""
     return replace(program, scripts=program.scripts[:-1]).text
+
+
+# The text of each script, by its name. Those of the lab are in no program.
+SCRIPTS = {
+    path.stem: path.read_text()
+    for path in sorted(paths.FILES.rglob("*.sh"))
+    if path.parent.name != "lab"
+}

@@ -13,9 +13,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from etcdops.backup.manifest import Manifest
 from etcdops.config.settings import Config
-from etcdops.etcd_files.verify import RecordedMember, SnapshotInfo, verify_snapshot
+from etcdops.formats.etcd_files.verify import (
+    RecordedMember,
+    SnapshotInfo,
+    verify_snapshot,
+)
+from etcdops.recovery.store.manifest import Manifest
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "snapshots"
 NAMES = sorted(path.name.removesuffix(".db.gz") for path in GOLDEN.glob("*.db.gz"))

@@ -10,17 +10,17 @@ from functools import cache
 from pathlib import Path
 from unittest.mock import patch
 
-from etcdops.etcd_files.verify import verify_snapshot
-from etcdops.etcd_files.wal_entries import (
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.formats.etcd_files.wal_entries import (
     Request,
     last_entry_in,
     parse_request,
     read_entries,
 )
-from etcdops.etcd_state import snapshots, users
-from etcdops.etcd_state.operations import Transaction
-from etcdops.etcd_state.state import State
-from etcdops.etcd_state.users import Doubt
+from etcdops.formats.etcd_state import snapshots, users
+from etcdops.formats.etcd_state.operations import Transaction
+from etcdops.formats.etcd_state.state import State
+from etcdops.formats.etcd_state.users import Doubt
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "states"
 VERSIONS = sorted(path.name.removesuffix(".wal.xz") for path in GOLDEN.glob("*.wal.xz"))

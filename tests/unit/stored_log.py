@@ -6,17 +6,17 @@ from datetime import datetime, timedelta
 from functools import cache
 from typing import Any
 
-from etcdops.backup.manifest import Manifest
-from etcdops.backup.revision_times import RevisionTime
 from etcdops.config.settings import Config
-from etcdops.etcd_files.verify import RecordedMember
-from etcdops.etcd_files.wal_entries import WalEntry
-from etcdops.pitr.archive.file_names import ArchiveFile, End
-from etcdops.pitr.archive.segments import Segment
-from etcdops.pitr.catalog import Catalog, Listing, catalog_of
-from etcdops.pitr.coverage import NO_DAMAGE
-from etcdops.pitr.store_health import StoreHealth
-from etcdops.pitr.timeline_history import TimelineRecord
+from etcdops.formats.etcd_files.verify import RecordedMember
+from etcdops.formats.etcd_files.wal_entries import WalEntry
+from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of
+from etcdops.recovery.plan.coverage import NO_DAMAGE
+from etcdops.recovery.plan.timeline_history import TimelineRecord
+from etcdops.recovery.repository.store_health import StoreHealth
+from etcdops.recovery.store.archive.file_names import ArchiveFile, End
+from etcdops.recovery.store.archive.segments import Segment
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.revision_times import RevisionTime
 from tests.unit.snapshots import NOW, manifest
 
 ID = "c1"

@@ -18,14 +18,14 @@ import pytest
 
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
-from etcdops.backup import fetch_file
-from etcdops.backup.stores.folder import FolderStore
-from etcdops.backup.workspace import workspace
 from etcdops.errors import OpsError
-from etcdops.runs.history import past_run
-from etcdops.runs.record import RunRecord
-from etcdops.ssh import Completed
-from etcdops.ssh.clock import steady
+from etcdops.recovery.store import fetch_file
+from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.workspace import workspace
+from etcdops.remote.runs.record import RunRecord
+from etcdops.remote.ssh import Completed
+from etcdops.remote.ssh.clock import steady
+from etcdops.tasks.status.history import past_run
 from tests.macos import remove_what_is_missing
 from tests.unit.snapshots import manifest, no_progress, put
 

@@ -130,7 +130,7 @@ def test_a_missed_boundary_is_the_turn_of_others_of_its_kind_and_then_its_own_ag
 def test_the_hook_that_kills_runs_fits_the_code(tmp_path: Path) -> None:
     """Only slow tests use it, so no quick one would show that it does not."""
     hook = ROOT / "tests/chaos/hook"
-    code = "from etcdops.ssh import Host; print(Host.run.__code__.co_filename)"
+    code = "from etcdops.remote.ssh import Host; print(Host.run.__code__.co_filename)"
     done = subprocess.run(
         [sys.executable, "-c", code],
         env={"PYTHONPATH": f"{hook}:{ROOT}", "ETCDOPS_CRASH_LOG": f"{tmp_path}/log"},

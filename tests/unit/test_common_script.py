@@ -1,4 +1,4 @@
-"""The functions of files/common.sh do the same with GNU coreutils and with uutils,
+"""The functions of common.sh do the same with GNU coreutils and with uutils,
 which Ubuntu has since 25.10."""
 
 from __future__ import annotations

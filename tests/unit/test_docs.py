@@ -27,11 +27,11 @@ from etcdops.cli.program import Inv
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
-from etcdops.etcd import releases
-from etcdops.ssh import Clock
-from etcdops.status.health import health
-from etcdops.status.members import members
-from etcdops.status.status import PROBES, status
+from etcdops.formats.etcd import releases
+from etcdops.remote.ssh import Clock
+from etcdops.tasks.status.health import health
+from etcdops.tasks.status.members import members
+from etcdops.tasks.status.status import PROBES, status
 from tests import tutorial
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering

@@ -7,9 +7,9 @@ import pytest
 
 from etcdops import paths
 from etcdops.errors import HostsFailed
-from etcdops.hosts.facts import read_facts
-from etcdops.members.clean_host import remove_member
-from etcdops.restore import set_aside
+from etcdops.remote.hosts.facts import read_facts
+from etcdops.tasks.members.clean_host import remove_member
+from etcdops.tasks.restore import set_aside
 from tests.unit.fake_host import FakeHosts
 
 pytestmark = pytest.mark.linux

@@ -11,9 +11,8 @@ from pathlib import Path
 import pytest
 
 from etcdops import paths
-from tests.unit.shell import ALL
+from tests.unit.shell import ALL, SCRIPTS
 
-SCRIPTS = {path.stem: path.read_text() for path in sorted(paths.FILES.glob("*.sh"))}
 SHELLS = [shell for shell in ("sh", "dash", "bash", "busybox") if shutil.which(shell)]
 
 

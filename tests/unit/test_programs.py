@@ -6,14 +6,14 @@ import subprocess
 
 import pytest
 
-from etcdops import paths, programs
+from etcdops import programs
 from etcdops.programs import ShellProgram
-from tests.unit.shell import ALL
+from tests.unit.shell import ALL, SCRIPTS
 
 
 def test_each_script_belongs_to_a_program() -> None:
     used = {script for program in ALL.values() for script in program.scripts}
-    assert used == {path.stem for path in paths.FILES.glob("*.sh")}
+    assert used == set(SCRIPTS)
     assert used >= programs.HELPERS
 
 

@@ -12,9 +12,9 @@ import pytest
 
 from etcdops.errors import HostError, HostsFailed, Refused, refusal_kinds
 from etcdops.paths import ROOT
-from etcdops.runs import history
-from etcdops.runs.record import folder_of
-from etcdops.runs.run import Run
+from etcdops.remote.runs.record import folder_of
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.status import history
 
 PINNED = Path(__file__).with_name("refusal_kinds.txt").read_text().split()
 MAKE_REFUSALS = {"Refused", "Refusal", "NotChosen", "Locked", "WrongRuntime", "refused"}

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from etcdops.hosts.facts import HostFacts
-from etcdops.hosts.tls_stage import TlsStage
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.tls_stage import TlsStage
 from tests.unit.build import address, member, serving, view
 
 

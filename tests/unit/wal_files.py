@@ -9,9 +9,9 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from etcdops.etcd_files import wal
-from etcdops.etcd_files.wal import Position
-from etcdops.etcd_files.wal_entries import (
+from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.wal import Position
+from etcdops.formats.etcd_files.wal_entries import (
     Request,
     WalEntry,
     parse_request,

@@ -19,8 +19,8 @@ from dev import go_modules
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
-from etcdops.lab.process import run
 from etcdops.paths import ROOT
+from etcdops.tasks.lab.process import run
 from tests import hosts
 from tests.namespaces import Namespaces, outside
 from tests.process import Done, Process

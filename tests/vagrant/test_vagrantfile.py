@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from etcdops.lab import box
 from etcdops.paths import ROOT
+from etcdops.tasks.lab import box
 from tests.hosts import install
 
 PROVIDERS = ("virtualbox", "libvirt")

@@ -14,7 +14,7 @@ def auth_enable(run: Run) -> None:
     If not, it turns authentication off again. Clients without a user are refused
     from then on.
     """
-    from etcdops.clients.auth import auth_enable
+    from etcdops.tasks.clients.auth import auth_enable
 
     auth_enable(run)
 
@@ -22,7 +22,7 @@ def auth_enable(run: Run) -> None:
 @task("dry_run", "yes")
 def auth_disable(run: Run) -> None:
     """Turn off etcd's authentication; users and roles stay."""
-    from etcdops.clients.auth import auth_disable
+    from etcdops.tasks.clients.auth import auth_disable
 
     auth_disable(run)
 
@@ -48,7 +48,7 @@ def enable_tls(run: Run, close_http: bool = False) -> None:
     Members restart one at a time. If a run was killed, run the same command again.
     To go back, run inv disable-tls --close-https.
     """
-    from etcdops.certificates.switch_tls import enable_tls
+    from etcdops.tasks.certificates.switch_tls import enable_tls
 
     enable_tls(run, close_http=close_http)
 
@@ -73,6 +73,6 @@ def disable_tls(run: Run, close_https: bool = False) -> None:
 
     Members restart one at a time. The certificates stay on the hosts.
     """
-    from etcdops.certificates.switch_tls import disable_tls
+    from etcdops.tasks.certificates.switch_tls import disable_tls
 
     disable_tls(run, close_https=close_https)

@@ -37,7 +37,7 @@ def backup(
             hint=guesses.task_for(f"backup {file}") or f"a file is ./{file}",
         )
     if not follow:
-        from etcdops.store_tasks.backup import backup
+        from etcdops.tasks.backup.backup import backup
 
         backup(run, file, new_store=new_store, new_timeline=new_timeline)
     elif file or new_store or new_timeline or run.json:
@@ -46,6 +46,6 @@ def backup(
             hint="leave that out",
         )
     else:
-        from etcdops.pitr.archiver import follow as archiver
+        from etcdops.tasks.backup.archiver import follow as archiver
 
         archiver.follow(run)

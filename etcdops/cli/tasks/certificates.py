@@ -14,7 +14,7 @@ def gen_ca(run: Run) -> None:
     kept. To use a CA of your own, put its ca.pem and ca-key.pem there first. No
     host is touched.
     """
-    from etcdops.certificates.generate import gen_ca
+    from etcdops.tasks.certificates.generate import gen_ca
 
     gen_ca(run)
 
@@ -32,7 +32,7 @@ def gen_server_cert(run: Run, requests: bool = False) -> None:
     Valid ones are kept, and those that expire soon are renewed. No host is
     touched.
     """
-    from etcdops.certificates.generate import gen_server_cert
+    from etcdops.tasks.certificates.generate import gen_server_cert
 
     gen_server_cert(run, only_requests=requests)
 
@@ -46,7 +46,7 @@ def rotate_certs(run: Run) -> None:
     every member that the new ones are in use. If a run was killed, run the same
     command again.
     """
-    from etcdops.certificates.rotate_certs import rotate_certs
+    from etcdops.tasks.certificates.rotate_certs import rotate_certs
 
     rotate_certs(run)
 
@@ -72,7 +72,7 @@ def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     clients without a new CA or certificate. If a run was killed, run the same
     command again; inv status shows the stage that it has reached.
     """
-    from etcdops.certificates.rotate_ca import rotate_ca
+    from etcdops.tasks.certificates.rotate_ca import rotate_ca
 
     rotate_ca(run, ca_cert, ca_key)
 
@@ -91,7 +91,7 @@ def trust_ca(run: Run, source: str) -> None:
     With the name of a member, it takes the CAs that somebody has added on that
     host. Everybody who has a certificate of the CA can connect.
     """
-    from etcdops.certificates.trust_ca import trust_ca
+    from etcdops.tasks.certificates.trust_ca import trust_ca
 
     trust_ca(run, source)
 
@@ -104,6 +104,6 @@ def certs(run: Run, days: int = 0) -> None:
     with which API servers on the members' hosts log in. inv doctor also looks at the
     others on the hosts.
     """
-    from etcdops.certificates.certs import certs
+    from etcdops.tasks.certificates.certs import certs
 
     certs(run, days)

@@ -41,7 +41,7 @@ def add(
     prefix. Everything that the application needs is then in pki/clients/NAME: copy
     it to the application's host. Run it again to change something.
     """
-    from etcdops.clients.add import add
+    from etcdops.tasks.clients.add import add
 
     rights = read_only if read_only or read_write else None
     add(run, name, prefix, for_, csr, read_only=rights)
@@ -50,7 +50,7 @@ def add(
 @task("json")
 def list_(run: Run) -> None:
     """List the applications that have access."""
-    from etcdops.clients.list import list_
+    from etcdops.tasks.clients.list import list_
 
     list_(run)
 
@@ -72,8 +72,8 @@ def renew(run: Run, name: str = "", password: bool = False) -> None:
     to the application's host. The old certificate works until it expires. An old
     password stops working at once.
     """
-    from etcdops.clients.certificate import renew
-    from etcdops.clients.password import renew_password
+    from etcdops.tasks.clients.certificate import renew
+    from etcdops.tasks.clients.password import renew_password
 
     (renew_password if password else renew)(run, name)
 
@@ -88,6 +88,6 @@ def revoke(run: Run, name: str) -> None:
     every member. Members that have no such list yet restart for it, one at a time.
     Then it tests that every member refuses the certificate.
     """
-    from etcdops.clients.revoke import revoke
+    from etcdops.tasks.clients.revoke import revoke
 
     revoke(run, name)

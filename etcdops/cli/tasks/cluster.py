@@ -30,8 +30,8 @@ def init(run: Run, hosts: str = "", name: str = "", yes: bool = False) -> None:
     changed, and neither is any host. If the hosts answer and run firewalld or ufw, the
     file lets deploy open etcd's ports.
     """
-    from etcdops.config.init import write_new
-    from etcdops.firewall.first_config import add_firewall
+    from etcdops.tasks.config.first_config import add_firewall
+    from etcdops.tasks.config.init import write_new
 
     script = run.path.with_name("inv")
     is_new = not os.path.lexists(script)
@@ -63,7 +63,7 @@ def config(run: Run, key: str, value: str | None = None, dry_run: bool = False) 
 
     All of them are explained in docs/config.md.
     """
-    from etcdops.config.one_setting import UnknownSetting
+    from etcdops.tasks.config.one_setting import UnknownSetting
 
     try:
         _show_or_change(run, key, value, dry_run)
@@ -75,7 +75,7 @@ def config(run: Run, key: str, value: str | None = None, dry_run: bool = False) 
 
 
 def _show_or_change(run: Run, key: str, value: str | None, dry_run: bool) -> None:
-    from etcdops.config import one_setting
+    from etcdops.tasks.config import one_setting
 
     if value is None:
         if present := one_setting.read(run.config, key):
@@ -90,7 +90,7 @@ def _show_or_change(run: Run, key: str, value: str | None, dry_run: bool) -> Non
     if warning := one_setting.warning(run.config, key, value):
         run.ui.warn(warning)
     if key.startswith("backup") and not dry_run:
-        from etcdops.backup.stores.age_keys import key_misfit
+        from etcdops.recovery.store.age_keys import key_misfit
 
         run.reload_config()
         if misfit := key_misfit(run.config):
@@ -106,8 +106,8 @@ def install(run: Run) -> None:
     Starts and restarts nothing: a running member keeps its release until it is
     restarted.
     """
-    from etcdops.deploy import deploy
-    from etcdops.hosts import desired
+    from etcdops.remote.hosts import desired
+    from etcdops.tasks.deploy import deploy
 
     deploy.change_files(run, desired.install)
 
@@ -120,8 +120,8 @@ def distribute(run: Run) -> None:
     or expired certificates are made first. Running members use the new ones at
     once, without a restart.
     """
-    from etcdops.deploy import deploy
-    from etcdops.hosts import desired
+    from etcdops.remote.hosts import desired
+    from etcdops.tasks.deploy import deploy
 
     deploy.change_files(run, desired.distribute)
 
@@ -132,8 +132,8 @@ def configure(run: Run) -> None:
 
     A running member keeps its old configuration until it is restarted.
     """
-    from etcdops.deploy import deploy
-    from etcdops.hosts import desired
+    from etcdops.remote.hosts import desired
+    from etcdops.tasks.deploy import deploy
 
     deploy.change_files(run, desired.configure)
 
@@ -148,7 +148,7 @@ def start(run: Run, member: str = "") -> None:
 
     Starts all members that do not run, then waits until the cluster is healthy.
     """
-    from etcdops.deploy.start_stop_restart import start
+    from etcdops.tasks.deploy.start_stop_restart import start
 
     start(run, run.config.chosen(member))
 
@@ -167,7 +167,7 @@ def stop(run: Run, member: str = "") -> None:
     Without a name, the cluster is down then. One member is stopped only if the others
     have a quorum without it.
     """
-    from etcdops.deploy.start_stop_restart import stop
+    from etcdops.tasks.deploy.start_stop_restart import stop
 
     stop(run, run.config.chosen(member))
 
@@ -186,7 +186,7 @@ def restart(run: Run, member: str = "") -> None:
     A member is restarted only if the others have a quorum without it. Before the
     leader is restarted, another member becomes the leader.
     """
-    from etcdops.deploy.start_stop_restart import restart
+    from etcdops.tasks.deploy.start_stop_restart import restart
 
     restart(run, member)
 
@@ -212,7 +212,7 @@ def reboot(
     The next host follows only when the whole cluster is healthy again, so clients go
     on writing. If a run was killed, run the same command again: it continues.
     """
-    from etcdops.deploy.reboot import reboot
+    from etcdops.tasks.deploy.reboot import reboot
 
     reboot(run, member, if_needed=if_needed, before=before)
 
@@ -238,22 +238,22 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
     Changes only what differs from config.yaml, so you can repeat it at any time.
     Members that need a restart are restarted one at a time, the leader last.
     """
-    from etcdops.deploy.deploy import deploy
+    from etcdops.tasks.deploy.deploy import deploy
 
     run.ui.details = details
     if from_kubeadm:
-        from etcdops.adopt.leave_kubeadm import leave_kubeadm
+        from etcdops.tasks.adopt.leave_kubeadm import leave_kubeadm
 
         run.task = "deploy --from-kubeadm"
         leave_kubeadm(run)
     elif deploy(run, before_first=_warn_of_lost_cluster):
-        from etcdops.pitr.timeline_switch import begin_timeline
+        from etcdops.recovery.repository.timeline_switch import begin_timeline
 
         begin_timeline(run, "deploy")
 
 
 def _warn_of_lost_cluster(run: Run) -> None:
-    from etcdops.pitr.timeline_switch import warn_of_lost_cluster
+    from etcdops.recovery.repository.timeline_switch import warn_of_lost_cluster
 
     warn_of_lost_cluster(run)
 
@@ -281,6 +281,6 @@ def adopt(run: Run, hosts: str = "", name: str = "") -> None:
     nothing and changes no settings: the first deploy does that, one member at a
     time. Says what that deploy will change.
     """
-    from etcdops.adopt.adopt import adopt
+    from etcdops.tasks.adopt.adopt import adopt
 
     adopt(run, hosts, name)

@@ -13,7 +13,7 @@ def health(run: Run) -> None:
     The exit code is 5 if a member is not healthy, and 4 if a host cannot be
     reached.
     """
-    from etcdops.status.health import health
+    from etcdops.tasks.status.health import health
 
     health(run)
 
@@ -26,7 +26,7 @@ def status(run: Run) -> None:
     is behind, alarms, and days until its certificate expires. Changes nothing, and
     works even if hosts are down.
     """
-    from etcdops.status.status import status
+    from etcdops.tasks.status.status import status
 
     status(run)
 
@@ -34,7 +34,7 @@ def status(run: Run) -> None:
 @task("json")
 def members(run: Run) -> None:
     """Show etcd's own list of members."""
-    from etcdops.status.members import members
+    from etcdops.tasks.status.members import members
 
     members(run)
 
@@ -47,7 +47,7 @@ def doctor(run: Run) -> None:
     certificates and backups. Changes nothing, and works even if hosts are down.
     The exit code is 5 if something needs care.
     """
-    from etcdops.doctor.doctor import doctor
+    from etcdops.tasks.doctor.doctor import doctor
 
     doctor(run)
 
@@ -61,7 +61,7 @@ def ssh(run: Run) -> None:
     With the user, the key and the jump host of config.yaml. With all, the command runs
     on all hosts at once, as root.
     """
-    from etcdops.status.ssh_task import log_in
+    from etcdops.tasks.status.ssh_task import log_in
 
     end(log_in(run))
 
@@ -92,7 +92,7 @@ def logs(
 
     The newest lines from the journal of each host, in the order of time (UTC).
     """
-    from etcdops.status.logs import logs
+    from etcdops.tasks.status.logs import logs
 
     names = run.config.chosen(member)
     logs(run, names, lines, since, errors=errors, follow=follow)
@@ -116,7 +116,7 @@ def who(run: Run, prefix: str = "", since: str = "1h", hex: bool = False) -> Non
     its certificate or user. Requests that take more than 300 ms have only the
     client's address. Changes nothing.
     """
-    from etcdops.status.who import who
+    from etcdops.tasks.status.who import who
 
     who(run, prefix, since, in_hex=hex)
 
@@ -130,7 +130,7 @@ def check(run: Run) -> None:
     half a megabyte on each host and deletes it again. The exit code is 5 if
     something needs care.
     """
-    from etcdops.doctor.check_hosts import check
+    from etcdops.tasks.doctor.check_hosts import check
 
     check(run)
 
@@ -142,7 +142,7 @@ def alarms(run: Run) -> None:
     inv space ends NOSPACE, and inv check-data says what to do about CORRUPT.
     The exit code is 5 if there is an alarm.
     """
-    from etcdops.space.alarms import alarms
+    from etcdops.tasks.space.alarms import alarms
 
     alarms(run)
 
@@ -153,7 +153,7 @@ def check_data(run: Run) -> None:
 
     Compares hashes of the data. The exit code is 5 if they differ.
     """
-    from etcdops.status.check_data import check_data
+    from etcdops.tasks.status.check_data import check_data
 
     check_data(run)
 
@@ -167,11 +167,11 @@ def verify(run: Run) -> None:
     pytest-testinfra, and gives it the words after --. Needs sudo without a
     password unless the user is root.
     """
-    from etcdops.doctor.start_verify import verify
+    from etcdops.tasks.doctor.start_verify import verify
 
     run.config  # noqa: B018 - a mistake in it is said before anything is installed
     if not paths.IS_INSTALLED:
-        from etcdops.doctor.dev_packages import install
+        from etcdops.tasks.doctor.dev_packages import install
 
         install(run)
     verify(run)
@@ -196,8 +196,8 @@ def history(
 
     Reads the records in .etcdops/runs beside config.yaml, and asks no host.
     """
-    from etcdops.runs import typed_times
-    from etcdops.runs.history import history
+    from etcdops.remote.runs import typed_times
+    from etcdops.tasks.status.history import history
 
     begin = typed_times.take_time(run, since, "--since") if since else None
     history(run, which, limit, begin, calls=calls)

@@ -52,7 +52,7 @@ def keys(
         inv keys --snapshot=FILE --namespace=shop
     """
     if snapshot is not None:
-        from etcdops.snapshot_keys import snapshot_reader, snapshot_tasks
+        from etcdops.tasks.keys import snapshot_reader, snapshot_tasks
 
         source = snapshot_reader.Source(snapshot, revision, encryption_config)
         snapshot_tasks.keys(
@@ -65,7 +65,7 @@ def keys(
         namespace=namespace,
         encryption_config=encryption_config,
     )
-    from etcdops.keys.key_tasks import count_keys, keys
+    from etcdops.tasks.keys.key_tasks import count_keys, keys
 
     if count:
         count_keys(run, prefix, in_hex=hex)
@@ -106,7 +106,7 @@ def get(
         inv get --snapshot=FILE --namespace=shop --object=secret/db
     """
     if snapshot is not None:
-        from etcdops.snapshot_keys import snapshot_reader, snapshot_tasks
+        from etcdops.tasks.keys import snapshot_reader, snapshot_tasks
 
         _refuse_flags("does not work with --snapshot; use --revision", at=at)
         source = snapshot_reader.Source(snapshot, revision, encryption_config)
@@ -127,11 +127,11 @@ def get(
         encryption_config=encryption_config,
     )
     if at is not None:
-        from etcdops.pitr.browse.past_keys import get_at
+        from etcdops.tasks.keys.past.past_keys import get_at
 
         get_at(run, key, at, revision, prefix=prefix, in_hex=hex)
         return
-    from etcdops.keys import key_tasks
+    from etcdops.tasks.keys import key_tasks
 
     get = key_tasks.get_all if prefix else key_tasks.get
     get(run, key, revision, in_hex=hex)
@@ -157,7 +157,7 @@ def put(
     yes: bool = False,
 ) -> None:
     """Write a key: inv put /school/class/name helios."""
-    from etcdops.keys.key_tasks import put
+    from etcdops.tasks.keys.key_tasks import put
 
     run.yes = yes  # not a flag of the task: it would take the lock of the cluster
     put(run, key, value, ttl, in_hex=hex)
@@ -184,7 +184,7 @@ def del_(
     hex: bool = False,
 ) -> None:
     """Delete a key: inv del /school/class/name."""
-    from etcdops.keys.key_tasks import delete
+    from etcdops.tasks.keys.key_tasks import delete
 
     # not flags of the task: it would take the lock of the cluster
     run.dry_run = dry_run
@@ -198,7 +198,7 @@ def watch(run: Run, prefix: str = "") -> None:
 
     Until Ctrl-C. Prints what etcdctl does: PUT or DELETE, the key, the value.
     """
-    from etcdops.keys.etcdctl_task import watch
+    from etcdops.tasks.keys.etcdctl_task import watch
 
     end(watch(run, prefix))
 
@@ -210,6 +210,6 @@ def etcdctl(run: Run) -> None:
     Runs it on the first host that answers, with the endpoints of all members and
     the certificates. The output and the exit code are those of etcdctl.
     """
-    from etcdops.keys.etcdctl_task import etcdctl
+    from etcdops.tasks.keys.etcdctl_task import etcdctl
 
     end(etcdctl(run))

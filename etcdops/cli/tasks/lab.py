@@ -34,7 +34,7 @@ def up(
     which is installed with apt. Writes lab/config.yaml. Then you can run
     inv -f lab/config.yaml deploy.
     """
-    from etcdops.lab.lab_tasks import up
+    from etcdops.tasks.lab.lab_tasks import up
 
     up(run, hosts, release, plain=plain, engine=engine)
 
@@ -42,7 +42,7 @@ def up(
 @task()
 def down(run: Run) -> None:
     """Delete the lab's hosts and everything on them."""
-    from etcdops.lab.lab_tasks import down
+    from etcdops.tasks.lab.lab_tasks import down
 
     down(run)
 
@@ -50,7 +50,7 @@ def down(run: Run) -> None:
 @task("json")
 def status(run: Run) -> None:
     """Show which lab hosts are on, off or without network."""
-    from etcdops.lab.lab_tasks import status
+    from etcdops.tasks.lab.lab_tasks import status
 
     status(run)
 
@@ -58,7 +58,7 @@ def status(run: Run) -> None:
 @task(help={"engine": ENGINE})
 def demo(run: Run, engine: str = "") -> None:
     """Try everything: lab hosts, a cluster, keys, a backup."""
-    from etcdops.lab.lab_tasks import demo
+    from etcdops.tasks.lab.lab_tasks import demo
 
     demo(run, engine)
 
@@ -66,7 +66,7 @@ def demo(run: Run, engine: str = "") -> None:
 @task(help={"name": "The host, such as etcd02"})
 def off(run: Run, name: str) -> None:
     """Cut the power of a lab host."""
-    from etcdops.lab.lab_tasks import off
+    from etcdops.tasks.lab.lab_tasks import off
 
     off(run, name)
 
@@ -74,7 +74,7 @@ def off(run: Run, name: str) -> None:
 @task(help={"name": "The host, such as etcd02"})
 def on(run: Run, name: str) -> None:
     """Power on a lab host."""
-    from etcdops.lab.lab_tasks import on
+    from etcdops.tasks.lab.lab_tasks import on
 
     on(run, name)
 
@@ -82,7 +82,7 @@ def on(run: Run, name: str) -> None:
 @task(help={"name": "The host, such as etcd02"})
 def cut(run: Run, name: str) -> None:
     """Disconnect a lab host from the network."""
-    from etcdops.lab.lab_tasks import cut
+    from etcdops.tasks.lab.lab_tasks import cut
 
     cut(run, name)
 
@@ -90,7 +90,7 @@ def cut(run: Run, name: str) -> None:
 @task(help={"name": "The host, such as etcd02"})
 def heal(run: Run, name: str) -> None:
     """Connect a lab host to the network again."""
-    from etcdops.lab.lab_tasks import heal
+    from etcdops.tasks.lab.lab_tasks import heal
 
     heal(run, name)
 
@@ -103,6 +103,6 @@ def box(run: Run) -> None:
     then uses it. The build needs Debian or Ubuntu on x86_64, and installs its
     tools with apt.
     """
-    from etcdops.lab.box import box
+    from etcdops.tasks.lab.box import box
 
     box(run)

@@ -12,7 +12,7 @@ from etcdops.errors import UsageError
 )
 def move_leader(run: Run, to: str = "") -> None:
     """Make another member the leader."""
-    from etcdops.members.move_leader import move_leader
+    from etcdops.tasks.members.move_leader import move_leader
 
     move_leader(run, run.config.name_of(to))
 
@@ -41,7 +41,7 @@ def add_member(run: Run, name: str, address: str = "", ssh: str = "") -> None:
     run was killed, run the same command again.
     """
     from etcdops.config.types import is_ip_address
-    from etcdops.members.add import add_member, next_name
+    from etcdops.tasks.members.add import add_member, next_name
 
     run.config.require_address(address)
     if is_ip_address(name) and not address:
@@ -68,7 +68,7 @@ def remove_member(run: Run, name: str) -> None:
     renamed on the host, not deleted. Works if the host is dead. If a run was
     killed, run the same command again.
     """
-    from etcdops.members.remove import remove_member
+    from etcdops.tasks.members.remove import remove_member
 
     remove_member(run, name)
 
@@ -98,7 +98,7 @@ def replace_member(
     and makes it a voter when it has all data. If a run was killed, run the same command
     again.
     """
-    from etcdops.members.replace import replace_member
+    from etcdops.tasks.members.replace import replace_member
 
     new, _, address = address.rpartition(",")
     if new and with_:
@@ -130,6 +130,6 @@ def move_member(run: Run, name: str, address: str = "") -> None:
     needs inv replace-member. Changes the member list, the certificates,
     etcd.conf and config.yaml, and restarts the member.
     """
-    from etcdops.members.move import move_member
+    from etcdops.tasks.members.move import move_member
 
     move_member(run, run.config.name_of(name), address)

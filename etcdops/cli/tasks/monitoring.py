@@ -14,7 +14,7 @@ def monitoring(run: Run, dir: str = "") -> None:
     gets a client certificate of its own. Run it again after a change of members.
     No host is touched.
     """
-    from etcdops.monitoring.prometheus_files import write_monitoring
+    from etcdops.tasks.monitoring.prometheus_files import write_monitoring
 
     write_monitoring(run, dir)
 
@@ -27,7 +27,7 @@ def export_metrics(run: Run, remove: bool = False) -> None:
     certificates expire, backups, alarms, and whether etcd can start. The alerts of
     inv monitoring use it. Needs node-exporter on the hosts.
     """
-    from etcdops.monitoring import export_metrics
+    from etcdops.tasks.monitoring import export_metrics
 
     if remove:
         run.task = "export-metrics --remove"

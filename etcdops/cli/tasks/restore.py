@@ -58,7 +58,7 @@ def restore(
             "missing: 'snapshot'",
             hint="such as latest, or a time such as --at=14:31; inv restore --help",
         )
-    from etcdops.restore.restore import restore
+    from etcdops.tasks.restore.restore import restore
 
     run.trusts_wal = trust_wal
     restore(
@@ -136,8 +136,8 @@ def restore_keys(
                 "--namespace and --object go without a prefix, --to, --exact and --hex",
                 hint="inv restore-keys --help",
             )
-        from etcdops.kubernetes.target import parse_target
-        from etcdops.restore.restore_objects import restore_objects
+        from etcdops.formats.kubernetes.target import parse_target
+        from etcdops.tasks.restore.restore_objects import restore_objects
 
         target = parse_target(namespace, object)
         restore_objects(
@@ -150,7 +150,7 @@ def restore_keys(
             raw=raw,
         )
         return
-    from etcdops.restore.restore_keys import restore_keys
+    from etcdops.tasks.restore.restore_keys import restore_keys
 
     restore_keys(
         run,
@@ -173,7 +173,7 @@ def restore_undo(run: Run) -> None:
     Does this on every host, and starts the members. To undo a restore that has
     succeeded, restore the backup whose name ends in -rescue.
     """
-    from etcdops.restore.restore import undo
+    from etcdops.tasks.restore.restore import undo
 
     undo(run)
 
@@ -186,7 +186,7 @@ def recover(run: Run, trust_wal: bool = False) -> None:
     it saves the data of the members that are left, and makes a new cluster from
     the newest. Refuses if there is a quorum, or if starting etcd would be enough.
     """
-    from etcdops.restore.recover import recover
+    from etcdops.tasks.restore.recover import recover
 
     run.trusts_wal = trust_wal
     recover(run)

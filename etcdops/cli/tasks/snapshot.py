@@ -31,9 +31,9 @@ def _is_key_prefix(word: str) -> bool:
 def list_(run: Run, set_aside: bool = False) -> None:
     """List the backups, newest first."""
     if set_aside:
-        from etcdops.restore.set_aside import list_
+        from etcdops.tasks.restore.set_aside import list_
     else:
-        from etcdops.store_tasks.list_backups import list_
+        from etcdops.tasks.backup.list_backups import list_
     list_(run)
 
 
@@ -72,7 +72,7 @@ def changes(
     if snapshot and not prefix and _is_key_prefix(snapshot):
         prefix = snapshot
         snapshot = None
-    from etcdops.pitr.browse.changes import changes
+    from etcdops.tasks.keys.past.changes import changes
 
     changes(run, snapshot, prefix, since, in_hex=hex, raw=raw, with_noise=noise)
 
@@ -96,7 +96,7 @@ def verify(
     Checks the SHA-256, every page of the database, and whether the backup fits its
     manifest. Changes nothing.
     """
-    from etcdops.store_tasks.verify_backup import verify
+    from etcdops.tasks.backup.verify_backup import verify
 
     verify(run, snapshot, with_drill=drill, raw=raw)
 
@@ -126,7 +126,7 @@ def sizes(
     Use it when the database is too large. With --prefix it looks into one of the
     groups that it has shown.
     """
-    from etcdops.store_tasks.sizes import sizes
+    from etcdops.tasks.backup.sizes import sizes
 
     sizes(run, snapshot, prefix, by=by, in_hex=hex, raw=raw)
 
@@ -138,7 +138,7 @@ def prune(run: Run, keep: int = 0) -> None:
     Never deletes the newest backup, backups of other clusters, incomplete ones, or
     files that are no backups.
     """
-    from etcdops.store_tasks.prune import prune
+    from etcdops.tasks.backup.prune import prune
 
     prune(run, keep=keep)
 
@@ -156,7 +156,7 @@ def drop(run: Run, name: str) -> None:
     Deletes this data on every host. The names are shown by
     inv snapshot.list --set-aside.
     """
-    from etcdops.restore.set_aside import drop
+    from etcdops.tasks.restore.set_aside import drop
 
     drop(run, name)
 
@@ -179,7 +179,7 @@ def schedule(run: Run, at: str = "", every: str = "", keep: int = 0) -> None:
     config.yaml. The flags change these settings there. The members take turns, and new
     members take part by themselves. inv status shows the newest backup.
     """
-    from etcdops.backup.schedule import schedule
+    from etcdops.tasks.backup.schedule import schedule
 
     if at and ":" not in at:  # such as 6h or daily
         every = INTERVALS.get(at, at)
@@ -193,6 +193,6 @@ def unschedule(run: Run) -> None:
 
     Removes the timer and its script from every host. The backups stay there.
     """
-    from etcdops.backup.schedule import unschedule
+    from etcdops.tasks.backup.schedule import unschedule
 
     unschedule(run)

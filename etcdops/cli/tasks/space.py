@@ -22,7 +22,7 @@ def defrag(run: Run, member: str = "", force: bool = False) -> None:
     the quota is nearly full. The leader comes last, after another member has taken
     the lead.
     """
-    from etcdops.space.defrag import defrag
+    from etcdops.tasks.space.defrag import defrag
 
     defrag(run, run.config.name_of(member), force=force)
 
@@ -37,7 +37,7 @@ def compact(run: Run, keep: int = 1000) -> None:
     A watcher that is further behind has to read everything again. The database
     files do not get smaller: run inv defrag for that.
     """
-    from etcdops.space.compact import compact
+    from etcdops.tasks.space.compact import compact
 
     compact(run, keep)
 
@@ -51,6 +51,6 @@ def space(run: Run) -> None:
     member. On a terminal it asks first, unless the alarm is raised. If there is enough
     space then, it ends the alarm and tests that every member accepts writes.
     """
-    from etcdops.space.space import space
+    from etcdops.tasks.space.space import space
 
     space(run, ask=sys.stdin.isatty())

@@ -26,7 +26,7 @@ def upgrade(run: Run, to: str = "", plan: bool = False) -> None:
     the settings in config.yaml. If a member does not start with the new version, it
     gets the old one back, and the run stops there.
     """
-    from etcdops.upgrade.upgrade import upgrade
+    from etcdops.tasks.upgrade.upgrade import upgrade
 
     upgrade(run, to, plan=plan)
 
@@ -38,6 +38,6 @@ def downgrade(run: Run, to: str = "", plan: bool = False) -> None:
     To an older patch version, from 3.7 to 3.6, or from 3.6 to 3.5. Works like
     upgrade. Not from 3.5 to 3.4: restore a backup from before instead.
     """
-    from etcdops.upgrade.upgrade import downgrade
+    from etcdops.tasks.upgrade.upgrade import downgrade
 
     downgrade(run, to, plan=plan)

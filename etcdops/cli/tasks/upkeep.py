@@ -15,7 +15,7 @@ def upkeep(run: Run) -> None:
     no member, and asks nothing. Safe at any time. inv upkeep.schedule lets it run
     by itself.
     """
-    from etcdops.upkeep.upkeep import upkeep
+    from etcdops.tasks.upkeep.upkeep import upkeep
 
     upkeep(run)
 
@@ -27,7 +27,7 @@ def schedule(run: Run) -> None:
     Installs a systemd timer, for root or for you, whoever calls it, with upkeep.every
     of config.yaml. On a machine without systemd, it prints the line for cron.
     """
-    from etcdops.upkeep.schedule import schedule
+    from etcdops.tasks.upkeep.schedule import schedule
 
     schedule(run)
 
@@ -35,6 +35,6 @@ def schedule(run: Run) -> None:
 @task("dry_run")
 def unschedule(run: Run) -> None:
     """Remove the timer of upkeep from the control machine."""
-    from etcdops.upkeep.schedule import unschedule
+    from etcdops.tasks.upkeep.schedule import unschedule
 
     unschedule(run)

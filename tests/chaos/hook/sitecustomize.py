@@ -25,7 +25,7 @@ ROOT = os.path.dirname(os.environ.get("ETCDOPS_CONFIG", "/nowhere"))
 # events of the interpreter, and which argument is the name
 NAMES = {"os.rename": 1, "os.link": 1, "os.remove": 0}
 # modules that only pass the commands of others on
-PASS_ON = ("etcdops.ssh", "etcdops.hosts.run_etcdctl")
+PASS_ON = ("etcdops.remote.ssh", "etcdops.remote.hosts.run_etcdctl")
 lock = threading.Lock()
 count = 0
 names: dict[str, int] = {}
@@ -101,10 +101,10 @@ def heard(event: str, arguments: tuple[Any, ...]) -> None:
 
 
 class Watcher(importlib.abc.MetaPathFinder):
-    """Puts ``watched`` into etcdops.ssh.host once that is imported."""
+    """Puts ``watched`` into etcdops.remote.ssh.host once that is imported."""
 
     def find_spec(self, name: str, path: Any, target: Any = None) -> Any:
-        if name != "etcdops.ssh.host":
+        if name != "etcdops.remote.ssh.host":
             return None
         sys.meta_path.remove(self)
         spec = importlib.util.find_spec(name)

@@ -15,13 +15,14 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from etcdops.cli.tasks import cluster
-from etcdops.config import edit_config, one_setting, yaml_edit
+from etcdops.config import edit_config, yaml_edit
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Refused, UsageError
-from etcdops.lab.lab import config_text
-from etcdops.lab.machine import Machine
 from etcdops.paths import ROOT
+from etcdops.tasks.config import one_setting
+from etcdops.tasks.lab.lab import config_text
+from etcdops.tasks.lab.machine import Machine
 
 HEAD = "cluster: {name: c, version: 3.6.14}\n"
 NEW = Member(name="new", address="192.0.2.9")

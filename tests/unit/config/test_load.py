@@ -22,7 +22,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.config.types import certificate_name
 from etcdops.config.typing_mistakes import UNKNOWN
 from etcdops.errors import UsageError
-from etcdops.etcd.releases import NEWEST
+from etcdops.formats.etcd.releases import NEWEST
 from tests.unit.build import config
 
 FLAG = "write the name of an etcd flag, such as heartbeat-interval"

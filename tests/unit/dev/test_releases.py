@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from dev import releases
-from etcdops.etcd import messages
-from etcdops.etcd import releases as known_releases
-from etcdops.hosts import release_archives
-from etcdops.paths import ROOT
+from etcdops import paths
+from etcdops.formats.etcd import messages
+from etcdops.formats.etcd import releases as known_releases
+from etcdops.remote.hosts import release_archives
 
 SHA = 64 * "a"
 NEWEST = {"3.6": "3.6.16", "3.7": "3.7.3"}
@@ -61,7 +61,7 @@ def test_the_table_gets_the_new_releases() -> None:
 
 def test_the_scripts_have_their_messages() -> None:
     for script, texts in messages.IN_SCRIPTS.items():
-        code = (ROOT / "files" / script).read_text()
+        code = paths.script(script).read_text()
         assert [text for text in texts if text not in code] == []
 
 

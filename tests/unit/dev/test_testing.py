@@ -16,7 +16,7 @@ from dev.parts import PARTS
 from dev.testing import IS_SLOW, SIDE_BY_SIDE
 from etcdops.errors import Refused, UsageError
 from etcdops.paths import ROOT
-from etcdops.runs.run import Run
+from etcdops.remote.runs.run import Run
 
 DEBIAN = Machine(
     is_linux=True, is_root=True, has_namespaces=True, has_apt=True, has_sshd=True

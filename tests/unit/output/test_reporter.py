@@ -30,7 +30,7 @@ from etcdops.output import (
     ignore_write_errors,
     one_line,
 )
-from etcdops.runs.run import Run
+from etcdops.remote.runs.run import Run
 
 GROUPED: dict[str, tuple[dict[str, list[str]], list[str]]] = {
     "nothing": ({}, []),

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from etcdops.config.settings import PkiSection
-from etcdops.hosts.facts import fingerprints
 from etcdops.pki.ca import CA
 from etcdops.pki.ca_rollover import CA_STEMS, CaRollover
 from etcdops.pki.keystore import Keystore, MemberPki
 from etcdops.pki.read_certificate import inspect
+from etcdops.remote.hosts.facts import fingerprints
 from tests.unit.keystore import (
     NOW,
     ONE,

@@ -10,16 +10,16 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.clients import certificate
-from etcdops.clients.application import Application, folder_of
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
-from etcdops.hosts import desired
-from etcdops.hosts.facts import HostFacts
-from etcdops.hosts.refusals.tls import revocation_list_lost
-from etcdops.hosts.resources import File
 from etcdops.pki import revocation
 from etcdops.pki.keystore import Keystore
+from etcdops.remote.hosts import desired
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.refusals.tls import revocation_list_lost
+from etcdops.remote.hosts.resources import File
+from etcdops.tasks.clients import certificate
+from etcdops.tasks.clients.application import Application, folder_of
 from tests.unit.build import TOKEN, config, fresh, serving
 from tests.unit.keystore import make_ca, make_leaves
 

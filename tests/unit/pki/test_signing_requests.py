@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from etcdops.clients import certificate
-from etcdops.clients.application import Application, folder_of
 from etcdops.config.settings import Member, PkiSection
 from etcdops.errors import UsageError
 from etcdops.pki import signing_requests
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.signing_requests import read_key
+from etcdops.tasks.clients import certificate
+from etcdops.tasks.clients.application import Application, folder_of
 from tests.unit.keystore import make_ca, make_leaves, plan_leaves
 
 NOW = datetime.now(UTC).replace(microsecond=0)

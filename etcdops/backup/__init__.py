@@ -1,1 +1,0 @@
-"""Backups: taking, keeping and verifying snapshots of a cluster."""

@@ -1,0 +1,1 @@
+"""What etcd and Kubernetes store and answer. Nothing here reaches a host."""

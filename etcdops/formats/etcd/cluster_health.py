@@ -1,0 +1,187 @@
+"""Decide from the answers of all members whether the cluster is healthy.
+
+One healthy member is not enough: it does not show that another has never started, lags
+behind or follows no leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from urllib.parse import urlsplit
+
+from etcdops.errors import Reason, join_reasons
+from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
+from etcdops.formats.etcd.quorum_and_leader import (
+    Views,
+    member_list,
+    statuses_of,
+)
+from etcdops.formats.etcd.releases import NEWEST, minor
+from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.formats.etcd.why_unhealthy import OLDER, unhealthy_members
+
+LAG_LIMIT = 1000  # Raft entries that a follower may be behind
+
+RAISED = 10**15  # only a restore or recovery gives a cluster such revisions
+
+
+@dataclass(frozen=True)
+class ClusterHealth:
+    """Why the cluster is not healthy. Without any reason, it is healthy."""
+
+    reasons: tuple[Reason, ...]
+
+    def __bool__(self) -> bool:
+        return not self.reasons
+
+    def __str__(self) -> str:
+        return join_reasons(self.reasons)
+
+    def hint(self, *ways: str) -> str:
+        """A hint with these ways to go on, without commands if a reason names one."""
+        names_command = any("inv " in reason.hint for reason in self.reasons)
+        return "; ".join(
+            way for way in ways if not (names_command and way.startswith("inv "))
+        )
+
+
+def check_health(names: Collection[str], views: Views) -> ClusterHealth:
+    """Check what every member answered. ``names`` are the members in config.yaml.
+
+    A host that did not answer makes the cluster unhealthy.
+    """
+    split = find_split(views)
+    if split and not any(view.error == OLDER for view in views.values()):
+        return ClusterHealth((split.reason,))
+    reasons = [
+        *unhealthy_members(views),
+        *without_one_leader(views),
+        *lagging_members(views),
+    ]
+    for name, status in statuses_of(views).items():
+        said = " ".join(reason.message for reason in reasons)
+        reasons += [
+            Reason(error, host=name) for error in status.errors if error not in said
+        ]
+    reasons += [
+        *member_list_differences(views),
+        *_differences_from_config(names, views),
+        *unfinished_members(names, views),
+    ]
+    return ClusterHealth(tuple(dict.fromkeys(reasons)))
+
+
+def different_clusters(views: Mapping[str, View]) -> str:
+    """The cluster ID of each member if they are not all in the same cluster, else
+    ''."""
+    statuses = statuses_of(views)
+    ids = {name: f"{status.cluster_id:x}" for name, status in statuses.items()}
+    if len(set(ids.values())) < 2:
+        return ""
+    return ", ".join(f"{name}: {id_}" for name, id_ in ids.items())
+
+
+def has_missed_election(name: str, views: Mapping[str, View]) -> bool:
+    """Whether the others serve in a later term. A leader whose disk hangs still says
+    that it leads then."""
+    own = views[name]
+    return not own.has_quorum and any(
+        view.has_quorum and view.status.term > own.status.term
+        for view in views.values()
+        if view.status and own.status
+    )
+
+
+def without_one_leader(views: Mapping[str, View]) -> Iterator[Reason]:
+    leaders = {
+        status.leader
+        for name, status in statuses_of(views).items()
+        if not has_missed_election(name, views)
+    }
+    if different_clusters(views):
+        yield Reason("the members are in different clusters")
+    if leaders == {0}:
+        yield Reason("no leader")
+    elif len(leaders) > 1:
+        yield Reason("the members do not agree who leads")
+
+
+def lagging_members(views: Mapping[str, View]) -> Iterator[Reason]:
+    statuses = statuses_of(views)
+    head = max((status.index for status in statuses.values()), default=0)
+    for name, status in statuses.items():
+        if head - status.applied > LAG_LIMIT:
+            yield Reason(f"{head - status.applied} entries behind", host=name)
+
+
+def member_list_differences(views: Mapping[str, View]) -> Iterator[Reason]:
+    lists = {frozenset(view.members) for view in views.values() if view.members}
+    if len(lists) > 1:
+        yield Reason("the members do not agree who is a member")
+
+
+def _differences_from_config(
+    names: Collection[str], views: Mapping[str, View]
+) -> Iterator[Reason]:
+    members = member_list(views)
+    if not members:
+        return
+    older = {name for name, view in views.items() if view.error == OLDER}
+    expected = set(names) - older
+    started = {member.name for member in members if member.started}
+    for name in sorted(expected - started):
+        yield Reason(f"{name} is not a member of the cluster")
+    for name in sorted(started - expected):
+        yield Reason(f"member {name} is not in config.yaml")
+
+
+def unfinished_members(
+    names: Collection[str], views: Mapping[str, View]
+) -> Iterator[Reason]:
+    members = member_list(views)
+    missing = set(names) - {member.name for member in members if member.started}
+    for member in members:
+        id_ = f"{member.id:x}"
+        if member.learner:
+            yield Reason(
+                f"{member.name_or_id} is still a learner",
+                way_to_finish(names, member),
+            )
+        elif not member.started and not missing:
+            urls = ", ".join(member.peer_urls)
+            yield Reason(
+                f"member {id_} at {urls} has never started",
+                f"inv remove-member {id_}, or add it again",
+            )
+
+
+def way_to_finish(names: Collection[str], learner: ClusterMember) -> str:
+    """What ends an `inv add-member` that was interrupted."""
+    if not learner.name:
+        return f"inv remove-member {learner.id:x}"
+    address = urlsplit(learner.peer_urls[0]).hostname
+    return f"inv add-member {learner.name}" + (
+        "" if learner.name in names else f" --address={address}"
+    )
+
+
+def unfinished_downgrade(views: Mapping[str, View]) -> Reason | None:
+    """A downgrade that was enabled and is not finished, and the commands that end
+    it.
+
+    Once all members run the older release, etcd finishes it by itself.
+    """
+    statuses = statuses_of(views).values()
+    enabled = [minor(status.downgrade) for status in statuses if status.downgrade]
+    versions = [status.version for status in statuses]
+    newer = [version for version in versions if minor(version) not in enabled]
+    if not enabled or not newer:
+        return None
+    older = [version for version in versions if minor(version) in enabled]
+    finish = (older or [NEWEST[enabled[0]]])[0]
+    return Reason(
+        f"the downgrade to {enabled[0]} is not finished",
+        f"to finish it: inv downgrade --to={finish}; to cancel it: inv upgrade"
+        f" --to={newer[0]}",
+    )

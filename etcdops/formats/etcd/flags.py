@@ -1,0 +1,125 @@
+"""The flags that each minor release of etcd knows.
+
+The list finds misspelt settings before any host is asked. It is recorded from ``etcd
+--help`` of real releases (tests/golden/etcd/*.flags), without the flags that
+config.yaml must not set, and with three that the help leaves out. Patch releases newer
+than ``NEWEST`` may have new flags. For these, each host asks its own etcd.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+
+from etcdops.formats.etcd.releases import NEWEST, minor, parse_version
+
+# the values of log-outputs that are no files
+LOG_STREAMS = {"default", "stderr", "stdout", "systemd/journal"}
+
+_KNOWN_TO = {
+    "3.4 3.5 3.6 3.7": """
+        auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention
+        backend-batch-interval backend-batch-limit bcrypt-cost cipher-suites
+        client-cert-allowed-hostname client-crl-file cors election-timeout
+        enable-grpc-gateway enable-pprof grpc-keepalive-interval grpc-keepalive-min-time
+        grpc-keepalive-timeout heartbeat-interval host-whitelist
+        initial-election-tick-advance listen-metrics-urls log-level log-outputs logger
+        max-concurrent-streams max-request-bytes max-snapshots max-txn-ops max-wals
+        metrics peer-cert-allowed-cn peer-cert-allowed-hostname peer-crl-file pre-vote
+        quota-backend-bytes snapshot-count strict-reconfig-check
+    """,
+    "3.4 3.5 3.6": """
+        experimental-compaction-batch-limit experimental-corrupt-check-time
+        experimental-enable-lease-checkpoint
+        experimental-enable-lease-checkpoint-persist experimental-initial-corrupt-check
+        experimental-peer-skip-client-san-verification
+        experimental-warning-apply-duration experimental-watch-progress-notify-interval
+    """,
+    "3.5 3.6 3.7": """
+        backend-bbolt-freelist-type enable-log-rotation listen-client-http-urls
+        log-rotation-config-json raft-read-timeout raft-write-timeout
+        self-signed-cert-validity socket-reuse-address socket-reuse-port tls-max-version
+        tls-min-version v2-deprecation
+    """,
+    "3.4 3.5": """
+        enable-v2 experimental-enable-v2v3
+    """,
+    "3.5 3.6": """
+        experimental-bootstrap-defrag-threshold-megabytes
+        experimental-compact-hash-check-enabled experimental-compact-hash-check-time
+        experimental-compaction-sleep-interval experimental-distributed-tracing-address
+        experimental-distributed-tracing-instance-id
+        experimental-distributed-tracing-sampling-rate
+        experimental-distributed-tracing-service-name experimental-downgrade-check-time
+        experimental-enable-distributed-tracing experimental-memory-mlock
+        experimental-snapshot-catchup-entries experimental-stop-grpc-service-on-defrag
+        experimental-txn-mode-write-with-shared-buffer
+    """,
+    "3.6 3.7": """
+        bootstrap-defrag-threshold-megabytes compact-hash-check-time
+        compaction-batch-limit compaction-sleep-interval corrupt-check-time
+        distributed-tracing-address distributed-tracing-instance-id
+        distributed-tracing-sampling-rate distributed-tracing-service-name
+        downgrade-check-time enable-distributed-tracing feature-gates log-format
+        max-learners memory-mlock peer-skip-client-san-verification
+        snapshot-catchup-entries warning-apply-duration warning-unary-request-duration
+        watch-progress-notify-interval
+    """,
+    "3.4": """
+        debug experimental-backend-bbolt-freelist-type log-package-levels
+    """,
+    "3.6": """
+        experimental-warning-unary-request-duration
+    """,
+}
+
+
+def known(version: str) -> frozenset[str]:
+    """The flags of this release. Empty if it is newer than the list."""
+    line = minor(version)
+    if line not in NEWEST or parse_version(version) > parse_version(NEWEST[line]):
+        return frozenset()
+    return of_minor(line)
+
+
+def was_removed(name: str, version: str) -> bool:
+    """Whether only older minor releases have this flag. No patch brings it back."""
+    having = [line for line in NEWEST if name in of_minor(line)]
+    return bool(having) and parse_version(having[-1]) < parse_version(version)[:2]
+
+
+def is_setting(name: str) -> bool:
+    """Whether any release of etcd has a flag of this name."""
+    return any(name in of_minor(line) for line in NEWEST)
+
+
+@cache
+def of_minor(line: str) -> frozenset[str]:
+    return frozenset(
+        word
+        for minors, words in _KNOWN_TO.items()
+        if line in minors.split()
+        for word in words.split()
+    )
+
+
+FlagValue = str | int | float | bool
+
+
+def shown(value: FlagValue) -> str:
+    """A value as etcd and YAML write it."""
+    return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def is_true(value: FlagValue) -> bool:
+    """Whether a value is true, in one of Go's spellings."""
+    return shown(value).lower() in {"true", "1", "t"}
+
+
+def flag_of(variable: str) -> str:
+    """The name of the flag for an environment variable such as ETCD_LOG_LEVEL."""
+    return variable.removeprefix("ETCD_").lower().replace("_", "-")
+
+
+def variable_of(flag: str) -> str:
+    """The name of the environment variable for a flag such as log-level."""
+    return f"ETCD_{flag.upper().replace('-', '_')}"

@@ -1,0 +1,119 @@
+"""Which releases of etcd have which bugs, and which get no more fixes.
+
+Sources: etcd's CHANGELOG, README, blog and security advisories.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+
+from etcdops.formats.etcd.releases import parse_version
+
+
+@dataclass(frozen=True)
+class KnownBug:
+    """A bug of a release, and the first release without it."""
+
+    what: str
+    fixed_in: str
+
+    @property
+    def when_adding_members(self) -> bool:
+        """Whether it shows only after a learner was promoted."""
+        return self.what in {PROMOTION_IS_LOST, STOPS_AFTER_PROMOTION}
+
+
+PROMOTION_IS_LOST = (
+    "does not store the promotion of a learner permanently: an upgrade to 3.6 can fail"
+)
+STOPS_AFTER_PROMOTION = "may not start after a learner was promoted"
+HTTP_PORT = "listen-client-http-urls"
+ACCEPTS_REVOKED = f"with {HTTP_PORT} accepts revoked certificates (GHSA-3wh4-j44w-pg92)"
+# Each bug, with the first release that has it and the first one without it, by minor
+BUGS = {
+    "is older than 3.4.22, and etcd does not recommend that for production": {
+        "3.4.0": "3.4.22"
+    },
+    "is older than 3.5.6, and etcd does not recommend that for production": {
+        "3.5.3": "3.5.6"
+    },
+    PROMOTION_IS_LOST: {"3.5.0": "3.5.20"},
+    STOPS_AFTER_PROMOTION: {"3.6.0": "3.6.4"},
+    "can damage data when a member is defragmented while it receives a snapshot": {
+        "3.4.0": "3.4.38",
+        "3.5.0": "3.5.23",
+        "3.6.0": "3.6.5",
+    },
+    "lets only root ask for health when authentication is on": {
+        "3.4.42": "3.4.43",
+        "3.5.28": "3.5.29",
+        "3.6.9": "3.6.10",
+    },
+    ACCEPTS_REVOKED: {"3.5.0": "3.5.32", "3.6.0": "3.6.13"},
+    "has security holes (GHSA-6vch: TLS handshakes without end; GHSA-xg4h: watches)": {
+        "3.5.0": "3.5.33",
+        "3.6.0": "3.6.14",
+        "3.7.0": "3.7.1",
+    },
+    "may not start after a power cut if it has just received a snapshot (etcd issue"
+    " 22340)": {
+        "3.5.0": "3.5.35",
+        "3.6.0": "3.6.15",
+        "3.7.0": "3.7.2",
+    },
+    "can give a wrong hash of its data while it receives a snapshot": {
+        "3.5.0": "3.5.35",
+        "3.6.0": "3.6.16",
+        "3.7.0": "3.7.3",
+    },
+    "can send messages to other members in the wrong order": {"3.7.0": "3.7.3"},
+    "lets any user turn authentication off while the quota is full (etcd pull request"
+    " 22386)": {"3.5.0": "3.5.36"},
+}
+# Bugs that are worth a note, but no warning: etcd has published no advisory for them.
+_UNTIL_DECEMBER_2026 = {"3.5.0": "3.5.37", "3.6.0": "3.6.18", "3.7.0": "3.7.5"}
+LESSER_BUGS = {
+    "can get its old database back in a power cut right after a defragmentation by"
+    " another tool than etcdops": _UNTIL_DECEMBER_2026,
+    "takes a request for one key with an empty range_end for all keys from there on": (
+        _UNTIL_DECEMBER_2026
+    ),
+}
+ENDED = {"3.4": "3.4 gets no more bug fixes (its support ended in June 2026)"}
+
+
+def known_bugs(version: str, settings: Collection[str] = ()) -> tuple[KnownBug, ...]:
+    """The known bugs of a release in a cluster with these settings.
+
+    The one that ``data_loss_bug`` reports is left out.
+    """
+    return tuple(
+        bug
+        for bug in _of_release(BUGS, version)
+        if bug.what != ACCEPTS_REVOKED or HTTP_PORT in settings
+    )
+
+
+def lesser_bugs(version: str) -> list[KnownBug]:
+    return _of_release(LESSER_BUGS, version)
+
+
+def _of_release(bugs: Mapping[str, Mapping[str, str]], version: str) -> list[KnownBug]:
+    number = parse_version(version)
+    return [
+        KnownBug(what, fixed)
+        for what, releases in bugs.items()
+        for first, fixed in releases.items()
+        if parse_version(first) <= number < parse_version(fixed)
+    ]
+
+
+def data_loss_bug(version: str) -> str:
+    """Why a release must not be used at all, or ''."""
+    if (3, 5, 0) <= parse_version(version) <= (3, 5, 2):
+        return (
+            "loses data when a member is killed under load (etcd issue 13766, fixed in"
+            " 3.5.3)"
+        )
+    return ""

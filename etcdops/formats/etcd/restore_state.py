@@ -1,0 +1,48 @@
+"""What restores have left on one host, as etcd-status.sh reports it.
+
+The hosts themselves record how far a restore has come, so that the next run can finish
+or undo it. restore.sh writes these records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+WAY_TO_END = (
+    "run the same inv restore again, or inv restore-undo; if it was inv recover, or a"
+    " host is lost for good: inv recover again"
+)
+
+
+@dataclass(frozen=True)
+class RestoreState:
+    """The restores in each state, by their ids."""
+
+    # begun to swap the data, and neither finished nor undone
+    swapped: tuple[str, ...] = ()
+    sealed: tuple[str, ...] = ()  # succeeded on every host: can be finished, not undone
+    set_aside: tuple[str, ...] = ()  # finished, and the old data is still there
+    blocked_by: str = ""  # until this one is finished or undone, no etcd starts
+
+    @property
+    def unfinished(self) -> str:
+        """The id of a restore that was interrupted after its first change, else ''."""
+        return next(iter(self.swapped + self.sealed), self.blocked_by)
+
+
+NO_RESTORE = RestoreState()
+
+
+def parse(rows: Sequence[Sequence[str]]) -> RestoreState:
+    """The state in the lines "restore", STATE, ID."""
+
+    def ids(state: str) -> tuple[str, ...]:
+        return tuple(row[2] for row in rows if row[:2] == ["restore", state])
+
+    return RestoreState(
+        swapped=ids("swapped"),
+        sealed=ids("sealed"),
+        set_aside=ids("set_aside"),
+        blocked_by="".join(ids("blocks")),
+    )

@@ -1,0 +1,126 @@
+"""Say the same settings with the flags of another release, for an upgrade.
+
+Flags were renamed, removed, or became feature gates. Sources: etcd's CHANGELOG, and
+``etcd --help`` of each release.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from etcdops.formats.etcd.default_settings import default_settings
+from etcdops.formats.etcd.flags import (
+    FlagValue,
+    is_true,
+    known,
+    of_minor,
+    shown,
+    was_removed,
+)
+from etcdops.formats.etcd.releases import minor
+
+Pairs = tuple[tuple[str, FlagValue], ...]
+
+# flags up to 3.6, and the feature gates that 3.6 and newer releases have for them
+GATES = {
+    "experimental-initial-corrupt-check": "InitialCorruptCheck",
+    "experimental-compact-hash-check-enabled": "CompactHashCheck",
+    "experimental-enable-lease-checkpoint": "LeaseCheckpoint",
+    "experimental-enable-lease-checkpoint-persist": "LeaseCheckpointPersist",
+    "experimental-stop-grpc-service-on-defrag": "StopGRPCServiceOnDefrag",
+    "experimental-txn-mode-write-with-shared-buffer": "TxnModeWriteWithSharedBuffer",
+}
+PREFIX = "experimental-"
+# Flags and values that can be left out: they switch on nothing, or what is always on.
+HARMLESS = {
+    ("enable-v2", "false"),
+    ("experimental-enable-v2v3", ""),
+    ("debug", "false"),
+    ("logger", "capnslog"),
+}
+
+
+@dataclass(frozen=True)
+class Translation:
+    """``settings`` for the new release.
+
+    ``replaced`` has the new settings for each old one, none if it is only removed.
+    ``reasons`` has one line for each setting that the new release cannot express. The
+    user must decide about these.
+    """
+
+    settings: dict[str, FlagValue]
+    replaced: dict[str, Pairs] = field(default_factory=dict)
+    reasons: tuple[str, ...] = ()
+
+    @property
+    def lines(self) -> list[str]:
+        return [
+            (
+                f"cluster.settings.{old} becomes"
+                f" {', '.join(f'{name}: {shown(value)}' for name, value in pairs)}"
+                if pairs
+                else f"cluster.settings.{old} is removed"
+            )
+            for old, pairs in self.replaced.items()
+        ]
+
+
+def translate_flags(settings: Mapping[str, FlagValue], version: str) -> Translation:
+    """Say the same as ``settings`` with the flags of another minor release."""
+    names = of_minor(minor(version))
+    switches = [name for name in settings if name in GATES and "feature-gates" in names]
+    replaced: dict[str, Pairs] = {}
+    reasons = []
+    for name, value in settings.items():
+        new = () if name in switches else _successors(name, value, names)
+        # a patch release that is newer than our list may have a new flag
+        if new is None and (known(version) or was_removed(name, version)):
+            reasons.append(
+                f"etcd {version} has no setting that replaces cluster.settings.{name}:"
+                f" {shown(value)}"
+            )
+        elif new is not None and new != ((name, value),):
+            replaced[name] = new
+    if switches:
+        before = (
+            settings.get("feature-gates") or default_settings(version)["feature-gates"]
+        )
+        gates = _parse_gates(before)
+        gates |= {GATES[name]: shown(is_true(settings[name])) for name in switches}
+        merged = ",".join(f"{gate}={state}" for gate, state in sorted(gates.items()))
+        place = "feature-gates" if "feature-gates" in settings else switches[0]
+        replaced[place] = (("feature-gates", merged),)
+    translated = dict(
+        pair
+        for name, value in settings.items()
+        for pair in replaced.get(name, ((name, value),))
+    )
+    return Translation(translated, replaced, tuple(reasons))
+
+
+def _successors(name: str, value: FlagValue, names: frozenset[str]) -> Pairs | None:
+    """The settings that say the same in a release with the flags ``names``.
+
+    None if it has none that does.
+    """
+    if (name, shown(value).lower()) in HARMLESS:
+        return ()
+    if name == "debug":
+        return (("log-level", "debug"),)
+    if name == "feature-gates" and name not in names:
+        flags = {gate: flag for flag, gate in GATES.items() if flag in names}
+        gates = _parse_gates(value)
+        if not gates.keys() <= flags.keys():
+            return None
+        return tuple((flags[gate], is_true(state)) for gate, state in gates.items())
+    stem = name.removeprefix(PREFIX)
+    present = [new for new in (stem, PREFIX + stem) if new in names]
+    return ((present[0], value),) if present else None
+
+
+def _parse_gates(value: FlagValue) -> dict[str, str]:
+    """The state of each gate in a value of feature-gates: 'A=true,B=false'."""
+    return dict(re.findall(r"(\w+) *= *(\w+)", str(value)))

@@ -1,0 +1,288 @@
+"""Find out why etcd does not serve on a host, and the command that helps.
+
+etcd-status.sh reports the facts. Every task takes its words from here.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from etcdops import paths
+from etcdops.errors import Reason
+from etcdops.formats.etcd import messages
+from etcdops.formats.etcd.restore_state import NO_RESTORE, WAY_TO_END, RestoreState
+from etcdops.output import format_size
+
+START = "inv start"
+DEPLOY = "inv deploy"
+# With fewer free bytes, etcd cannot begin a new file of its write-ahead log.
+LOG_FILE = 64_000_000
+CANNOT_OPEN = "permission denied"  # what etcd says of files that are not its own
+LOST_WAL = "the files of its write-ahead log are gone, so etcd must not start"
+KILLED = "9"  # the signal that a process cannot catch
+# what shows the container of etcd, by the tool that runs it
+CONTAINERS = {
+    "kubeadm": "crictl ps --all --name etcd; journalctl -u kubelet",
+    "Docker": "docker ps --all",
+    "Podman": "podman ps --all",
+}
+
+
+@dataclass(frozen=True)
+class ServiceFacts:
+    """What is true on a host where etcd does not serve."""
+
+    active: str = "inactive"  # as `systemctl show` prints ActiveState
+    # how the last process ended: success, exit-code, signal, oom-kill ...
+    result: str = "success"
+    exit_status: str = ""  # its exit code, or the number of the signal
+    failure: str = ""  # the last error that etcd has logged in its last start
+    is_new: bool = False  # nothing was ever deployed
+    lost_data: bool = False  # it has been a member, and its data is not there
+    lost_log: bool = False  # only its write-ahead log is not there
+    waits_for_disk: bool = False  # a thread of etcd does, for a second or more
+    disk_error: bool = False  # the kernel cannot read its data
+    cannot_execute: bool = False  # the program is on a file system with noexec
+    missing: tuple[str, ...] = ()  # paths that etcd needs
+    replaced_conf: bool = False  # by another tool, so the guard stops etcd
+    drop_ins: tuple[str, ...] = ()  # files that change the unit
+    foreign_file: str = ""  # one in its data that belongs to another account
+    read_only: bool = False  # of the disk with its data
+    free_bytes: int = LOG_FILE
+    has_old_wal: bool = False  # files on that disk that only our links keep
+    port: str = ""  # one that it needs, and that another program has
+    port_owner: str = ""  # that program, or its unit
+    runs: bool = False  # there is a process
+    files: str = ""  # that it has open, if it takes no more connections: 905 of 1024
+    manager: str = ""  # the tool that runs its container
+    pods_stopped: bool = False  # a restore has taken their manifests from the kubelet
+    assertion: str = ""  # of its unit, which has failed at its last start
+    denial: str = ""  # of SELinux at its last start, as a line of the audit log
+
+
+def parse(rows: Sequence[Sequence[str]]) -> ServiceFacts | None:
+    """The facts in the lines "service", NAME, VALUE; None if there are none."""
+    facts = [(row[1], row[2]) for row in rows if row[0] == "service"]
+    if not facts:
+        return None
+    known = dict(facts)
+    free, size = map(int, known.get("room", "1 0").split())
+    port, _, owner = known.get("port", "").partition(" ")
+    journal = base64.b64decode(known.get("journal", "")).decode(errors="replace")
+    return ServiceFacts(
+        active=known.get("ActiveState", "inactive"),
+        result=known.get("Result", "success"),
+        exit_status=known.get("ExecMainStatus", ""),
+        failure=messages.explain_journal(journal),
+        is_new="new" in known,
+        lost_data="lost_data" in known,
+        lost_log="lost_log" in known,
+        waits_for_disk="waits_for_disk" in known,
+        disk_error="disk_error" in known,
+        cannot_execute="noexec" in known,
+        missing=tuple(value for name, value in facts if name == "missing"),
+        replaced_conf="replaced_conf" in known,
+        drop_ins=tuple(
+            path for name, path in facts if name == "drop_in" and path != paths.GUARD
+        ),
+        foreign_file=known.get("foreign", ""),
+        read_only="read_only" in known,
+        free_bytes=free * size if size else LOG_FILE,
+        has_old_wal="old_wal" in known,
+        port=port,
+        port_owner=owner,
+        runs="runs" in known,
+        files=known.get("files", ""),
+        manager=known.get("manager", ""),
+        pods_stopped="pods_stopped" in known,
+        assertion=known.get("assertion", ""),
+        denial=known.get("denial", ""),
+    )
+
+
+def find_cause(
+    service: ServiceFacts,
+    name: str,
+    restore: RestoreState = NO_RESTORE,
+    *,
+    before_failure: str = "etcd does not start: ",
+) -> Reason:
+    """Why etcd does not serve on the host of the member ``name``.
+
+    What is wrong on the host now comes before what etcd has said: it may have been
+    corrected since. ``before_failure``: the words before what etcd has said.
+    """
+    for message, hint in _causes(service, name, restore):
+        return Reason(message, hint, name)
+    if service.failure:
+        message, hint = _failed(service, name)
+        return Reason(before_failure + message, hint, name)
+    return Reason("etcd does not run", START, name)
+
+
+def _causes(
+    service: ServiceFacts, name: str, restore: RestoreState
+) -> Iterator[tuple[str, str]]:
+    """What is wrong on the host, and what helps."""
+    # With pods, it was `inv restore MEMBER`: `inv recover` is refused there.
+    if restore.blocked_by == paths.RECOVERY and not service.manager:
+        yield "inv recover was interrupted, so etcd does not start", "inv recover again"
+    # the kubelet starts a pod whose manifest is back, however far the restore is
+    if service.pods_stopped or (restore.unfinished and not service.manager):
+        yield "a restore was interrupted, so etcd does not start", WAY_TO_END
+    if service.manager and service.failure and not service.runs:
+        what = f"its etcd, which {service.manager} runs, does not start"
+        yield f"{what}: {service.failure}", f"inv logs {name} --errors"
+    if service.manager:
+        way = CONTAINERS.get(service.manager, "look at its container")
+        yield (
+            f"its etcd, which {service.manager} runs, does not answer",
+            f"on the host: {way}",
+        )
+    if trouble := disk_trouble(service, name):
+        yield trouble
+    if service.is_new:
+        yield "nothing is deployed here", DEPLOY
+    if service.lost_data:
+        yield (
+            "its data directory is empty or not mounted, so etcd does not start",
+            f"mount its disk, then {START}",
+        )
+    if service.lost_log:
+        yield LOST_WAL, f"inv replace-member {name}"
+    if service.cannot_execute:
+        mount = f"mount -o remount,exec $(findmnt -n -o TARGET -T {paths.RELEASES})"
+        yield (
+            f"etcd cannot start, because {paths.RELEASES} is mounted with noexec",
+            f"take that out of /etc/fstab; {on_host(mount, START)}",
+        )
+    if service.missing:
+        state = "etcd runs, but" if service.runs else "etcd does not run, and"
+        yield f"{state} {service.missing[-1]} is missing", DEPLOY
+    if service.runs:
+        yield _hanging(service, name)
+    if service.replaced_conf:
+        yield f"etcd does not start: another tool has replaced {paths.CONF}", DEPLOY
+    folder = paths.STATE_DIR
+    if service.read_only:
+        mount = f"mount -o remount,rw $(findmnt -n -o TARGET -T {folder})"
+        way = f"{on_host(mount, START)}; if its disk has failed, {other_host(name)}"
+        yield f"etcd does not run, and {folder} is read-only", way
+    if service.free_bytes < LOG_FILE:
+        left = f"only {format_size(service.free_bytes)} left"
+        way = f"free some space, then {START}"
+        if service.has_old_wal:
+            way = f"{START} deletes old files of its WAL, which etcd does not need"
+        yield f"etcd does not run, and {folder} has {left}", way
+    if service.port:
+        stop = f"systemctl stop {service.port_owner}"
+        if process := re.search(r"\(pid (\d+)\)", service.port_owner):
+            stop = f"kill {process[1]}"
+        what = f"port {service.port}, which etcd needs, is taken by"
+        yield f"{what} {service.port_owner}", on_host(stop, START)
+    if service.foreign_file and CANNOT_OPEN in (service.failure or CANNOT_OPEN):
+        yield (
+            f"etcd does not run, and {service.foreign_file} is not its file",
+            f"{START} gives it back to etcd",
+        )
+    if service.denial:
+        yield _denied(service.denial)
+    if service.assertion:
+        yield (
+            "etcd does not run, because an assertion of its unit failed at its last"
+            f" start ({service.assertion})",
+            f"once that is met: {START}",
+        )
+    if service.result in {"signal", "core-dump", "oom-kill"}:
+        if service.exit_status == KILLED:
+            yield (
+                "etcd was killed, probably because the host has too little memory",
+                on_host("journalctl -k -g 'out of memory'", START),
+            )
+        yield (
+            f"etcd was ended by signal {service.exit_status}",
+            on_host("journalctl -u etcd -e", START),
+        )
+
+
+def _denied(line: str) -> tuple[str, str]:
+    """``line``: avc:  denied  { read } for  comm="systemd" name="wal" tcontext=..."""
+    fields = dict(re.findall(r'(\w+)="?([^"\s]+)', line))
+    access = line.partition("{")[2].partition("}")[0].strip()
+    program = fields.get("comm", "etcd").strip("()")
+    target = fields.get("path") or fields.get("name") or fields.get("tclass")
+    message = (
+        f"etcd does not start: SELinux has denied {program} '{access}' on {target},"
+        f" which has the label {fields.get('tcontext')}"
+    )
+    if program == "systemd" and target in {"wal", "log"}:
+        return message, f"{DEPLOY} writes a unit in which systemd follows no link"
+    relabel = f"restorecon -R {paths.RELEASES} {paths.CONF_DIR} {paths.STATE_DIR}"
+    return message, f"{on_host(relabel, START)}; ausearch -m avc shows all denials"
+
+
+def disk_trouble(service: ServiceFacts, name: str) -> tuple[str, str] | None:
+    """What is wrong with the disk itself, and the way around it."""
+    if service.waits_for_disk:
+        return (
+            "etcd waits for its disk, which hangs, is frozen or is far too slow",
+            f"a restart does not help: repair the disk, or {other_host(name)}",
+        )
+    if service.disk_error:
+        return "its disk has failed", messages.REPAIR_DISK.format(name=name)
+    return None
+
+
+def other_host(name: str) -> str:
+    return messages.OTHER_HOST.format(name=name)
+
+
+def on_host(command: str, then: str) -> str:
+    """A hint with a command for the host itself, and the task that comes after it."""
+    return f"on the host: {command}; then {then}"
+
+
+def changed_unit(path: str, name: str) -> Reason:
+    """The drop-in ``path`` changes the unit of a member that runs."""
+    return Reason(
+        f"{path} changes the unit of etcd; what you need of it belongs in cluster.unit"
+        " or cluster.settings",
+        on_host(_remove_drop_in(path), "inv restart"),
+        name,
+    )
+
+
+def _remove_drop_in(path: str) -> str:
+    """The command that takes a drop-in away, and keeps its text: systemd reads only
+    names that end with .conf."""
+    return f"mv {path} {path}.off && systemctl daemon-reload"
+
+
+def _hanging(service: ServiceFacts, name: str) -> tuple[str, str]:
+    if service.active != "active":
+        last = f"; its last message: {service.failure}" if service.failure else ""
+        way = messages.find_hint(service.failure, name) or START
+        return f"etcd has started, and is not ready yet{last}", way
+    if service.files:
+        return (
+            f"etcd runs, but does not answer: it has {service.files} files open, and"
+            " takes no more connections",
+            f"{START} restarts it; if clients need so many, raise LimitNOFILE in"
+            " cluster.unit",
+        )
+    return "etcd runs, but does not answer", f"{START} restarts it"
+
+
+def _failed(service: ServiceFacts, name: str) -> tuple[str, str]:
+    what = service.failure
+    hint = messages.find_hint(service.failure, name)
+    is_setting = re.search(messages.WRONG_SETTING, service.failure)
+    is_forbidden = re.search(messages.MAY_NOT_RUN, service.failure)
+    if service.drop_ins and (is_setting or is_forbidden or not hint):
+        path = service.drop_ins[-1]
+        way = on_host(_remove_drop_in(path), START)
+        return f"{what}; {path} changes its unit", way
+    return what, hint or START

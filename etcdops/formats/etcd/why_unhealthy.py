@@ -1,0 +1,157 @@
+"""Why one member is not healthy, and the command that helps.
+
+Which command does may depend on the other members. why_down.py has the causes on the
+member's own host.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+
+from etcdops.errors import CommandTimeout, OpsError, Reason, Unhealthy, join_reasons
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import (
+    Views,
+    has_quorum,
+    member_list,
+    quorum,
+)
+from etcdops.formats.etcd.why_down import (
+    DEPLOY,
+    START,
+    ServiceFacts,
+    disk_trouble,
+    find_cause,
+    on_host,
+)
+
+OLDER = (
+    "is still in the cluster from before a restore or recovery, and clients may write"
+    " there"
+)
+
+
+def no_member(does: str, views: Views, error: type[OpsError] = Unhealthy) -> OpsError:
+    """The ``error`` that no member ``does`` something, with the reasons and one next
+    step."""
+    reasons = unhealthy_members(views)
+    hint = "" if any(reason.hint for reason in reasons) else "inv status"
+    return error(f"no member {does}: {join_reasons(reasons)}", hint=hint)
+
+
+def unhealthy_members(views: Views) -> list[Reason]:
+    """Members that do not answer, or do not say that they are healthy.
+
+    `inv start` refuses while a host lacks files. Then `inv deploy` is advised for all:
+    it starts the others as well.
+    """
+    reasons = [reason for name in views.names if (reason := why_unhealthy(name, views))]
+    if any(reason.hint.startswith(DEPLOY) for reason in reasons):
+        return [
+            replace(reason, hint=reason.hint.replace(START, DEPLOY))
+            for reason in reasons
+        ]
+    return reasons
+
+
+def why_unhealthy(name: str, views: Views) -> Reason | None:
+    """What is wrong with a member, and what helps; None if it is healthy."""
+    if error := views.errors.get(name):
+        # without its hint, it reads like a host that is off
+        hint = error.hint if isinstance(error, CommandTimeout) else ""
+        return Reason(error.message, hint, name)
+    view = views[name]
+    if view.healthy and not view.error:
+        if view.status and view.members:
+            return None
+        # in 3.4 only the status has the alarms
+        return Reason(
+            "healthy, but does not show its status and member list", host=name
+        )
+    if view.error == OLDER:
+        return Reason(OLDER, f"inv add-member {name}", name)
+    if view.is_damaged:
+        return Reason(
+            f"its data is damaged ({view.failure})", _way_to_new_data(name, views), name
+        )
+    service = view.service
+    # what a running etcd says itself is more exact, unless it is only a timeout
+    is_silent = view.hangs or view.waits_for_disk
+    if not service or (service.runs and view.error and not is_silent):
+        return Reason(view.error or "etcd does not answer", host=name)
+    return _why_service_is_down(name, service, views)
+
+
+def _why_service_is_down(name: str, service: ServiceFacts, views: Views) -> Reason:
+    """The cause on its host, with a hint that also fits the other members."""
+    view = views[name]
+    reason = find_cause(service, name, view.restore)
+    hint = reason.hint
+    members = member_list(views)
+    # in the middle of a restore, its data may be away for a moment
+    if disk_trouble(service, name) or view.restore.blocked_by:
+        return reason
+    if service.lost_data:
+        hint = f"mount its disk; if the data is lost: {_way_to_new_data(name, views)}"
+    elif service.lost_log:
+        hint = _way_to_new_data(name, views)
+    elif service.is_new and (way := way_without_majority(views)):
+        hint = way
+    elif view.hangs and not has_quorum(views):
+        # `inv stop` needs all hosts
+        one_host = on_host("systemctl stop etcd", START)
+        hint = one_host if views.errors else "inv stop, then inv start"
+    elif service.is_new and members:
+        is_listed = any(member.name == name for member in members)
+        hint = f"inv {'replace' if is_listed else 'add'}-member {name}"
+    elif is_no_member(name, views):
+        return Reason("is not a member of the cluster", f"inv add-member {name}", name)
+    return replace(reason, hint=hint)
+
+
+def is_no_member(name: str, views: Mapping[str, View]) -> bool:
+    """Whether the member list certainly lacks ``name``: one that has never started has
+    no name there."""
+    names = {member.name for member in member_list(views)}
+    return bool(names) and names.isdisjoint({name, ""})
+
+
+def hanging_members(views: Mapping[str, View]) -> list[str]:
+    """The members to restart because they run and do not answer.
+
+    None if nobody has a quorum: a cluster that is too busy to answer looks the same.
+    """
+    return [name for name, view in views.items() if view.hangs and has_quorum(views)]
+
+
+def _way_to_new_data(name: str, views: Views) -> str:
+    """What gives data to a member that has none, or none that etcd can read."""
+    if views[name].manager == "kubeadm":
+        return "docs/kubernetes.md#a-member-is-down says what to do"
+    if has_quorum(views):
+        return f"inv replace-member {name}"
+    return way_without_majority(views) or f"{START}, for the other members"
+
+
+def way_without_majority(views: Views) -> str:
+    """What helps if the cluster is down and most members have lost their data; else ''.
+
+    A host where nothing is deployed may be a new one, unless another host has lost the
+    data of a member.
+    """
+    lacking = [name for name, view in views.items() if view.lacks_data]
+    lost = [name for name, view in views.items() if view.lacks_data or view.is_new]
+    others = len(views.names) - len(lost)
+    if has_quorum(views) or not lacking or others >= quorum(len(views.names)):
+        return ""
+    # one with a damaged database still has its WAL, and the other way round
+    has_half = any(view.is_damaged or view.has_lost_wal for view in views.values())
+    has_data = len(lost) < len(views) or has_half
+    return "inv recover" if has_data else "inv restore latest"
+
+
+def too_many_lack_data(total: int, answers: Iterable[View]) -> bool:
+    """Whether the members with good data are no quorum of ``total``, even if all of
+    them are started."""
+    return total - sum(view.lacks_data for view in answers) < quorum(total)

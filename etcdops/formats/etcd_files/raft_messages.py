@@ -1,0 +1,54 @@
+"""The messages in the records of a WAL, as far as we read them. Their fields are in
+raft.proto and in etcd's raft_internal.proto."""
+
+from __future__ import annotations
+
+from etcdops.formats.etcd_files.schema import DecodeError, Message, declared, field
+
+__all__ = ["DecodeError", "HardState", "InternalRequest", "RaftEntry", "RaftMessage"]
+
+
+@declared
+class RaftEntry(Message):
+    changes_members: int = field(1)
+    term: int = field(2)
+    index: int = field(3)
+    data: bytes = field(4)
+
+
+@declared
+class RaftMessage(Message):
+    """``entries`` follow the one with ``index`` and ``log_term``."""
+
+    type: int = field(1)
+    receiver: int = field(2)
+    sender: int = field(3)
+    term: int = field(4)
+    log_term: int = field(5)
+    index: int = field(6)
+    entries: list[RaftEntry] = field(7)
+    committed: int = field(8)
+
+
+@declared
+class HardState(Message):
+    committed: int = field(3)
+
+
+@declared
+class Header(Message):
+    id: int = field(1)
+    client: bytes = field(2)
+    auth_revision: int = field(3)
+
+
+@declared
+class InternalRequest(Message):
+    """It names only the kinds that are frequent."""
+
+    id: int = field(1)
+    of_old_api: bytes = field(2)
+    put: bytes = field(4, is_kind=True)
+    delete: bytes = field(5, is_kind=True)
+    txn: bytes = field(6, is_kind=True)
+    header: Header = field(100)

@@ -1,0 +1,137 @@
+"""Reads the keys in a verified snapshot: what happened to them, how many there are, and
+what they take.
+
+etcd's bucket `key` has every revision since the last compaction, in order. Of the time
+before, it has only the last revision of each key. `SnapshotInfo` says where this
+history begins and ends: `compact_revision` and `revision`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from etcdops.errors import DamagedData
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.protobuf import message, read_fields, read_varint
+from etcdops.formats.etcd_files.verify import compaction
+
+# bytes that the database needs for each revision besides the key and its value
+OVERHEAD = 60
+# What follows the key in an mvccpb.KeyValue: create_revision, mod_revision, version,
+# and the length of the value, which is left out if it is 0. After a deletion there is
+# nothing. A regular expression needs a quarter of the time of a loop.
+_NUMBER = rb"[\x80-\xff]*[\x00-\x7f]"
+_FIELDS = re.compile(
+    rb"\x10%b\x18%b\x20(?P<version>%b)(?:\x2a(?P<value_size>%b))?" % ((_NUMBER,) * 4)
+)
+
+
+def read_changes(
+    path: Path, is_wanted: Callable[[bytes], object] | None = None
+) -> Iterator[KeyValue]:
+    """Each change of a key, the oldest first.
+
+    One transaction changes several keys at the same revision. To skip a key with
+    ``is_wanted`` is much faster than to parse its changes.
+    """
+    with Database(path) as db:
+        for revision, data in db.bucket(b"key"):
+            # `snapshot restore --bump-revision` writes a revision without a key
+            if not data:
+                continue
+            number = int.from_bytes(revision[:8])
+            try:
+                if not is_wanted or is_wanted(_key_in(data)[0]):
+                    yield parse(number, data)
+            except ValueError as error:
+                raise _damaged(path, number, error) from None
+
+
+def read_key(path: Path, key: bytes, up_to: int) -> tuple[KeyValue | None, int]:
+    """The last change of one key ``up_to`` a revision, and its create_revision."""
+    start = message((1, key))
+    number = 0
+    record = b""
+    with Database(path) as db:
+        for revision, data in db.bucket(b"key"):
+            if data.startswith(start) and int.from_bytes(revision[:8]) <= up_to:
+                number = int.from_bytes(revision[:8])
+                record = data
+    if not record:
+        return None, 0
+    numbers, _ = read_fields(record)
+    try:
+        return parse(number, record), numbers[2]
+    except ValueError as error:
+        raise _damaged(path, number, error) from None
+
+
+def _damaged(path: Path, revision: int, error: ValueError) -> DamagedData:
+    return DamagedData(
+        f"{path}: is damaged: in revision {revision}, {error}", hint=DamagedData.HINT
+    )
+
+
+def parse(revision: int, data: bytes) -> KeyValue:
+    """The change that a revision of the bucket contains: an mvccpb.KeyValue.
+
+    ``ValueError`` if it is damaged.
+    """
+    key, key_end = _key_in(data)
+    fields = _FIELDS.match(data, key_end)
+    if not fields:
+        return KeyValue(key, b"", revision, version=0)
+    version, _ = read_varint(fields["version"], 0)
+    value_size, _ = read_varint(fields["value_size"] or b"", 0)
+    value_end = fields.end() + value_size
+    if value_end > len(data):
+        raise ValueError("the value is longer than its record")
+    value = data[fields.end() : value_end]
+    # Only the lease can follow, after a byte with the number of its field.
+    lease, _ = read_varint(data, value_end + 1)
+    return KeyValue(key, value, revision, lease, version)
+
+
+def _key_in(data: bytes) -> tuple[bytes, int]:
+    """The key with which a record begins, and where that key ends."""
+    size, start = read_varint(data, 1)
+    end = start + size
+    if end > len(data):
+        raise ValueError("the key is longer than its record")
+    return data[start:end], end
+
+
+def count_keys(path: Path) -> int:
+    """The number of live keys in a verified snapshot.
+
+    Takes about 2 s for a million revisions.
+    """
+    return sum(created for _, created, _ in sized_revisions(path))
+
+
+def sized_revisions(path: Path) -> Iterator[tuple[bytes, int, int]]:
+    """For each revision: its key, whether it creates (1) or deletes (-1) the key, and
+    its size in bytes."""
+    with Database(path) as db:
+        meta = dict(db.bucket(b"meta"))
+    finished, scheduled = compaction(meta)
+    # A finished compaction leaves one revision of each live key. An unfinished one may
+    # leave several, of which the newest tells whether the key is live. Later revisions
+    # are all there: version 1 is a new key.
+    compacted = finished if finished >= scheduled else 0
+    half_compacted: dict[bytes, bool] = {}
+    for key, value, revision, _, version in read_changes(path):
+        created = 0
+        if revision <= compacted:
+            created = 1 if version else 0
+        elif revision <= scheduled:
+            half_compacted[key] = version > 0
+        elif version < 2:
+            created = 1 if version else -1
+        yield key, created, OVERHEAD + len(key) + len(value)
+    # Their revisions were counted above, so these have no size.
+    for key, exists in half_compacted.items():
+        yield key, int(exists), 0

@@ -1,0 +1,198 @@
+"""Verifies a snapshot file, and reads from it what it is.
+
+A snapshot is a bbolt database, followed by the SHA-256 of it: 32 bytes
+(server/etcdserver/api/v3rpc/maintenance.go in etcd).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+from etcdops import file_encoding
+from etcdops.atomic_file import file_errors, read_chunks
+from etcdops.errors import DamagedData, OpsError
+from etcdops.formats.etcd_files.bbolt import Database
+
+AGE = b"age-encryption.org/v1\n"
+# bytes; with smaller ones, the two threads would mostly wait for each other
+CHUNK = 8 << 20
+SHA256_SIZE = 32  # bytes
+
+
+@dataclass(frozen=True)
+class RecordedMember:
+    """A member as the snapshot and the manifest record it; ``id`` is hexadecimal."""
+
+    id: str
+    name: str
+    peer_urls: tuple[str, ...]
+    client_urls: tuple[str, ...] = ()
+    learner: bool = False
+
+
+@dataclass(frozen=True)
+class SnapshotInfo:
+    """What a verified snapshot contains.
+
+    Versions are '' if etcd did not store them (before 3.5 and 3.6).
+    """
+
+    size: int  # bytes of the whole file
+    sha256: str  # of the whole file
+    # copied from a member's disk, without a SHA-256 at its end: some damage cannot be
+    # found
+    raw: bool
+    # at which etcd continues after a restore; `snapshot status` may show a lower one
+    revision: int
+    # the newest in the file, to which `--bump-revision` adds; 0 if there is none
+    stored_revision: int
+    compact_revision: int | None  # None: never compacted
+    members: tuple[RecordedMember, ...]
+    cluster_version: str
+    storage_version: str
+    auth_enabled: bool
+
+
+def verify_snapshot(path: Path, *, raw: bool = False) -> SnapshotInfo:
+    """Check every byte and every page of ``path``: ``DamagedData`` if it is damaged,
+    ``OpsError`` if unreadable.
+
+    ``raw``: the file is a database from a member's disk, without a SHA-256 at its end,
+    so only its pages are checked.
+    """
+    _refuse_other_files(path)
+    size = path.stat().st_size
+    with Database(path) as db, ThreadPoolExecutor(1) as pool:
+        if not raw:
+            _check_end(db, size)
+        checked = pool.submit(db.check)  # while another core computes the SHA-256
+        sha256, matches = _read_sha256(path, size)
+        if not raw and not matches:
+            raise DamagedData(
+                f"{path}: is damaged: the SHA-256 at its end is not that of its"
+                " content",
+                hint=DamagedData.HINT,
+            )
+        checked.result()
+        return _read_info(db, size, sha256, raw)
+
+
+def seal(path: Path) -> SnapshotInfo:
+    """Make a snapshot of a database that an etcd has just written, as etcd would: cut
+    off the space that it does not use, and add the SHA-256."""
+    with Database(path) as db, file_errors(path), path.open("r+b") as file:
+        file.truncate(db.meta.size)
+        digest = hashlib.file_digest(file, "sha256")
+        end = digest.digest()
+        file.write(end)
+        digest.update(end)
+        return _read_info(db, file.tell(), digest.hexdigest(), raw=False)
+
+
+def _refuse_other_files(path: Path) -> None:
+    """``OpsError`` if ``path`` cannot be read, or is encrypted or a text."""
+    start = next(read_chunks(path, 300), b"")
+    if start.startswith(AGE):
+        raise OpsError(
+            f"{path}: is encrypted",
+            hint=(
+                "put its manifest NAME.json into the same folder, and set"
+                " backup.age.identity in config.yaml"
+            ),
+        )
+    first_line = file_encoding.decode(start).strip().partition("\n")[0]
+    # a script has saved an error message, for example
+    if first_line and first_line.isprintable():
+        raise DamagedData(
+            f"{path}: is a text, not a snapshot: {first_line[:100]}",
+            hint=DamagedData.HINT,
+        )
+
+
+def _check_end(db: Database, size: int) -> None:
+    beyond = size - db.meta.size
+    if beyond == SHA256_SIZE:
+        return
+    if beyond % db.meta.page_size == 0:
+        raise DamagedData(
+            f"{db.path}: has no SHA-256 at its end: it was cut off, or is a copy of a"
+            " member's member/snap/db",
+            hint=(
+                "if it was cut off, copy it again; if it is from the disk of a member,"
+                " add --raw"
+            ),
+        )
+    what = "truncated" if beyond < SHA256_SIZE else "damaged"
+    raise DamagedData(
+        f"{db.path}: is {what}: {beyond} bytes follow after its end, and not the"
+        f" {SHA256_SIZE} of its SHA-256",
+        hint=DamagedData.HINT,
+    )
+
+
+def _read_sha256(path: Path, size: int) -> tuple[str, bool]:
+    """The SHA-256 of the file, and whether its last 32 bytes are that of the others."""
+    digest = hashlib.sha256()
+    left = max(size - SHA256_SIZE, 0)
+    with file_errors(path, "read"), path.open("rb") as stream:
+        while chunk := stream.read(min(CHUNK, left)):
+            digest.update(chunk)
+            left -= len(chunk)
+        end = stream.read()
+    content = digest.digest()
+    digest.update(end)
+    return digest.hexdigest(), content == end
+
+
+def _read_info(db: Database, size: int, sha256: str, raw: bool) -> SnapshotInfo:
+    if not {b"key", b"meta", b"members"} <= {*db.buckets()}:
+        raise DamagedData(f"{db.path}: is a bbolt database, but not etcd's")
+    meta = dict(db.bucket(b"meta"))
+    cluster = dict(db.bucket(b"cluster"))
+    auth = dict(db.bucket(b"auth"))
+    stored = int.from_bytes((db.last_key(b"key") or b"")[:8])
+    compacted = max(compaction(meta))
+    return SnapshotInfo(
+        size=size,
+        sha256=sha256,
+        raw=raw,
+        # If the newest revisions were deletions, compaction may have removed them. etcd
+        # continues at its own revision.
+        revision=max(stored, compacted, 1),
+        stored_revision=stored,
+        compact_revision=compacted or None,
+        members=tuple(
+            _member(db.path, key, value) for key, value in db.bucket(b"members")
+        ),
+        cluster_version=cluster.get(b"clusterVersion", b"").decode(errors="replace"),
+        storage_version=meta.get(b"storageVersion", b"").decode(errors="replace"),
+        auth_enabled=auth.get(b"authEnabled") == b"\x01",
+    )
+
+
+def compaction(meta: dict[bytes, bytes]) -> tuple[int, int]:
+    """The revisions of the last compaction that finished and of the last one that was
+    requested; 0 if never."""
+    finished = meta.get(b"finishedCompactRev", b"")
+    scheduled = meta.get(b"scheduledCompactRev", b"")
+    return int.from_bytes(finished[:8]), int.from_bytes(scheduled[:8])
+
+
+def _member(path: Path, key: bytes, value: bytes) -> RecordedMember:
+    try:
+        data = json.loads(value)
+        return RecordedMember(
+            id=f"{int(key, 16):x}",
+            name=data.get("name", ""),
+            peer_urls=tuple(data.get("peerURLs") or ()),
+            client_urls=tuple(data.get("clientURLs") or ()),
+            learner=data.get("isLearner", False),
+        )
+    except (ValueError, AttributeError, TypeError):
+        raise DamagedData(
+            f"{path}: is damaged: a member in it cannot be read", hint=DamagedData.HINT
+        ) from None

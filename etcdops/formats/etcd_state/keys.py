@@ -1,0 +1,199 @@
+"""The keys of a member, without their history.
+
+They are in a file of SQLite, so that millions need no more memory than a few. Each row
+has an element of etcd's bucket `key`, byte for byte: its place, followed by its record.
+The rows are in the order of that bucket.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import struct
+from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import chain, takewhile
+from operator import itemgetter
+from pathlib import Path
+
+from etcdops.formats.etcd.key_format import KeyValue, range_end
+from etcdops.formats.etcd_files.schema import Message, declared, field
+from etcdops.formats.etcd_state.history_hash import HistoryHash
+
+# The file lives as long as one run, so it needs no protection against a crash.
+SCHEMA = """
+PRAGMA journal_mode = OFF;
+PRAGMA synchronous = OFF;
+PRAGMA secure_delete = OFF;
+PRAGMA locking_mode = EXCLUSIVE;
+PRAGMA cache_size = -16000; -- KiB
+CREATE TABLE keys (key BLOB NOT NULL UNIQUE, lease BLOB, element BLOB);
+CREATE INDEX by_lease ON keys (lease, key) WHERE lease != 0;
+"""
+PLACE = struct.Struct(">QcQ")
+RECORD = slice(PLACE.size, None)  # of an element
+PUT = "INSERT OR REPLACE INTO keys VALUES (?, ?, ?)"
+ROWS = 100  # in one statement, which takes half the time of one for each
+PUT_ROWS = PUT + ", (?, ?, ?)" * (ROWS - 1)
+# Bytes of new keys that wait in memory. SQLite is faster with many rows at a time, and
+# of a key that is written again and again it gets only the last value.
+MOST_WAITING = 1 << 20
+OVERHEAD = 200  # bytes that a key takes there besides its name and value
+HASHES = 1 << 22  # each takes a byte of memory
+ALL_THAT_FOLLOW = b"\0"  # as the end of a range
+
+Row = tuple[bytearray, bytes | int, bytearray]
+
+
+@declared
+class Stored(Message):
+    """A record: etcd's mvccpb.KeyValue. That of a deletion has only the key."""
+
+    key: bytes = field(1)
+    created: int = field(2)
+    changed: int = field(3)
+    version: int = field(4)
+    value: bytes = field(5)
+    lease: int = field(6)
+
+
+def place_of(revision: int, number: int = 0) -> bytes:
+    """Where the bucket has a change. ``number`` counts those of one revision."""
+    return PLACE.pack(revision, b"_", number)
+
+
+def _lease_column(lease: int) -> bytes | int:
+    """SQLite's integers are too small for the highest ids."""
+    return lease and lease.to_bytes(8)
+
+
+class Keys:
+    """The keys in the new file ``path``.
+
+    A range is as in etcd's requests: from ``key`` to before ``end``, or only ``key`` if
+    ``end`` is empty.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._connection = sqlite3.connect(path)
+        self._connection.executescript(SCHEMA)
+        self._one_key = self._connection.cursor()  # a new one for each key takes longer
+        self.history = HistoryHash()
+        # `snapshot restore --bump-revision` writes a revision without a key
+        self._bump: list[bytes] = []
+        self._waiting: dict[bytes, Row] = {}
+        self._waiting_size = 0
+        # 1 for the hash of each key so far; it tells most new keys without a query
+        self._hashes = bytearray(HASHES)
+
+    @property
+    def _db(self) -> sqlite3.Connection:
+        """The database, with all keys that were waiting."""
+        if self._waiting:
+            self._write_waiting()
+        return self._connection
+
+    def _add(self, key: bytes, lease: int, element: bytes) -> None:
+        self._hashes[hash(key) % HASHES] = 1
+        self._waiting.pop(key, None)  # the order is that of the last changes
+        # sqlite3 looks for an adapter for each bytes and None, and so takes twice as
+        # long as with bytearray and 0.
+        column = lease and _lease_column(lease)
+        self._waiting[key] = bytearray(key), column, bytearray(element)
+        self._waiting_size += len(element) + OVERHEAD
+        if self._waiting_size > MOST_WAITING:
+            self._write_waiting()
+
+    def _write_waiting(self) -> None:
+        rows = list(self._waiting.values())
+        rest = len(rows) % ROWS
+        self._connection.executemany(PUT, rows[:rest])
+        for first in range(rest, len(rows), ROWS):
+            self._connection.execute(PUT_ROWS, [*chain(*rows[first : first + ROWS])])
+        self._waiting.clear()
+        self._waiting_size = 0
+
+    def close(self) -> None:
+        """Delete the file."""
+        self._connection.close()
+        self._path.unlink(missing_ok=True)
+
+    def load(self, elements: Iterable[tuple[bytes, bytes]]) -> None:
+        """Add what is left after these elements of a snapshot's bucket."""
+        for place, record in elements:
+            element = place + record
+            self.history.add(int.from_bytes(place[:8]), element)
+            if record:
+                stored = Stored.FromString(record)
+                self._add(stored.key, stored.lease, element if stored.version else b"")
+            else:
+                self._bump = [element]
+        self._db.execute("DELETE FROM keys WHERE length(element) = 0")
+
+    def elements(self) -> Iterator[bytes]:
+        """The content of etcd's bucket, as it is after a compaction."""
+        rows = self._db.execute("SELECT element FROM keys ORDER BY rowid")
+        return map(itemgetter(0), rows)
+
+    def hash(self, compacted: int) -> int:
+        """etcd's HashKV, if its history begins after the revision ``compacted``."""
+        end = place_of(compacted + 1)
+        elements = merge(self.elements(), self._bump)
+        older = takewhile(lambda element: element < end, elements)
+        return self.history.after(older, compacted)
+
+    def get(self, key: bytes) -> Stored | None:
+        if not self._hashes[hash(key) % HASHES]:
+            return None
+        row = self._waiting.get(key)
+        if not row:
+            query = "SELECT element FROM keys WHERE key = ?"
+            row = self._one_key.execute(query, (bytearray(key),)).fetchone()
+        return Stored.FromString(row[-1][RECORD]) if row else None
+
+    def in_range(self, key: bytes, end: bytes) -> Iterator[Stored]:
+        for element in self._select("element", key, end):
+            yield Stored.FromString(element[RECORD])
+
+    def with_prefix(self, prefix: bytes) -> Iterator[KeyValue]:
+        for one in self.in_range(prefix, range_end(prefix)):
+            yield KeyValue(one.key, one.value, one.changed, one.lease, one.version)
+
+    def names_in_range(self, key: bytes, end: bytes) -> list[bytes]:
+        return list(self._select("key", key, end))
+
+    def _select(self, column: str, key: bytes, end: bytes) -> Iterator[bytes]:
+        limits = {b"": "key = :key", ALL_THAT_FOLLOW: "key >= :key"}
+        limit = limits.get(end, "key >= :key AND key < :end")
+        query = f"SELECT {column} FROM keys WHERE {limit} ORDER BY key"  # noqa: S608
+        return (row[0] for row in self._db.execute(query, {"key": key, "end": end}))
+
+    def names_with(self, lease: int) -> list[bytes]:
+        query = "SELECT key FROM keys WHERE lease != 0 AND lease = ? ORDER BY key"
+        return [key for (key,) in self._db.execute(query, (_lease_column(lease),))]
+
+    def count_by_lease(self) -> dict[int, int]:
+        """How many keys each lease has."""
+        query = "SELECT lease, count(*) FROM keys WHERE lease != 0 GROUP BY lease"
+        return {int.from_bytes(id_): number for id_, number in self._db.execute(query)}
+
+    def put(self, new: KeyValue, created: int, number: int) -> None:
+        """Write a key as the change ``number`` of its revision."""
+        key, value, changed, lease, version = new
+        record = Stored(
+            key=key,
+            created=created,
+            changed=changed,
+            version=version,
+            value=value or None,  # etcd leaves out a field that is empty
+            lease=lease or None,
+        )
+        element = PLACE.pack(changed, b"_", number) + record.SerializeToString()
+        self.history.add(changed, element)
+        self._add(key, lease, element)
+
+    def delete(self, key: bytes, revision: int, number: int = 0) -> KeyValue:
+        tombstone = place_of(revision, number) + b"t"
+        self.history.add(revision, tombstone + Stored(key=key).SerializeToString())
+        self._db.execute("DELETE FROM keys WHERE key = ?", (key,))
+        return KeyValue(key, b"", revision, version=0)

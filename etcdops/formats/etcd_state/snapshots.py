@@ -1,0 +1,131 @@
+"""Reads a ``State`` from a snapshot, and compares it with one."""
+
+from __future__ import annotations
+
+import sqlite3
+import tempfile
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from itertools import starmap, zip_longest
+from operator import eq
+from pathlib import Path
+
+from etcdops.errors import DamagedData, OpsError
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.protobuf import read_fields
+from etcdops.formats.etcd_files.schema import DecodeError
+from etcdops.formats.etcd_files.verify import compaction
+from etcdops.formats.etcd_state.keys import Keys, Stored, place_of
+from etcdops.formats.etcd_state.state import State
+from etcdops.formats.etcd_state.users import Users
+
+
+@contextmanager
+def empty_state(work: Path) -> Iterator[State]:
+    """That of a new cluster. Its keys are in the folder ``work`` until the block
+    ends."""
+    try:
+        with (
+            tempfile.TemporaryDirectory(dir=work) as folder,
+            closing(Keys(Path(folder, "keys.sqlite"))) as keys,
+        ):
+            yield State(keys)
+    except (sqlite3.OperationalError, OSError) as error:
+        raise OpsError(
+            f"{work}: cannot keep the keys: {error}",
+            hint="free some space there, or set backup.dir to another disk",
+        ) from None
+
+
+def load(state: State, snapshot: Path, revision: int) -> None:
+    """Fill an empty ``state`` from a verified snapshot, with the keys as they were
+    right after ``revision``, which must be in its history.
+
+    Only keys have a history. All else is as it was when the snapshot was taken.
+    """
+    with Database(snapshot) as db, _damage_in(snapshot):
+        state.keys.load(_elements_until(db, revision))
+        state.revision = revision
+        state.compacted = max(compaction(dict(db.bucket(b"meta"))))
+        state.users = users_in(snapshot)
+        state.leases = {int.from_bytes(id_) for id_, _ in db.bucket(b"lease")}
+        state.alarms = alarms_in(snapshot)
+
+
+def alarms_in(snapshot: Path) -> set[tuple[int, int]]:
+    """The member and the kind of each."""
+    with Database(snapshot) as db:
+        alarms = [read_fields(data)[0] for data, _ in db.bucket(b"alarm")]
+    return {(numbers[1], numbers[2]) for numbers in alarms}
+
+
+def users_in(snapshot: Path) -> Users:
+    with Database(snapshot) as db:
+        names = (b"auth", b"authUsers", b"authRoles")
+        return Users.from_buckets(*(dict(db.bucket(name)) for name in names))
+
+
+def has_unfinished_compaction(snapshot: Path) -> bool:
+    """One that etcd goes on with. Old releases drop it if its revision is gone."""
+    with Database(snapshot) as db:
+        finished, scheduled = compaction(dict(db.bucket(b"meta")))
+        return finished < scheduled <= int.from_bytes((db.last_key(b"key") or b"")[:8])
+
+
+def has_keys_of(state: State, snapshot: Path) -> bool:
+    """Whether a snapshot had the keys of ``state`` at its revision, with the same
+    values, revisions, versions and leases.
+
+    Both are in the order of their changes. What only the snapshot has must have been
+    changed or deleted later.
+    """
+    own = state.keys.elements()
+    expected = next(own, None)
+    missing = set()
+    with Database(snapshot) as db, _damage_in(snapshot):
+        for place, record in _elements_until(db, state.revision):
+            if not record:  # `snapshot restore --bump-revision` has written it
+                continue
+            if place + record == expected:
+                expected = next(own, None)
+                continue
+            change = Stored.FromString(record)
+            stored = state.keys.get(change.key)
+            if stored and stored.changed < int.from_bytes(place[:8]):
+                return False
+            if change.version and not stored:
+                missing.add(change.key)
+            else:
+                missing.discard(change.key)
+    return expected is None and not missing
+
+
+def have_same_keys(first: Path, second: Path, revision: int) -> bool:
+    """Whether two snapshots had the same keys at a ``revision`` of both histories."""
+    with Database(first) as one, Database(second) as other:
+        histories = (_elements_until(db, revision) for db in (one, other))
+        if all(starmap(eq, zip_longest(*histories))):
+            return True
+    # they may be compacted to different revisions
+    with empty_state(first.parent) as state:
+        load(state, first, revision)
+        return has_keys_of(state, second)
+
+
+@contextmanager
+def _damage_in(snapshot: Path) -> Iterator[None]:
+    try:
+        yield
+    except DecodeError:
+        raise DamagedData(
+            f"{snapshot}: is damaged: the record of a key cannot be read",
+            hint=DamagedData.HINT,
+        ) from None
+
+
+def _elements_until(db: Database, revision: int) -> Iterator[tuple[bytes, bytes]]:
+    end = place_of(revision + 1)
+    for place, record in db.bucket(b"key"):
+        if place >= end:
+            return
+        yield place, record

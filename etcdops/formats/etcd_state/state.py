@@ -1,0 +1,213 @@
+"""All that a member holds at one point in time: keys, leases, users, roles and
+alarms."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from itertools import chain
+
+from etcdops.errors import DamagedData
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.protobuf import read_fields
+from etcdops.formats.etcd_files.schema import DecodeError
+from etcdops.formats.etcd_files.wal_entries import KINDS, WITHOUT_LOG, Request
+from etcdops.formats.etcd_state.keys import Keys
+from etcdops.formats.etcd_state.operations import (
+    DECODERS,
+    Condition,
+    Delete,
+    Get,
+    Operation,
+    Put,
+    Transaction,
+    decode,
+    holds_for,
+    operations_in,
+    parts_of,
+    signed,
+)
+from etcdops.formats.etcd_state.users import (
+    READ,
+    WRITE,
+    Doubt,
+    Rejected,
+    Users,
+    require,
+)
+
+LONGEST_LEASE = 9_000_000_000  # seconds
+# what a request does with an alarm
+RAISE = 1
+DISARM = 2
+CHANGES_USERS = {
+    kind
+    for kind in KINDS.values()
+    if kind.startswith(("auth ", "user ", "role "))
+    and not kind.endswith((" get", " list", " status"))
+}
+
+
+@dataclass
+class State:
+    """The defaults are those of a new cluster.
+
+    ``compacted``: to which revision. ``alarms``: the member and the kind of each.
+    """
+
+    keys: Keys
+    revision: int = 1
+    compacted: int = 0
+    leases: set[int] = field(default_factory=set)
+    users: Users = field(default_factory=Users)
+    alarms: set[tuple[int, int]] = field(default_factory=set)
+
+    def apply(self, request: Request) -> list[KeyValue]:
+        """Do what etcd has done with a request, and return the changes of keys.
+
+        ``Doubt`` if only etcd can tell, and then nothing has changed. ``DamagedData``
+        if the request cannot be read.
+        """
+        try:
+            changes = self._apply(request)
+        except Rejected:
+            return []
+        except DecodeError:
+            raise DamagedData(
+                f"the WAL is damaged: a {request.kind} after revision {self.revision}"
+                " cannot be read",
+                hint=WITHOUT_LOG,
+            ) from None
+        if changes:
+            self.revision += 1
+        return changes
+
+    def _apply(self, request: Request) -> list[KeyValue]:
+        kind = request.kind
+        if self.alarms and kind != "alarm":
+            raise Doubt("a request while an alarm is on")
+        if kind in DECODERS:
+            return self._write(request, decode(kind, request.content))
+        numbers, _ = read_fields(request.content)
+        if kind == "lease revoke":
+            return self._revoke(request, numbers[1])
+        if kind == "lease grant":
+            require(numbers[2] and signed(numbers[1]) <= LONGEST_LEASE)
+            self.leases.add(numbers[2])
+        elif kind == "compact":
+            require(self.compacted < numbers[1] <= self.revision)
+            self.compacted = numbers[1]
+            self.keys.history.compact(self.compacted)
+        elif kind == "alarm":
+            self._change_alarm(numbers[1], (numbers[2], numbers[3]))
+        elif kind in CHANGES_USERS:
+            self.users.apply(request)
+        elif kind not in KINDS.values():
+            raise Doubt(f"a request of the unknown kind {kind}")
+        return []
+
+    # Keys
+
+    def _write(self, request: Request, operation: Operation) -> list[KeyValue]:
+        if self.users.is_enabled:
+            try:
+                for part in parts_of(operation):
+                    self._check_rights(request, part)
+            except Rejected:
+                if isinstance(operation, Transaction):  # older releases check less
+                    raise Doubt("a transaction of a user who lacks a right") from None
+                raise
+        # etcd decides everything before it changes anything
+        steps: list[Put | Delete] = []
+        self._add_steps(operation, steps)
+        changes: list[KeyValue] = []
+        for step in steps:
+            if isinstance(step, Put):
+                changes.append(self._put(step, len(changes)))
+            else:
+                names = self.keys.names_in_range(step.key, step.end)
+                changes += self._delete(names, len(changes))
+        return changes
+
+    def _delete(self, names: list[bytes], first: int = 0) -> list[KeyValue]:
+        """``first``: how many changes the new revision has already."""
+        return [
+            self.keys.delete(name, self.revision + 1, number)
+            for number, name in enumerate(names, first)
+        ]
+
+    def _add_steps(self, operation: Operation, steps: list[Put | Delete]) -> None:
+        """Add what an operation writes now. ``Rejected`` if any part of it fails."""
+        if isinstance(operation, Put):
+            if operation.lease:
+                require(operation.lease in self.leases)
+            if operation.keeps_value or operation.keeps_lease:
+                require(self.keys.get(operation.key))
+            steps.append(operation)
+        elif isinstance(operation, Transaction):
+            holds = all(map(self._holds, operation.conditions))
+            branch = operation.then if holds else operation.otherwise
+            for inner in operations_in(branch):
+                self._add_steps(inner, steps)
+        elif isinstance(operation, Delete):
+            steps.append(operation)
+        elif (
+            not self.compacted <= (operation.revision or self.revision) <= self.revision
+        ):
+            raise Doubt("a transaction that reads outside of the history")
+
+    def _holds(self, condition: Condition) -> bool:
+        if not condition.end:
+            return holds_for(condition, self.keys.get(condition.key))
+        keys = self.keys.in_range(condition.key, condition.end)
+        first = next(keys, None)
+        return all(holds_for(condition, key) for key in chain([first], keys))
+
+    def _put(self, put: Put, number: int) -> KeyValue:
+        """``number``: how many changes the new revision has already."""
+        key = put.key
+        revision = self.revision + 1
+        if old := self.keys.get(key):
+            value = old.value if put.keeps_value else put.value
+            lease = old.lease if put.keeps_lease else put.lease
+            new = KeyValue(key, value, revision, lease, old.version + 1)
+        else:
+            new = KeyValue(key, put.value, revision, put.lease)
+        self.keys.put(new, old.created if old else revision, number)
+        return new
+
+    def _check_rights(
+        self, request: Request, part: Condition | Get | Put | Delete
+    ) -> None:
+        end = b"" if isinstance(part, Put) else part.end
+        writes = isinstance(part, Put | Delete)
+        self.users.check(request, WRITE if writes else READ, part.key, end)
+        if isinstance(part, Put | Delete) and part.returns_old:
+            self.users.check(request, READ, part.key, end)
+        if isinstance(part, Put) and part.lease:
+            self._check_lease_rights(request, part.lease)
+
+    # Leases
+
+    def _check_lease_rights(self, request: Request, lease: int) -> None:
+        """Whoever uses a lease must have the right to write all of its keys."""
+        if self.users.is_admin(request):
+            return
+        try:
+            for name in self.keys.names_with(lease):
+                self.users.check(request, WRITE, name)
+        except Rejected:
+            raise Doubt("a request with a lease that has another user's key") from None
+
+    def _revoke(self, request: Request, id_: int) -> list[KeyValue]:
+        require(id_ in self.leases)
+        self._check_lease_rights(request, id_)
+        self.leases.remove(id_)
+        return self._delete(self.keys.names_with(id_))
+
+    # Alarms
+
+    def _change_alarm(self, action: int, alarm: tuple[int, int]) -> None:
+        if action == RAISE:
+            self.alarms.add(alarm)
+        elif action == DISARM:
+            self.alarms.discard(alarm)

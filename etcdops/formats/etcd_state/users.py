@@ -1,0 +1,196 @@
+"""The users and roles of a member: who may do what, and how requests change them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
+from etcdops.formats.etcd_files.wal_entries import Request
+from etcdops.formats.etcd_state.keys import ALL_THAT_FOLLOW
+
+ROOT = b"root"
+# types of a permission
+READ = 0
+WRITE = 1
+READ_WRITE = 2
+BEYOND_ALL = b"\xff" * 256  # sorts after every key that a role names
+STABLE_SORT = 12  # Go keeps equal elements in order only in a list up to this length
+BASE64 = re.compile(rb"([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?")
+
+Bucket = Mapping[bytes, bytes]
+
+
+class Rejected(Exception):
+    """etcd has answered a request with an error, and changed nothing."""
+
+
+class Doubt(Exception):
+    """Releases of etcd treat this request differently, or we do not know it. The text
+    says what it is."""
+
+
+def require(condition: object) -> None:
+    if not condition:
+        raise Rejected
+
+
+class StoredRight(NamedTuple):
+    key: bytes
+    end: bytes
+    type: int
+
+    @classmethod
+    def decode(cls, data: bytes) -> StoredRight:
+        numbers, strings = read_fields(data)
+        return cls(strings[2], strings[3], numbers[1])
+
+
+@dataclass
+class Users:
+    """``revision`` counts the changes. etcd rejects a request that was sent before the
+    last of them. ``users`` has the roles of each user."""
+
+    is_enabled: bool = False
+    revision: int = 1
+    users: dict[bytes, set[bytes]] = field(default_factory=dict)
+    roles: dict[bytes, list[StoredRight]] = field(default_factory=dict)
+
+    @classmethod
+    def from_buckets(cls, auth: Bucket, users: Bucket, roles: Bucket) -> Users:
+        return cls(
+            auth.get(b"authEnabled") == b"\1",
+            int.from_bytes(auth.get(b"authRevision", b"\1")),
+            {name: set(_repeated(data, 3)) for name, data in users.items()},
+            {
+                name: [*map(StoredRight.decode, _repeated(data, 2))]
+                for name, data in roles.items()
+            },
+        )
+
+    def is_admin(self, request: Request) -> bool:
+        roles = self.users.get(request.client.encode(), ())
+        return not self.is_enabled or ROOT in roles
+
+    def check(self, request: Request, type_: int, key: bytes, end: bytes = b"") -> None:
+        """``Rejected`` unless the client may read, or write, this range of keys."""
+        if not self.is_enabled:
+            return
+        require(request.auth_revision >= self.revision)
+        if self.is_admin(request):
+            return
+        rights = [
+            right
+            for role in self._roles_of(request.client.encode())
+            for right in self.roles.get(role, ())
+            if right.type in (type_, READ_WRITE)
+        ]
+        require(_covers(rights, key, end))
+        if _is_backwards(key, end):  # then it counts how etcd's tree of rights is built
+            raise Doubt("a range that ends before it begins")
+
+    def apply(self, request: Request) -> None:
+        """Change users or roles, or turn authentication on or off."""
+        require(self.is_admin(request))
+        _, fields = read_fields(request.content)
+        name = fields[1]
+        match request.kind.split(maxsplit=1):
+            case ["auth", "enable"]:
+                require(ROOT in self._roles_of(ROOT))
+                self.is_enabled = True
+                return  # the only change that etcd does not count
+            case ["auth", "disable"]:
+                require(self.is_enabled)
+                self.is_enabled = False
+            case ["user", action]:
+                self._change_user(action, name, fields)
+            case ["role", action]:
+                self._change_role(action, name, fields)
+        self.revision += 1
+
+    def _change_user(
+        self, action: str, name: bytes, fields: Mapping[int, bytes]
+    ) -> None:
+        if action == "add":
+            require(name and name not in self.users)
+            self.users[name] = set()
+            return
+        roles = self._roles_of(name)
+        is_needed = self.is_enabled and name == ROOT
+        role = fields[2]
+        match action:
+            case "delete":
+                require(not is_needed)
+                del self.users[name]
+            case "password" if not BASE64.fullmatch(fields[3]):
+                raise Doubt("a password whose hash is not base64")
+            case "grant role":
+                require(role not in roles and role in (ROOT, *self.roles))
+                roles.add(role)
+            case "revoke role":
+                require(role in roles and not (is_needed and role == ROOT))
+                roles.remove(role)
+
+    def _change_role(
+        self, action: str, name: bytes, fields: Mapping[int, bytes]
+    ) -> None:
+        if action == "add":
+            require(name and name not in self.roles)
+            self.roles[name] = []
+            return
+        require(name in self.roles)
+        rights = self.roles[name]
+        match action:
+            case "delete":
+                require(not (self.is_enabled and name == ROOT))
+                del self.roles[name]
+                for roles in self.users.values():
+                    roles.discard(name)
+            case "grant permission":
+                _grant(rights, StoredRight.decode(fields[2]))
+            case "revoke permission":
+                revoked = (fields[2], fields[3])
+                kept = [right for right in rights if (right.key, right.end) != revoked]
+                require(kept != rights)
+                self.roles[name] = kept
+
+    def _roles_of(self, name: bytes) -> set[bytes]:
+        require(name in self.users)
+        return self.users[name]
+
+
+def _grant(rights: list[StoredRight], new: StoredRight) -> None:
+    """As etcd does it: ``new`` replaces only the first right with its key."""
+    if not new.key or _is_backwards(new.key, new.end):
+        raise Doubt("a permission for an empty range")
+    same_key = [right for right in rights if right.key == new.key]
+    if same_key and len(rights) >= STABLE_SORT:
+        raise Doubt("a role with many permissions, and several for one key")
+    if same_key and same_key[0].end == new.end:
+        rights[rights.index(same_key[0])] = new
+    else:
+        rights.append(new)
+        rights.sort(key=lambda right: right.key)
+
+
+def _covers(rights: Iterable[StoredRight], key: bytes, end: bytes) -> bool:
+    """Whether the ``rights`` together have the whole range."""
+    covered = key  # everything from ``key`` to before this one
+    for right in sorted(rights):
+        if right.key <= covered:
+            covered = max(covered, _end_of(right.key, right.end))
+    return covered > key and covered >= _end_of(key, end)
+
+
+def _is_backwards(key: bytes, end: bytes) -> bool:
+    return _end_of(key, end) <= key
+
+
+def _end_of(key: bytes, end: bytes) -> bytes:
+    return BEYOND_ALL if end == ALL_THAT_FOLLOW else end or key + b"\0"
+
+
+def _repeated(data: bytes, number: int) -> list[bytes]:
+    return [value for field_, value in all_strings(data) if field_ == number]

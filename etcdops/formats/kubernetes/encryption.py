@@ -1,0 +1,125 @@
+"""Decrypts what the API server has encrypted at rest, with its EncryptionConfiguration.
+
+A value is ``k8s:enc:PROVIDER:v1:NAME_OF_KEY:``, a nonce, and the encrypted object
+(pkg/storage/value/encrypt in k8s.io/apiserver). No message here may quote the
+configuration, because it has the keys.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.padding import PKCS7
+from nacl.exceptions import CryptoError
+from nacl.secret import SecretBox
+from ruamel.yaml import YAML
+from ruamel.yaml.error import YAMLError
+
+from etcdops.errors import OpsError, UsageError
+from etcdops.formats.etcd.key_format import KeyValue, on_one_line
+from etcdops.formats.kubernetes.objects import PROTOBUF
+
+# After a rotation, k3s and RKE2 have a time with colons in the name of the key.
+HEADER = re.compile(rb"k8s:enc:(?P<provider>\w+):v\d+:(?P<name>[^:]*(:\d\d[-+Z\d]*)*):")
+PROVIDERS = ("aescbc", "aesgcm", "secretbox")
+CBC_NONCE = 16  # bytes
+GCM_NONCE = 12
+WHICH_FILE = "the file that the API server has in --encryption-provider-config"
+
+
+@dataclass(frozen=True)
+class EncryptionKey:
+    provider: str
+    name: str
+    secret: bytes = field(repr=False)
+
+    @property
+    def header(self) -> bytes:
+        """The beginning of each value that is encrypted with this key."""
+        return f"k8s:enc:{self.provider}:v1:{self.name}:".encode()
+
+    def decrypt(self, entry: KeyValue) -> bytes:
+        """Raises an error of the library, or ``ValueError``, if the secret is wrong."""
+        data = entry.value.removeprefix(self.header)
+        if self.provider == "secretbox":
+            return SecretBox(self.secret).decrypt(data)
+        if self.provider == "aesgcm":
+            nonce = data[:GCM_NONCE]
+            return AESGCM(self.secret).decrypt(nonce, data[GCM_NONCE:], entry.key)
+        return _decrypt_cbc(self.secret, data)
+
+
+def _decrypt_cbc(secret: bytes, data: bytes) -> bytes:
+    cipher = Cipher(algorithms.AES(secret), modes.CBC(data[:CBC_NONCE])).decryptor()
+    padded = cipher.update(data[CBC_NONCE:]) + cipher.finalize()
+    unpadder = PKCS7(algorithms.AES.block_size).unpadder()
+    plain = unpadder.update(padded) + unpadder.finalize()
+    # CBC has no checksum, and one of 256 wrong secrets gives a valid padding.
+    if not plain.startswith((PROTOBUF, b'{"')):
+        raise ValueError("this is no object")
+    return plain
+
+
+def parse_keys(text: str, file: str) -> list[EncryptionKey]:
+    """The keys in an EncryptionConfiguration, which is YAML or JSON."""
+    try:
+        # "base" reads each value as text, also the name 001
+        documents = YAML(typ="base").load_all(text.expandtabs())
+        return list(_keys_in(next(documents, None)))
+    except YAMLError as error:
+        mark = getattr(error, "problem_mark", None)
+        where = f" in line {mark.line + 1}" if mark else ""
+        problem = f"is neither YAML nor JSON{where}"
+    except (LookupError, TypeError, AttributeError, RecursionError):
+        problem = "is not an EncryptionConfiguration"
+    except ValueError:
+        problem = "has a secret that is not base64"
+    raise UsageError(f"{file}: {problem}", hint=f"name {WHICH_FILE}")
+
+
+def _keys_in(configuration: Any) -> Iterator[EncryptionKey]:
+    for resources in configuration["resources"]:
+        for entry in resources["providers"]:
+            for provider, settings in entry.items():
+                if provider not in PROVIDERS or not isinstance(settings, dict):
+                    continue  # programs write null for the providers that are not used
+                for key in settings["keys"]:
+                    secret = base64.b64decode(key["secret"])
+                    yield EncryptionKey(provider, key["name"], secret)
+
+
+def decrypt(entry: KeyValue, keys: Sequence[EncryptionKey] | None) -> KeyValue:
+    """``entry`` with its plain value. ``keys`` is None without a configuration."""
+    header = HEADER.match(entry.value)
+    if not header:
+        return entry
+    # Different resources may have different keys of the same name.
+    named = [key for key in keys or () if entry.value.startswith(key.header)]
+    for key in named:
+        with suppress(ValueError, InvalidTag, CryptoError):
+            return entry._replace(value=key.decrypt(entry))
+    provider = header["provider"].decode()
+    what = (
+        f"{on_one_line(entry.key, False)} is encrypted with the provider {provider} and"
+        f" the key {on_one_line(header['name'], False)}"
+    )
+    if provider not in PROVIDERS:
+        raise OpsError(
+            f"{what}, which only an API server with that provider can decrypt",
+            hint="inv restore-keys writes it back into its cluster as it is",
+        )
+    if keys is None:
+        raise OpsError(what, hint=f"add --encryption-config=FILE, {WHICH_FILE}")
+    problem = "has another secret under that name" if named else "has no such key"
+    raise OpsError(
+        f"{what}, but --encryption-config {problem}",
+        hint="name the file that the API server had at the time of the snapshot",
+    )

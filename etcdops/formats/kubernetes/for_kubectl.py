@@ -1,0 +1,165 @@
+"""Turns a stored object into a document that `kubectl apply` accepts."""
+
+from __future__ import annotations
+
+import base64
+import io
+import json
+import re
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from ruamel.yaml import YAML
+from ruamel.yaml.representer import SafeRepresenter
+
+from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
+from etcdops.formats.kubernetes.objects import PROTOBUF
+
+Document = dict[str, Any]
+
+# The API server sets the rest of the metadata, except for the owners. They are left out
+# because Kubernetes deletes an object at once if its owners are gone.
+KEPT_METADATA = ("name", "namespace", "labels", "annotations", "finalizers")
+LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
+ADDED_BY_DELETION = (
+    "foregroundDeletion",
+    "orphan",
+    "customresourcecleanup.apiextensions.k8s.io",
+)
+# Fields of a CustomResourceDefinition that v1beta1 has once if all versions agree, and
+# their names in each version of v1
+PER_VERSION = {
+    "validation": "schema",
+    "subresources": "subresources",
+    "additionalPrinterColumns": "additionalPrinterColumns",
+    "selectableFields": "selectableFields",
+}
+# kubectl reads YAML 1.1, in which "no" without quotes is false, and 010 is 8.
+NEEDS_NO_QUOTES = re.compile(
+    r"(?!(y|n|yes|no|on|off|true|false|null)$)[a-z/][\w./+=-]*", re.IGNORECASE
+)
+
+
+def to_document(value: bytes) -> Document | None:
+    """The object in a plain value; None if it cannot be read without its schema."""
+    is_protobuf = value.startswith(PROTOBUF)
+    document = _from_protobuf(value) if is_protobuf else json.loads(value)
+    if not document:
+        return None
+    document["metadata"] = _for_new_object(document["metadata"])
+    # The API server stores these two in a version that it no longer accepts.
+    if document["apiVersion"] == "apiextensions.k8s.io/v1beta1":
+        document["apiVersion"] = "apiextensions.k8s.io/v1"
+        _convert_definition(document["spec"])
+    elif document["apiVersion"] == "apiregistration.k8s.io/v1beta1":
+        document["apiVersion"] = "apiregistration.k8s.io/v1"
+    return document
+
+
+def _for_new_object(metadata: Document) -> Document:
+    (metadata.get("annotations") or {}).pop(LAST_APPLIED, None)
+    finalizers = metadata.get("finalizers") or ()
+    metadata["finalizers"] = [one for one in finalizers if one not in ADDED_BY_DELETION]
+    return {name: metadata[name] for name in KEPT_METADATA if metadata.get(name)}
+
+
+def _convert_definition(spec: Document) -> None:
+    """Change the spec of a CustomResourceDefinition from v1beta1 to v1."""
+    spec.pop("version", None)
+    shared = {new: spec.pop(old) for old, new in PER_VERSION.items() if old in spec}
+    for version in spec["versions"]:
+        version.update(shared)
+        for column in version.get("additionalPrinterColumns", ()):
+            if "JSONPath" in column:
+                column["jsonPath"] = column.pop("JSONPath")
+    conversion = spec.get("conversion", {})
+    if "webhookClientConfig" in conversion:
+        conversion["webhook"] = {
+            "clientConfig": conversion.pop("webhookClientConfig"),
+            "conversionReviewVersions": conversion.pop("conversionReviewVersions"),
+        }
+
+
+def _from_protobuf(value: bytes) -> Document | None:
+    """A Secret or a ConfigMap. The numbers are those of their fields in k8s.io/api."""
+    _, envelope = read_fields(value.removeprefix(PROTOBUF))
+    _, type_ = read_fields(envelope[1])
+    kind = type_[2].decode()
+    body = envelope[2]
+    numbers, strings = read_fields(body)
+    if kind == "Secret":
+        content = {
+            "type": strings[3].decode(),
+            "data": _map(body, 2, _base64),
+            "immutable": bool(numbers[5]),
+        }
+    elif kind == "ConfigMap":
+        content = {
+            "data": _map(body, 2),
+            "binaryData": _map(body, 3, _base64),
+            "immutable": bool(numbers[4]),
+        }
+    else:
+        return None
+    return {
+        "apiVersion": type_[1].decode(),
+        "kind": kind,
+        "metadata": _metadata(strings[1]),
+        **{name: part for name, part in content.items() if part},
+    }
+
+
+def _metadata(message: bytes) -> Document:
+    _, strings = read_fields(message)
+    return {
+        "name": strings[1].decode(),
+        "namespace": strings[3].decode(),
+        "labels": _map(message, 11),
+        "annotations": _map(message, 12),
+        "finalizers": [name.decode() for name in _repeated(message, 14)],
+    }
+
+
+def _repeated(message: bytes, number: int) -> list[bytes]:
+    return [content for field, content in all_strings(message) if field == number]
+
+
+def _map(
+    message: bytes, number: int, to_text: Callable[[bytes], str] = bytes.decode
+) -> dict[str, str]:
+    entries = map(read_fields, _repeated(message, number))
+    return {entry[1].decode(): to_text(entry[2]) for _, entry in entries}
+
+
+def _base64(data: bytes) -> str:
+    return base64.b64encode(data).decode()
+
+
+class _Representer(SafeRepresenter):
+    def ignore_aliases(self, data: Any) -> bool:
+        return True
+
+    def represent_text(self, text: str) -> Any:
+        """A word as it is, ordinary lines as a block, and all else in quotes."""
+        is_printable = text.replace("\n", "").isprintable()
+        has_plain_ends = text.strip() == text.removesuffix("\n")
+        style: str | None = '"'
+        if NEEDS_NO_QUOTES.fullmatch(text):
+            style = None
+        elif "\n" in text.strip() and is_printable and has_plain_ends:
+            style = "|"
+        return self.represent_scalar("tag:yaml.org,2002:str", text, style)
+
+
+_Representer.add_representer(str, _Representer.represent_text)
+
+
+def to_yaml(document: Document) -> bytes:
+    yaml = YAML(typ="safe", pure=True)
+    yaml.Representer = _Representer
+    yaml.default_flow_style = False
+    yaml.width = sys.maxsize
+    stream = io.BytesIO()
+    yaml.dump(document, stream)
+    return stream.getvalue()

@@ -1,0 +1,29 @@
+"""The names by which kubectl knows stored objects, such as secret/db."""
+
+from __future__ import annotations
+
+import re
+
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.kubernetes.keys import REGISTRY, Place, place_of
+from etcdops.formats.kubernetes.objects import Object, read_object
+
+OPENSHIFT = re.compile(rb"^/(kubernetes|openshift)\.io/")  # in the place of /registry/
+
+
+def place_in_any_cluster(key: bytes) -> Place | None:
+    return place_of(OPENSHIFT.sub(REGISTRY, key))
+
+
+def object_in_any_cluster(entry: KeyValue) -> Object | None:
+    return read_object(OPENSHIFT.sub(REGISTRY, entry.key), entry.value)
+
+
+def name_of(place: Place, entry: KeyValue) -> str:
+    """Such as secret/db or widget.example.com/blue. If the value does not tell the
+    kind, the name has the resource: widgets.example.com/blue."""
+    one = object_in_any_cluster(entry)
+    if not one or one.kind == place.resource:
+        return f"{place.resource}/{place.name}"
+    _, dot, group = place.resource.partition(".")
+    return f"{one.kind.lower()}{dot}{group}/{place.name}"

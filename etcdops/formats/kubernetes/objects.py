@@ -1,0 +1,265 @@
+"""Reads what all objects of Kubernetes share: kind, name, owners and time of deletion.
+
+The API server stores its own kinds as protobuf, and custom ones as JSON. Of an object
+that is encrypted at rest, only its key tells anything.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
+from etcdops.formats.kubernetes.keys import (
+    API_SERVICES,
+    DEFINITIONS,
+    NAMESPACES,
+    NODE_KEYS,
+    REGISTRY,
+    SERVICE_KEYS,
+    VOLUMES,
+    Place,
+    place_of,
+)
+
+PROTOBUF = b"k8s\0"
+ENCRYPTED = b"k8s:enc:"
+BINARY = (PROTOBUF, ENCRYPTED)
+# for objects that are encrypted; other resources stand for their kind
+KINDS = {"secrets": "Secret", "configmaps": "ConfigMap", NAMESPACES: "Namespace"}
+# Kubernetes writes these all the time, and makes them again by itself.
+NOISE = {
+    "endpoints",
+    "endpointslices",
+    "events",
+    "ipaddresses",
+    "leases",
+    "masterleases",
+    "peerserverleases",
+    "ranges",
+    "volumeattachments",
+}
+# If one of these has an owner, that replaces it in the course of its work.
+REPLACED = {"controllerrevisions", "jobs", "pods", "replicasets"}
+
+
+class OwnerReference(NamedTuple):
+    kind: str
+    name: str
+    uid: str
+
+
+class Object(NamedTuple):
+    """An object at some revision. A tuple, because a cluster may have millions.
+
+    ``deletion``: its deletionTimestamp. Kubernetes sets it when the deletion begins,
+    and deletes the key when all is cleaned up. ``addresses``: what only one Service or
+    Node may have, such as 'port 30519'. ``revision``: of its last change, 0 if unknown.
+    ``digest``: of an encrypted value, to compare it with another.
+    """
+
+    key: bytes
+    place: Place
+    kind: str
+    uid: str = ""
+    owners: tuple[OwnerReference, ...] = ()
+    deletion: datetime | None = None
+    claim: str = ""  # of a volume: the UID of its claim
+    needs_claim: bool = False  # without it, Kubernetes deletes the volume's data
+    stored_versions: tuple[str, ...] = ()  # of a CustomResourceDefinition
+    is_encrypted: bool = False
+    addresses: tuple[str, ...] = ()
+    revision: int = 0
+    digest: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.full_name}"
+
+    @property
+    def full_name(self) -> str:
+        """Such as 'shop/web'."""
+        return "/".join(filter(None, (self.place.namespace, self.place.name)))
+
+    @property
+    def references(self) -> set[str]:
+        """The UIDs of its owners and of its claim."""
+        return {*(owner.uid for owner in self.owners), self.claim} - {"", self.uid}
+
+    @property
+    def is_custom(self) -> bool:
+        """Whether it may be of a kind that an operator has defined."""
+        return "." in self.place.resource
+
+    @property
+    def is_container(self) -> bool:
+        """Whether objects are deleted with it that do not name it as their owner."""
+        return self.place.resource in (NAMESPACES, DEFINITIONS)
+
+    @property
+    def is_noise(self) -> bool:
+        return self.place.resource in NOISE
+
+    @property
+    def is_routine(self) -> bool:
+        """Whether such an object comes and goes while all is well."""
+        return self.is_noise or (bool(self.owners) and self.place.resource in REPLACED)
+
+    def is_served_by(self, other: Object) -> bool:
+        """Whether ``other`` is the APIService that the API server keeps for the group
+        of this definition: v1.example.com for widgets.example.com."""
+        resources = (self.place.resource, other.place.resource)
+        _, _, group = self.place.name.partition(".")
+        is_of_group = other.place.name.partition(".")[2] == group
+        return resources == (DEFINITIONS, API_SERVICES) and is_of_group
+
+    def seems_to_own(self, other: Object) -> bool:
+        """Whether ``other`` hides its owners, and is named as operators name what they
+        make: the Secret db-password for the Database db."""
+        return (
+            other.is_encrypted
+            and not self.is_encrypted
+            and other.place.namespace == self.place.namespace
+            and other.place.name.startswith(self.place.name)
+        )
+
+
+def read_object(key: bytes, value: bytes, revision: int = 0) -> Object | None:
+    """None if this is no object of Kubernetes."""
+    place = place_of(key)
+    if not place:
+        return None
+    if value.startswith(ENCRYPTED):
+        kind = KINDS.get(place.resource, place.resource)
+        return Object(
+            key, place, kind, is_encrypted=True, revision=revision, digest=hash(value)
+        )
+    read = _from_protobuf if value.startswith(PROTOBUF) else _from_json
+    try:
+        return read(key, place, value)._replace(revision=revision)
+    except (ValueError, LookupError, TypeError, OverflowError, OSError, RecursionError):
+        return None
+
+
+def read_objects(entries: Iterable[KeyValue]) -> dict[bytes, Object]:
+    """The objects among these keys."""
+    objects = (read_object(entry.key, entry.value, entry.changed) for entry in entries)
+    return {one.key: one for one in objects if one}
+
+
+def _from_protobuf(key: bytes, place: Place, value: bytes) -> Object:
+    """The numbers are those of the fields of Unknown, TypeMeta, ObjectMeta and
+    OwnerReference in k8s.io/apimachinery."""
+    _, envelope = read_fields(value.removeprefix(PROTOBUF))
+    _, type_ = read_fields(envelope[1])
+    _, body = read_fields(envelope[2])
+    uid = ""
+    deletion = None
+    owners = []
+    for field, content in all_strings(body[1]):
+        if field == 5:
+            uid = content.decode()
+        elif field == 9:
+            time, _ = read_fields(content)
+            deletion = datetime.fromtimestamp(time[1], UTC)
+        elif field == 13:
+            _, owner = read_fields(content)
+            owners.append(
+                OwnerReference(*(owner[number].decode() for number in (1, 3, 4)))
+            )
+    one = Object(key, place, type_[2].decode(), uid, tuple(owners), deletion)
+    spec = body[2]
+    if place.resource == VOLUMES:
+        return _with_claim(one, spec)
+    if key.startswith(SERVICE_KEYS):
+        return one._replace(addresses=tuple(_addresses(spec)))
+    if key.startswith(NODE_KEYS):
+        return one._replace(addresses=tuple(_pod_networks(spec)))
+    return one
+
+
+def _with_claim(volume: Object, spec: bytes) -> Object:
+    """The numbers are those of PersistentVolumeSpec and ObjectReference."""
+    _, fields = read_fields(spec)
+    _, reference = read_fields(fields[4])
+    claim = reference[4].decode()
+    is_retained = fields[5] == b"Retain"
+    return volume._replace(claim=claim, needs_claim=bool(claim) and not is_retained)
+
+
+def _pod_networks(spec: bytes) -> Iterator[str]:
+    for field, content in all_strings(spec):
+        if field in (1, 7) and content:  # podCIDR(s) of NodeSpec
+            yield f"pod network {content.decode()}"
+
+
+def _addresses(spec: bytes) -> Iterator[str]:
+    """The numbers are those of ServiceSpec and ServicePort in k8s.io/api."""
+    numbers, _ = read_fields(spec)
+    ports = [numbers[12]]  # healthCheckNodePort
+    for field, content in all_strings(spec):
+        if field == 1:
+            port, _ = read_fields(content)
+            ports.append(port[5])  # nodePort
+        elif field in (3, 18) and content not in (b"", b"None"):  # clusterIP(s)
+            yield f"address {content.decode()}"
+    yield from (f"port {number}" for number in ports if number)
+
+
+def _from_json(key: bytes, place: Place, value: bytes) -> Object:
+    document = json.loads(value)
+    metadata = document["metadata"]
+    uid = str(metadata["uid"])
+    owners = tuple(
+        OwnerReference(*(str(owner[field]) for field in OwnerReference._fields))
+        for owner in metadata.get("ownerReferences") or ()
+    )
+    time = metadata.get("deletionTimestamp")
+    deletion = datetime.fromisoformat(time) if time else None
+    one = Object(key, place, str(document["kind"]), uid, owners, deletion)
+    if place.resource == DEFINITIONS and "status" in document:
+        versions = document["status"]["storedVersions"] or ()
+        return one._replace(stored_versions=tuple(map(str, versions)))
+    return one
+
+
+def names_routine(prefix: bytes) -> bool:
+    """Whether somebody asks for routine objects with it, as with /registry/pods/."""
+    folder = prefix.removeprefix(REGISTRY).removeprefix(b"services/").partition(b"/")[0]
+    return prefix.startswith(REGISTRY) and os.fsdecode(folder) in NOISE | REPLACED
+
+
+def describe(one: Object) -> str:
+    """Such as 'Pod shop/web-0, uid 5c1f..., owned by StatefulSet web'."""
+    parts = [str(one)]
+    if one.is_encrypted:
+        parts.append("encrypted at rest")
+    if one.uid:
+        parts.append(f"uid {one.uid}")
+    parts += [f"owned by {owner.kind} {owner.name}" for owner in one.owners]
+    if one.deletion:
+        parts.append(f"being deleted ({one.deletion:%Y-%m-%d %H:%M:%S} UTC)")
+    return ", ".join(parts)
+
+
+def count_of_kind(number: int, kind: str) -> str:
+    """Such as '1 Secret', '2 Ingresses' or '1,200 NetworkPolicies'."""
+    if number > 1 and not re.search("[^su]s$", kind):  # as Endpoints
+        kind = re.sub("(?<=[^aeo])y$", "ie", kind)
+        kind += "es" if kind.endswith(("s", "x", "ch")) else "s"
+    return f"{number:,} {kind}"
+
+
+def summary(objects: Iterable[Object], most: int = 6) -> str:
+    """Such as '1 Deployment, 2 Services, 2 Pods and 5 more'. It names the ``most``
+    kinds, and first what has no owner."""
+    in_order = sorted(objects, key=lambda one: (bool(one.owners), one.kind))
+    kinds = list(Counter(one.kind for one in in_order).items())
+    text = ", ".join(count_of_kind(number, kind) for kind, number in kinds[:most])
+    others = sum(number for _, number in kinds[most:])
+    return f"{text} and {others:,} more" if others else text

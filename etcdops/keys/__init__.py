@@ -1,1 +1,0 @@
-"""Read and write keys, and pass any other command on to etcdctl."""

@@ -1,0 +1,1 @@
+"""Carries out a plan: fetches its backups and its WAL, and has them replayed."""

@@ -1,0 +1,202 @@
+"""Carries out a plan: fetches its backups, from which plan_replay.py goes on. If a
+file turns out to be damaged, it plans again without that file."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import chain
+from typing import TypeVar
+
+from etcdops.answers import Answers
+from etcdops.errors import (
+    HostError,
+    HostsFailed,
+    OpsError,
+    Refused,
+    UsageError,
+    cause,
+    reason_lines,
+)
+from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.plan import planner
+from etcdops.recovery.plan.catalog import Catalog, catalog_of, with_hosts
+from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
+from etcdops.recovery.plan.member_wal import TIMES, WALS
+from etcdops.recovery.plan.planner import Plan, Refusal
+from etcdops.recovery.plan.recovery_target import (
+    AtPoint,
+    AtTime,
+    Target,
+    Wanted,
+)
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.replay.sites import Sites
+from etcdops.recovery.repository.listing import read_listing
+from etcdops.recovery.snapshots import create, missing_writes
+from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots.stored import Backup
+from etcdops.recovery.store import revision_times
+from etcdops.recovery.store.archive.wal_archive import ArchiveReader
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster.ask_members import ask_members
+
+T = TypeVar("T")
+
+
+class PlanFailed(Exception):
+    """A plan has met ``damage`` that the planner did not know."""
+
+    def __init__(self, damage: Damage) -> None:
+        self.damage = damage
+
+
+@dataclass
+class Executor:
+    """``stored`` is the catalog of the store alone. ``catalog`` is the one to plan
+    from, and may have the hosts as well. ``named``: a snapshot that the user has named,
+    and whose own history has the target."""
+
+    backups: Backups
+    stored: Catalog
+    catalog: Catalog
+    damage: Damage = NO_DAMAGE
+    named: Snapshot | None = None
+
+    @classmethod
+    def of_store(cls, backups: Backups, *ids: str) -> Executor:
+        """``ids``: of timelines that belong to this cluster."""
+        run = backups.run
+        listing = read_listing(run.config, backups.store, backups.manifests)
+        catalog = catalog_of(listing, run.config, run.now(), [backups.id_, *ids])
+        return cls(backups, catalog, catalog)
+
+    @classmethod
+    def with_hosts(cls, backups: Backups, *ids: str) -> Executor:
+        """Ask the store, and every host that answers."""
+        run = backups.run
+        run.announce_look()
+        views = ask_members(run, also=(WALS, TIMES, *missing_writes.PROBES))
+        for line in reason_lines(views.errors.values()):
+            run.ui.warn(f"the WAL and the backups of a host cannot be used: {line}")
+        stored = cls.of_store(backups, *ids, *cluster_ids_of(views).values()).stored
+        on_hosts = list(chain(*backups.on_hosts.values()))
+        if missing := missing_writes.find(run, views, [*on_hosts, *stored.own_backups]):
+            run.ui.warn(
+                f"{missing.reason.message}; a backup with those writes is used only if"
+                " you name it"
+            )
+        loss = missing_writes.known_loss(run.config)
+        catalog = with_hosts(stored, views, on_hosts, loss, run.now())
+        return cls(backups, stored, replace(catalog, silent=list(views.errors)))
+
+    def carry_out(self, target: Target, work: Callable[[Plan], T]) -> T:
+        """Do ``work`` with the plan for a target; ``Refusal`` if none is left."""
+        if isinstance(target, AtTime):
+            self.read_times_around(target)
+        if isinstance(target, Wanted) and target.backup:
+            target = self._in_named_backup(target, self.backups.find(target.backup))
+        return self._until_undamaged(lambda: work(self._plan(target)))
+
+    def _until_undamaged(self, attempt: Callable[[], T]) -> T:
+        while True:  # each turn rules out a backup, or the WAL after one
+            try:
+                return attempt()
+            except PlanFailed as failed:
+                self.learn(failed.damage)
+
+    def learn(self, damage: Damage) -> None:
+        if any(gap in self.damage.gaps for gap in damage.gaps):
+            raise Refused(damage.gaps[0].why, kind="log-does-not-reach")
+        for name, why in damage.files.items():
+            self.backups.run.ui.warn(f"{why}; going on without {name}")
+        self.damage |= damage
+
+    def _plan(self, target: Target) -> Plan:
+        try:
+            return planner.plan(self.catalog, target, self.damage)
+        except Refusal as why:
+            if self.named and isinstance(target, AtPoint):
+                return Plan(target.timeline, target.point, no_wal=why)
+            raise
+
+    def _in_named_backup(self, target: Wanted, named: Snapshot) -> AtPoint:
+        self.named = named
+        known = revision_times.recorded(named.manifest, self.stored.own_backups)
+        info = named.info
+        point = target.choose(known, info.compact_revision or 1, info.revision)
+        id_ = named.manifest.cluster_id if named.manifest else "unknown"
+        return AtPoint(self.catalog.timeline(id_), point)
+
+    def read_times_around(self, target: AtTime) -> None:
+        """Learn all that the archive knows of the revisions at a time."""
+        for timeline in self.catalog.timelines.values():
+            if timeline.began <= target.time <= timeline.ended:
+                self.archive_of(timeline).read_times_around(target.time)
+
+    def archive_of(self, timeline: Timeline) -> ArchiveReader:
+        config = self.backups.run.config
+        store = self.backups.store
+        return ArchiveReader(config, store, timeline.archive, timeline.archived_times)
+
+    def fetch(self, backup: Manifest) -> Snapshot:
+        """``PlanFailed`` if the backup is damaged."""
+        try:
+            return self.backups.find(Backup(backup.name))
+        except (HostError, UsageError):
+            raise  # the store is away, or a key is missing: no other backup is better
+        except OpsError as error:
+            raise PlanFailed(Damage({backup.name: str(cause(error))})) from None
+
+    def later(self, plan: Plan) -> Snapshot | None:
+        """A snapshot from after the end of a plan, if there is one."""
+        if plan.later and not self.named:
+            return self.fetch(plan.later)
+        return self.named or self._snapshot_of_running(plan.timeline)
+
+    def snapshot_after(self, timeline: Timeline, revision: int) -> Snapshot | None:
+        """A backup that has reached ``revision``; else one of the running cluster."""
+
+        def attempt() -> Snapshot | None:
+            backup = planner.backup_after(Coverage(timeline, self.damage), revision)
+            return self.fetch(backup) if backup else None
+
+        return self._until_undamaged(attempt) or self._snapshot_of_running(timeline)
+
+    def _snapshot_of_running(self, timeline: Timeline) -> Snapshot | None:
+        run = self.backups.run
+        taken = self.backups.of_running
+        if timeline.running and timeline.id not in taken:
+            run.ui.step("Take a snapshot of the running cluster: no backup is as new")
+            path = self.backups.work / f"running-{timeline.id}.db"
+            try:
+                manifest = create.snapshot_as_it_is(
+                    run, Answers(timeline.running), path
+                )
+            except (HostError, HostsFailed) as error:  # the WAL may still lead there
+                why = "; ".join(map(str, error.reasons or [error]))
+                run.ui.warn(f"no snapshot: {why}")
+                return None
+            info = verify_snapshot(path)
+            taken[timeline.id] = Snapshot(manifest.name, path, info, manifest)
+        return taken.get(timeline.id)
+
+    @cached_property
+    def sites(self) -> Sites:
+        """Where a real etcd can replay."""
+        return Sites(self.backups.run, self.backups.work)
+
+    def warn_of_old_timeline(self, plan: Plan) -> None:
+        newest = [timeline.id for timeline in self.catalog.followed[:1]]
+        if not self.named and plan.timeline.id not in newest:
+            self.backups.run.ui.warn(
+                f"that is on timeline {plan.timeline.id}, which is not the present one:"
+                " a restore, a recovery or a deploy lies in between"
+            )
+
+
+def has_keys_of(snapshot: Snapshot, revision: int) -> bool:
+    """Whether the history in a snapshot has this revision."""
+    return (snapshot.info.compact_revision or 0) <= revision <= snapshot.info.revision

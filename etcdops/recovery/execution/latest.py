@@ -1,0 +1,109 @@
+"""The word `latest` on the command line: its plan, and what to warn of."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+from etcdops.errors import OpsError
+from etcdops.recovery.execution.executor import Executor
+from etcdops.recovery.plan import planner
+from etcdops.recovery.plan.left_out import backups_passed_over
+from etcdops.recovery.plan.planner import Plan, Refusal
+from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots.stored import Backup, Latest, Stored
+from etcdops.recovery.store import last_backup
+from etcdops.recovery.store.manifest import Manifest, describe_age
+from etcdops.remote.runs.run import Run
+
+T = TypeVar("T")
+
+
+def find_snapshot(backups: Backups, stored: Stored) -> Snapshot:
+    """Fetch and verify one snapshot. `latest` is the newest backup of the chosen
+    timeline here, without the WAL after it."""
+    if isinstance(stored, Latest):
+        stored = Backup(latest_backup(Executor.of_store(backups)).name)
+    return backups.find(stored)
+
+
+def latest_backup(executor: Executor) -> Manifest:
+    catalog = executor.stored
+    with _explained(executor):
+        backup = planner.latest_backup(catalog, planner.chosen_timeline(catalog))
+    _require_last_backup(executor, None)
+    for why in backups_passed_over(catalog, backup):
+        executor.backups.run.ui.warn(why)
+    return backup
+
+
+def carry_out_latest(
+    executor: Executor, target: Latest, work: Callable[[Plan], T]
+) -> T:
+    def checked(plan: Plan) -> T:
+        if not target.timeline:
+            _require_last_backup(executor, plan)
+        return work(plan)
+
+    with _explained(executor):
+        return executor.carry_out(target, checked)
+
+
+@contextmanager
+def _explained(executor: Executor) -> Iterator[None]:
+    """A backup that is missing or damaged is an error (exit code 1), not a refusal."""
+    run = executor.backups.run
+    for what in executor.backups.store.damaged:
+        run.ui.warn(f"{what}; ignored")
+    try:
+        yield
+    except Refusal as why:
+        if why.kind == "no-backup":
+            _require_last_backup(executor, None)
+            hint = f"{why.hint}; {newer_on_hosts(run)}"
+            raise OpsError(why.message, hint=hint) from None
+        if executor.damage.files:
+            raise OpsError(why.message, hint=why.hint) from None
+        raise
+
+
+def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
+    """``OpsError`` if the last backup of this machine is gone, unless the ``plan`` has
+    all of its writes."""
+    config = executor.backups.run.config
+    listing = executor.stored.listing
+    files = [backup.document for backup in listing.backups]
+    why = last_backup.why_gone(config, listing.where, files)
+    last = last_backup.LastBackup.read(config)
+    if not why or not last:
+        return
+    is_same = plan and plan.timeline.id == last.manifest.cluster_id
+    if not (plan and is_same and plan.end.revision >= last.manifest.revision):
+        raise OpsError(
+            why,
+            hint=(
+                "mount its disk; or name the backup that you want instead of latest:"
+                " inv snapshot.list"
+            ),
+        )
+
+
+def warn_of_doubts(run: Run, name: str, latest: Manifest) -> None:
+    """Warn if the ``latest`` data may not be the newest, or not this cluster's."""
+    age = run.now() - latest.taken
+    if age > run.config.backup.schedule.every:
+        run.ui.warn(f"{name} is {describe_age(age)}; {newer_on_hosts(run)}")
+    if not latest.addresses & run.config.peer_hosts:
+        run.ui.warn(
+            f"{name} was made when the members had other addresses than in config.yaml:"
+            f" {', '.join(sorted(latest.addresses))}"
+        )
+
+
+def newer_on_hosts(run: Run) -> str:
+    """Where there may be newer backups than those in the store."""
+    return (
+        "if backups are scheduled, the hosts may have newer ones: inv ssh all ls"
+        f" {run.config.backup.schedule.dir}; then name one instead of latest"
+    )

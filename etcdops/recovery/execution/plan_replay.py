@@ -1,0 +1,185 @@
+"""Replays the WAL of a plan, and says what has confirmed the result."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from typing import TypeVar
+
+from etcdops.formats.etcd.releases import saves_index_too_early
+from etcdops.formats.etcd_files.wal_entries import WalEntry
+from etcdops.recovery.execution.executor import Executor, PlanFailed
+from etcdops.recovery.execution.wal_reader import WalReader
+from etcdops.recovery.plan.coverage import Damage
+from etcdops.recovery.plan.planner import Plan
+from etcdops.recovery.plan.recovery_target import END, AtRevision, command_for
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.replay import replay
+from etcdops.recovery.replay.by_etcd import EtcdReplayer
+from etcdops.recovery.replay.recording import Recording
+from etcdops.recovery.replay.replay import Replayer, WalReplay
+from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.store import revision_times
+from etcdops.recovery.store.archive.file_names import entry_of, is_stopped
+from etcdops.recovery.store.archive.segments import RELEASE
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.witnesses import AuthWitness, Contradiction, Witness
+
+T = TypeVar("T")
+
+
+class PlanReplay:
+    """``later`` is a snapshot from after the end of the plan, to compare with."""
+
+    def __init__(
+        self, executor: Executor, plan: Plan, later: Snapshot | None = None
+    ) -> None:
+        if plan.no_wal:
+            raise plan.no_wal
+        self._executor = executor
+        self._run = executor.backups.run
+        self._plan = plan
+        self._later = later
+        self._base = executor.fetch(plan.base) if plan.base else None
+        # with the backup's own last entry, which it may lack
+        last = entry_of(plan.base) if plan.base else 0
+        before = [
+            file
+            for file in plan.timeline.archive
+            if file.first <= file.end.entry == last
+        ]
+        files = [*before, *plan.segments]
+        self._archive = replace(executor.archive_of(plan.timeline), files=files)
+
+    def by_etcd(self, work: Callable[[WalReplay[EtcdReplayer]], T]) -> T:
+        """For all that a cluster gets, or a test restore judges. ``work`` may be called
+        again."""
+        with self._recording(needs_witnesses=True) as recording:
+            sites = self._executor.sites
+            return replay.by_etcd(
+                sites, recording, work, trusts_wal=self._run.trusts_wal
+            )
+
+    def to_look(self, work: Callable[[WalReplay[Replayer]], T]) -> T:
+        """For what is only shown. ``work`` may be called again."""
+        with self._recording(needs_witnesses=not self._later) as recording:
+            return replay.to_look(self._executor.sites, recording, work)
+
+    @property
+    def trouble(self) -> str:
+        """At the end of the WAL: why later writes may be missing, or ''."""
+        return self._reader.trouble
+
+    def go_to_end(self, wal: WalReplay[Replayer]) -> None:
+        """``PlanFailed`` if the WAL does not lead to the end of the plan."""
+        end = self._plan.end
+        wal.go_to(end.revision, end.entry)
+        if end.is_end and wal.next_entry > end.entry:
+            wal.require(Witness(end.time, end.revision))
+        elif end.is_end or wal.revision < end.revision < END:
+            raise PlanFailed(Damage(gaps=[self._reader.gap_after(wal.revision)]))
+
+    def confirm(self, wal: WalReplay[Replayer]) -> None:
+        """Go on until something proves the present state, and say what that is."""
+        revision = wal.revision
+        if named := self._executor.named:  # it counts, whatever else agrees
+            wal.compare(named)
+        if not self._plan.end.is_end:
+            wal.confirm(self._later)
+        ui = self._run.ui
+        if wal.contradiction:
+            ui.warn(f"the result may be wrong: {wal.contradiction.message}")
+            return
+        witnesses = wal.witnesses
+        plan = self._plan
+        known = plan.timeline.times([plan.later] if plan.later else [])
+        verdict = witnesses.verdict(
+            revision, partial(revision_times.time_of, known=known)
+        )
+        is_confirmed = witnesses.proof or witnesses.proven.revision >= revision
+        (ui.line if is_confirmed else ui.warn)(verdict)
+
+    @contextmanager
+    def _recording(self, *, needs_witnesses: bool) -> Iterator[Recording]:
+        timeline = self._plan.timeline
+        base = self._plan.base
+        releases = self._archive.releases
+        releases |= _releases_of(timeline)
+        nearest = [base.etcd_version] if base else []
+        nearest += [releases[entry] for entry in sorted(releases)]
+        release = next(
+            filter(RELEASE.fullmatch, nearest), self._run.config.cluster.version
+        )
+        members = base.members if base else self._run.config.members
+        recording = Recording(
+            self._base,
+            release,
+            partial(self._entries, needs_witnesses),
+            self._witnesses(),
+            releases,
+            has_one_member=len(members) == 1,
+        )
+        self._run.ui.step(f"Replay the WAL since {recording.origin}")
+        try:
+            yield recording
+        except Contradiction as contradiction:
+            contradiction.hint = self._advice(contradiction.held.revision)
+            raise
+
+    def _entries(self, needs_witnesses: bool, first: int) -> Iterator[WalEntry | None]:
+        work = self._executor.backups.work
+        timeline = self._plan.timeline
+        self._reader = WalReader(
+            self._run, timeline, work, first, self._archive, needs_witnesses
+        )
+        return self._reader.entries_with_pauses()
+
+    def _witnesses(self) -> list[Witness | AuthWitness]:
+        """The archive adds its own while it is read."""
+        timeline = self._plan.timeline
+        # After a VM snapshot rollback, hosts and archive have different writes.
+        if timeline.wals and (timeline.rolled_back or is_stopped(timeline.archive)):
+            return []
+        witnesses = self._archive.witnesses
+        witnesses += map(Witness.of, timeline.member_times)
+        if self._later and self._later.manifest:
+            witnesses.append(witness_of(self._later.manifest))
+        return witnesses
+
+    def _advice(self, held: int) -> str:
+        run = self._run
+        has_several = len(self._executor.catalog.timelines) > 1
+        timeline = self._plan.timeline.id if has_several else ""
+        back = command_for(AtRevision(held, timeline=timeline))
+        if run.task in ("restore", "recover"):
+            return (
+                f"to go back to that point: {back}; to take what the WAL gives,"
+                f" although it may be wrong: {run.command} --trust-wal"
+            )
+        return (
+            "while the cluster runs, compare its members and make a new backup: inv"
+            f" check-data; inv backup; to go back to that point: {back}"
+        )
+
+
+def witness_of(backup: Manifest) -> Witness:
+    is_exact = not saves_index_too_early(backup.etcd_version)
+    return Witness(
+        backup.taken,
+        backup.revision,
+        max(entry_of(backup), 0) if is_exact else 0,
+        is_exact,
+        backup.hash,
+        max(backup.compact_revision or 0, 0),
+    )
+
+
+def _releases_of(timeline: Timeline) -> dict[int, str]:
+    """Which release ran from which entry on, as backups and members tell it."""
+    releases = {entry_of(one) + 1: one.etcd_version for one in timeline.bases}
+    for view in timeline.running.values():
+        if view.status:
+            releases[view.status.applied + 1] = view.status.version
+    return {entry: name for entry, name in releases.items() if RELEASE.fullmatch(name)}

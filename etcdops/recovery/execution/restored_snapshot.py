@@ -1,0 +1,321 @@
+"""Makes the snapshot that restore and recover put in place, from a plan."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from datetime import datetime
+from functools import partial
+
+from etcdops import __version__
+from etcdops.errors import OpsError
+from etcdops.formats.etcd.quota_and_defrag import quota_in_config
+from etcdops.formats.etcd_files.verify import RecordedMember
+from etcdops.formats.etcd_state import snapshots
+from etcdops.formats.etcd_state.users import Users
+from etcdops.output import count, printable
+from etcdops.recovery.execution.executor import Executor, has_keys_of
+from etcdops.recovery.execution.latest import carry_out_latest, warn_of_doubts
+from etcdops.recovery.execution.plan_replay import PlanReplay
+from etcdops.recovery.plan.left_out import backups_passed_over, writes_left_out
+from etcdops.recovery.plan.member_wal import FOREVER
+from etcdops.recovery.plan.planner import Plan
+from etcdops.recovery.plan.recovery_target import EndOfWal, RecoveryPoint, Wanted
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.replay.by_etcd import EtcdReplayer, SavedData
+from etcdops.recovery.replay.edit import editing
+from etcdops.recovery.replay.replay import WalReplay
+from etcdops.recovery.replay.rewind import LEASE_SECONDS, rewind
+from etcdops.recovery.replay.sites import EtcdFailed
+from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store import revision_times
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.revision_times import RevisionTime
+from etcdops.recovery.store.witnesses import Contradiction
+from etcdops.remote.runs import typed_times
+from etcdops.remote.runs.run import Run
+
+MOST_TIMES = 5000  # records in a manifest, whose size is limited
+NEARLY_FULL = 0.8  # of the quota
+
+
+def snapshot_at(backups: Backups, target: Wanted) -> Snapshot:
+    """All of the cluster as it was at a time or right after a revision."""
+    executor = Executor.with_hosts(backups, target.timeline)
+    snapshot = executor.carry_out(target, partial(_at_point, executor))
+    _show_left_out(executor, snapshot, backups.run.ui.line)
+    return snapshot
+
+
+def without_wal(backups: Backups, snapshot: Snapshot) -> Snapshot:
+    """One snapshot without any WAL, after a warning of what that leaves out."""
+    _show_left_out(Executor.of_store(backups), snapshot, backups.run.ui.warn)
+    return snapshot
+
+
+def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
+    """The cluster after the last write that the store has."""
+    run = backups.run
+    executor = Executor.of_store(backups, target.timeline)
+    snapshot = carry_out_latest(executor, target, partial(_at_end, executor))
+    assert snapshot.manifest  # it is from the store
+    for why in backups_passed_over(executor.stored, snapshot.manifest):
+        run.ui.warn(why)
+    warn_of_doubts(run, snapshot.name, snapshot.manifest)
+    _show_left_out(executor, snapshot, run.ui.warn)
+    return snapshot
+
+
+def _show_left_out(
+    executor: Executor, snapshot: Snapshot, show: Callable[[str], None]
+) -> None:
+    catalog = executor.stored
+    manifest = snapshot.manifest
+    id_ = manifest.cluster_id if manifest else "unknown"
+    for reason in writes_left_out(
+        catalog, id_, snapshot.info.revision, executor.damage
+    ):
+        show(reason.text)
+
+
+def _at_end(executor: Executor, plan: Plan) -> Snapshot:
+    if not plan.end.is_end and plan.replays:  # a fork, after which nothing is stored
+        return _at_point(executor, plan)
+    assert plan.base and plan.end.time
+    ui = executor.backups.run.ui
+    if plan.replays:
+        saved = _replayed(executor, plan, None)
+        name = _name_at_end(plan.base.name, saved)
+        snapshot = _described(name, saved, plan.base, plan.end.time)
+    else:
+        snapshot = executor.fetch(plan.base)
+    if plan.end.is_end and plan.end.time > plan.base.taken:
+        written = revision_times.time_of(snapshot.info.revision, plan.timeline.times())
+        ui.line(
+            f"the WAL archive has all writes until about"
+            f" {typed_times.show(plan.end.time)};"
+            f" the last one was made by {typed_times.show(written or plan.end.time)}"
+        )
+    return snapshot
+
+
+def _replayed(executor: Executor, plan: Plan, later: Snapshot | None) -> SavedData:
+    """The cluster at the end of a plan, as a real etcd makes it."""
+    backups = executor.backups
+    replay = PlanReplay(executor, plan, later)
+
+    def work(wal: WalReplay[EtcdReplayer]) -> SavedData:
+        replay.go_to_end(wal)
+        path = backups.work / f"revision-{wal.revision}.db"
+        saved = wal.replayer.save(path, goes_on=not plan.end.is_end)
+        saved = replace(saved, last_entry=wal.next_entry - 1)
+        replay.confirm(wal)
+        if wal.base and _may_have_later_users(wal.base, plan.end):
+            backups.run.ui.warn(
+                f"users and roles are those of {wal.origin}: they change without a new"
+                " revision; for an earlier time, use --at"
+            )
+        return saved
+
+    return _within_quota(executor, replay.by_etcd(work))
+
+
+def _may_have_later_users(base: Snapshot, end: RecoveryPoint) -> bool:
+    info = base.info
+    return info.auth_enabled and info.revision == end.revision and not end.time
+
+
+def _within_quota(executor: Executor, saved: SavedData) -> SavedData:
+    """Without the history of its keys, if that would nearly fill the quota."""
+    quota = quota_in_config(executor.backups.run.config.cluster.all_settings)
+    if not quota or saved.info.size < NEARLY_FULL * quota:
+        return saved
+    snapshot = _described(saved.path.name, saved, None, None)
+    with editing(executor.sites, snapshot, saved.release) as editor:
+        editor.drop_history()
+        return replace(editor.save(saved.path), last_entry=saved.last_entry)
+
+
+def _at_point(executor: Executor, plan: Plan) -> Snapshot:
+    """Only the WAL tells the users and leases of that point. Without it they are those
+    of a later snapshot, and a warning says so."""
+    backups = executor.backups
+    run = backups.run
+    end = plan.end
+    later = executor.later(plan)  # first, so that the WAL has all of it
+    try:
+        saved = _replayed(executor, plan, later)
+    except EtcdFailed:
+        raise
+    except OpsError as why:
+        # One of the two is wrong. Only the user can say that it is the WAL.
+        differs = isinstance(why, Contradiction)
+        has_keys = later and has_keys_of(later, end.revision)
+        if not later or not has_keys or (differs and not executor.named):
+            raise
+        saved = _without_wal(executor, end.revision, later, why)
+    executor.warn_of_old_timeline(plan)
+    run.ui.line(f"back to {end.words}")
+    if later:
+        for change in later_changes(*map(snapshots.users_in, (saved.path, later.path))):
+            run.ui.line(f"taken back: {printable(change)}")
+    source = later.manifest if later else plan.base or _manifest_of(run, plan.timeline)
+    known = plan.timeline.times([plan.later] if plan.later else [])
+    taken = end.time or revision_times.time_of(end.revision, known)
+    origin = executor.named.name if executor.named else run.config.cluster.name
+    # a recorded entry may be a write later than the revision of the plan
+    name = f"{origin} at revision {saved.info.revision}"
+    snapshot = _described(name, saved, source, taken)
+    # It has a SHA-256 now, but damage in a database without one may have come along.
+    raw = later is not None and later.info.raw
+    return replace(snapshot, info=replace(snapshot.info, raw=raw))
+
+
+def _without_wal(
+    executor: Executor, revision: int, later: Snapshot, why: OpsError
+) -> SavedData:
+    """The keys of a revision with the users and leases of ``later``."""
+    backups = executor.backups
+    run = backups.run
+    manifest = later.manifest
+    is_new = not executor.named and manifest not in backups.everywhere
+    # the cluster may drop this history at any time
+    if manifest and is_new and not run.dry_run:
+        backups.add_rescue(later.path, manifest)
+    saved, short_lived = rewind(executor.sites, later, revision)
+    when = typed_times.show(manifest.taken) if manifest else later.name
+    run.ui.warn(
+        f"only the keys go back; users, roles, passwords and leases are those of"
+        f" {when}: {why.message}"
+    )
+    if short_lived:
+        run.ui.warn(
+            f"{count(short_lived, 'key')} with a lease that has ended since: etcd"
+            f" deletes them {LEASE_SECONDS} s after the restore, unless their"
+            " application renews the lease"
+        )
+    return _within_quota(executor, saved)
+
+
+def later_changes(then: Users, later: Users) -> list[str]:
+    """What has happened to users and roles in between, such as 'user anna was added'.
+
+    Passwords are not compared: etcd 3.4 hashes each with another salt on each member.
+    """
+    changes = []
+    for kind, old, new in (
+        ("user", then.users, later.users),
+        ("role", then.roles, later.roles),
+    ):
+        for name in sorted({*old, *new}):
+            what = (
+                "added" if name not in old else "changed" if name in new else "deleted"
+            )
+            if old.get(name) != new.get(name):
+                changes.append(f"{kind} {name.decode(errors='replace')} was {what}")
+    return changes
+
+
+def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snapshot:
+    """The cluster after the last write that any host or the store has of a timeline.
+
+    On the way, it is compared with the data of a ``survivor``.
+    """
+    run = executor.backups.run
+    timeline = executor.catalog.timeline(id_)
+    known = [one for one in timeline.times(timeline.backups[-1:]) if one.time < FOREVER]
+    written = [wal.written for _, wal in timeline.wals]
+    written += [record.time for record in known[-1:]]
+
+    def to_end(
+        replay: PlanReplay, wal: WalReplay[EtcdReplayer]
+    ) -> tuple[str, SavedData]:
+        if survivor:
+            wal.go_to(survivor.info.revision)
+            wal.compare(survivor)
+        replay.go_to_end(wal)
+        replay.confirm(wal)
+        _warn_of_lost_writes(run, wal.revision, replay.trouble, known)
+        saved = wal.replayer.save(executor.backups.work / "end-of-wal.db")
+        return _name_at_end(wal.origin, saved), saved
+
+    def work(plan: Plan) -> Snapshot:
+        replay = PlanReplay(executor, plan)
+        name, saved = replay.by_etcd(partial(to_end, replay))
+        source = plan.base or _manifest_of(run, timeline)
+        times = revision_times.as_lines(known[-MOST_TIMES:])
+        source = source.model_copy(update={"times": times})
+        return _described(name, _within_quota(executor, saved), source, max(written))
+
+    return executor.carry_out(EndOfWal(timeline), work)
+
+
+def _warn_of_lost_writes(
+    run: Run, revision: int, trouble: str, known: Sequence[RevisionTime]
+) -> None:
+    if trouble:
+        run.ui.warn(f"writes after revision {revision} may be lost: {trouble}")
+    if known and known[-1].revision > revision:
+        run.ui.warn(
+            f"the WAL only leads to revision {revision}, and the cluster had reached"
+            f" {known[-1].revision}"
+        )
+
+
+def _name_at_end(origin: str, saved: SavedData) -> str:
+    return f"{origin} with the WAL up to revision {saved.info.revision}"
+
+
+def _manifest_of(run: Run, timeline: Timeline) -> Manifest:
+    """For what only the WAL has given; ``_described`` adds the rest."""
+    cluster = run.config.cluster
+    scheme = "https" if cluster.tls else "http"
+    return Manifest(
+        cluster=cluster.name,
+        cluster_id=timeline.id,
+        member=", ".join(sorted({host for host, _ in timeline.wals})) or "the store",
+        member_id="",
+        etcd_version=cluster.version,
+        taken=run.now(),
+        revision=0,
+        # by their addresses, later runs know it for a backup of this cluster
+        members=tuple(
+            RecordedMember("0", member.name, (member.for_peers.url(scheme),))
+            for member in run.config.members
+        ),
+        size=0,
+        sha256="0" * 64,
+        tool_version=__version__,
+        stored_size=0,
+        stored_sha256="0" * 64,
+    )
+
+
+def rewritten(snapshot: Snapshot, saved: SavedData) -> Snapshot:
+    """What was ``saved`` after a change of ``snapshot``."""
+    return _described(snapshot.name, saved, snapshot.manifest, None)
+
+
+def _described(
+    name: str, saved: SavedData, source: Manifest | None, taken: datetime | None
+) -> Snapshot:
+    """The new snapshot, with a manifest if its ``source`` has one."""
+    info = saved.info
+    manifest = source and source.model_copy(
+        update={
+            "taken": taken or source.taken,
+            "etcd_version": saved.release,
+            "revision": info.revision,
+            "compact_revision": info.compact_revision,
+            "keys": saved.keys,
+            "hash": None,
+            "entry": None,
+            "compressed": False,
+            "encrypted": False,
+            **dict.fromkeys(("size", "stored_size"), info.size),
+            **dict.fromkeys(("sha256", "stored_sha256"), info.sha256),
+        }
+    )
+    point = info.revision, saved.auth_revision
+    return Snapshot(name, saved.path, info, manifest, point, saved.last_entry)

@@ -1,0 +1,199 @@
+"""Looks whether the data of a member has writes that the cluster lacks, before a task
+sets that data aside.
+
+Revisions show that only until the cluster has come as far with other writes. The WALs
+show it for good: two members that have the same entry have all entries before it, too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import takewhile
+from pathlib import Path
+
+from etcdops import paths
+from etcdops.errors import HostsFailed, OpsError, Reason, Refused, cause, raise_local
+from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of
+from etcdops.formats.etcd.why_unhealthy import is_no_member
+from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
+from etcdops.output import count
+from etcdops.recovery.execution.wal_reader import FILE_SIZE, WalReader, fetch_wal_file
+from etcdops.recovery.plan.member_wal import WALS, MemberWal
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.snapshots import missing_writes
+from etcdops.recovery.store.fetch_file import require_free_space
+from etcdops.recovery.store.workspace import workspace
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+
+# The kinds of requests that a client misses if they are lost begin so.
+WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable")
+READS = (" get", " list")
+FILES = 3  # of a member's WAL, in which its newest writes are searched
+
+Writes = dict[int, int]  # a hash of each request, by its index in the WAL
+
+
+def look(run: Run, name: str) -> str:
+    """``Refused`` if only the member ``name`` has some writes of this cluster.
+
+    If its data is from before a restore or recovery, and has writes that no backup has,
+    this warns and returns the words for that; else ''.
+    """
+    missing_writes.refuse_to_set_aside(run, name)
+    views = ask_members(run, queries="health status", also=[WALS])
+    if reason := find(run, views, name):
+        raise Refused(
+            reason.message, host=name, hint=reason.hint, kind="last-copy-of-writes"
+        )
+    wal = _own_wal(views, name)
+    is_older = wal and _serving(views, name) and not _timeline(views, name, wal).running
+    if is_older and (loss := _beyond_backups(run, name)):
+        run.ui.warn(loss)
+        return loss
+    return ""
+
+
+def warn(run: Run, names: Collection[str]) -> None:
+    """Before a restore, whose last snapshot has only what the cluster has: say which of
+    the members ``names`` have more."""
+    if not names:
+        return
+    views = ask_members(run, queries="health status", also=[WALS])
+    for reason in filter(None, (find(run, views, name) for name in names)):
+        run.ui.warn(str(reason))
+
+
+def of_former_members(run: Run, views: Views) -> Iterator[Reason]:
+    """The writes of members that the cluster has thrown out, as force-new-cluster
+    does."""
+    for name in views:
+        if not is_no_member(name, _serving(views, name)):
+            continue
+        try:
+            yield from filter(None, [find(run, views, name)])
+        except OpsError as error:  # not everybody may write beside config.yaml
+            run.ui.warn(f"the WAL of {name} is not compared with the others: {error}")
+
+
+def find(run: Run, views: Views, name: str) -> Reason | None:
+    """Compare the WAL of ``name`` with those of the members that serve. The ``views``
+    have the answers to ``WALS``."""
+    wal = _own_wal(views, name)
+    if not wal or views[name].waits_for_disk or _serves_with_all(views, name):
+        return None
+    timeline = _timeline(views, name, wal)
+    if not timeline.running:
+        return None
+    with workspace(run.config.resolve(".etcdops/work")) as work:
+        try:
+            writes = run.fleet.on(name, partial(_newest_writes, wal=wal, work=work))
+        except HostsFailed as error:  # it may be replaced for just this reason
+            raise_local(error.reasons)
+            run.ui.warn(f"{cause(error)}; so its WAL is not compared with the others")
+            return None
+        lacking = _lacking(run, timeline, work, writes) if writes else 0
+    if not lacking:
+        return None
+    return Reason(
+        "writes are missing in the cluster, and its data may be all that is left of"
+        f" them: its WAL has {count(lacking, 'acknowledged write')} or more that the"
+        " cluster lacks",
+        f"inv restore {name} goes on with its data, and first saves what the cluster"
+        " has instead in a backup; or, if nobody needs these writes, on that host:"
+        f" systemctl stop etcd; mv {paths.DATA_DIR} {paths.DATA_DIR}.old",
+        name,
+    )
+
+
+def _own_wal(views: Views, name: str) -> MemberWal | None:
+    wals = WALS.of(views[name]) if name in views else []
+    return next((wal for wal in wals if not wal.aside), None)
+
+
+def _serving(views: Views, name: str) -> Views:
+    """The other members that have a quorum."""
+    silent = [other for other, view in views.items() if not view.has_quorum]
+    return views.without([name, *silent, *views.errors])
+
+
+def _serves_with_all(views: Views, name: str) -> bool:
+    own = views[name].status
+    leaders = {status.leader for status in statuses_of(_serving(views, name)).values()}
+    return views[name].has_quorum and own is not None and leaders == {own.leader}
+
+
+def _timeline(views: Views, name: str, wal: MemberWal) -> Timeline:
+    """The other members that serve in the cluster of this ``wal``, with their WALs."""
+    running = {
+        other: views[other]
+        for other, status in statuses_of(_serving(views, name)).items()
+        if status.cluster_id == wal.beginning.cluster_id
+    }
+    wals = [(other, own) for other in running if (own := _own_wal(views, other))]
+    return Timeline(wal.cluster_id, wals=wals, running=running)
+
+
+def _newest_writes(host: Host, wal: MemberWal, work: Path) -> Writes:
+    """The committed writes in the newest file of the WAL that has any. Entries that are
+    not committed do not count: a new leader may replace them."""
+    for file in reversed(wal.files[-FILES:]):
+        require_free_space(work, FILE_SIZE)
+        path = work / "own.wal"
+        fetch_wal_file(host, wal, file.number, path)
+        with path.open("rb") as stream:
+            path.unlink()
+            if writes := _writes_in(EntryReader().committed_in(stream)):
+                return writes
+    return {}
+
+
+def _writes_in(entries: Iterable[WalEntry]) -> Writes:
+    return {
+        entry.index: hash(entry.data)
+        for entry in entries
+        if (request := parse_request(entry))
+        and request.kind.startswith(WRITES)
+        and not request.kind.endswith(READS)
+    }
+
+
+def _lacking(run: Run, timeline: Timeline, work: Path, writes: Writes) -> int:
+    """How many of ``writes`` the WALs of the cluster are known to lack."""
+    last = max(writes)
+    chain = WalReader(run, timeline, work, last)
+    entry = next(chain.entries(), None)
+    if entry and hash(entry.data) == writes[last]:
+        return 0
+    if not entry and (chain.trouble or not timeline.wals):
+        run.ui.line("no other WAL reaches back to its last write: only revisions count")
+        return 0
+    begin = min(wal.files[0].first_entry for _, wal in timeline.wals)
+    chain = WalReader(run, timeline, work, max(min(writes), begin))
+    theirs = _writes_in(takewhile(lambda entry: entry.index <= last, chain.entries()))
+    end = chain.next_entry if chain.trouble else last + 1  # a gap ends the count
+    known = [index for index in writes if begin <= index < end]
+    return max(1, sum(theirs.get(index) != writes[index] for index in known))
+
+
+def _beyond_backups(run: Run, name: str) -> str:
+    """What the data of an older cluster has beyond its newest backup; '' if nothing."""
+    from etcdops.recovery.store.choose import open_store  # `inv status` is faster so
+
+    data = run.fleet.try_all(missing_writes.data_of, [name]).get(name)
+    if not data:
+        return ""
+    saved = 0
+    with suppress(OpsError), open_store(run.config) as store:
+        backups = map(missing_writes.of_backup, store.manifests())
+        ours = (one.revision for one in backups if one.cluster_id == data.cluster_id)
+        saved = max(ours, default=0)
+    if data.revision <= saved:
+        return ""
+    return (
+        f"{name} has data from before a restore or recovery, at revision"
+        f" {data.revision}, and no backup here has its last writes"
+    )

@@ -1,0 +1,243 @@
+"""Reads the entries of one timeline from the WALs of several hosts, and of the store.
+
+All members have the same committed entries. So where one WAL has a gap, is damaged or
+ends, another goes on. A host only sends its files, and the control machine has one at a
+time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import BinaryIO
+
+from etcdops import programs
+from etcdops.errors import OpsError, raise_local
+from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry
+from etcdops.output import MIB
+from etcdops.recovery.plan.coverage import Gap
+from etcdops.recovery.plan.member_wal import MemberWal
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.store.archive.file_names import End
+from etcdops.recovery.store.archive.wal_archive import ArchiveReader
+from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+
+FILE_SIZE = 64_000_000  # bytes, after which etcd begins a new file
+
+
+@dataclass
+class _Source:
+    """A WAL that is not read to its end yet. It has nothing before ``next_entry``.
+
+    ``read`` gives its committed entries, from the one that is needed or an earlier one.
+    """
+
+    name: str
+    next_entry: int
+    read: Callable[[], Iterator[WalEntry]]
+
+    def __str__(self) -> str:
+        return self.name
+
+
+def _name_of(host: str, member_wal: MemberWal) -> str:
+    return f"{host} in {member_wal.aside}" if member_wal.aside else host
+
+
+@dataclass
+class WalReader:
+    """``next_entry`` is the index of the entry that is read next. ``errors``: why a
+    WAL or a part of it was not read. ``needs_witnesses``: ``stored`` is read also
+    while a host has the entries, because only it has hashes and releases."""
+
+    run: Run
+    timeline: Timeline
+    work: Path
+    next_entry: int
+    stored: ArchiveReader | None = None
+    needs_witnesses: bool = False
+    errors: list[OpsError] = field(default_factory=list)
+    _sources: list[_Source] = field(default_factory=list)
+    # WALs that have more after a record that cannot be read, and the entry there
+    _ends_early: dict[str, int] = field(default_factory=dict)
+    _last: WalEntry | None = None  # the one before ``next_entry``
+    _tails: list[Sequence[WalEntry]] = field(default_factory=list)
+
+    def entries(self) -> Iterator[WalEntry]:
+        """All entries from ``next_entry`` on, as far as any WAL has them.
+
+        The last ones are those that the furthest WAL has not seen committed. Clients
+        may have been told that they are stored.
+        """
+        return filter(None, self.entries_with_pauses())
+
+    def entries_with_pauses(self) -> Iterator[WalEntry | None]:
+        """With a None where one WAL ends, and the next one would be fetched."""
+        self._sources = [
+            _Source(
+                _name_of(host, member_wal),
+                member_wal.files[0].first_entry,
+                partial(self._beside_archive, host, member_wal),
+            )
+            for host, member_wal in sorted(self.timeline.wals, key=self._turn)
+        ]
+        if (stored := self.stored) and stored.files:
+            read = partial(self._in_store, replace(stored, errors=self.errors))
+            first = stored.files[0].first
+            self._sources.append(_Source(stored.store.where, first, read))
+        term = 0
+        while source := self._next_source():
+            for entry in self._going_on(source):
+                term = entry.term
+                self.next_entry += 1
+                yield entry
+            yield None
+        newest = max(self._tails, key=_end_of, default=())
+        for entry in newest:
+            if entry.index == self.next_entry and entry.term >= term:
+                self.next_entry += 1
+                yield entry
+
+    @property
+    def trouble(self) -> str:
+        """After ``entries``: why later writes may be missing; '' if every WAL has
+        ended."""
+        damaged = [
+            name for name, entry in self._ends_early.items() if entry >= self.next_entry
+        ]
+        gaps = [
+            f"{name}: its WAL has no entry {self.next_entry}, or a damaged one"
+            for name in dict.fromkeys([*map(str, self._sources), *damaged])
+        ]
+        return "; ".join([*gaps, *map(str, self.errors)])
+
+    def gap_after(self, revision: int) -> Gap:
+        """After ``entries``, which have led to ``revision``: why they end there."""
+        known = self.timeline.times()
+        times = [record.time for record in known if record.revision <= revision]
+        end = End(
+            self.next_entry - 1, max(times, default=self.timeline.began), revision
+        )
+        why = self.trouble or f"the WAL ends at revision {revision}"
+        return Gap(self.timeline.id, end, why)
+
+    def _turn(self, host_and_wal: tuple[str, MemberWal]) -> tuple[bool, bool, float]:
+        """Members that serve come first, and of these the leader last: it has more to
+        do than the others."""
+        host, member_wal = host_and_wal
+        view = None if member_wal.aside else self.timeline.running.get(host)
+        serves = view is not None and view.has_quorum
+        is_leader = view is not None and view.is_leader
+        return not serves, is_leader, -member_wal.written.timestamp()
+
+    def _next_source(self) -> _Source | None:
+        usable = (one for one in self._sources if one.next_entry <= self.next_entry)
+        return next(usable, None)
+
+    def _going_on(self, source: _Source) -> Iterator[WalEntry]:
+        """The entries of a WAL from ``next_entry`` on, until it ends or has a gap."""
+        self.run.ui.line(f"read the WAL of {source}")
+        for entry in source.read():
+            if entry.index > self.next_entry:
+                source.next_entry = entry.index
+                return
+            if entry.index == self.next_entry:
+                self._last = entry
+                yield entry
+            elif self._last and entry.index == self._last.index and entry != self._last:
+                # VM snapshots were rolled back, and the cluster has gone on from there
+                self.errors.append(OpsError(f"{source}: its WAL has other writes"))
+                break
+        self._sources.remove(source)
+
+    def _in_store(self, archive: ArchiveReader) -> Iterator[WalEntry]:
+        # with the last one that was read, to compare it
+        try:
+            yield from archive.entries_from(
+                self._last.index if self._last else self.next_entry
+            )
+        except OpsError as error:
+            if not self.timeline.wals:
+                raise
+            self.errors.append(error)  # the hosts may have all that is needed
+
+    def _beside_archive(self, host: str, member_wal: MemberWal) -> Iterator[WalEntry]:
+        """The entries of a host. The archive is read one entry ahead of them."""
+        entries = self._on_host(host, member_wal)
+        if self.stored and self.needs_witnesses:
+            for index in _readable_indexes(self.stored, self.next_entry):
+                while self.next_entry < index:
+                    if not (entry := next(entries, None)):
+                        return
+                    yield entry
+        yield from entries
+
+    def _on_host(self, host: str, member_wal: MemberWal) -> Iterator[WalEntry]:
+        first = member_wal.file_with(self.next_entry)
+        assert first  # ``_next_source`` has seen to that
+        number = first.number
+        reader = EntryReader()
+        path = self.work / "log.wal"
+        goes_on: bool | None = True
+        while goes_on:
+            goes_on = self._fetch(host, member_wal, number, path)
+            if goes_on is None:
+                return
+            with path.open("rb") as stream:
+                path.unlink()
+                yield from reader.committed_in(stream)
+                if _has_more(stream):
+                    end = self.next_entry + len(reader.tail)
+                    self._ends_early[_name_of(host, member_wal)] = end
+            number += 1
+        # A WAL says late what is committed. But its member has said what is applied.
+        view = None if member_wal.aside else self.timeline.running.get(host)
+        applied = view.status.applied if view and view.status else 0
+        while reader.tail and reader.tail[0].index <= applied:
+            yield reader.tail.popleft()
+        if reader.tail:
+            self._tails.append(reader.tail)
+            # After a damaged record, the entries that are left may be too late.
+            if reader.tail[0].index > self.next_entry:
+                yield reader.tail[0]
+
+    def _fetch(
+        self, name: str, member_wal: MemberWal, number: int, path: Path
+    ) -> bool | None:
+        """Copy a file of the WAL to ``path``. Returns whether another one follows it;
+        None if the host has failed."""
+        require_free_space(self.work, FILE_SIZE)
+        path.unlink(missing_ok=True)
+        fetch = partial(fetch_wal_file, member_wal=member_wal, number=number, path=path)
+        answers = self.run.fleet.try_all(fetch, [name])
+        raise_local(answers.errors.values())
+        self.errors += answers.errors.values()
+        return answers.get(name)
+
+
+def _readable_indexes(archive: ArchiveReader, first: int) -> Iterator[int]:
+    with suppress(OpsError):  # the replay says how far its proof reaches
+        for entry in archive.entries_from(first):
+            yield entry.index
+
+
+def fetch_wal_file(host: Host, member_wal: MemberWal, number: int, path: Path) -> bool:
+    """Copy a file of that WAL to ``path``. Returns whether another one follows it."""
+    send = partial(host.run, programs.SEND_WAL_FILE, member_wal.folder, str(number))
+    return "goes_on" in fetch_file(host, send, path)
+
+
+def _has_more(stream: BinaryIO) -> bool:
+    """Whether the rest of a file has more than the zeros that follow a WAL."""
+    chunks = iter(partial(stream.read, MIB), b"")
+    return any(chunk != bytes(len(chunk)) for chunk in chunks)
+
+
+def _end_of(tail: Sequence[WalEntry]) -> tuple[int, int]:
+    """As in raft, the WAL with the higher term at its end is the newer one."""
+    return tail[-1].term, tail[-1].index

@@ -1,0 +1,271 @@
+"""The catalog: all that the store and the hosts have of this cluster, by timeline."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from functools import cached_property
+from itertools import pairwise
+from typing import NamedTuple
+
+from etcdops.config.settings import Config
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
+from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.plan.timeline_history import (
+    OVERLAP,
+    TimelineHistory,
+    TimelineRecord,
+    history_of,
+)
+from etcdops.recovery.snapshots.missing_writes import Reached
+from etcdops.recovery.store import revision_times
+from etcdops.recovery.store.archive.file_names import ArchiveFile, is_stopped
+from etcdops.recovery.store.key_fit import KeyFit
+from etcdops.recovery.store.manifest import FILE_NAME, Manifest, by_age, is_ahead
+from etcdops.recovery.store.revision_times import RevisionTime
+
+
+@dataclass(frozen=True)
+class Listing:
+    """What the store ``where`` has, of any cluster."""
+
+    where: str = ""
+    backups: Sequence[Manifest] = ()
+    archive: Sequence[ArchiveFile] = ()
+    records: Sequence[TimelineRecord] = ()  # of the clusters with our name
+    unreadable: Sequence[str] = ()  # such as 'NAME.json: is not a manifest'; likewise
+    archived: Mapping[str, str] = field(default_factory=dict)  # as ``Store.archived``
+    keys: KeyFit = field(default_factory=KeyFit)
+    why_gone: str = ""  # the last backup of the control machine, if the store lacks it
+
+    @property
+    def unreadable_backups(self) -> list[RevisionTime]:
+        """What the names of the ``unreadable`` backups tell."""
+        known = []
+        for name in filter(None, map(FILE_NAME.search, self.unreadable)):
+            with suppress(ValueError):  # somebody else's file, with a date that is none
+                taken = datetime.fromisoformat(name["taken"])
+                known.append(RevisionTime(taken, int(name["revision"])))
+        return known
+
+
+class Period(NamedTuple):
+    """The time in which a timeline was the chosen one."""
+
+    timeline: Timeline
+    begin: datetime
+    end: datetime
+
+
+@dataclass(frozen=True)
+class Catalog:
+    cluster: str
+    listing: Listing
+    history: TimelineHistory
+    timelines: Mapping[str, Timeline]  # by id
+    from_future: Collection[str] = ()  # names of backups that are dated in the future
+    silent: Sequence[str] = ()  # the hosts that were asked, and did not answer
+
+    def timeline(self, id_: str) -> Timeline:
+        return self.timelines.get(id_) or Timeline(id_)
+
+    @cached_property
+    def own_backups(self) -> list[Manifest]:
+        """The backups and rescues of this cluster in the store, the newest first."""
+        own = [
+            backup
+            for backup in self.listing.backups
+            if backup.cluster == self.cluster and backup.cluster_id in self.timelines
+        ]
+        return sorted(own, key=by_age, reverse=True)
+
+    @cached_property
+    def periods(self) -> list[Period]:
+        """The oldest first. A timeline has no files from after it was replaced."""
+        begins = self._begins()
+        spans = [
+            (id_, begin, end)
+            for (id_, begin), (_, end) in pairwise([*begins, ("", FOREVER)])
+        ]
+        replaced = {id_: end for id_, _, end in spans}
+        replaced |= dict.fromkeys(self.history.chosen, FOREVER)
+        timelines = {id_: self.timeline(id_).until(replaced[id_]) for id_ in replaced}
+        return [Period(timelines[id_], begin, end) for id_, begin, end in spans]
+
+    @property
+    def followed(self) -> list[Timeline]:
+        """The timelines that have ever been the chosen one, the newest first."""
+        newest_first = (period.timeline for period in reversed(self.periods))
+        return list({timeline.id: timeline for timeline in newest_first}.values())
+
+    @property
+    def unchosen_running(self) -> list[Timeline]:
+        """The timelines that run on the hosts instead of the chosen one."""
+        running = [one for one in self.timelines.values() if one.running]
+        return [] if any(self.history.accepts(one.id) for one in running) else running
+
+    def _begins(self) -> list[tuple[str, datetime]]:
+        """Which timeline became the chosen one when.
+
+        The hosts decide that for the time of which the store knows nothing.
+        """
+        switches = self.history.switches if self.history.has_data else []
+        recorded = {record.cluster_id for record in switches}
+        begins = [
+            (timeline.id, timeline.began)
+            for timeline in sorted(self.timelines.values(), key=_by_recency)
+            if timeline.id not in recorded
+            and (not switches or timeline.ended <= switches[-1].began)
+            and (not switches or timeline.began <= switches[0].began)
+        ]
+        for record in switches:
+            id_ = record.cluster_id
+            is_first = id_ not in dict(begins)
+            first_known = self.timeline(id_).began if is_first else FOREVER
+            if begins and record.cause == "backup":  # both may have run side by side
+                replaced = self.timeline(begins[-1][0]).until(record.began)
+                first_known = max(first_known, replaced.last_stored + OVERLAP)
+            begins.append((id_, min(record.began, first_known)))
+        return begins
+
+
+def _by_recency(timeline: Timeline) -> tuple[datetime, int, int]:
+    """A host that has missed a restore is still on the old timeline."""
+    members = len(timeline.running) or sum(not wal.aside for _, wal in timeline.wals)
+    return timeline.ended, timeline.revision if timeline.running else 0, members
+
+
+def catalog_of(
+    listing: Listing, config: Config, now: datetime, ids: Collection[str] = ()
+) -> Catalog:
+    """The catalog of the store alone. ``ids``: of this cluster, as far as known."""
+    name = config.cluster.name
+    backups = [backup for backup in listing.backups if backup.cluster == name]
+    stored = _by_timeline(backups, listing.archive)
+    recorded = {record.cluster_id for record in listing.records}
+    named = {id_: one for id_, one in stored.items() if one.backups or id_ in recorded}
+    marks = {*config.peer_hosts, *filter(None, ids)}
+    unreadable = [one.time for one in listing.unreadable_backups if one.revision > 1]
+    history = history_of(listing.records, named, marks, unreadable)
+    own = sorted(named.keys() & {record.cluster_id for record in history.records})
+    timelines = {id_: _keep_apart(named[id_]) for id_ in own}
+    from_future = {backup.name for backup in backups if is_ahead(backup, now)}
+    return Catalog(name, listing, history, timelines, from_future)
+
+
+def _by_timeline(
+    backups: Iterable[Manifest], archive: Iterable[ArchiveFile]
+) -> dict[str, Timeline]:
+    backups_of = defaultdict(list)
+    archive_of = defaultdict(list)
+    for backup in sorted(backups, key=by_age):
+        backups_of[backup.cluster_id].append(backup)
+    for file in sorted(archive):
+        archive_of[file.cluster_id].append(file)
+    ids = sorted({*backups_of, *archive_of})
+    return {id_: Timeline(id_, backups_of[id_], archive_of[id_]) for id_ in ids}
+
+
+def with_hosts(
+    catalog: Catalog,
+    views: Mapping[str, View],
+    on_hosts: Iterable[Manifest],
+    loss: Reached | None,
+    now: datetime,
+) -> Catalog:
+    """The catalog with the members, their WAL, and the backups ``on_hosts``.
+
+    The ``views`` have the answers to ``WALS``, and perhaps to ``TIMES``. ``loss``: what
+    the cluster had reached before old data came back. Those writes are left out.
+    """
+    backups = {
+        backup.name: backup
+        for backup in (*on_hosts, *catalog.own_backups)
+        if backup.cluster == catalog.cluster
+    }
+    stored = _by_timeline(backups.values(), catalog.listing.archive)
+    wals = [(host, wal) for host, view in views.items() for wal in WALS.of(view)]
+    running = cluster_ids_of(views)
+    # Data that was set aside may be of another cluster, whose member the host was.
+    ids = {
+        *running.values(),
+        *(record.cluster_id for record in catalog.history.records),
+        *(backup.cluster_id for backup in backups.values()),
+        *(wal.cluster_id for _, wal in wals if not wal.aside),
+    }
+    timelines = {}
+    for id_ in sorted(ids):
+        timeline = replace(
+            stored.get(id_) or Timeline(id_),
+            wals=[(host, wal) for host, wal in wals if wal.cluster_id == id_],
+            running={host: views[host] for host in running if running[host] == id_},
+        )
+        timeline = _keep_apart(timeline)
+        if loss and id_ == f"{loss.cluster_id:x}":
+            timeline = _without_lost_writes(timeline, loss)
+        if timeline.running or timeline.backups or timeline.wals:
+            times = _member_times(timeline, views, now)
+            timelines[id_] = replace(timeline, member_times=times)
+    return replace(catalog, timelines=timelines)
+
+
+def _keep_apart(timeline: Timeline) -> Timeline:
+    """After a VM snapshot rollback, the archive has other writes under the same
+    numbers than the hosts and later backups. What the hosts have counts until it is
+    replaced."""
+    end = timeline.archive_end
+    if not end:
+        return timeline
+    # A later backup shows it even if no archiver has run since then.
+    has_less = any(
+        backup.taken > end.time + OVERLAP and backup.revision < end.revision
+        for backup in timeline.bases
+    )
+    if not (is_stopped(timeline.archive) or has_less):
+        return timeline
+    if timeline.running or not all(wal.aside for _, wal in timeline.wals):
+        return replace(timeline, archive=[])
+    return replace(timeline.until(end.time), wals=[])
+
+
+def _without_lost_writes(timeline: Timeline, loss: Reached) -> Timeline:
+    since = loss.behind_since or FOREVER
+    serving = {host for host, view in timeline.running.items() if view.has_quorum}
+    return replace(
+        timeline,
+        rolled_back=since,
+        backups=[
+            backup
+            for backup in timeline.backups
+            if not loss.was_lost_with(backup.taken, backup.revision)
+        ],
+        archive=[file for file in timeline.archive if file.end.time >= since],
+        wals=[
+            (host, wal)
+            for host, wal in timeline.wals
+            if wal.written >= since or (host in serving and not wal.aside)
+        ],
+    )
+
+
+def _member_times(
+    timeline: Timeline, views: Mapping[str, View], now: datetime
+) -> list[RevisionTime]:
+    if is_stopped(timeline.archive):
+        return []
+    known = revision_times.recorded_by_members(
+        text
+        for view in views.values()
+        if TIMES in view.probed
+        for id_, text in TIMES.of(view)
+        if id_ == timeline.id
+    )
+    if not timeline.running:
+        return known
+    known = [record for record in known if record.revision <= timeline.revision]
+    return [*known, RevisionTime(now, timeline.revision)]

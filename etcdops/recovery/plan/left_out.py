@@ -1,0 +1,107 @@
+"""Which stored writes a restore leaves out, and which command has them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from etcdops.errors import Reason
+from etcdops.output import count
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.plan.coverage import Damage
+from etcdops.recovery.plan.planner import OTHERS, Refusal, describe, plan
+from etcdops.recovery.plan.recovery_target import command_for
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.plan.timeline_history import LONGEST_RESTORE
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store.manifest import Manifest, describe_other
+
+
+def writes_left_out(
+    catalog: Catalog, id_: str, revision: int, damage: Damage
+) -> Iterator[Reason]:
+    """What a restore of timeline ``id_`` up to ``revision`` does not have: later writes
+    of that timeline, and those of others that were stored since it began.
+
+    The ``catalog`` is that of the store alone. A write is one revision.
+    """
+    if all(record.cluster_id != id_ for record in catalog.history.records):
+        yield from _writes_perhaps_left_out(catalog, damage)
+        return
+    for timeline in catalog.timelines.values():
+        if timeline.id == id_:
+            writes = _writes_after(timeline, revision)
+            where = f"after revision {revision}"
+        else:
+            writes = _writes_beside(catalog, timeline, id_)
+            where = f"of timeline {timeline.id}"
+        if writes:
+            way = _way_to_end(catalog, timeline, damage)
+            yield Reason(f"this leaves out {writes} {where}", way)
+
+
+def _writes_perhaps_left_out(catalog: Catalog, damage: Damage) -> Iterator[Reason]:
+    """Nobody knows which of them a snapshot of unknown origin has."""
+    for timeline in map(catalog.timeline, catalog.history.chosen):
+        if timeline.has_data:
+            way = _way_to_end(catalog, timeline, damage)
+            yield Reason(f"this may lack writes of timeline {describe(timeline)}", way)
+
+
+def _writes_after(timeline: Timeline, revision: int) -> str:
+    writes = timeline.stored_revision - revision
+    return count(writes, "stored write") if writes > 0 else ""
+
+
+def _writes_beside(catalog: Catalog, other: Timeline, id_: str) -> str:
+    """The writes of an ``other`` timeline that the one with this id does not have."""
+    history = catalog.history
+    before = other.until(catalog.timeline(id_).began).stored_revision
+    # A timeline that nobody has chosen did not begin with the data of the chosen one.
+    is_stranger = all(one.cluster_id != id_ for one in history.switches)
+    if before and not (is_stranger and other.id in history.chosen):
+        return _writes_after(other, before)
+    first, _ = other.known_revisions()
+    began = min(one.order for one in history.records if one.cluster_id == other.id)
+    if other.bases and first > 1 and other.began - began > LONGEST_RESTORE:
+        return "all stored writes"  # retention has deleted what told its first revision
+    return _writes_after(other, first)
+
+
+def _way_to_end(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
+    target = Latest("" if catalog.history.chosen == [timeline.id] else timeline.id)
+    try:
+        plan(catalog, target, damage)
+    except Refusal as why:
+        commands = (f"the furthest is: {command_for(one)}" for one in why.alternatives)
+        return f"not all of them can be restored; {next(commands, OTHERS)}"
+    return f"to restore them: {command_for(target)}"
+
+
+def backups_passed_over(catalog: Catalog, latest: Manifest) -> Iterator[str]:
+    """Why backups that are dated later than the ``latest`` one are not it; the newest
+    of each kind."""
+    usable = {backup.name for backup in catalog.timeline(latest.cluster_id).backups}
+    kinds: dict[str, str] = {}
+    for backup in catalog.listing.backups:
+        if backup.cluster != catalog.cluster or backup.taken < latest.taken:
+            continue
+        if backup.cluster_id not in catalog.timelines:
+            why = f"is newer, but {describe_other(backup)}; ignored"
+        elif backup.purpose == "rescue" and backup.revision > latest.revision:
+            why = (
+                f"has later writes than {latest.name}: it is the data from before a"
+                " restore or a recover; if you need them, name it instead of latest"
+            )
+        elif backup.cluster_id == latest.cluster_id and backup.name not in usable:
+            why = (
+                "is newer, but the cluster had lost writes before it; to go on without"
+                " those, name it instead of latest"
+            )
+        elif backup.name in catalog.from_future:
+            is_ignored = backup.revision < latest.revision
+            advice = "ignored, because its revision is not the highest"
+            why = f"is dated in the future; {advice if is_ignored else 'check that'}"
+        else:
+            continue
+        kinds.setdefault(why, backup.name)
+    return (f"{name} {why}" for why, name in kinds.items())

@@ -1,0 +1,413 @@
+"""Decides which backup and which WAL lead to a recovery target.
+
+Every restore, the test restore, retention and status ask ``plan``. It reads nothing but
+its arguments, so the same store gives the same plan on any machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from operator import attrgetter
+
+from etcdops.errors import Refused
+from etcdops.output import count
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage, progress
+from etcdops.recovery.plan.member_wal import FOREVER
+from etcdops.recovery.plan.recovery_target import (
+    END,
+    AtPoint,
+    AtRevision,
+    ChangesSince,
+    EndOfWal,
+    RecoveryPoint,
+    Target,
+    Typed,
+    Wanted,
+    command_for,
+    flags_of,
+)
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store import revision_times
+from etcdops.recovery.store.archive.file_names import ArchiveFile, End, end_of
+from etcdops.recovery.store.manifest import CLOCK_SKEW, Manifest
+from etcdops.recovery.store.revision_times import RevisionTime, by_revision
+from etcdops.remote.runs.typed_times import show
+
+OTHERS = "inv snapshot.list shows the backups; inv restore NAME uses one as it is"
+
+
+class Refusal(Refused):
+    """No plan leads to the target. Each of the ``alternatives`` has one."""
+
+    def __init__(
+        self, message: str, *, kind: str, hint: str, alternatives: Sequence[Typed] = ()
+    ) -> None:
+        super().__init__(message, kind=kind, hint=hint)
+        self.alternatives = alternatives
+
+
+@dataclass(frozen=True)
+class Plan:
+    """Begin with the backup ``base``, and replay the WAL up to ``end``.
+
+    The WAL is in the ``segments`` and on the hosts of the ``timeline``.
+    """
+
+    timeline: Timeline
+    end: RecoveryPoint
+    base: Manifest | None = None  # None: the empty cluster
+    segments: Sequence[ArchiveFile] = ()
+    replays: bool = True  # False: the base is the result
+    # The backup to compare with. Without one, a running member gives a snapshot.
+    later: Manifest | None = None
+    # Why no WAL leads there. Then only the history in the later snapshot has the keys.
+    no_wal: Refusal | None = field(default=None, compare=False)
+
+
+def plan(catalog: Catalog, target: Target, damage: Damage = NO_DAMAGE) -> Plan:
+    """Raises a ``Refusal`` if there is none."""
+    if isinstance(target, Latest):
+        return _plan_latest(catalog, target, damage)
+    if isinstance(target, Wanted):
+        return _plan_wanted(catalog, target, damage)
+    coverage = Coverage(target.timeline, damage)
+    match target:
+        case AtPoint():
+            return _plan_point(catalog, coverage, target.point)
+        case ChangesSince():
+            bases = _bases_for_changes(coverage, target)
+            return _replay(catalog, coverage, bases, RecoveryPoint(target.until))
+        case EndOfWal():
+            bases = [*reversed(coverage.bases), None]
+            return _replay(catalog, coverage, bases, RecoveryPoint(END))
+
+
+def plan_or_none(catalog: Catalog, target: Target, damage: Damage) -> Plan | None:
+    with suppress(Refusal):
+        return plan(catalog, target, damage)
+    return None
+
+
+def chosen_timeline(catalog: Catalog, damage: Damage = NO_DAMAGE) -> Timeline:
+    """``Refusal`` if the store leaves in doubt which one that is."""
+    timelines = [catalog.timeline(id_) for id_ in catalog.history.chosen]
+    if len(timelines) > 1:
+        raise _in_doubt(catalog, timelines, Latest(), damage)
+    return timelines[0] if timelines else Timeline("")
+
+
+def latest_backup(catalog: Catalog, timeline: Timeline) -> Manifest:
+    """The newest backup of a timeline. ``Refusal`` if dates and revisions disagree: a
+    clock was wrong, or old data has come back."""
+    if not timeline.bases:
+        raise _no_backup(catalog, timeline)
+    highest = timeline.bases[-1]
+    for backup in reversed(timeline.bases):
+        is_later = backup.taken - highest.taken > CLOCK_SKEW
+        if is_later and backup.name not in catalog.from_future:
+            raise Refusal(
+                f"it is unknown which backup is the latest: {backup.name} is dated"
+                f" later than {highest.name}, but has a lower revision, so a clock was"
+                " wrong",
+                hint=(
+                    "check the clock of the control machine; or name the backup that"
+                    " you want instead of latest: inv snapshot.list"
+                ),
+                kind="latest-unknown",
+            )
+    return highest
+
+
+def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
+    """To the last write that the store has of a timeline, and never to less."""
+    timeline = _named(catalog, target) or chosen_timeline(catalog, damage)
+    coverage = Coverage(timeline, damage)
+    if at_fork := _plan_fork(catalog, coverage):
+        return at_fork
+    newest = end_of(latest_backup(catalog, timeline))
+    stored = max(newest, timeline.archive_end or newest, key=progress)
+    revision = max([stored.revision, *_unreadable_revisions(catalog, target, newest)])
+    if not coverage.bases:
+        raise _falls_short(catalog, coverage, None, revision)
+    ends = [(base, coverage.end_from(base)) for base in reversed(coverage.bases)]
+    base, end = max(ends, key=lambda pair: progress(pair[1]))
+    # Users and leases change without a new revision.
+    lacks_entries = stored != newest and end.entry < stored.entry
+    if end.revision < revision or lacks_entries:
+        raise _falls_short(catalog, coverage, end, revision)
+    point = RecoveryPoint(end.revision, end.time, end.entry, is_end=True)
+    replays = end.entry > end_of(base).entry
+    return Plan(timeline, point, base, coverage.segments_after(base), replays)
+
+
+def _unreadable_revisions(catalog: Catalog, target: Latest, newest: End) -> list[int]:
+    """The revisions in the names of later backups whose manifests cannot be read."""
+    named = () if target.timeline else catalog.listing.unreadable_backups
+    return [one.revision for one in named if one.time >= newest.time]
+
+
+def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
+    """A timeline of which nothing is stored yet has the data with which it began."""
+    fork = catalog.history.fork_of(coverage.timeline.id)
+    if not fork or coverage.timeline.stored_revision or catalog.listing.unreadable:
+        return None
+    parent = Coverage(catalog.timeline(fork.parent).until(fork.began), coverage.damage)
+    point = RecoveryPoint(fork.fork_revision, fork.began, fork.fork_entry)
+    # The rescue of a restore is what it has replaced, perhaps with other users.
+    for backup in reversed(parent.backups if fork.cause == "recover" else parent.bases):
+        lacks_entries = point.entry and end_of(backup).entry < point.entry
+        if backup.revision == point.revision and not lacks_entries:
+            return Plan(parent.timeline, point, backup, replays=False)
+    with suppress(Refusal):
+        return _plan_point(catalog, parent, point)
+    before = filter(None, _bases_before(parent, point))
+    end = max(map(parent.end_from, before), key=progress, default=None)
+    raise _falls_short(catalog, parent, end, point.revision)
+
+
+def _plan_wanted(catalog: Catalog, target: Wanted, damage: Damage) -> Plan:
+    timeline = _named(catalog, target) or _meant_timeline(catalog, target, damage)
+    coverage = Coverage(timeline, damage)
+    try:
+        return _plan_point(catalog, coverage, _point(coverage, target))
+    except Refused as why:
+        raise _with_alternatives(why, catalog, coverage, target) from None
+
+
+def _meant_timeline(catalog: Catalog, target: Wanted, damage: Damage) -> Timeline:
+    """``Refusal`` if the operator may as well mean another one. A missing file does not
+    decide that."""
+    timeline = _timeline_with(catalog, target)
+    chosen = catalog.history.chosen
+    in_doubt = map(catalog.timeline, chosen if timeline.id in chosen else ())
+    rivals = [
+        rival
+        for rival in (*in_doubt, *catalog.unchosen_running)
+        if rival.id != timeline.id and _spans(rival, target)
+    ]
+    if not rivals:
+        return timeline
+    if len(rivals) == 1 and rivals[0].id in chosen and not _spans(timeline, target):
+        return rivals[0]
+    raise _in_doubt(catalog, [timeline, *rivals], target, damage)
+
+
+def _named(catalog: Catalog, target: Typed) -> Timeline | None:
+    if not target.timeline:
+        return None
+    ids = {*catalog.timelines, *catalog.history.chosen}
+    if target.timeline not in ids:
+        raise Refusal(
+            f"{catalog.cluster} has no timeline '{target.timeline}'",
+            hint=f"its timelines: {', '.join(sorted(ids)) or 'none'}",
+            kind="no-such-timeline",
+        )
+    return catalog.timeline(target.timeline)
+
+
+def _timeline_with(catalog: Catalog, target: Wanted) -> Timeline:
+    """The timeline that was the chosen one at a time; or the newest of those that come
+    nearest to a revision."""
+    if not catalog.periods:
+        raise Refusal(
+            f"{catalog.listing.where}: has no backup of '{catalog.cluster}', and"
+            f" {_no_wal_on_hosts(catalog)}",
+            hint="inv status",
+            kind="no-later-backup",
+        )
+    if isinstance(target, AtRevision):
+        return min(catalog.followed, key=lambda one: one.distance_to(target.revision))
+    begun = [period for period in catalog.periods if period.begin <= target.time]
+    return (begun[-1] if begun else catalog.periods[0]).timeline
+
+
+def _spans(timeline: Timeline, target: Wanted) -> bool:
+    if isinstance(target, AtRevision):
+        return timeline.distance_to(target.revision) == 0
+    return timeline.began <= target.time <= timeline.ended
+
+
+def _point(coverage: Coverage, target: Wanted) -> RecoveryPoint:
+    timeline = coverage.timeline
+    newest = END if timeline.ends_in_wal else timeline.revision
+    if isinstance(target, AtRevision):
+        return target.choose(timeline.times_near(timeline.began), 1, newest)
+    # The recovery window begins with the time of a backup.
+    firsts = (one.bases[0] for one in coverage.ranges if one.bases)
+    times = {RevisionTime(base.taken, base.revision) for base in firsts}
+    timeline = replace(timeline, archived_times=timeline.archived_times | times)
+    end = timeline.archive_end
+    is_exact = end is not None and end.time == target.time
+    return target.choose(timeline.times_near(target.time), 1, newest, is_exact)
+
+
+def _plan_point(catalog: Catalog, coverage: Coverage, point: RecoveryPoint) -> Plan:
+    timeline = coverage.timeline
+    later = backup_after(coverage, point.revision)
+    try:
+        replay = _replay(catalog, coverage, _bases_before(coverage, point), point)
+    except Refusal as why:
+        has_keys = later and (later.compact_revision or 0) <= point.revision
+        if not has_keys and not timeline.running:
+            raise
+        return Plan(timeline, point, later=later, no_wal=why)
+    return replace(replay, later=later)
+
+
+def backup_after(coverage: Coverage, revision: int) -> Manifest | None:
+    """The first backup that has this revision in its history, or else the first that
+    has reached it."""
+    rolled_back = coverage.timeline.rolled_back
+    later = [
+        backup
+        for backup in sorted(coverage.backups, key=by_revision)
+        if backup.revision >= revision
+        and not (rolled_back and backup.taken < rolled_back)
+    ]
+    with_it = (one for one in later if revision_times.oldest_in(one) <= revision)
+    return next(with_it, later[0] if later else None)
+
+
+def _bases_before(coverage: Coverage, point: RecoveryPoint) -> list[Manifest | None]:
+    """The backups that have nothing from after the point, the nearest first; and then
+    the empty cluster.
+
+    Users and leases change without a new revision. So of backups with the same one, the
+    last before a time counts; and for a revision, the first.
+    """
+    limit = (point.revision, point.time or FOREVER)
+    before = [base for base in coverage.bases if (base.revision, base.taken) <= limit]
+    before.sort(key=attrgetter("taken"), reverse=bool(point.time))
+    before.sort(key=by_revision, reverse=True)  # equal ones keep their order
+    return [*before, None]
+
+
+def _bases_for_changes(
+    coverage: Coverage, target: ChangesSince
+) -> list[Manifest | None]:
+    """The last backup before the changes. If the WAL does not go back that far, each
+    later one shows fewer of them."""
+    earlier = [base for base in coverage.bases if base.revision <= target.after]
+    later = [
+        base
+        for base in coverage.bases
+        if target.after < base.revision < target.before and coverage.has_wal_at(base)
+    ]
+    return [earlier[-1] if earlier else None, *later]
+
+
+def _replay(
+    catalog: Catalog,
+    coverage: Coverage,
+    bases: Sequence[Manifest | None],
+    point: RecoveryPoint,
+) -> Plan:
+    """From the first of the ``bases`` from which the WAL leads to the point."""
+    for base in bases:
+        if coverage.leads_to(point.revision, base):
+            return Plan(coverage.timeline, point, base, coverage.segments_after(base))
+    nearest = next(filter(None, bases), None)
+    where = "its end" if point.revision == END else f"revision {point.revision}"
+    why = "; ".join(coverage.damage.reasons[:3]) or _no_wal_on_hosts(catalog)
+    if not nearest and not coverage.gaps:
+        raise Refusal(
+            f"no usable backup is from before {where}, and no WAL goes back to the"
+            f" beginning of the cluster: {why}",
+            hint=OTHERS,
+            kind="no-earlier-backup",
+        )
+    origin = nearest.name if nearest else "the beginning of the cluster"
+    raise Refusal(
+        f"no WAL leads from {origin} to {where}: {why}",
+        hint=OTHERS,
+        kind="log-does-not-reach",
+    )
+
+
+def _no_wal_on_hosts(catalog: Catalog) -> str:
+    if catalog.silent:
+        return f"the WAL may be on {', '.join(catalog.silent)}, which did not answer"
+    return "no host has that WAL"
+
+
+def _with_alternatives(
+    why: Refused, catalog: Catalog, coverage: Coverage, target: Wanted
+) -> Refusal:
+    """Add the nearest revisions before and after the target that the store has."""
+    ends = [*map(end_of, coverage.bases), *map(coverage.end_from, coverage.bases)]
+    before = [end.revision for end in ends if target.is_after(end.record)]
+    after = [end.revision for end in ends if not target.is_after(end.record)]
+    nearest = sorted({max(before, default=0), min(after, default=0)} - {0})
+    targets = [_at_revision(catalog, coverage.timeline, one) for one in nearest]
+    hint = why.hint
+    if targets:
+        hint += f"; the nearest in the store: {' and '.join(map(flags_of, targets))}"
+    return Refusal(why.message, kind=why.kind, hint=hint, alternatives=targets)
+
+
+def _at_revision(catalog: Catalog, timeline: Timeline, revision: int) -> AtRevision:
+    """It names the timeline unless there is no other."""
+    is_only = [*catalog.timelines] == catalog.history.chosen == [timeline.id]
+    return AtRevision(revision, timeline="" if is_only else timeline.id)
+
+
+def _falls_short(
+    catalog: Catalog, coverage: Coverage, end: End | None, stored: int
+) -> Refusal:
+    reasons = [*coverage.damage.reasons, *catalog.listing.unreadable]
+    why = "; ".join(reasons[:3]) or "a segment of the WAL archive is missing"
+    hint = "while the cluster runs, inv backup makes it safe again"
+    if not end:
+        return Refusal(why, hint=f"{hint}; {OTHERS}", kind="stored-log-broken")
+    furthest = _at_revision(catalog, coverage.timeline, end.revision)
+    return Refusal(
+        f"the store leads only to revision {end.revision} ({show(end.time)}), which"
+        f" lacks {count(stored - end.revision, 'later write')} of keys: {why}",
+        hint=f"{hint}; to restore what there is: {command_for(furthest)}",
+        kind="stored-log-broken",
+        alternatives=[furthest],
+    )
+
+
+def _no_backup(catalog: Catalog, timeline: Timeline) -> Refusal:
+    message = f"{catalog.listing.where}: has no backup of '{catalog.cluster}'"
+    hint = "inv backup makes one"
+    names = sorted({backup.cluster for backup in catalog.listing.backups})
+    if unreadable := catalog.listing.unreadable:
+        message += f" that can be used: {unreadable[0]}"
+        hint = f"put a good copy in its place; {OTHERS}"
+    elif catalog.cluster in names:
+        message += f" on timeline {timeline.id}"
+        hint = OTHERS
+    elif names:
+        message += f", only of {', '.join(names)}"
+        hint = "if one of these is this cluster: inv config cluster.name NAME"
+    return Refusal(message, hint=hint, kind="no-backup")
+
+
+def _in_doubt(
+    catalog: Catalog, timelines: Sequence[Timeline], target: Typed, damage: Damage
+) -> Refusal:
+    # No flag names the timeline of backups that do not tell their id.
+    named = [replace(target, timeline=one.id) for one in timelines if one.id]
+    targets = [one for one in named if plan_or_none(catalog, one, damage)]
+    commands = "; or ".join(map(command_for, targets))
+    return Refusal(
+        "it is unknown which timeline is meant:"
+        f" {' or '.join(map(describe, timelines))}",
+        hint=f"choose one: {commands}" if commands else OTHERS,
+        kind="timeline-unknown",
+        alternatives=targets,
+    )
+
+
+def describe(timeline: Timeline) -> str:
+    """Such as '8e9e05c5 (stored up to revision 73 at 2026-12-20 14:31:02 CET)'."""
+    ends = [*map(end_of, timeline.bases), *filter(None, [timeline.archive_end])]
+    if not ends:
+        return f"{timeline.id} (without a backup)"
+    return f"{timeline.id} (stored up to {max(ends, key=progress).record})"

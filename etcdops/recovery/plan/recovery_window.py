@@ -1,0 +1,104 @@
+"""The recovery window: the times to which a restore can go back."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from itertools import pairwise
+
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
+from etcdops.recovery.plan.member_wal import FOREVER, MemberWal
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.remote.hosts.revision_times import PERIOD
+from etcdops.remote.runs.typed_times import show
+
+Span = tuple[datetime, datetime]
+GAPS_SHOWN = 3
+
+
+def stored_window(catalog: Catalog, damage: Damage = NO_DAMAGE) -> list[Span]:
+    """The spans in which the store alone has every write, the oldest first."""
+    spans = []
+    for timeline, begin, end in catalog.periods:
+        for wal in Coverage(timeline, damage).ranges:
+            first = wal.bases[0].taken if wal.bases else FOREVER
+            times = [first, *(file.end.time for file in wal.files)]
+            if times := [time for time in times if max(first, begin) <= time < end]:
+                spans.append((min(times), max(times)))
+    return spans
+
+
+def describe_window(spans: Sequence[Span]) -> str:
+    if not spans:
+        return "the store has no WAL archive; only the hosts have the WAL"
+    text = f"recovery window of the store: {show(spans[0][0])} to {show(spans[-1][1])}"
+    gaps = [
+        f"from {show(end)} to {show(begin)}"
+        for (_, end), (begin, _) in pairwise(spans)
+        if end < begin
+    ]
+    if len(gaps) > GAPS_SHOWN:
+        gaps[:-GAPS_SHOWN] = ["at earlier times"]
+    return f"{text}, but not {', '.join(gaps)}" if gaps else text
+
+
+def window_document(spans: Iterable[Span]) -> list[dict[str, str]]:
+    return [{"from": begin.isoformat(), "to": end.isoformat()} for begin, end in spans]
+
+
+def how_far_back(
+    catalog: Catalog, views: Mapping[str, View], damage: Damage = NO_DAMAGE
+) -> datetime | None:
+    """With the hosts, a restore can go back to any time since then; None if that is
+    not known. The ``views`` have the answers to ``SCHEDULE``."""
+    schedules = filter(None, map(SCHEDULE.of, views.values()))
+    scheduled = [taken for schedule in schedules for taken in schedule.taken]
+    spans = stored_window(catalog, damage)
+    for timeline in catalog.followed:
+        backups = Coverage(timeline, damage).backups
+        spans += [(one.since, one.taken) for one in backups if one.since]
+        bases = [one.taken for one in backups if one.purpose == "backup"]
+        bases += [time for time in scheduled if time >= (timeline.rolled_back or time)]
+        spans += _spans_on_hosts(timeline, bases)
+    begin = FOREVER
+    for first, last in sorted(spans, key=lambda span: span[1], reverse=True):
+        # The first record of a timeline comes up to a minute late.
+        if begin - last <= 2 * PERIOD:
+            begin = min(begin, first)
+    return None if begin == FOREVER else begin
+
+
+def _spans_on_hosts(timeline: Timeline, bases: Sequence[datetime]) -> Iterator[Span]:
+    for host, wal in timeline.wals:
+        end = wal.until
+        if timeline.running and not wal.aside:
+            if host not in timeline.running:  # the others have gone on without it
+                end = wal.written
+            elif wal.history_since:
+                yield wal.history_since, FOREVER
+        for begin in _begins_of(wal, bases):
+            yield begin, end
+
+
+def _begins_of(wal: MemberWal, bases: Iterable[datetime]) -> Iterator[datetime]:
+    """From when on the WAL of a member leads to revisions whose times are known."""
+    recorded = wal.recorded_since
+    if recorded and wal.is_complete:
+        yield recorded
+    for taken in bases:
+        if not wal.since <= taken <= wal.until:
+            continue
+        if recorded:
+            yield max(taken, recorded)
+        elif wal.written - taken <= 2 * PERIOD:  # the first record is still to come
+            yield taken
+
+
+def describe_begin(begin: datetime | None) -> str:
+    """Such as 'restore --at goes back to 2026-12-20 14:31'."""
+    if begin is None:
+        return "it is not known how far back restore --at can go"
+    return f"restore --at goes back to {begin.astimezone():%Y-%m-%d %H:%M}"

@@ -1,0 +1,225 @@
+"""Which timeline has replaced which, and which one the operator has chosen.
+
+deploy, restore and recover leave a record in the store. For a timeline without one,
+such as that of an earlier release, the record is inferred from its backups.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from operator import attrgetter
+
+from pydantic import BaseModel, ConfigDict
+
+from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.store.manifest import Hex, UtcTime
+from etcdops.remote.hosts.refusals.member_list import token_time
+
+FOLDER = "timelines"
+RECORD_NAME = re.compile(
+    r"(?P<cluster>.+)-(?P<order>\d{8}T\d{6}Z)-(?P<id>[0-9a-f]{1,16})\.json"
+)
+# Causes of records that are not in the store
+INFERRED = "inferred"
+UNREADABLE = "unreadable"
+# The time of a segment is rounded up, and the clocks of members differ a little.
+OVERLAP = timedelta(seconds=2)
+LONGEST_RESTORE = timedelta(hours=1)
+
+
+class TimelineRecord(BaseModel):
+    """Says that a timeline has begun, or that the operator has chosen it."""
+
+    model_config = ConfigDict(frozen=True, extra="ignore")
+
+    format: int = 1
+    cluster: str
+    cluster_id: Hex
+    cause: str  # the task that wrote it
+    chosen: bool = False
+    parent: Hex = ""  # the timeline whose data it begins with
+    fork_revision: int = 0  # the revision of that data
+    # Its last entry, if a restore has replayed it: users change without a new revision.
+    fork_entry: int = 0
+    began: UtcTime
+    # Records count in this order. It is later than ``began`` if a clock was wrong.
+    order: UtcTime
+    addresses: tuple[str, ...] = ()
+
+    @property
+    def name(self) -> str:
+        return f"{self.cluster}-{self.order:%Y%m%dT%H%M%SZ}-{self.cluster_id}.json"
+
+
+@dataclass
+class TimelineHistory:
+    """The timelines of one cluster."""
+
+    records: list[TimelineRecord] = field(default_factory=list)
+    # the records by which a timeline became a chosen one, the oldest first
+    switches: list[TimelineRecord] = field(default_factory=list)
+    # the id of the chosen timeline; several if the store leaves that in doubt
+    chosen: list[str] = field(default_factory=list)
+    has_data: bool = False  # whether a timeline that was ever chosen has stored writes
+    is_ours: bool = True  # False: only the name says that it is this cluster's
+
+    def accepts(self, id_: str) -> bool:
+        """Whether this timeline may be backed up without a word of the operator."""
+        return id_ in self.chosen or not self.has_data
+
+    def fork_of(self, id_: str) -> TimelineRecord | None:
+        """The record that names the parent of a timeline."""
+        forks = (one for one in self.records if one.cluster_id == id_ and one.parent)
+        return next(forks, None)
+
+
+def history_of(
+    records: Collection[TimelineRecord],
+    stored: Mapping[str, Timeline],
+    own_marks: Collection[str],
+    unreadable: Collection[datetime],
+) -> TimelineHistory:
+    """The history of the cluster that has had one of the addresses and ids in
+    ``own_marks``. ``unreadable``: the times of backups that have writes, and whose
+    timeline is unknown.
+
+    Several clusters in one store may have the same name. If none fits, each of them may
+    be this one, which has got new hosts.
+    """
+    recorded = {record.cluster_id for record in records if record.cause != "backup"}
+    unrecorded = (stored[id_] for id_ in stored.keys() - recorded)
+    inferred = [_infer(timeline) for timeline in unrecorded if timeline.backups]
+    ordered = sorted([*records, *inferred], key=attrgetter("order", "cluster_id"))
+    clusters = _by_cluster(ordered, stored)
+    ours = [one for marks, one in clusters if not marks.isdisjoint(own_marks)]
+    is_ours = any(
+        _is_established(one, stored) and not _may_stand_in(one, stored) for one in ours
+    )
+    possible = ours if is_ours else [one for _, one in clusters]
+    established = [one for one in possible if _is_established(one, stored)]
+    history = TimelineHistory(is_ours=is_ours or (bool(ours) and not established))
+    history.records = [record for one in possible for record in one]
+    for one in established or ours or possible:
+        part = _follow(one, stored, unreadable)
+        history.switches += part.switches
+        history.chosen += part.chosen
+        history.has_data |= part.has_data
+    history.switches.sort(key=attrgetter("order"))
+    return history
+
+
+def _infer(timeline: Timeline) -> TimelineRecord:
+    first = timeline.backups[0]
+    made = token_time(first.token)
+    return TimelineRecord(
+        cluster=first.cluster,
+        cluster_id=timeline.id,
+        cause=INFERRED,
+        began=timeline.began,
+        order=datetime.fromisoformat(made) if made else timeline.began,
+    )
+
+
+def _by_cluster(
+    records: Sequence[TimelineRecord], stored: Mapping[str, Timeline]
+) -> list[tuple[set[str], list[TimelineRecord]]]:
+    """The ids and addresses of each cluster, with its records.
+
+    Two timelines are of one cluster if one is the parent of the other, or if they had a
+    member at the same address.
+    """
+    clusters: list[set[str]] = []
+    for record in records:
+        id_ = record.cluster_id
+        marks = {id_, record.parent or id_, *record.addresses}
+        for backup in stored[id_].backups if id_ in stored else ():
+            marks |= backup.addresses
+        related = [other for other in clusters if other & marks]
+        clusters = [other for other in clusters if other not in related]
+        clusters.append(marks.union(*related))
+    return [
+        (marks, [record for record in records if record.cluster_id in marks])
+        for marks in clusters
+    ]
+
+
+def _is_established(
+    records: Iterable[TimelineRecord], stored: Mapping[str, Timeline]
+) -> bool:
+    """A cluster that was only deployed at new addresses may stand in for a lost one."""
+    return any(
+        record.chosen or (record.cause != "deploy" and _has_data(record, stored))
+        for record in records
+    )
+
+
+def _may_stand_in(
+    records: Sequence[TimelineRecord], stored: Mapping[str, Timeline]
+) -> bool:
+    """Whether an earlier release has deployed this cluster after the last file of
+    another one, which may have been lost."""
+    if any(
+        one.cause != INFERRED or stored[one.cluster_id].revision >= RAISED
+        for one in records
+    ):
+        return False
+    others = (
+        stored[id_] for id_ in stored.keys() - {one.cluster_id for one in records}
+    )
+    return any(one.has_data and one.last_stored < records[0].order for one in others)
+
+
+def _has_data(record: TimelineRecord, stored: Mapping[str, Timeline]) -> bool:
+    timeline = stored.get(record.cluster_id)
+    return timeline is not None and timeline.has_data
+
+
+def _follow(
+    records: Sequence[TimelineRecord],
+    stored: Mapping[str, Timeline],
+    unreadable: Collection[datetime],
+) -> TimelineHistory:
+    history = TimelineHistory()
+    for record in records:
+        if record.cause == "deploy" and any(time < record.began for time in unreadable):
+            history.has_data = True
+        rivals = _rivals_of(record, history, stored)
+        if rivals is not None:
+            history.chosen = list(dict.fromkeys([*rivals, record.cluster_id]))
+            history.switches.append(record)
+            history.has_data |= _has_data(record, stored)
+    history.has_data |= bool(unreadable)
+    return history
+
+
+def _rivals_of(
+    record: TimelineRecord, before: TimelineHistory, stored: Mapping[str, Timeline]
+) -> list[str] | None:
+    """The timelines that may still be the chosen one after this record; None if the
+    record changes nothing."""
+    if record.chosen or not before.has_data:
+        return []
+    if record.cause == UNREADABLE:
+        return before.chosen
+    if record.cause != INFERRED or not _has_data(record, stored):
+        return None
+    earlier = [stored[id_] for id_ in before.chosen if id_ in stored]
+    # A restore raises the revisions if etcd can, and saves the data before it.
+    if stored[record.cluster_id].revision >= RAISED or _has_rescue(earlier, record):
+        # Old hosts have come back, or the restore was undone: the files look the same.
+        return [one.id for one in earlier if one.last_stored > record.began + OVERLAP]
+    return None if before.switches and before.switches[-1].chosen else before.chosen
+
+
+def _has_rescue(earlier: Iterable[Timeline], record: TimelineRecord) -> bool:
+    """It goes by ``order``, which stays when retention deletes the first backups."""
+    return any(
+        abs(record.order - backup.taken) <= LONGEST_RESTORE
+        for timeline in earlier
+        for backup in timeline.backups
+        if backup.purpose == "rescue"
+    )

@@ -1,0 +1,104 @@
+"""Talks to a script or to a port at a site, through a socket on the control machine."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import wait
+from contextlib import AbstractContextManager, contextmanager, suppress
+
+from etcdops.output import MIB
+from etcdops.programs import ShellProgram
+from etcdops.remote.hosts.local_binaries import ENVIRONMENT
+from etcdops.remote.ssh import Host
+from etcdops.remote.ssh.background import in_background
+
+LIFETIME = 24 * 3600  # seconds, after which a host ends a script
+STOP_TIMEOUT = 10  # seconds
+# A command like all others, so that a restore does not depend on SSH's port forwarding.
+CONNECT = """
+exec bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$1" || exit
+cat <&0 >&3 &
+cat <&3 &
+wait -n
+kill $(jobs -p)' connect "$1"
+"""
+
+
+def to_script(
+    host: Host | None, script: ShellProgram, *words: str
+) -> AbstractContextManager[socket.socket]:
+    """The standard input and output of a script, which must end when its input does."""
+    return _on_host(host, script, *words) if host else _here(script, *words)
+
+
+def to_port(host: Host | None, port: int) -> AbstractContextManager[socket.socket]:
+    """A connection to a port of the loopback interface."""
+    if host:
+        return _on_host(host, CONNECT, str(port))
+    connection = socket.create_connection(("127.0.0.1", port), STOP_TIMEOUT)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return connection
+
+
+@contextmanager
+def _here(script: ShellProgram, *words: str) -> Iterator[socket.socket]:
+    ours, theirs = socket.socketpair()
+    with theirs:
+        process = subprocess.Popen(
+            ["sh", "-c", script.text, "etcdops", *words],
+            stdin=theirs.fileno(),
+            stdout=theirs.fileno(),
+            env=ENVIRONMENT,
+            start_new_session=True,
+        )
+    with ours:
+        try:
+            yield ours
+        finally:
+            for number in (signal.SIGTERM, signal.SIGKILL):
+                with suppress(ProcessLookupError, subprocess.TimeoutExpired):
+                    os.killpg(process.pid, number)
+                    process.wait(STOP_TIMEOUT)
+                    break
+
+
+@contextmanager
+def _on_host(
+    host: Host, script: ShellProgram | str, *words: str
+) -> Iterator[socket.socket]:
+    ours, theirs = socket.socketpair()
+
+    def sent() -> Iterator[bytes]:
+        with suppress(OSError):
+            while data := theirs.recv(MIB):
+                yield data
+
+    def receive(data: bytes) -> None:
+        with suppress(OSError):  # nobody listens any more
+            theirs.sendall(data)
+
+    def run() -> None:
+        with theirs:
+            try:
+                host.run(
+                    script,
+                    *words,
+                    stdin=sent(),
+                    relay=(receive, None),
+                    timeout=LIFETIME,
+                    check=False,
+                )
+            finally:
+                with suppress(OSError):
+                    theirs.shutdown(socket.SHUT_RDWR)
+
+    running = in_background(run)
+    try:
+        with ours:
+            yield ours
+    finally:
+        wait([running], STOP_TIMEOUT)

@@ -1,0 +1,68 @@
+"""Lets a real etcd change the keys in a snapshot, and save a new one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from etcdops.errors import OpsError
+from etcdops.formats.etcd.key_format import range_end
+from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd_state import snapshots
+from etcdops.formats.etcd_state.state import DISARM, RAISE
+from etcdops.recovery.replay.by_etcd import EtcdReplayer, SavedData, etcd_replayer
+from etcdops.recovery.replay.etcd_requests import own_request
+from etcdops.recovery.replay.sites import Sites
+from etcdops.recovery.snapshots.find import Snapshot
+
+
+class SnapshotEditor:
+    """Each change is a new revision. etcd takes them also if the snapshot has an alarm,
+    which the new one has again."""
+
+    def __init__(self, etcd: EtcdReplayer, snapshot: Snapshot) -> None:
+        self._etcd = etcd
+        self._snapshot = snapshot
+        self._set_alarms(DISARM)
+
+    def replace(self, prefix: bytes, values: Mapping[bytes, bytes]) -> None:
+        """Delete all keys that begin with ``prefix``, and put ``values``."""
+        self._etcd.send([own_request("delete", (1, prefix), (2, range_end(prefix)))])
+        expected = self._etcd.revision + len(values)
+        for key, value in sorted(values.items()):
+            self._etcd.send([own_request("put", (1, key), (2, value))])
+        if self._etcd.revision != expected:
+            raise OpsError(
+                f"{self._snapshot.name}: etcd has refused to change a key in it",
+                hint="use another backup: inv snapshot.list",
+            )
+
+    def grant_leases(self, ids: Iterable[int], seconds: int) -> None:
+        grants = [own_request("lease grant", (1, seconds), (2, id_)) for id_ in ids]
+        self._etcd.send(grants)
+
+    def drop_history(self) -> None:
+        self._etcd.send([own_request("compact", (1, self._etcd.revision))])
+
+    def save(self, target: Path, *, defragment: bool = False) -> SavedData:
+        self._set_alarms(RAISE)
+        return self._etcd.save(target, defragment=defragment)
+
+    def _set_alarms(self, action: int) -> None:
+        for member, kind in snapshots.alarms_in(self._snapshot.path):
+            self._etcd.send([own_request("alarm", (1, action), (2, member), (3, kind))])
+
+
+@contextmanager
+def editing(
+    sites: Sites, snapshot: Snapshot, release: str = ""
+) -> Iterator[SnapshotEditor]:
+    """By default with the release that will serve the data, unless that is too old."""
+    if not release:
+        release = sites.run.config.cluster.version
+        own = (snapshot.manifest and snapshot.manifest.etcd_version) or release
+        if parse_version(own)[:2] > parse_version(release)[:2]:
+            release = own
+    with etcd_replayer(sites, snapshot, release) as etcd:
+        yield SnapshotEditor(etcd, snapshot)

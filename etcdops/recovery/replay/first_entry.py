@@ -1,0 +1,118 @@
+"""Finds the first entry whose effect a backup does not have.
+
+A database names its last entry, the `consistent_index`. But 3.4 saves that only when
+keys or users change, so it may be too low. And 3.5.0 to 3.5.2 save it before they apply
+the entry, so it may be one too high.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import takewhile
+from pathlib import Path
+
+from etcdops.errors import OpsError
+from etcdops.formats.etcd.releases import parse_version, saves_index_too_early
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_files.protobuf import read_fields
+from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.etcd_files.schema import DecodeError
+from etcdops.formats.etcd_files.wal_entries import (
+    WalEntry,
+    last_entry_in,
+    parse_request,
+)
+from etcdops.formats.etcd_state.operations import DECODERS, Delete, Put, parts_of
+from etcdops.formats.etcd_state.snapshots import alarms_in
+from etcdops.formats.etcd_state.state import CHANGES_USERS, DISARM, RAISE
+from etcdops.formats.etcd_state.users import Doubt
+from etcdops.recovery.replay.recording import Recording
+from etcdops.recovery.store.witnesses import Witness
+
+
+def first_entries(recording: Recording) -> list[int]:
+    """Each entry that can be the first, the most likely one first. The witnesses decide
+    between them."""
+    base = recording.base
+    if not base:
+        return [1]
+    index = last_entry_in(base.path)
+    firsts = [index + 1]
+    # the replay says what cannot be read, if it comes so far
+    with suppress(OpsError, DecodeError, Doubt):
+        if saves_index_too_early(recording.release):
+            if entry := next(filter(None, recording.entries(index)), None):
+                is_open = _may_be_applied(entry, base.path)
+                firsts = [index + 1, index] if is_open else [index]
+        elif parse_version(recording.release) < (3, 5):
+            entries = _before_next_write(recording, index + 1, base.info.revision)
+            for last in _ends_of_refusals(entries, base.path):
+                firsts.insert(0, last + 1)
+    return firsts
+
+
+def _may_be_applied(entry: WalEntry, snapshot: Path) -> bool:
+    """Whether the entry can have made the last change in the snapshot. If not, it is
+    right to apply it: it is missing, or it changes nothing a second time."""
+    request = parse_request(entry)
+    if not request or request.kind not in DECODERS:
+        return request is not None and request.kind in CHANGES_USERS
+    parts = list(parts_of(DECODERS[request.kind](request.content)))
+    for change in deque(read_changes(snapshot), maxlen=1):
+        if not change.version:
+            return request.kind == "txn" and Delete in map(type, parts)
+        puts = [part for part in parts if isinstance(part, Put)]
+        return any(
+            put.key == change.key and (put.keeps_value or put.value == change.value)
+            for put in puts
+        )
+    return False
+
+
+def _before_next_write(
+    recording: Recording, first: int, revision: int
+) -> Iterator[WalEntry]:
+    """The entries up to the first witness that has seen a later revision."""
+    later: set[int] = set()
+    known = 0
+
+    def is_before(entry: WalEntry) -> bool:
+        nonlocal known
+        new = recording.witnesses[known:]
+        known += len(new)
+        looks = (one for one in new if isinstance(one, Witness))
+        later.update(one.entry for one in looks if one.revision > revision)
+        return entry.index not in later
+
+    return takewhile(is_before, filter(None, recording.entries(first)))
+
+
+def _ends_of_refusals(entries: Iterable[WalEntry], snapshot: Path) -> Iterator[int]:
+    """The entries whose effect the snapshot seems to have, and before which etcd has
+    refused what it would accept now: they end an alarm, or grant a lease."""
+    alarms = alarms_in(snapshot)
+    with Database(snapshot) as db:
+        leases = {int.from_bytes(id_) for id_, _ in db.bucket(b"lease")}
+    used: set[int] = set()
+    for entry in entries:
+        request = parse_request(entry)
+        if not request:
+            continue
+        if request.kind in DECODERS:
+            parts = parts_of(DECODERS[request.kind](request.content)) if leases else ()
+            used |= leases & {part.lease for part in parts if isinstance(part, Put)}
+            continue
+        numbers, _ = read_fields(request.content)
+        if request.kind == "lease revoke":
+            leases.discard(numbers[1])
+        elif request.kind == "lease grant" and numbers[2] in leases:
+            leases.remove(numbers[2])
+            if numbers[2] in used:
+                yield entry.index
+        elif request.kind == "alarm" and numbers[1] in (RAISE, DISARM):
+            alarm = numbers[2], numbers[3]
+            if numbers[1] == DISARM and alarm not in alarms:
+                yield entry.index
+            alarms.add(alarm)  # a second request to end it tells nothing

@@ -1,0 +1,69 @@
+"""Takes the keys of a snapshot back to a revision of its own history, without any WAL.
+
+No request gives a key its old revisions and version again. But etcd only appends to its
+history, so the later part can be cut off. A real etcd then writes a new database.
+"""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+from etcdops.atomic_file import file_errors
+from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.formats.etcd_state import snapshots
+from etcdops.formats.etcd_state.keys import place_of
+from etcdops.recovery.replay.by_etcd import SavedData
+from etcdops.recovery.replay.edit import editing
+from etcdops.recovery.replay.sites import EtcdFailed, Sites
+from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.store.fetch_file import require_free_space
+
+# that a lease lives which is added again, unless its application renews it
+LEASE_SECONDS = 30
+
+
+def rewind(sites: Sites, later: Snapshot, revision: int) -> tuple[SavedData, int]:
+    """The new snapshot, and how many of its keys have a lease that has ended since.
+
+    Such a lease is added again. Without it the key would stay for ever, and PostgreSQL,
+    for example, would never elect a new primary.
+    """
+    path = sites.work / f"revision-{revision}.db"
+    _copy(sites, later, path)
+    _cut_history(path, revision)
+    manifest = later.manifest and later.manifest.model_copy(update={"keys": None})
+    with snapshots.empty_state(sites.work) as then:
+        snapshots.load(then, later.path, revision)
+        by_lease = then.keys.count_by_lease()
+        ended = by_lease.keys() - then.leases
+        with editing(sites, replace(later, path=path, manifest=manifest)) as editor:
+            editor.grant_leases(ended, LEASE_SECONDS)
+            saved = editor.save(path, defragment=True)
+        if saved.info.revision != revision or not snapshots.has_keys_of(then, path):
+            raise EtcdFailed(
+                f"{later.name}: etcd has saved other keys than those of revision"
+                f" {revision}",
+                hint="use another backup: inv snapshot.list",
+            )
+    return saved, sum(by_lease[id_] for id_ in ended)
+
+
+def _copy(sites: Sites, snapshot: Snapshot, target: Path) -> None:
+    target.unlink(missing_ok=True)  # of a replay that has failed
+    require_free_space(sites.work, snapshot.info.size)
+    if snapshots.has_unfinished_compaction(snapshot.path):
+        # etcd finishes it now, because it must delete nothing after the cut
+        with editing(sites, snapshot) as editor:
+            editor.save(target)
+    else:
+        with file_errors(target):
+            shutil.copyfile(snapshot.path, target)
+
+
+def _cut_history(path: Path, revision: int) -> None:
+    with Database(path) as db, file_errors(path), path.open("r+b") as file:
+        for offset, header in db.headers_to_cut(b"key", place_of(revision + 1)):
+            file.seek(offset)
+            file.write(header)

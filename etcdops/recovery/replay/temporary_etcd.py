@@ -1,0 +1,299 @@
+"""A real etcd that applies the entries which we send it.
+
+It is one of two members, and we speak raft as the other one, its leader. A follower
+decides nothing by itself, so no lease ends. It serves no clients: its metrics say how
+far it has come, and it tells its peers its HashKV.
+"""
+
+from __future__ import annotations
+
+import base64
+import http.client
+import json
+import re
+import socket
+import ssl
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from etcdops import programs
+from etcdops.atomic_file import file_errors, read_chunks
+from etcdops.formats.etcd_files.raft_messages import RaftMessage
+from etcdops.formats.etcd_state.snapshots import has_unfinished_compaction
+from etcdops.output import MIB
+from etcdops.recovery.replay import channels
+from etcdops.recovery.replay.sites import EtcdFailed, Site
+from etcdops.recovery.snapshots.temporary_certificates import (
+    START_TIMEOUT,
+    certificates,
+)
+from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
+from etcdops.remote.hosts.script_report import Report
+
+TIMEOUT = 1800  # seconds for one step, such as the compaction of a large database
+IDLE_SECONDS = 3  # etcd closes a peer's connection after five
+OUR_URL = "unix://localhost:1"  # a socket in its own folder that is never there
+APPEND = 3  # raft's MsgApp
+# A new cluster of two members has two entries in this term.
+TERM = 1
+FIRST_INDEX = 2
+# After this many entries etcd commits its database (--snapshot-count), and forgets the
+# entries before them. So as many empty ones keep its memory small.
+FLUSH = [b""] * 5001
+CHUNK = 8 * MIB  # bytes of requests between two of these flushes
+METRICS = {
+    "applied": "server_proposals_applied_total",
+    "revision": "debugging_mvcc_current_revision",
+    "compacted": "debugging_mvcc_compact_revision",
+    "compactions": "debugging_mvcc_db_compaction_total_duration_milliseconds_count",
+    "auth_revision": "debugging_auth_revision",
+    "size": "mvcc_db_total_size_in_bytes",
+    "keys": "debugging_mvcc_keys_total",
+}
+
+
+@dataclass(frozen=True)
+class Gauges:
+    """What the metrics say; 0 for one that this release lacks. ``compactions`` counts
+    those that have finished."""
+
+    applied: int = 0
+    revision: int = 0
+    compacted: int = 0
+    compactions: int = 0
+    auth_revision: int = 0
+    size: int = 0
+    keys: int = 0
+
+    @classmethod
+    def parse(cls, text: str) -> Gauges:
+        values = {}
+        for name, metric in METRICS.items():
+            if line := re.search(rf"\netcd_{metric} (\S+)", text):
+                values[name] = max(0, int(float(line[1])))
+        return cls(**values)
+
+
+class _Script:
+    """files/recovery/replay.sh while it runs."""
+
+    def __init__(self, site: Site, channel: socket.socket) -> None:
+        self._site = site
+        self._channel = channel
+        channel.settimeout(TIMEOUT)
+
+    def ask(self, command: str, data: Iterable[bytes] = ()) -> Report:
+        with suppress(OSError):  # it has ended, and its answer says why
+            self._channel.sendall(f"{command}\n".encode())
+            for chunk in data:
+                self._channel.sendall(chunk)
+        lines = ["it does not answer"]
+        with suppress(OSError), self._channel.makefile(errors="replace") as answer:
+            for line in answer:
+                if line == "\n":
+                    return Report("".join(lines[1:]))
+                if line == "ended\n":
+                    break
+                lines.append(line)
+        raise self.failure(lines[-1].strip())
+
+    def send(self, name: str, path: Path) -> None:
+        size = path.stat().st_size
+        self.ask(f"room {size}")
+        self.ask(f"receive {name} {size}", read_chunks(path))
+
+    def failure(self, why: str) -> EtcdFailed:
+        return EtcdFailed(
+            f"{self._site}: {why}",
+            hint="check the free memory and disk there, and run the same command again",
+        )
+
+
+class _Port(http.client.HTTPConnection):
+    """HTTPS to a port of the temporary etcd."""
+
+    def __init__(self, site: Site, port: int, tls: ssl.SSLContext) -> None:
+        super().__init__("127.0.0.1", port)
+        self._site = site
+        self._tls = tls
+        self._channel = ExitStack()
+        self._last_use = 0.0
+        self.cluster_id = ""
+
+    def connect(self) -> None:
+        self._channel.close()
+        plain = self._channel.enter_context(
+            channels.to_port(self._site.host, self.port)
+        )
+        plain.settimeout(TIMEOUT)
+        self.sock = self._tls.wrap_socket(plain, server_hostname=self.host)
+
+    def end(self) -> None:
+        self.close()
+        self._channel.close()
+
+    def ask(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
+        if time.monotonic() - self._last_use > IDLE_SECONDS:
+            self.close()
+        headers = {
+            "X-Etcd-Cluster-ID": self.cluster_id,
+            "X-Server-Version": self._site.version,
+        }
+        self.request(method, path, body, headers)
+        answer = self.getresponse()
+        self.cluster_id = answer.getheader("X-Etcd-Cluster-ID", self.cluster_id)
+        content = answer.read()
+        self._last_use = time.monotonic()
+        return answer.status, content
+
+
+class TemporaryEtcd:
+    """``gauges`` are those after the last entry that it has applied."""
+
+    def __init__(
+        self, site: Site, script: _Script, peer: _Port, metrics: _Port
+    ) -> None:
+        self.site = site
+        self._script = script
+        self._peer = peer
+        self._metrics = metrics
+        self._index = FIRST_INDEX
+        self._unflushed = 0
+        self._pace = 0.0  # seconds that an entry has taken
+        self.gauges = Gauges()
+        members = json.loads(self._ask(peer, "GET", "/members") or "[]")
+        ids = {member["peerURLs"][0]: member["id"] for member in members}
+        self._our_id = ids.pop(OUR_URL)
+        (self._its_id,) = ids.values()
+        self.apply([b""])
+
+    def apply(self, requests: Sequence[bytes]) -> None:
+        """Returns when etcd has applied these entries."""
+        if self._unflushed > CHUNK:
+            self._unflushed = 0
+            self._script.ask("tidy")
+            self._append(FLUSH)
+        self._unflushed += sum(map(len, requests))
+        self._append(requests)
+        began = time.monotonic()
+        # each look at the metrics costs etcd as much as some hundred entries
+        time.sleep(min(self._pace * len(requests) / 2, 0.2))
+        self.wait_until(lambda gauges: gauges.applied >= self._index, began)
+        self._pace = (time.monotonic() - began) / len(requests)
+        # etcd reads its metrics in any order, so the others may have been older
+        self._look()
+
+    def wait_until(self, holds: Callable[[Gauges], bool], began: float = 0) -> None:
+        began = began or time.monotonic()
+        while not holds(self._look()):
+            waited = time.monotonic() - began
+            if waited > TIMEOUT:
+                raise self._script.failure(
+                    f"a step has not ended within {TIMEOUT // 60} min"
+                )
+            time.sleep(min(waited / 2, 0.5))
+
+    def hash(self) -> int | None:
+        """HashKV at its revision; None if this release does not tell its peers."""
+        answer = self._ask(self._peer, "GET", "/members/hashkv", b"{}")
+        return None if answer is None else int(json.loads(answer).get("hash", 0))
+
+    def commit(self) -> None:
+        """Let it write all that it has applied to its database."""
+        self.apply(FLUSH)
+        self.apply([b""])  # it takes this one only after the commit
+
+    def copy_database(
+        self, target: Path, *, defragment: bool = False, goes_on: bool = True
+    ) -> None:
+        """Write what it has committed to the file ``target`` on the control machine.
+        Unless it ``goes_on``, it ends first, which saves a copy and its memory."""
+        folder = self._script.ask("copy" if goes_on else "move")["folder"]
+        if defragment:
+            self._script.ask("defrag")
+        copy = f"{self.site.folder}/{folder}/copy/member/snap/db"
+        if host := self.site.host:
+            require_free_space(target.parent, self.gauges.size)
+            send = partial(host.run, 'cat -- "$1" && rm -- "$1"', copy)
+            fetch_file(host, send, target)
+        else:
+            with file_errors(target):
+                Path(copy).replace(target)
+
+    def _append(self, requests: Sequence[bytes]) -> None:
+        message: Any = RaftMessage()
+        message.type = APPEND
+        message.sender = self._our_id
+        message.receiver = self._its_id
+        message.term = message.log_term = TERM
+        message.index = self._index
+        add = message.entries.add
+        for index, data in enumerate(requests, self._index + 1):
+            add(term=TERM, index=index, data=data)
+        self._index += len(requests)
+        message.committed = self._index
+        if self._ask(self._peer, "POST", "/raft", message.SerializeToString()) is None:
+            raise self._script.failure("it does not take our entries")
+
+    def _look(self) -> Gauges:
+        text = self._ask(self._metrics, "GET", "/metrics") or b""
+        self.gauges = Gauges.parse(text.decode())
+        if not self.gauges.revision:
+            raise self._script.failure("its metrics have no revision")
+        return self.gauges
+
+    def _ask(
+        self, port: _Port, method: str, path: str, body: bytes = b""
+    ) -> bytes | None:
+        """None if etcd refuses. To ask twice is safe: raft knows entries by index."""
+        for _ in range(2):
+            with suppress(OSError, http.client.HTTPException):
+                status, content = port.ask(method, path, body)
+                return content if status < http.HTTPStatus.MULTIPLE_CHOICES else None
+            port.close()
+        raise self._script.failure(self._script.ask("why")["why"])
+
+
+@contextmanager
+def running(site: Site, base: Path | None, work: Path) -> Iterator[TemporaryEtcd]:
+    """An etcd with the data of the verified snapshot ``base``, or without data. It ends
+    and its files go with the block, or with this process."""
+    name = "" if not base else "base" if site.host else str(base.absolute())
+    words = site.folder, str(START_TIMEOUT), site.programs, name
+    keys = certificates()
+    with ExitStack() as stack:
+        channel = channels.to_script(site.host, programs.REPLAY, *words)
+        script = _Script(site, stack.enter_context(channel))
+        script.ask(f"{keys.decode()}room 0")
+        if site.archive:
+            script.send("release", site.archive)
+        if site.host and base:
+            script.send(name, base)
+        started = script.ask("start")
+        port = int(started["port"])
+        tls = _tls_with(keys, work)
+        peer = _Port(site, port + 1, tls)
+        metrics = _Port(site, port + 2, tls)
+        stack.callback(peer.end)
+        stack.callback(metrics.end)
+        etcd = TemporaryEtcd(site, script, peer, metrics)
+        # In 3.4, `snapshot restore` may have finished it already.
+        if base and "resumes_compaction" in started and has_unfinished_compaction(base):
+            etcd.wait_until(lambda gauges: gauges.compactions > 0)
+        yield etcd
+
+
+def _tls_with(keys: bytes, work: Path) -> ssl.SSLContext:
+    ca, pair = map(base64.b64decode, keys.splitlines())
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.load_verify_locations(cadata=ca.decode())
+    with file_errors(work), tempfile.NamedTemporaryFile(dir=work, buffering=0) as file:
+        file.write(pair)
+        tls.load_cert_chain(file.name)
+    return tls

@@ -1,0 +1,85 @@
+"""Deletes what retention does not keep."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+from etcdops.config.settings import Config, KeepSection
+from etcdops.output import count
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.repository.known_window import forget_expired, shortfall
+from etcdops.recovery.repository.retention import Retention, retention_of
+from etcdops.recovery.repository.scrub import check_files, known_damage
+from etcdops.recovery.repository.shared_retention import longest_retention
+from etcdops.recovery.repository.unreadable_files import for_other_keys, in_cold_storage
+from etcdops.recovery.snapshots.missing_writes import backups_to_keep
+from etcdops.recovery.store.retention_settings import RetentionSettings
+from etcdops.recovery.store.store import Store
+from etcdops.remote.runs.run import Run
+
+
+def retention_here(
+    config: Config,
+    catalog: Catalog,
+    keep: KeepSection,
+    now: datetime,
+    is_typed: bool = False,
+) -> Retention:
+    """With what this machine knows of damaged files and of lost writes.
+
+    ``is_typed``: a person has asked for ``keep``, whatever other machines keep.
+    """
+    # Missing files may be put back, and then need those that look useless now.
+    if missing := shortfall(config, catalog, now):
+        return Retention(doubt=missing.text)
+    own = RetentionSettings.of(config, keep)
+    longest, of_others = longest_retention(own, catalog.own_backups, now)
+    keep = keep if is_typed else longest.keep
+    # If the clocks of the hosts jump ahead, that of the control machine counts.
+    ahead = max(now - datetime.now(UTC), timedelta())
+    window = timedelta(seconds=longest.wal_s) + ahead if longest.wal_s else None
+    # Whole files that cannot be read here stop it until they have expired themselves.
+    locked = for_other_keys(catalog)
+    damage = known_damage(config, catalog).without(locked | in_cold_storage(catalog))
+    retention = retention_of(catalog, damage, keep, window, now)
+    staying = locked | in_cold_storage(catalog, set(retention.expired_segments))
+    for backup in retention.expired_backups:
+        staying.pop(backup.name, None)
+    if staying:
+        return Retention(doubt=next(iter(staying.values())))
+    lost = backups_to_keep(config, catalog.own_backups)
+    kept = {backup.name: "it has writes that the cluster has lost" for backup in lost}
+    kept |= {backup.name: "its folder keeps more than this one" for backup in of_others}
+    old = [backup for backup in retention.expired_backups if backup.name not in kept]
+    return replace(retention, kept=kept | retention.kept, expired_backups=old)
+
+
+def expire(
+    run: Run, store: Store, retention: Retention, just_stored: str = ""
+) -> Iterator[str]:
+    """Delete the expired files, and yield the name of each backup among them.
+
+    First it reads the backups that a restore will need instead, except for the one that
+    this run has ``just_stored``.
+    """
+    doubts = [retention.doubt] if retention.doubt else []
+    segments = retention.expired_segments
+    if (segments or retention.expired_backups) and not run.dry_run:
+        unread = [one for one in retention.successors if one.name != just_stored]
+        doubts += check_files(run, store, unread).values()
+    if doubts:
+        run.ui.warn(f"nothing old is deleted from the store: {doubts[0]}")
+        return
+    if segments and not run.dry_run:
+        forget_expired(run.config, store.where, run.now())
+        for file in segments:
+            store.delete(file.path)
+    if segments:
+        done = "would be deleted" if run.dry_run else "deleted"
+        run.ui.line(f"{count(len(segments), 'old file')} of the WAL archive {done}")
+    for backup in retention.expired_backups:
+        if not run.dry_run:
+            store.remove(backup)
+        yield backup.name

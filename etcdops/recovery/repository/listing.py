@@ -1,0 +1,107 @@
+"""Reads what the store has: backups, the WAL archive and the timeline records."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from datetime import datetime
+from typing import ClassVar
+
+from pydantic import ValidationError
+
+from etcdops import file_encoding
+from etcdops.config.settings import Config
+from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of
+from etcdops.recovery.plan.timeline_history import (
+    FOLDER,
+    RECORD_NAME,
+    UNREADABLE,
+    TimelineRecord,
+)
+from etcdops.recovery.store import last_backup
+from etcdops.recovery.store.archive.wal_archive import archive_files
+from etcdops.recovery.store.key_fit import fit_keys
+from etcdops.recovery.store.manifest import FILE_NAME, Manifest
+from etcdops.recovery.store.store import NO_MANIFEST, Store
+from etcdops.remote.runs.local_record import LocalRecord
+from etcdops.remote.runs.run import Run
+
+MAX_SIZE = 65536  # bytes of a timeline record
+
+
+class UnsentRecords(LocalRecord):
+    """Timeline records that wait on this machine until the store takes them."""
+
+    kind: ClassVar = "timelines"
+    records: tuple[TimelineRecord, ...] = ()
+
+    @classmethod
+    def of(cls, config: Config) -> tuple[TimelineRecord, ...]:
+        return (cls.read(config) or cls()).records
+
+
+def read_catalog(run: Run, store: Store, ids: Collection[str] = ()) -> Catalog:
+    """The catalog of the store alone. ``ids``: of this cluster, as far as known."""
+    listing = read_listing(run.config, store, store.manifests())
+    return catalog_of(listing, run.config, run.now(), ids)
+
+
+def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listing:
+    """``backups`` is what ``store.manifests`` has returned last."""
+    cluster = config.cluster.name
+    stored = list(_read_records(store, cluster))
+    records = {record.name: record for record in (*UnsentRecords.of(config), *stored)}
+    unreadable = [why for why in store.damaged if _is_backup_of(cluster, why)]
+    unreadable += [
+        f"{FOLDER}/{record.name}: is not a timeline record"
+        for record in stored
+        if record.cause == UNREADABLE
+    ]
+    archive = archive_files(store)
+    return Listing(
+        store.where,
+        backups,
+        archive,
+        [*records.values()],
+        unreadable,
+        dict(store.archived),
+        fit_keys(config, store, backups),
+        _why_gone(config, store, backups),
+    )
+
+
+def _why_gone(config: Config, store: Store, backups: list[Manifest]) -> str:
+    """The store is asked again: the last backup may only be damaged, or another run may
+    have stored it after the ``backups`` were listed."""
+    files = [backup.document for backup in backups]
+    if not last_backup.why_gone(config, store.where, files):
+        return ""
+    return last_backup.why_gone(config, store.where, store.files())
+
+
+def _is_backup_of(cluster: str, why: str) -> bool:
+    """A snapshot without a manifest is no backup: a run may be storing it right now."""
+    name = FILE_NAME.search(why)
+    return NO_MANIFEST not in why and (not name or name["cluster"] == cluster)
+
+
+def _read_records(store: Store, cluster: str) -> Iterator[TimelineRecord]:
+    for name, size in store.files(FOLDER).items():
+        parts = RECORD_NAME.fullmatch(name)
+        if not parts or parts["cluster"] != cluster:
+            continue
+        content = b"".join(store.read(f"{FOLDER}/{name}")) if size <= MAX_SIZE else b""
+        with suppress(ValidationError):
+            record = TimelineRecord.model_validate_json(file_encoding.decode(content))
+            if record.name == name and record.format == 1:
+                yield record
+                continue
+        with suppress(ValueError):  # somebody else's file, with a date that is none
+            time = datetime.fromisoformat(parts["order"])
+            yield TimelineRecord(
+                cluster=cluster,
+                cluster_id=parts["id"],
+                cause=UNREADABLE,
+                began=time,
+                order=time,
+            )

@@ -1,0 +1,196 @@
+"""Decides which backups and segments are deleted, and when the archive needs a new
+backup."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from itertools import takewhile
+
+from etcdops.config.settings import KeepSection
+from etcdops.formats.etcd.releases import minor
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.plan.coverage import Coverage, Damage
+from etcdops.recovery.plan.planner import Plan, Refusal, plan
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store.archive.file_names import (
+    STOP,
+    ArchiveFile,
+    WalRange,
+    end_of,
+)
+from etcdops.recovery.store.key_fit import OTHER_RECIPIENTS
+from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
+from etcdops.recovery.store.revision_times import by_revision
+
+# The backups under the archive are at most so far apart. That bounds the time of a
+# restore, and for how much longer than ``keep`` a segment stays.
+LONGEST_WAL = 256_000_000  # bytes in the store
+LONGEST_TIME = timedelta(hours=20)  # so that each daily backup counts
+OLDEST_BASE = timedelta(hours=30)  # the daily backup of upkeep may be some hours late
+# Refusals of `latest` that no further backup ends
+UNDECIDED = ("timeline-unknown", "latest-unknown")
+
+
+@dataclass(frozen=True)
+class Retention:
+    """What is deleted comes oldest first, so that a killed run leaves no gap."""
+
+    kept: dict[str, str] = field(default_factory=dict)  # why, by the backup's name
+    expired_backups: Sequence[Manifest] = ()
+    expired_segments: Sequence[ArchiveFile] = ()
+    # The backups that take the place of what is deleted. They must be whole.
+    successors: Sequence[Manifest] = ()
+    doubt: str = ""  # why nothing is deleted
+
+
+def retention_of(
+    catalog: Catalog,
+    damage: Damage,
+    keep: KeepSection,
+    window: timedelta | None,
+    now: datetime,
+) -> Retention:
+    """``window`` is ``backup.continuous.keep``. Without it the whole archive stays,
+    with its backups: another machine may have that setting."""
+    if not catalog.history.is_ours:
+        return Retention()
+    if unreadable := [*catalog.listing.unreadable, *damage.reasons]:
+        return Retention(doubt=unreadable[0])
+    try:
+        latest = plan(catalog, Latest())
+    except Refusal as why:
+        return Retention(doubt=why.message if catalog.history.has_data else "")
+    backups = [backup for timeline in catalog.followed for backup in timeline.bases]
+    kept = kept_by_rule(backups, keep, now)
+    successors = [*filter(None, [latest.base, latest.later])]
+    for backup in successors:
+        kept.setdefault(backup.name, "restore latest needs it")
+    ranges = [wal for one in catalog.followed for wal in Coverage(one, damage).ranges]
+    # After a disaster the archive does not grow any more, and must not run out.
+    end = max((wal.end.time for wal in ranges), default=now)
+    since = min(now, end) - window if window else None
+    segments: list[ArchiveFile] = []
+    needed_by_latest = set(latest.segments)
+    for wal in ranges:
+        bases = list(_needed_bases(wal, since))
+        for backup in bases:
+            kept.setdefault(backup.name, "the WAL archive leads on from it")
+        expired = _expired(wal, bases, since) if since else []
+        segments += [file for file in expired if file not in needed_by_latest]
+        successors += bases[:1] if expired else []
+    for timeline in catalog.followed:
+        # The mark of lost writes goes with the last segment before it.
+        left = set(timeline.archive) - set(segments)
+        segments += left if all(file.kind == STOP for file in left) else []
+    old = [backup for backup in backups if backup.name not in kept]
+    return Retention(kept, sorted(old, key=by_age), segments, successors)
+
+
+def _needed_bases(wal: WalRange, since: datetime | None) -> Iterator[Manifest]:
+    """The last backup before the time that is kept, and some of those after it."""
+    if not wal.bases or (since and wal.end.time < since):
+        return
+    earlier = sum(since is not None and base.taken <= since for base in wal.bases)
+    last, *later = wal.bases[max(earlier - 1, 0) :]
+    yield last
+    for base in later:
+        size = wal.size_until(base) - wal.size_until(last)
+        if size >= LONGEST_WAL or base.taken - last.taken >= LONGEST_TIME:
+            last = base
+            yield base
+
+
+def _expired(
+    wal: WalRange, bases: Sequence[Manifest], since: datetime
+) -> list[ArchiveFile]:
+    """The files from before ``since`` that have nothing after the first base."""
+    first = end_of(bases[0]) if bases else replace(wal.end, time=since)
+
+    def is_old(file: ArchiveFile) -> bool:
+        return file.end.entry <= first.entry and file.end.time < min(since, first.time)
+
+    return list(takewhile(is_old, wal.files))
+
+
+def kept_by_rule(
+    backups: Iterable[Manifest], keep: KeepSection, now: datetime
+) -> dict[str, str]:
+    """The names of the backups that ``keep`` keeps, each with the first reason.
+
+    Besides what it asks for, these are: the last one of each timeline; those that are
+    dated in the future, because either clock may be wrong; and the highest revision of
+    each timeline, which is the last one if it was dated too early.
+    """
+    newest_first = sorted(backups, key=by_age, reverse=True)
+    if not keep.deletes:
+        why = "backup.keep is not set, so no backup is deleted"
+        return {backup.name: why for backup in newest_first}
+    future = (backup for backup in newest_first if is_ahead(backup, now))
+    reasons = {backup.name: "dated in the future" for backup in future}
+    past = [backup for backup in newest_first if not is_ahead(backup, now)]
+    highest_first = sorted(past, key=by_revision, reverse=True)
+    for backup in past[: keep.last]:
+        reasons[backup.name] = f"one of the newest {keep.last}"
+    for what, candidates, name_group, number in (
+        ("the newest", past, _day, keep.daily),
+        ("the newest", past, _week, keep.weekly),
+        ("the newest", past, _timeline, None),
+        ("the highest revision", highest_first, _timeline, None),
+    ):
+        first: dict[str, Manifest] = {}
+        for backup in candidates:
+            first.setdefault(name_group(backup), backup)
+        for group in list(first)[:number]:
+            reasons.setdefault(first[group].name, f"{what} of {group}")
+    return reasons
+
+
+def _day(backup: Manifest) -> str:
+    return f"{backup.taken:%F}"
+
+
+def _week(backup: Manifest) -> str:
+    return f"week {backup.taken:%G-W%V}"
+
+
+def _timeline(backup: Manifest) -> str:
+    return f"timeline {backup.cluster_id or 'unknown'}"
+
+
+def why_backup_is_due(
+    catalog: Catalog, damage: Damage, id_: str, version: str = ""
+) -> str:
+    """Why the newest writes of a timeline cannot be restored as config.yaml promises,
+    if a new backup would cure that.
+
+    The archiver gives the ``version`` of the running etcd. Then it also counts that
+    the backup under the WAL is missing or outdated.
+    """
+    keys = catalog.listing.keys
+    if any(map(keys.is_outdated, catalog.timeline(id_).bases[-1:])):
+        return OTHER_RECIPIENTS
+    if keys.misfit:  # this machine could not read a further backup either
+        damage = damage.without(keys.for_other_keys)
+    # Plain `latest` also counts backups whose manifests cannot be read.
+    needs_name = id_ in catalog.timelines and catalog.history.chosen != [id_]
+    try:
+        latest = plan(catalog, Latest(id_ if needs_name else ""), damage)
+    except Refusal as why:
+        if why.kind in UNDECIDED or (why.kind == "no-backup" and not version):
+            return ""
+        return f"restore latest is refused: {why}"
+    return _why_base_is_outdated(latest, id_, version) if version else ""
+
+
+def _why_base_is_outdated(latest: Plan, id_: str, version: str) -> str:
+    base = latest.base
+    if not base or base.cluster_id != id_ or base.entry is None:
+        return "no backup leads into the WAL archive"
+    if minor(base.etcd_version) != minor(version):
+        return f"the newest backup is of etcd {base.etcd_version}"
+    size = sum(file.size for file in latest.segments)
+    if size >= LONGEST_WAL or latest.timeline.ended - base.taken > OLDEST_BASE:
+        return "the WAL since the newest backup is long"
+    return ""

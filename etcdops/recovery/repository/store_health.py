@@ -1,0 +1,246 @@
+"""What the loss of all hosts would cost now, and what is wrong with the store. status,
+doctor and upkeep all say this."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from functools import cached_property
+from typing import Any
+
+from etcdops.config.settings import ContinuousSection
+from etcdops.errors import Reason
+from etcdops.output import format_duration
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.plan.coverage import Damage
+from etcdops.recovery.plan.planner import Plan, Refusal, describe, plan
+from etcdops.recovery.plan.recovery_window import Span, stored_window
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.repository.retention import why_backup_is_due
+from etcdops.recovery.repository.unreadable_files import (
+    for_other_keys,
+    in_cold_storage,
+    unreadable_reasons,
+)
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store.archive.file_names import End, is_stopped
+from etcdops.recovery.store.manifest import CLOCK_SKEW
+from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.typed_times import show
+
+FOLLOW = (
+    "inv backup --follow stores it, or says why not; inv upkeep.schedule makes a"
+    " service of that, or restarts it"
+)
+KEEP_RUNNING = "to go on with the running cluster: inv backup --new-timeline"
+REPAIR = (
+    "nothing old is deleted until you put a good copy in its place, or delete it from"
+    " the store; then inv upkeep"
+)
+
+
+def patience(settings: ContinuousSection) -> timedelta:
+    """How old the end of the archive may become before somebody is told."""
+    return 3 * settings.every + timedelta(seconds=30)
+
+
+def lost_writes(end: End, member: str) -> Reason:
+    return Reason(
+        f"the cluster has lost writes that the store has, up to {end.record}:"
+        " VM snapshots may have been rolled back; no more WAL is archived",
+        "inv restore latest brings those writes back; to go on without them: inv"
+        f" restore {member}",
+    )
+
+
+def lost_cluster(catalog: Catalog) -> Reason | None:
+    """What to say of empty hosts, if the store has data for them."""
+    if not catalog.history.has_data:
+        return None
+    return Reason(
+        f"these hosts are empty, and {catalog.listing.where} has backups of"
+        f" {catalog.cluster}",
+        "to bring the cluster back: inv restore latest; to make an empty one:"
+        " inv deploy",
+    )
+
+
+def unchosen(catalog: Catalog, id_: str) -> Reason:
+    """Why the cluster that runs on this timeline is not backed up."""
+    history = catalog.history
+    was_replaced = any(record.cluster_id == id_ for record in history.switches)
+    what = "was replaced, and has come back" if was_replaced else "is new"
+    stored = " or ".join(describe(catalog.timeline(one)) for one in history.chosen)
+    kept = f"timeline {stored}" if stored else "a backup that cannot be read"
+    return Reason(
+        f"this cluster {what} (timeline {id_}), so it is not backed up: the store keeps"
+        f" to {kept}",
+        f"to bring the stored data back: inv restore latest; {KEEP_RUNNING}",
+    )
+
+
+@dataclass(frozen=True)
+class StoreHealth:
+    """``catalog`` is that of the store alone. ``running``: the timeline of each member
+    that has answered."""
+
+    catalog: Catalog
+    damage: Damage
+    running: Mapping[str, str]
+    now: datetime
+    shortfall: Reason | None = None  # see known_window.py
+    last_try: LastTry | None = None  # of the archiver on this machine
+
+    @cached_property
+    def latest(self) -> Plan | Refusal:
+        """What `inv restore latest` would do."""
+        try:
+            return plan(self.catalog, Latest(), self.damage)
+        except Refusal as refusal:
+            return refusal
+
+    @property
+    def recovery_time(self) -> datetime | None:
+        """The store has all writes from before this time."""
+        return self.latest.end.time if isinstance(self.latest, Plan) else None
+
+    @cached_property
+    def why_backup_is_due(self) -> str:
+        id_ = self.timeline.id if self.timeline else ""
+        return why_backup_is_due(self.catalog, self.damage, id_)
+
+    @cached_property
+    def window(self) -> list[Span]:
+        return stored_window(self.catalog, self.damage)
+
+    @property
+    def timeline(self) -> Timeline | None:
+        """The one that is backed up now; None if only unchosen ones run."""
+        history = self.catalog.history
+        ids = [*self.running.values()] or history.chosen[-1:] or [""]
+        return next(map(self.catalog.timeline, filter(history.accepts, ids)), None)
+
+    @property
+    def cost(self) -> str:
+        """One line for status."""
+        start = "if all hosts were lost now"
+        latest = self.latest
+        if isinstance(latest, Refusal) and latest.kind == "no-backup":
+            return f"{start}, all data would be lost: the store has no backup"
+        if isinstance(latest, Refusal) or not latest.end.time:
+            return f"{start}, restore latest would be refused"
+        age = format_duration(max(self.now - latest.end.time, timedelta()))
+        return (
+            f"{start}, the writes of the last {age} would be lost: the store has"
+            f" revision {latest.end.revision} of {show(latest.end.time)}"
+        )
+
+    @property
+    def document(self) -> dict[str, Any] | None:
+        latest = self.latest
+        if isinstance(latest, Refusal) or not latest.end.time:
+            return None
+        return {
+            "timeline": latest.timeline.id,
+            "revision": latest.end.revision,
+            "time": latest.end.time.isoformat(),
+            "age_s": max(int((self.now - latest.end.time).total_seconds()), 0),
+        }
+
+    def reasons(self, settings: ContinuousSection | None) -> Iterator[Reason]:
+        """What somebody has to look at."""
+        yield from self.timeline_reasons()
+        if settings and self.timeline:
+            of_archive = [*self.archive_reasons(settings, self.timeline)]
+            yield from self._archiver_reasons(settings, of_archive)
+            yield from of_archive
+        yield from self.settings_reasons()
+        yield from self.damage_reasons()
+
+    def _archiver_reasons(
+        self, settings: ContinuousSection, of_archive: list[Reason]
+    ) -> Iterator[Reason]:
+        """Its last error, if the archive is behind, or if it goes on failing while
+        upkeep archives in its place."""
+        last = self.last_try
+        if not last or not last.error:
+            return
+        is_behind = any(reason.hint == FOLLOW for reason in of_archive)
+        is_failing = last.has_lasted and last.age <= patience(settings)
+        if is_behind or (is_failing and not of_archive):
+            yield last.reason
+
+    def settings_reasons(self) -> Iterator[Reason]:
+        """Where the store gives less than config.yaml promises."""
+        if misfit := self.catalog.listing.keys.misfit:
+            yield misfit
+        if self.shortfall:
+            yield self.shortfall
+
+    def timeline_reasons(self) -> Iterator[Reason]:
+        """What only the operator can decide, with the command for each choice."""
+        latest = self.latest
+        member_of = {id_: name for name, id_ in reversed([*self.running.items()])}
+        for id_, name in member_of.items():
+            if self.catalog.history.accepts(id_):
+                continue
+            if not self.timeline:
+                yield unchosen(self.catalog, id_)
+                continue
+            chosen = member_of[self.timeline.id]
+            yield Reason(
+                f"{name} runs on timeline {id_}, which is not backed up: the store"
+                f" keeps to that of {chosen}",
+                f"to keep it so: inv add-member {name}; to go on with the data of"
+                f" {name} instead: inv restore {name}",
+            )
+        timeline = self.timeline
+        if timeline and timeline.archive_end and self._is_rolled_back(timeline):
+            yield lost_writes(
+                timeline.archive_end, member_of.get(timeline.id, "MEMBER")
+            )
+        if isinstance(latest, Refusal) and latest.kind == "timeline-unknown":
+            hints = [KEEP_RUNNING, latest.hint] if self.running else [latest.hint]
+            yield Reason(f"restore latest is refused: {latest}", "; or ".join(hints))
+
+    def _is_rolled_back(self, timeline: Timeline) -> bool:
+        """The catalog leaves out the backups from after a rollback."""
+        stored = sum(one.cluster_id == timeline.id for one in self.catalog.own_backups)
+        return is_stopped(timeline.archive) or stored > len(timeline.backups)
+
+    def damage_reasons(self) -> Iterator[Reason]:
+        latest = self.latest
+        # If the key does not fit, that has to be corrected first.
+        if self.why_backup_is_due and not self.catalog.listing.keys.misfit:
+            yield Reason(self.why_backup_is_due, "inv backup")
+        if isinstance(latest, Refusal) and latest.kind == "latest-unknown":
+            yield Reason(latest.message, latest.hint)
+        yield from unreadable_reasons(self.catalog)
+        whole = for_other_keys(self.catalog) | in_cold_storage(self.catalog)
+        damage = self.damage.without(whole)
+        if damaged := [*damage.reasons, *self.catalog.listing.unreadable]:
+            more = f" (and {len(damaged) - 1} more files)" if damaged[1:] else ""
+            yield Reason(f"in the store, {damaged[0]}{more}", REPAIR)
+
+    def archive_reasons(
+        self, settings: ContinuousSection, timeline: Timeline
+    ) -> Iterator[Reason]:
+        end = timeline.archive_end
+        if not end:
+            since = ", only from before a restore" if self.window else ""
+            yield Reason(f"the store has no WAL of this cluster yet{since}", FOLLOW)
+            return
+        age = self.now - end.time
+        if self._is_rolled_back(timeline):
+            return
+        if age < -CLOCK_SKEW:
+            yield Reason(
+                f"the WAL archive is dated {format_duration(-age)} ahead, so it is not"
+                " known whether it still grows",
+                "inv doctor compares the clocks",
+            )
+        elif age > patience(settings):
+            yield Reason(f"the WAL archive ends {format_duration(age)} ago", FOLLOW)
+        if not timeline.bases:
+            yield Reason("no backup leads into the WAL archive", "inv backup")

@@ -1,0 +1,161 @@
+"""Records a new timeline in the store, and keeps other runs to the chosen one."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import timedelta
+from operator import attrgetter
+
+from etcdops.errors import OpsError, Refused
+from etcdops.formats.etcd.quorum_and_leader import cluster_id_of
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.plan.recovery_target import command_for
+from etcdops.recovery.plan.timeline_history import FOLDER, TimelineRecord
+from etcdops.recovery.repository.listing import UnsentRecords, read_catalog
+from etcdops.recovery.repository.store_health import (
+    KEEP_RUNNING,
+    lost_cluster,
+    unchosen,
+)
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store import last_backup
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.store import Store
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.runs.run import Run
+
+
+class NotChosen(Refused):
+    """Only the operator can let this timeline into the store."""
+
+
+def require_chosen(catalog: Catalog, id_: str) -> None:
+    if not catalog.history.accepts(id_):
+        reason = unchosen(catalog, id_)
+        raise NotChosen(reason.message, hint=reason.hint, kind="timeline-not-chosen")
+
+
+def warn_of_lost_cluster(run: Run) -> None:
+    """Name the restore before deploy makes an empty cluster."""
+    # ``begin_timeline`` reports a store that is away
+    with suppress(OpsError), open_store(run.config) as store:
+        if reason := lost_cluster(read_catalog(run, store)):
+            run.ui.warn(f"{reason.message}; {reason.hint}")
+
+
+def warn_of_cluster_elsewhere(run: Run, catalog: Catalog) -> None:
+    """A restore on other hosts may be a rehearsal, while production goes on."""
+    for timeline in map(catalog.timeline, catalog.history.chosen):
+        addresses = timeline.bases[-1].addresses if timeline.bases else set()
+        if addresses and not addresses & run.config.peer_hosts:
+            run.ui.warn(
+                "in the store, this replaces the cluster at"
+                f" {', '.join(sorted(addresses))}: if that still runs, its backups"
+                " stop; for a copy beside it, use another cluster.name, and"
+                f" --of-cluster={catalog.cluster}"
+            )
+
+
+def begin_timeline(
+    run: Run, cause: str, source: Manifest | None = None, last_entry: int = 0
+) -> None:
+    """Record that the task ``cause`` has just started a cluster with a new id.
+
+    ``source`` describes the data with which it began. The cluster runs already, so an
+    error is only a warning.
+    """
+    id_ = cluster_id_of(ask_members(run.without_password(), queries="status"))
+    if not id_:
+        run.ui.warn(f"no member tells the id of the new timeline; {KEEP_RUNNING}")
+        return
+    record = _new_record(run, cause, id_)
+    if source and source.cluster == record.cluster:
+        fork = {
+            "parent": source.cluster_id,
+            "fork_revision": source.revision,
+            "fork_entry": last_entry,
+        }
+        record = record.model_copy(update=fork)
+    try:
+        with open_store(run.config) as store:
+            catalog = _add_record(run, store, record)
+    except OpsError as error:
+        run.ui.warn(
+            f"the store has no record of the new timeline {id_} yet: {error}; the next"
+            " inv backup or inv upkeep in this folder stores it"
+        )
+        with suppress(OpsError):  # status asks the operator then
+            _queue(run, record)
+        return
+    if not catalog.history.accepts(id_):
+        run.ui.warn(unchosen(catalog, id_).text)
+
+
+def choose_timeline(run: Run, store: Store, id_: str) -> None:
+    """Make this timeline the one that is backed up and restored."""
+    before = read_catalog(run, store, [id_]).history.chosen
+    _add_record(run, store, _new_record(run, "backup", id_))
+    for other in sorted(set(before) - {id_}):
+        run.ui.line(
+            f"timeline {id_} replaces {other}; until retention deletes it, this brings"
+            f" that back: {command_for(Latest(other))}"
+        )
+
+
+def _new_record(run: Run, cause: str, id_: str) -> TimelineRecord:
+    now = run.now()
+    return TimelineRecord(
+        cluster=run.config.cluster.name,
+        cluster_id=id_,
+        cause=cause,
+        chosen=cause != "deploy",
+        began=now,
+        order=now,
+        addresses=tuple(sorted(run.config.peer_hosts)),
+    )
+
+
+def _add_record(run: Run, store: Store, record: TimelineRecord) -> Catalog:
+    """Store a record so that it comes after all others. Returns the catalog with it."""
+    before = read_catalog(run, store, [record.cluster_id, record.parent])
+    later = [other.order + timedelta(seconds=1) for other in before.history.records]
+    _queue(run, record.model_copy(update={"order": max([record.order, *later])}))
+    send_records(run, store)
+    return read_catalog(run, store, [record.cluster_id])
+
+
+def _queue(run: Run, record: TimelineRecord) -> None:
+    records = UnsentRecords.of(run.config)
+    same = attrgetter("cluster_id", "cause", "began")
+    if same(record) not in map(same, records):
+        UnsentRecords(records=(*records, record)).write(run.config)
+
+
+def send_records(run: Run, store: Store) -> None:
+    """Store the records that wait on this machine.
+
+    They go on waiting while the store has no backup: it may be an empty folder on which
+    the real store is not mounted.
+    """
+    records = UnsentRecords.of(run.config)
+    if not records:
+        return
+    if why := last_backup.why_gone(run.config, store.where, store.files()):
+        raise OpsError(why, hint=last_backup.WAY)
+    catalog = read_catalog(run, store, [record.cluster_id for record in records])
+    if not catalog.listing.backups:
+        return
+    names = tuple(record.name for record in records)
+    present = store.files(FOLDER)
+    for record in records:
+        # A deploy is chosen if it replaces nothing, whatever is stored afterwards.
+        is_chosen = record.chosen or record in catalog.history.switches
+        text = record.model_copy(update={"chosen": is_chosen}).model_dump_json(indent=2)
+        if record.name not in present:
+            store.put(f"{FOLDER}/{record.name}", f"{text}\n".encode())
+    for name in present:  # of a run that was killed
+        if name.endswith(".part") and name.startswith(names):
+            store.delete(f"{FOLDER}/{name}")
+    newer = [one for one in UnsentRecords.of(run.config) if one not in records]
+    UnsentRecords(records=tuple(newer)).write(run.config)

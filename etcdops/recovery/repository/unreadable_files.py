@@ -1,0 +1,82 @@
+"""Files of the store that are whole, but that a restore on this machine cannot read:
+they are encrypted for another key, or in cold storage."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Mapping
+from itertools import takewhile
+from math import inf
+
+from etcdops.errors import Reason
+from etcdops.output import count
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.store.archive.file_names import ArchiveFile, entry_of, ranges_of
+from etcdops.recovery.store.manifest import Manifest
+
+
+def for_other_keys(catalog: Catalog) -> dict[str, str]:
+    """Why each of these backups cannot be read, by its name; the newest first."""
+    names = catalog.listing.keys.for_other_keys
+    return {
+        backup.name: f"{backup.file} is encrypted for another key"
+        for backup in (catalog.own_backups if names else ())
+        if backup.name in names
+    }
+
+
+def bases_for_present_key(catalog: Catalog, id_: str) -> list[Manifest]:
+    """The backups of a timeline since the last one for another key."""
+    others = catalog.listing.keys.for_other_keys
+    newest_first = reversed(catalog.timeline(id_).bases)
+    return [*takewhile(lambda base: base.name not in others, newest_first)][::-1]
+
+
+def present_key_since(catalog: Catalog) -> dict[str, float]:
+    """For each timeline, the entry after which the key here must fit its WAL."""
+    if catalog.listing.keys.misfit:
+        return dict.fromkeys(catalog.timelines, inf)
+    return {
+        id_: min(map(entry_of, bases_for_present_key(catalog, id_)), default=inf)
+        for id_ in catalog.timelines
+    }
+
+
+def in_cold_storage(
+    catalog: Catalog, without: Container[ArchiveFile] = ()
+) -> dict[str, str]:
+    """Like ``for_other_keys``, of the files that `latest` or the recovery window
+    needs, ``without`` some segments. Older backups may be there on purpose."""
+    archived = catalog.listing.archived
+    paths: dict[str, str] = {}
+    for timeline in catalog.followed if archived else ():
+        backups = timeline.bases[-1:] if timeline.id in catalog.history.chosen else []
+        segments = [file for file in timeline.archive if file not in without]
+        for wal in ranges_of(segments, timeline.bases):
+            backups += wal.bases
+            paths |= {file.name: file.path for file in wal.files}
+        paths |= {backup.name: backup.file for backup in backups}
+    return {
+        name: describe_cold(path, archived)
+        for name, path in paths.items()
+        if path in archived
+    }
+
+
+def describe_cold(path: str, archived: Mapping[str, str]) -> str:
+    return f"{path} is in cold storage; to read it in some hours: {archived[path]}"
+
+
+def unreadable_reasons(catalog: Catalog) -> Iterator[Reason]:
+    names = list(for_other_keys(catalog))
+    if names and not catalog.listing.keys.misfit:
+        yield Reason(
+            f"backup.age.identity cannot read {count(len(names), 'backup')}, the newest"
+            f" {names[0]}, so nothing old is deleted",
+            "add the old key to that file; if it is lost, delete the backups that inv"
+            " snapshot.list warns of, and then: inv backup --new-store",
+        )
+    if cold := list(in_cold_storage(catalog).values()):
+        yield Reason(
+            f"a restore would have to wait for {count(len(cold), 'file')}: {cold[0]}",
+            "inv snapshot.list names all; see docs/stores.md#lifecycle-rules",
+        )

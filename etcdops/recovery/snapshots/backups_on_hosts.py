@@ -1,0 +1,68 @@
+"""Lists the backups that the members have made by themselves, and copies one of them to
+the control machine."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from etcdops import programs
+from etcdops.answers import Answers
+from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.formats.etcd_files.verify import SnapshotInfo, verify_snapshot
+from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+
+LIST = r"""
+cd -- "$1" 2>/dev/null || exit 0
+set --
+for file in *Z-r*.json; do
+    [ ! -f "${file%.json}.db" ] || set -- "$@" "key=manifest$tab$file" "$file"
+done
+[ $# = 0 ] || report_files "$@"
+"""
+
+
+def manifests_by_host(run: Run) -> Answers[list[Manifest]]:
+    """The manifests of the complete backups on each host that answers."""
+
+    def read(host: Host) -> list[Manifest]:
+        text = host.run(
+            programs.COMMON.then(LIST), run.config.backup.schedule.dir
+        ).stdout
+        manifests = []
+        for name, document in Report(text).texts("manifest").items():
+            with suppress(OpsError):  # without a readable manifest it is no backup
+                manifests.append(Manifest.load(document.encode(), name))
+        return manifests
+
+    return run.fleet.try_all(read)
+
+
+def copy(
+    run: Run, name: str, manifest: Manifest, work: Path
+) -> tuple[Path, SnapshotInfo]:
+    """Copy a backup from the host ``name`` into the folder ``work``, and verify it.
+
+    ``HostsFailed`` if it is damaged or gone.
+    """
+    source = f"{run.config.backup.schedule.dir}/{manifest.file}"
+    path = work / manifest.file
+    require_free_space(work, manifest.size)
+    run.fleet.on(
+        name,
+        lambda host: fetch_file(host, partial(host.run, 'cat -- "$1"', source), path),
+    )
+    try:
+        info = verify_snapshot(path)
+        manifest.check_file(info, path)
+    except OpsError as error:
+        what = error.message.removeprefix(f"{path}: ")
+        hint = f"if this happens again, delete {manifest.name}.db and .json there"
+        damaged = HostError(f"{source}: {what}", host=name, hint=hint)
+        raise HostsFailed([damaged]) from None
+    return path, info

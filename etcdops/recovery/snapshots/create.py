@@ -1,0 +1,201 @@
+"""Saves a verified snapshot of the cluster, with its manifest, in the store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+from etcdops import programs
+from etcdops.atomic_file import create_private, file_errors, read_chunks
+from etcdops.errors import (
+    HostError,
+    HostsFailed,
+    OpsError,
+    Unhealthy,
+    raise_local,
+)
+from etcdops.formats.etcd import api_v2, cluster_health, quorum_and_leader
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import Views, quorum
+from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.recovery.snapshots.take_snapshot import take
+from etcdops.recovery.store import last_backup, revision_times, workspace
+from etcdops.recovery.store.age_keys import key_misfit
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.fetch_file import require_free_space
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.retention_settings import RetentionSettings
+from etcdops.recovery.store.store import Store, part_of
+from etcdops.remote.cluster import compare_data
+from etcdops.remote.runs.run import Run
+
+
+def backup_without_pruning(run: Run, views: Views) -> Manifest:
+    """Store a snapshot of the cluster before a change that may only be undone with
+    it."""
+    with open_store(run.config) as store:
+        last_backup.refuse_other_store(run.config, store)
+        return store_snapshot(run, views, store)
+
+
+def _copy(content: Iterable[bytes], target: Path) -> None:
+    """Write the user's own copy, whole or not at all."""
+    part = part_of(target)
+    with file_errors(target):
+        part.unlink(missing_ok=True)  # of a killed run
+        try:
+            with create_private(part) as stream:
+                stream.writelines(content)
+            part.rename(target)
+        finally:
+            part.unlink(missing_ok=True)
+
+
+def warn_of_v2_keys(run: Run) -> None:
+    if v2 := api_v2.not_in_backups(run.config.cluster.settings):
+        run.ui.warn(v2.text)
+
+
+def store_snapshot(
+    run: Run, views: Views, store: Store, copy: Path | None = None
+) -> Manifest:
+    warn_of_v2_keys(run)
+    if misfit := key_misfit(run.config):
+        run.ui.warn(misfit.message)
+    with workspace.workspace_for(run.config) as work:
+        run.ui.step(f"Back up {run.config.cluster.name} to {store.where}")
+        path = work / "snapshot.db"
+        manifest = snapshot_cluster(run, views, path)
+        with run.ui.transfer("store") as progress:
+            retention = {"retention": RetentionSettings.of(run.config)}
+            stored = store.add(path, manifest.model_copy(update=retention), progress)
+        if copy:
+            own = store.read(stored.file) if stored.encrypted else read_chunks(path)
+            _copy(own, copy)
+    last_backup.remember(run.config, store, stored)
+    return stored
+
+
+def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:
+    """Save a verified snapshot of the whole cluster to ``path``.
+
+    If a member fails, the next one is asked.
+    """
+    require_one_cluster(views)
+    names = (
+        _undamaged_members(run, views)
+        if quorum_and_leader.is_corrupt(views)
+        else _members_with_quorum(views)
+    )
+    if not views:
+        views.raise_errors()
+    if not names:
+        health = cluster_health.check_health(run.config.names, views)
+        hint = health.hint("inv status; if most members are lost for good: inv recover")
+        raise Unhealthy(f"no backup: no member can commit: {health}", hint=hint)
+    failed: list[OpsError] = []
+    for name in names:
+        try:
+            manifest = snapshot_member(run, views, name, path, quorum=True)
+            # this member may have been down for a while, or no member yet
+            others = [other for other in views if other != name]
+            times = _recorded_times(run, manifest.cluster_id, others)
+            return manifest.model_copy(
+                update={"times": revision_times.completed(manifest, times)}
+            )
+        except HostError as error:
+            failed.append(error)
+            path.unlink(missing_ok=True)
+            if name != names[-1]:
+                run.ui.warn(f"{error}; trying the next member")
+    raise HostsFailed(failed, hint="no backup was made; inv status")
+
+
+def require_one_cluster(views: Views) -> None:
+    """A backup of one of several clusters would lack the writes of the others."""
+    if split := find_split(views):
+        raise Unhealthy(f"no backup: {split}", hint=split.reason.hint)
+
+
+def _recorded_times(run: Run, cluster_id: str, names: Sequence[str]) -> list[str]:
+    """At which revision the cluster was when, as each of these members has recorded."""
+    words = programs.COMMON.then('recorded_times "$1"'), str(int(cluster_id, 16))
+    answers = run.fleet.try_all(lambda host: host.run(*words), names)
+    return [done.stdout for done in answers.values()]
+
+
+def snapshot_as_it_is(run: Run, views: Views, path: Path) -> Manifest:
+    """``snapshot_cluster``; but without a quorum, or if the members' data differs, what
+    the furthest member has. All ``views`` have a status."""
+    if is_backed_up_whole(views):
+        return snapshot_cluster(run, views, path)
+    statuses = quorum_and_leader.statuses_of(views)
+    furthest = max(views, key=lambda name: (statuses[name].term, statuses[name].index))
+    return snapshot_member(run, views, furthest, path, quorum=False)
+
+
+def is_backed_up_whole(views: Views) -> bool:
+    """Whether a snapshot can have all that the cluster has committed."""
+    can_commit = any(view.can_commit for view in views.values())
+    return can_commit and not quorum_and_leader.is_corrupt(views)
+
+
+def snapshot_member(
+    run: Run, views: Mapping[str, View], name: str, path: Path, *, quorum: bool
+) -> Manifest:
+    """Save a verified snapshot of the member ``name`` to ``path``; ``quorum`` as for
+    ``take``."""
+    status = views[name].status
+    size = status.db_size if status else 0
+    require_free_space(path.parent, size)
+    with run.ui.transfer("fetch from") as progress:
+        answers = run.fleet.try_all(
+            lambda host: take(
+                host,
+                run.config.cluster.name,
+                path,
+                quorum=quorum,
+                advance=lambda done: progress(name, done, max(done, size)),
+            ),
+            [name],
+        )
+    raise_local(answers.errors.values())
+    if not answers:
+        raise answers.errors[name]
+    return answers[name]
+
+
+def _undamaged_members(run: Run, views: Views) -> list[str]:
+    """While CORRUPT is raised: the members to ask, of the majority with the same data.
+    ``Unhealthy`` without one."""
+    revision, by_member = compare_data.collect(run)
+    result = compare_data.compare(by_member, revision)
+    if len(result.good) < quorum(len(by_member.names)):
+        raise Unhealthy(
+            "no backup: the alarm CORRUPT is raised, and no majority has the same"
+            f" data: {result.reason}",
+            hint=compare_data.DIFFERS_HINT,
+        )
+    bad = f", not that of {', '.join(result.bad)}" if result.bad else ""
+    run.ui.warn(
+        "the alarm CORRUPT is raised, and is also in the backup, which has the data of"
+        f" {', '.join(result.good)}{bad}"
+    )
+    return _members_with_quorum(
+        {
+            name: view.without_alarms()
+            for name, view in views.items()
+            if name in result.good and view.has_quorum
+        }
+    )
+
+
+def _members_with_quorum(views: Mapping[str, View]) -> list[str]:
+    """The voters that can commit.
+
+    The leader comes last, because it has more to do than the others.
+    """
+    voters = quorum_and_leader.voters(views)
+    return sorted(
+        voters, key=lambda name: (voters[name].is_leader, -voters[name].applied)
+    )

@@ -1,0 +1,340 @@
+"""Finds out whether writes are missing because old data has come back, for example when
+somebody has put the machines back to a snapshot of last night.
+
+The revision of a cluster only rises. So if it is lower than a backup, a host's record
+or the data of a member that does not serve, the cluster has lost what was written in
+between. A restore begins another cluster, with another id, whatever its revisions are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import datetime
+from operator import attrgetter
+from typing import ClassVar
+
+from etcdops import programs
+from etcdops.config.settings import Config
+from etcdops.errors import OpsError, Reason, Refused
+from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
+from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, statuses_of
+from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.recovery.store.last_backup import LastBackup
+from etcdops.recovery.store.manifest import Manifest, by_age
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.hosts.probe import Probe
+from etcdops.remote.hosts.script_report import Report, optional_time
+from etcdops.remote.runs.local_record import LocalRecord
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+
+# seconds to read the database of a member that does not run
+DATA_SECONDS = "5"
+
+
+@dataclass(frozen=True)
+class Reached:
+    """The ``source`` shows that the cluster with this id was at ``revision``.
+
+    ``behind_since``: when it was first seen to have fallen behind that; it may have
+    come further again since, with other writes.
+    """
+
+    cluster_id: int
+    revision: int
+    source: str
+    behind_since: datetime | None = None
+    command: str = ""  # the command that brings this revision back
+    taken: datetime | None = None  # if it is a backup
+    fell_to: int = 0  # the revision at which it was first seen behind that, if known
+
+    def was_lost_with(self, taken: datetime, revision: int) -> bool:
+        """Whether a backup of this time and revision has some of the lost writes."""
+        since = self.behind_since
+        return since is not None and taken < since and revision > self.fell_to
+
+
+class FellBehind(LocalRecord):
+    """What the cluster was seen to have lost. Clients go on writing, so its revision
+    shows that only for a while."""
+
+    kind: ClassVar = "behind"
+    furthest: Reached
+
+
+@dataclass(frozen=True)
+class MissingWrites:
+    """The cluster is at ``revision``, and was at that of ``furthest`` before."""
+
+    revision: int
+    furthest: Reached
+    command: (
+        str  # what brings back most of the missing writes; '' if there is no backup
+    )
+
+    @property
+    def reason(self) -> Reason:
+        before = f"{self.furthest.revision} before ({self.furthest.source})"
+        fall = f"the cluster is at revision {self.revision}, but was at {before}"
+        if since := self.furthest.behind_since:
+            fall = (
+                f"the cluster was at revision {before}, and had fallen behind that on"
+                f" {since:%F %H:%M} UTC"
+            )
+        return Reason(
+            "writes are missing, because old data has come back, for example after a"
+            f" VM snapshot rollback: {fall}",
+            self.command or "look for a backup from before: inv snapshot.list",
+        )
+
+
+def of_backup(backup: Manifest) -> Reached:
+    return Reached(
+        int(backup.cluster_id or "0", 16),
+        backup.revision,
+        f"backup {backup.name}",
+        command=f"inv restore {backup.name}",
+        taken=backup.taken,
+    )
+
+
+def _scheduled(views: Mapping[str, View]) -> list[Manifest]:
+    """The newest scheduled backup on each host."""
+    schedules = filter(None, map(SCHEDULE.of, views.values()))
+    return [schedule.newest for schedule in schedules if schedule.newest]
+
+
+def _parse_record(report: Report) -> Reached | None:
+    """A host reports '17215778106634974307 211', and perhaps the time since when the
+    cluster is behind that."""
+    cluster, revision, since, *_ = [*report.get("reached", "").split(), "", "", ""]
+    if not (cluster.isdigit() and revision.isdigit()):
+        return None
+    return Reached(int(cluster), int(revision), "", optional_time(since))
+
+
+RECORD = Probe(_parse_record, programs.HIGHEST_REVISION)
+PROBES = (SCHEDULE, RECORD)  # what ``find`` reads in the views
+
+
+def of_records(views: Mapping[str, View]) -> list[Reached]:
+    """How far each host has seen the cluster come."""
+    return [
+        replace(record, source=f"record of {name}")
+        for name, view in views.items()
+        if (record := RECORD.of(view))
+    ]
+
+
+def _of_data(name: str, cluster_id: int, revision: int) -> Reached:
+    return Reached(
+        cluster_id, revision, f"data of {name}", command=f"inv restore {name}"
+    )
+
+
+def of_members_ahead(views: Mapping[str, View]) -> dict[str, Reached]:
+    """By name, the members that have changes which others lack, although these have
+    applied as much of the log.
+
+    Each entry of the log raises the revision by one at most. A member with newer data
+    than the others joins them again as soon as their log is as long as its own, and
+    keeps its data.
+    """
+    statuses = statuses_of(views)
+
+    def is_ahead(status: EndpointStatus, other: EndpointStatus) -> bool:
+        entries = max(0, status.applied - other.applied)
+        return (
+            status.cluster_id == other.cluster_id
+            and status.revision - other.revision > entries
+        )
+
+    return {
+        name: _of_data(name, status.cluster_id, status.revision)
+        for name, status in statuses.items()
+        if any(is_ahead(status, other) for other in statuses.values())
+    }
+
+
+def compare(
+    views: Mapping[str, View], reached: Sequence[Reached], own: Iterable[Manifest] = ()
+) -> MissingWrites | None:
+    """None if the cluster is as far as it has ever been, or if nobody can tell: without
+    a quorum, the members that are away may have the rest.
+
+    ``own``: the backups of this cluster, whatever id it had.
+    """
+    ahead = of_members_ahead(views)
+    now: dict[int, int] = {}
+    for name, view in views.items():
+        if view.has_quorum and view.status and name not in ahead:
+            id_ = view.status.cluster_id
+            now[id_] = max(view.status.revision, now.get(id_, 0))
+    behind = [
+        one
+        for one in reached
+        if one.cluster_id in now
+        and (one.behind_since or one.revision > now[one.cluster_id])
+    ]
+    if not behind:
+        return None
+    furthest = max(behind, key=attrgetter("revision"))
+    revision = now[furthest.cluster_id]
+    furthest = replace(furthest, fell_to=max(one.fell_to for one in behind))
+
+    def has_missing_writes(one: Reached) -> bool:
+        if one.taken and furthest.was_lost_with(one.taken, one.revision):
+            return True
+        return one.revision > revision or one.revision == furthest.revision
+
+    useful = [
+        one
+        for one in reached
+        if one.command
+        and one.cluster_id == furthest.cluster_id
+        and has_missing_writes(one)
+    ]
+    newest = max(useful, key=lambda one: (one.revision, bool(one.taken)), default=None)
+    if not newest or newest.taken:  # what a member has now is newer than any backup
+        newest = _under_later_id(newest or furthest, own) or newest
+    return MissingWrites(revision, furthest, newest.command if newest else "")
+
+
+def _under_later_id(best: Reached, own: Iterable[Manifest]) -> Reached | None:
+    """The newest backup with another id, if it is newer than ``best``.
+
+    A restore gives the cluster a new id. But the old id comes back with old data, and
+    with a pod of kubeadm that starts without any. Where ``best`` has no date, its
+    revision decides: a restore raises the revisions.
+    """
+    later = [
+        backup
+        for backup in own
+        if of_backup(backup).cluster_id != best.cluster_id
+        and (
+            backup.taken > best.taken if best.taken else backup.revision > best.revision
+        )
+    ]
+    return of_backup(max(later, key=by_age)) if later else None
+
+
+def find(
+    run: Run, views: Views, backups: Sequence[Manifest] = ()
+) -> MissingWrites | None:
+    """Compare the cluster with its ``backups``, the last one that this machine has
+    made, the hosts' records, the data of members that do not serve, and what an earlier
+    run has found.
+
+    ``views`` must have the answers to ``PROBES``. Without ``backups``, the store is
+    read only if writes seem to be missing.
+    """
+    last = LastBackup.read(run.config)
+    seen = FellBehind.read(run.config)
+    known = [*backups, *([last.manifest] if last else []), *_scheduled(views)]
+    reached = [
+        *of_records(views),
+        *of_members_ahead(views).values(),
+        *_silent_members(run, views),
+        *([seen.furthest] if seen else []),
+    ]
+    if not compare(views, [*map(of_backup, known), *reached]):
+        return None
+    # The cluster may have come that far only after its members were asked. After a
+    # successful health check, a member has everything from before that.
+    ask_members(run, list(views))
+    if not backups:
+        from etcdops.recovery.store.choose import (
+            open_store,  # `inv status` is faster so
+        )
+
+        with suppress(OpsError), open_store(run.config) as store:
+            known += store.manifests()
+    reached = [*map(of_backup, known), *reached]
+    own = [
+        backup
+        for backup in known
+        if (backup.cluster, backup.purpose) == (run.config.cluster.name, "backup")
+        and backup.addresses & run.config.peer_hosts
+    ]
+    missing = compare(ask_members(run, list(views)), reached, own)
+    if missing and not (seen and seen.furthest.revision == missing.furthest.revision):
+        _remember(run, missing)
+    return missing
+
+
+def _remember(run: Run, missing: MissingWrites) -> None:
+    # Its way may no longer work later: the backup may be deleted.
+    furthest = replace(missing.furthest, command="")
+    if not furthest.behind_since:
+        furthest = replace(furthest, behind_since=run.now(), fell_to=missing.revision)
+    with suppress(OpsError):  # not everybody may write beside config.yaml
+        FellBehind(furthest=furthest).write(run.config)
+
+
+def known_loss(config: Config) -> Reached | None:
+    """How far the cluster had come when it was last found to have lost writes."""
+    seen = FellBehind.read(config)
+    return seen.furthest if seen else None
+
+
+def backups_to_keep(config: Config, backups: Iterable[Manifest]) -> list[Manifest]:
+    """The backup that has most of the missing writes, if there is one: it must not be
+    deleted."""
+    seen = FellBehind.read(config)
+    if not seen:
+        return []
+    useful = [
+        backup
+        for backup in backups
+        if backup.cluster_id == f"{seen.furthest.cluster_id:x}"
+        and seen.furthest.was_lost_with(backup.taken, backup.revision)
+    ]
+    return sorted(useful, key=attrgetter("revision"))[-1:]
+
+
+def refuse_to_set_aside(run: Run, name: str) -> None:
+    """``Refused`` if the cluster lacks writes that the data of the member ``name`` may
+    have."""
+    views = ask_members(run, queries="health status", also=PROBES)
+    view = views.get(name)
+    if not view or (view.has_quorum and not of_members_ahead(views)):
+        return  # its host cannot be changed now, or it has the same as the others
+    data = run.fleet.try_all(data_of, [name]).get(name)
+    # an etcd that hangs does not tell what it has
+    missing = find(run, views) if data or view.hangs else None
+    if not missing or (data and data.cluster_id != missing.furthest.cluster_id):
+        return
+    reason = missing.reason
+    raise Refused(
+        f"its data may be all that is left of them: {reason.message}",
+        host=name,
+        hint=(
+            f"{reason.hint}; or, if nobody needs these writes, on that host:"
+            " systemctl stop etcd; mv /var/lib/etcd/default.etcd"
+            " /var/lib/etcd/default.etcd.old; then the same command again"
+        ),
+        kind="last-copy-of-writes",
+    )
+
+
+def _silent_members(run: Run, views: Views) -> list[Reached]:
+    names = [name for name, view in views.items() if not view.status]
+    if not names or not has_quorum(views):
+        return []
+    return [answer for answer in run.fleet.try_all(data_of, names).values() if answer]
+
+
+def data_of(host: Host) -> Reached | None:
+    """How far the data of the member on ``host`` goes, whether it serves or not; None
+    if that cannot be read."""
+    values = Report(
+        host.run_with_credentials(programs.DATA_REVISION, DATA_SECONDS).stdout
+    )
+    try:
+        # metrics may have it as 1.2e+06
+        revision = int(float(values["revision"]))
+        return _of_data(host.name, int(values["cluster"], 16), revision)
+    except (KeyError, ValueError):
+        return None

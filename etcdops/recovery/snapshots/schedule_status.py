@@ -1,0 +1,155 @@
+"""What the hosts report of their scheduled backups, and whether the newest one is
+overdue."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from operator import attrgetter
+from typing import Any
+
+from etcdops import programs
+from etcdops.errors import OpsError, Reason
+from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.output import format_duration
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.hosts.probe import Probe
+from etcdops.remote.hosts.script_report import Report
+
+# by which a backup may be late: as long as making it may take
+GRACE = timedelta(hours=1)
+
+
+@dataclass(frozen=True)
+class HostSchedule:
+    """The schedule that is installed on one host, and the ``newest`` backup there."""
+
+    every: timedelta
+    unchanged_for: timedelta
+    timer_runs: bool
+    last_run_failed: bool
+    newest: Manifest | None
+    age: timedelta  # of the newest backup
+    # the name of a backup that is dated later than the host's clock; it is never the
+    # newest
+    from_future: str
+    taken: tuple[datetime, ...]  # when each backup there was made
+
+
+def parse(report: Report) -> HostSchedule | None:
+    """``None`` if no schedule is installed on the host."""
+    answers = report.texts("answer")
+    if "schedule" not in answers:
+        return None
+    values = dict(line.split("=", 1) for line in answers["schedule"].splitlines())
+    now = datetime.fromtimestamp(int(values["now"]), UTC)
+    newest = None
+    with suppress(KeyError, OpsError):  # without a readable manifest it is no backup
+        newest = Manifest.load(answers["backup"].encode(), "the newest backup")
+    return HostSchedule(
+        every=timedelta(seconds=int(values.get("every") or 0)),
+        unchanged_for=now - datetime.fromtimestamp(int(values["since"]), UTC),
+        timer_runs=values.get("timer") == "active",
+        last_run_failed=values.get("service") == "failed",
+        newest=newest,
+        age=now - newest.taken if newest else timedelta(),
+        from_future=values.get("future", ""),
+        taken=tuple(
+            datetime.strptime(f"{time}Z", "%Y%m%d%H%M%S%z")
+            for time in values.get("taken", "").split()
+        ),
+    )
+
+
+SCHEDULE = Probe(parse, programs.SCHEDULE_STATUS)
+
+
+@dataclass(frozen=True)
+class ScheduleStatus:
+    """The scheduled backups of a cluster.
+
+    ``reasons``: what is wrong with them, one line each.
+    """
+
+    every: timedelta
+    newest: Manifest | None
+    age: timedelta
+    overdue: bool
+    reasons: tuple[Reason, ...]
+    some_silent: bool = False  # hosts that do not answer may have backups, too
+
+    def document(self, back_to: datetime | None) -> dict[str, Any]:
+        """For `inv status --json`.
+
+        ``back_to``: how far back a restore can go.
+        """
+        row = {
+            "every_s": int(self.every.total_seconds()),
+            "overdue": self.overdue,
+            "reasons": [str(reason) for reason in self.reasons],
+        }
+        if newest := self.newest:
+            row |= {
+                "name": newest.name,
+                "member": newest.member,
+                "taken": newest.taken.isoformat(),
+                "age_s": int(self.age.total_seconds()),
+                "revision": newest.revision,
+                "since": newest.since and newest.since.isoformat(),
+                "back_to": back_to and back_to.isoformat(),
+            }
+        return row
+
+
+def summarize(views: Views) -> ScheduleStatus | None:
+    """Find the newest backup on any host, and what is wrong; ``None`` if no host has a
+    schedule."""
+    schedules = views.map(SCHEDULE.of)
+    installed = [schedule for schedule in schedules.values() if schedule]
+    if not installed:
+        return None
+    every = max(schedule.every for schedule in installed)
+    with_backup = [schedule for schedule in installed if schedule.newest]
+    youngest = min(with_backup or installed, key=attrgetter("age"))
+    newest = youngest.newest
+    age = youngest.age
+    limit = every + min(GRACE, every / 4)
+    # A schedule that was installed a moment ago has not missed a backup yet.
+    unchanged_for = min(schedule.unchanged_for for schedule in installed)
+    overdue = unchanged_for > limit and (newest is None or age > limit)
+    reasons = list(_reasons(schedules))
+    if overdue:
+        where = " on the hosts that answer" if views.errors else ""
+        late = (
+            f"the newest backup{where} is {format_duration(age)} old"
+            if newest
+            else f"there is no backup{where}"
+        )
+        reasons.append(
+            Reason(
+                f"{late}, and one is due every {format_duration(every)}",
+                "journalctl -u etcdops-backup on the hosts says why",
+            )
+        )
+    return ScheduleStatus(
+        every, newest, age, overdue, tuple(reasons), bool(views.errors)
+    )
+
+
+def _reasons(schedules: Mapping[str, HostSchedule | None]) -> Iterator[Reason]:
+    for name, schedule in schedules.items():
+        if schedule is None:
+            what = "makes no scheduled backups, but other hosts do"
+            yield Reason(what, "inv snapshot.schedule", name)
+            continue
+        if future := schedule.from_future:
+            way = f"check the clock of {name}, and if it is right, delete that backup"
+            yield Reason(f"its backup {future} is dated in the future", way, name)
+        if not schedule.timer_runs:
+            what = "the timer of its scheduled backups does not run"
+            yield Reason(what, "inv snapshot.schedule", name)
+        elif schedule.last_run_failed:
+            way = "journalctl -u etcdops-backup on the host says why"
+            yield Reason("its last scheduled backup failed", way, name)

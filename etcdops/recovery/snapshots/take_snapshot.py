@@ -1,0 +1,172 @@
+"""Takes a snapshot of one member: its host saves the snapshot and sends it here, and
+both ends verify it."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+
+from etcdops import __version__, programs
+from etcdops.errors import DamagedData, HostError, OpsError
+from etcdops.formats.etcd.etcdctl_output import parse_object, parse_view
+from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.verify import (
+    RecordedMember,
+    SnapshotInfo,
+    verify_snapshot,
+)
+from etcdops.formats.etcd_files.wal_entries import last_entry_in
+from etcdops.recovery.snapshots import temporary_certificates
+from etcdops.recovery.store.fetch_file import fetch_file
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster import compare_data
+from etcdops.remote.cluster.compare_data import MemberData
+from etcdops.remote.hosts.script_report import decode
+from etcdops.remote.ssh import Completed, Host
+
+
+def take(
+    host: Host,
+    cluster: str,
+    target: Path,
+    *,
+    quorum: bool,
+    advance: Callable[[int], object],
+) -> Manifest:
+    """Save a snapshot of the running member on ``host`` to the new file ``target``.
+
+    With ``quorum``, it contains everything that the cluster had committed when this
+    function was called; without, what this member has. ``advance``: as for
+    ``fetch_file``. ``HostError`` if the host failed, so that another member may
+    succeed; any other ``OpsError`` if the control machine failed.
+    """
+    script = partial(
+        host.run_with_credentials,
+        programs.SNAPSHOT,
+        "l" if quorum else "s",
+    )
+    report, info = fetch(host, script, target, advance)
+    if info.revision < int(report["asked"]):
+        raise HostError(
+            f"its snapshot is stale: revision {info.revision}, while the cluster was at"
+            f" {report['asked']}",
+            host=host.name,
+        )
+    data = MemberData()
+    with suppress(OpsError):  # without an answer the backup is still good
+        data = compare_data.ask(host, info.revision)  # a test restore compares that
+    manifest = manifest_of(host, cluster, report, info, data)
+    return manifest.model_copy(update={"entry": last_entry_in(target)})
+
+
+def save_stopped_member(
+    host: Host,
+    cluster: str,
+    program_folder: str,
+    target: Path,
+    log: wal.Wal,
+    log_end: int,
+) -> tuple[Manifest, bool]:
+    """Save a snapshot of the stopped member on ``host``, with everything that is in its
+    write-ahead ``log``.
+
+    Also returns whether its database has entries that the WAL lacks. Then the snapshot
+    has only committed entries.
+
+    The etcd in ``program_folder`` starts a copy of its data for that. ``log_end`` is
+    the number of bytes of complete records in the last file of the WAL.
+    """
+    if log.is_damaged:
+        raise HostError(
+            "its write-ahead log is damaged: a record has a wrong checksum",
+            host=host.name,
+        )
+    record = "".join(f"\\{byte:03o}" for byte in log.commit_record())
+    arguments = (
+        programs.SAVE_STOPPED_MEMBER,
+        str(temporary_certificates.START_TIMEOUT),
+        str(log_end),
+        record,
+        program_folder,
+    )
+    script = partial(host.run, *arguments, stdin=temporary_certificates.certificates())
+    report, info = fetch(host, script, target)
+    data = (
+        compare_data.from_fields(report)
+        if report["revision"] == str(info.revision)
+        else MemberData()
+    )
+    # a WAL that is gone tells no ids
+    identity = parse_object(decode(report.get("identity", "")))
+    for name, id_ in (("cluster_id", log.cluster_id), ("member_id", log.member_id)):
+        report[name] = str(id_ or int(identity.get(name, "0"), 16))
+    return manifest_of(host, cluster, report, info, data), bool(report["ahead"])
+
+
+def fetch(
+    host: Host,
+    script: Callable[..., Completed],
+    target: Path,
+    advance: Callable[[int], object] = lambda done: None,
+) -> tuple[dict[str, str], SnapshotInfo]:
+    """Run a script that sends a snapshot, and write that to the new file ``target``.
+
+    Returns what the script reports, and what the verified snapshot contains.
+    """
+    report = fetch_file(host, script, target, advance)
+    try:
+        return report, verify_snapshot(target)
+    except DamagedData as error:
+        # etcd copies damaged pages without noticing
+        what = error.message.removeprefix(f"{target}: ")
+        raise HostError(
+            f"its snapshot {what}; its own database may have the same damage",
+            host=host.name,
+        ) from None
+
+
+def manifest_of(
+    host: Host,
+    cluster: str,
+    report: dict[str, str],
+    info: SnapshotInfo,
+    data: MemberData,
+) -> Manifest:
+    member_list = decode(report["members"])
+    members = tuple(
+        RecordedMember(
+            f"{member.id:x}",
+            member.name,
+            member.peer_urls,
+            member.client_urls,
+            member.learner,
+        )
+        for member in parse_view({"members": member_list}, {}).members or ()
+    )
+    return Manifest(
+        cluster=cluster,
+        cluster_id=f"{int(report['cluster_id']):x}",
+        token=report["token"],
+        member=host.name,
+        member_id=f"{int(report['member_id']):x}",
+        etcd_version=report["version"],
+        # by the host's clock: a laptop may be hours behind
+        taken=datetime.fromtimestamp(int(report["taken"]), UTC),
+        revision=info.revision,
+        digits=f"{secrets.randbelow(10_000):04}",
+        keys=data.keys,
+        hash=data.hash,
+        compact_revision=data.compact_revision,
+        members=members or info.members,
+        times=tuple(decode(report["times"]).splitlines()),
+        scheduled="scheduled" in report,
+        size=info.size,
+        sha256=info.sha256,
+        tool_version=__version__,
+        stored_size=info.size,
+        stored_sha256=info.sha256,
+    )

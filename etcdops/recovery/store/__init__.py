@@ -1,0 +1,1 @@
+"""The files of a store, and the places that keep them: a folder, SFTP or S3."""

@@ -1,0 +1,140 @@
+"""Replaces the segments of each hour by few tar files, so that the store stays quick to
+list. The segments go in as they are, so this needs no secret key."""
+
+from __future__ import annotations
+
+import io
+import tarfile
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from itertools import chain, groupby
+
+from etcdops.errors import OpsError
+from etcdops.output import MIB
+from etcdops.recovery.store.archive.file_names import (
+    BUNDLE,
+    FOLDER,
+    STOP,
+    ArchiveFile,
+    WalRange,
+    hour_of,
+)
+from etcdops.recovery.store.archive.segments import MAX_SIZE
+from etcdops.recovery.store.store import Store
+
+BUNDLE_SIZE = 16 * MIB  # bytes, which are in memory at once
+
+
+def bundle_segments(store: Store, *wals: WalRange) -> None:
+    """All bundles are made before the first segment is deleted, so a store that refuses
+    that gets each of them once. Segments beside their bundle do no harm, and a later
+    run deletes them."""
+    bundled: list[ArchiveFile] = []
+    for files in chain(*map(to_bundle, wals)):
+        with _unless_gone(store, files):
+            _bundle(store, files)
+            bundled += files
+    # the older ones first, because their locks end first
+    for bundle, files in chain(*map(left_beside_bundles, wals)):
+        with _unless_gone(store, [bundle, *files]):
+            _delete_copies(store, bundle, files)
+    for file in bundled:
+        store.delete(file.path)
+
+
+@contextmanager
+def _unless_gone(store: Store, files: Sequence[ArchiveFile]) -> Iterator[None]:
+    """An error does not count if another run has deleted one of these files."""
+    try:
+        yield
+    except OpsError:
+        if {file.name for file in files} <= store.files(FOLDER).keys():
+            raise
+
+
+def _delete_copies(
+    store: Store, bundle: ArchiveFile, files: Sequence[ArchiveFile]
+) -> None:
+    """Delete those segments whose very bytes are in the bundle."""
+    inside = dict(segments_in(bundle, read_whole(store, bundle)))
+    for file in files:
+        if file.name in inside and read_whole(store, file) == inside[file.name]:
+            store.delete(file.path)
+
+
+def _bundle(store: Store, files: Sequence[ArchiveFile]) -> None:
+    content = io.BytesIO()
+    with tarfile.open(fileobj=content, mode="w") as bundle:
+        for file in files:
+            segment = read_whole(store, file)
+            member = tarfile.TarInfo(file.name)
+            member.size = len(segment)
+            bundle.addfile(member, io.BytesIO(segment))
+    end = max(file.end for file in files)
+    store.put(replace(files[0], end=end, kind=BUNDLE).path, content.getvalue())
+
+
+def left_beside_bundles(wal: WalRange) -> list[tuple[ArchiveFile, list[ArchiveFile]]]:
+    """Each bundle with the segments of its hour whose entries it has, if there are
+    any."""
+    by_hour = defaultdict(list)
+    for segment in _segments_of(wal):
+        by_hour[hour_of(segment.end.time)].append(segment)
+    pairs = []
+    for bundle in (file for file in wal.files if file.kind == BUNDLE):
+        inside = [
+            segment
+            for segment in by_hour[hour_of(bundle.end.time)]
+            if bundle.first <= segment.first and segment.end <= bundle.end
+        ]
+        if inside:
+            pairs.append((bundle, inside))
+    return pairs
+
+
+def _segments_of(wal: WalRange) -> list[ArchiveFile]:
+    return [file for file in wal.files if file.kind not in (BUNDLE, STOP)]
+
+
+def to_bundle(wal: WalRange) -> Iterator[Sequence[ArchiveFile]]:
+    """The segments of each bundle to make, of the hours that are over."""
+    present = hour_of(wal.end.time)
+    bundled = {file for _, files in left_beside_bundles(wal) for file in files}
+    segments = [file for file in _segments_of(wal) if file not in bundled]
+    for hour, of_hour in groupby(segments, key=lambda file: hour_of(file.end.time)):
+        if hour < present:
+            yield from (files for files in _up_to_size(of_hour) if len(files) > 1)
+
+
+def _up_to_size(segments: Iterable[ArchiveFile]) -> Iterator[list[ArchiveFile]]:
+    files: list[ArchiveFile] = []
+    size = last = 0
+    for segment in segments:
+        # where a bundle has the entries in between, the segments have a gap
+        if files and (size + segment.size > BUNDLE_SIZE or segment.first > last + 1):
+            yield files
+            files = []
+            size = last = 0
+        files.append(segment)
+        size += segment.size
+        last = max(last, segment.end.entry)
+    yield files
+
+
+def read_whole(store: Store, file: ArchiveFile) -> bytes:
+    if file.size > MAX_SIZE:
+        raise OpsError(f"{file.name}: is damaged: it is too large for a segment")
+    return b"".join(store.read(file.path))
+
+
+def segments_in(file: ArchiveFile, content: bytes) -> Iterator[tuple[str, bytes]]:
+    """The name and the content of each segment in a bundle."""
+    try:
+        with tarfile.open(fileobj=io.BytesIO(content), mode="r:") as bundle:
+            for member in bundle:
+                if stream := bundle.extractfile(member):
+                    yield member.name, stream.read()
+    except tarfile.TarError as error:
+        raise OpsError(f"{file.name}: is damaged: {error}") from None

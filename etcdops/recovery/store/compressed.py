@@ -1,0 +1,80 @@
+"""Compresses the snapshots in any store with gzip, before they are encrypted.
+
+An older release does not know NAME.db.gz, and misses NAME.db. So it reports such a
+backup as damaged, and neither restores nor deletes it.
+"""
+
+from __future__ import annotations
+
+import gzip
+from collections.abc import Callable
+from pathlib import Path
+
+from etcdops.atomic_file import CHUNK, create_private, file_errors, read_chunks
+from etcdops.config.settings import BackupSection
+from etcdops.errors import DamagedData
+from etcdops.output import Progress
+from etcdops.recovery.store.encrypted import EncryptedStore
+from etcdops.recovery.store.fetch_file import require_free_space
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.store import Store, stored_as
+from etcdops.recovery.store.unpack import UNREADABLE
+
+LEVEL = 6  # as the program gzip
+
+
+class CompressedStore(EncryptedStore):
+    """Compresses and encrypts what is added to ``store``, as far as ``section`` asks
+    for that. What is fetched is decompressed as its manifest says."""
+
+    def __init__(
+        self, store: Store, section: BackupSection, resolve: Callable[[str], Path]
+    ) -> None:
+        super().__init__(store, section.age, resolve)
+        self._compress = section.compress
+
+    def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
+        if not self._compress:
+            return super().add(source, manifest, progress)
+        compressed = source.with_name(f".{source.name}.gz")
+        try:
+            with (
+                file_errors(compressed),
+                create_private(compressed) as file,
+                gzip.GzipFile(f"{manifest.name}.db", "wb", LEVEL, file) as stream,
+            ):
+                stream.writelines(read_chunks(source))
+            manifest = stored_as(compressed, manifest, compressed=True)
+            return super().add(compressed, manifest, progress)
+        finally:
+            compressed.unlink(missing_ok=True)
+
+    def fetch(self, manifest: Manifest, target: Path, progress: Progress) -> None:
+        if not manifest.compressed:
+            super().fetch(manifest, target, progress)
+            return
+        require_free_space(target.parent, manifest.stored_size + manifest.size)
+        compressed = target.with_name(f".{target.name}.gz")
+        try:
+            super().fetch(manifest, compressed, progress)
+            with file_errors(target):
+                _decompress(compressed, target, manifest)
+        except BaseException:  # also after Ctrl-C, no part of a database may stay
+            target.unlink(missing_ok=True)
+            raise
+        finally:
+            compressed.unlink(missing_ok=True)
+
+
+def _decompress(compressed: Path, target: Path, manifest: Manifest) -> None:
+    """Write no more bytes than ``manifest`` names: free space was checked for these."""
+    try:
+        with gzip.open(compressed) as stream, create_private(target) as file:
+            while chunk := stream.read(CHUNK):
+                if file.tell() + len(chunk) > manifest.size:
+                    raise gzip.BadGzipFile(f"it has more than {manifest.size} bytes")
+                file.write(chunk)
+    except UNREADABLE as error:
+        raise DamagedData(
+            f"{manifest.file}: cannot be decompressed: {error}", hint=DamagedData.HINT
+        ) from None

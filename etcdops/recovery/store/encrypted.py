@@ -1,0 +1,100 @@
+"""Encrypts the snapshots in any store with age (https://age-encryption.org).
+
+Manifests are not encrypted, so listing and pruning need no key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+from etcdops.atomic_file import create_private, file_errors
+from etcdops.config.settings import AgeSection
+from etcdops.output import Progress
+from etcdops.recovery.store.age_keys import AgeKeys, load_pyrage, not_decrypted
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.store import Store, stored_as
+
+
+class EncryptedStore(Store):
+    """Encrypts what is added to ``store``, unless ``section`` is None, and decrypts
+    what is fetched from it.
+
+    A store may contain both kinds of backups: encryption may have been set up later, or
+    removed.
+    """
+
+    def __init__(
+        self, store: Store, section: AgeSection | None, resolve: Callable[[str], Path]
+    ) -> None:
+        """``UsageError`` if pyrage is not installed."""
+        super().__init__(store.where)
+        self.archived = store.archived
+        self._store = store
+        self._keys = AgeKeys(section, resolve)
+
+    def files(self, folder: str = "") -> dict[str, int]:
+        return self._store.files(folder)
+
+    def read(self, name: str) -> Iterator[bytes]:
+        return self._store.read(name)
+
+    def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
+        return self._store.prefetch(files)
+
+    def put(self, name: str, content: bytes) -> None:
+        """As it is: the WAL encrypts each of its segments by itself."""
+        self._store.put(name, content)
+
+    def delete(self, name: str) -> None:
+        self._store.delete(name)
+
+    def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
+        """Encrypt ``source`` to a file beside it, and store that.
+
+        The stored manifest describes the encrypted file.
+        """
+        if not self._keys.recipients:
+            return self._store.add(source, manifest, progress)
+        pyrage = load_pyrage()
+        target = source.with_name(f".{source.name}.age")
+        try:
+            with file_errors(target):
+                create_private(target).close()
+                try:
+                    pyrage.encrypt_file(str(source), str(target), self._keys.recipients)
+                except pyrage.EncryptError as error:  # also for a full disk
+                    raise OSError(str(error)) from None
+            manifest = stored_as(
+                target, manifest, encrypted=True, recipients=self._keys.public_keys
+            )
+            return self._store.add(target, manifest, progress)
+        finally:
+            target.unlink(missing_ok=True)
+
+    def fetch(self, manifest: Manifest, target: Path, progress: Progress) -> None:
+        if not manifest.encrypted:
+            super().fetch(manifest, target, progress)
+            return
+        # before the download, which may take long
+        identities = self._keys.identities(manifest.name)
+        pyrage = load_pyrage()
+        encrypted = target.with_name(f".{target.name}.age")
+        try:
+            super().fetch(manifest, encrypted, progress)
+            with file_errors(target):
+                create_private(target).close()
+                pyrage.decrypt_file(str(encrypted), str(target), identities)
+        except BaseException as error:
+            target.unlink(missing_ok=True)
+            if not isinstance(error, pyrage.DecryptError):
+                raise
+            raise not_decrypted(manifest.file, error) from None
+        finally:
+            encrypted.unlink(missing_ok=True)
+
+    def remove(self, manifest: Manifest) -> None:
+        self._store.remove(manifest)
+
+    def close(self) -> None:
+        self._store.close()

@@ -1,0 +1,172 @@
+"""A store in a folder of another host, over SSH. The login needs no right but SFTP."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING
+
+from etcdops.atomic_file import read_chunks
+from etcdops.config.settings import SftpSection, SshSection
+from etcdops.errors import HostError, OpsError
+from etcdops.output import Progress
+from etcdops.recovery.store.manifest import FILE_NAME, Manifest
+from etcdops.recovery.store.store import (
+    DeletionRefused,
+    Store,
+    checked,
+    own_part,
+    sha256,
+)
+
+if TYPE_CHECKING:
+    from etcdops.remote.ssh.sftp import Sftp
+
+# seconds until an unfinished file counts as a killed run's, even if the two clocks
+# differ
+ABANDONED = 24 * 3600.0
+
+
+class SftpStore(Store):
+    """A folder on an SFTP server. If the store creates it, only its owner can read it.
+
+    A file is written as NAME.part, verified, and renamed; the manifest last.
+    """
+
+    def __init__(
+        self, section: SftpSection, ssh: SshSection, resolve: Callable[[str], Path]
+    ) -> None:
+        super().__init__(f"sftp://{section.host}/{section.path.lstrip('/')}")
+        self._section = section
+        self._ssh = ssh
+        self._resolve = resolve
+        self._sftp: Sftp | None = None
+
+    def files(self, folder: str = "") -> dict[str, int]:
+        with self._open() as sftp:
+            files = sftp.listing(self._path(folder))
+        return {name: file.size for name, file in files.items()}
+
+    def read(self, name: str) -> Iterator[bytes]:
+        with self._open() as sftp:
+            yield from sftp.chunks(self._path(name))
+
+    def prefetch(self, files: Mapping[str, int]) -> dict[str, bytes]:
+        sizes = {self._path(name): size for name, size in files.items()}
+        with self._open() as sftp:
+            contents = sftp.read_together(sizes)
+        return {
+            name: content
+            for name in files
+            if (content := contents.get(self._path(name)))
+        }
+
+    def put(self, name: str, content: bytes) -> None:
+        path = self._path(name)
+        part = own_part(path)
+        with self._open() as sftp:
+            if sftp.size(path) == len(content):
+                return
+            sftp.make_folder(str(PurePosixPath(path).parent))
+            sftp.write(part, [content])
+            if sftp.exists(path):
+                sftp.replace(part, path)
+            else:
+                sftp.rename(part, path)
+
+    def delete(self, name: str) -> None:
+        from etcdops.remote.ssh.sftp import NoPermission
+
+        try:
+            with self._open() as sftp:
+                sftp.remove(self._path(name))
+        except NoPermission as error:
+            message = f"a deletion was refused: {error}"
+            raise DeletionRefused(message, hint=error.hint) from None
+
+    def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
+        with self._open() as sftp:
+            sftp.make_folder(self._section.path)
+            target = self._path(manifest.file)
+            document = self._path(manifest.document)
+            own = [document, target, f"{target}.part", f"{document}.part"]
+            files = sftp.listing(self._section.path)
+            unfinished = [
+                self._path(name)
+                for name, file in files.items()
+                if name.endswith(".part")
+                and FILE_NAME.fullmatch(name.removesuffix(".part"))
+                and file.written < time.time() - ABANDONED
+            ]
+            # Of a run that was killed: a backup that a member has made keeps its name
+            # when it is sent again.
+            if manifest.document not in files:
+                unfinished += own
+            for path in unfinished:
+                sftp.remove(path)
+            try:
+                self._write(
+                    sftp,
+                    target,
+                    checked(read_chunks(source), manifest, progress),
+                    manifest.stored_sha256,
+                )
+                self._write(
+                    sftp, document, [manifest.dump()], sha256([manifest.dump()])
+                )
+            except BaseException:  # also after Ctrl-C, no half backup may stay
+                with suppress(OpsError):
+                    for path in own:
+                        sftp.remove(path)
+                raise
+        return manifest
+
+    def remove(self, manifest: Manifest) -> None:
+        with self._open() as sftp:
+            sftp.remove(self._path(manifest.document))
+            sftp.remove(self._path(manifest.file))
+
+    def close(self) -> None:
+        if self._sftp is not None:
+            self._sftp.close()
+
+    @contextmanager
+    def _open(self) -> Iterator[Sftp]:
+        """The connection, opened if there is none or if it was lost.
+
+        Errors name the host and backup.sftp.
+        """
+        from etcdops.remote.ssh.sftp import Sftp
+
+        section = self._section
+        try:
+            if self._sftp is None or not self._sftp.alive:
+                self._sftp = Sftp(
+                    self._ssh, self._resolve, section.host, section.user, section.port
+                )
+            yield self._sftp
+        except HostError as error:
+            if error.host:
+                raise
+            hint = "check backup.sftp in config.yaml: host, port, user and path"
+            if error.hint:
+                hint = f"{error.hint}; {hint}"
+            raise type(error)(error.message, hint=hint, host=section.host) from None
+
+    def _write(
+        self, sftp: Sftp, path: str, chunks: Iterable[bytes], expected: str
+    ) -> None:
+        """Write ``path``.part, and give it its final name if its SHA-256 is
+        ``expected``."""
+        sftp.write(f"{path}.part", chunks)
+        if not sftp.is_sha256(f"{path}.part", expected):
+            raise HostError(
+                f"{path}: was written, but other bytes were read back",
+                hint="check the disk of that host",
+            )
+        sftp.rename(f"{path}.part", path)
+
+    def _path(self, name: str) -> str:
+        return str(PurePosixPath(self._section.path) / name)

@@ -1,0 +1,91 @@
+"""The private folder in which each run prepares its snapshots."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from etcdops import atomic_file
+from etcdops.atomic_file import file_errors
+from etcdops.config.settings import Config
+from etcdops.errors import OpsError
+
+WORKSPACE = ".work-"
+KEPT_CHANGES = ".changes-"  # past/kept_changes.py
+KEPT_SECONDS = 3600
+LOCK_TIMEOUT = 60.0  # seconds; another run may be copying its backup to this disk
+
+_in_use: set[Path] = set()  # the workspaces of this process
+
+
+def workspace_for(config: Config) -> AbstractContextManager[Path]:
+    """The workspace of a run: on the disk of the backups, because it may need as much
+    space as they do.
+
+    If backups are encrypted, others may read that disk, or it is a synced folder. Then
+    it is beside config.yaml.
+    """
+    folder = config.resolve(config.backup.dir)
+    if config.backup.age:
+        # a plain snapshot of a run that was killed before backup.age was set
+        _delete_unused(folder)
+        folder = config.resolve(".etcdops/work")
+    return workspace(folder)
+
+
+@contextmanager
+def workspace(folder: Path) -> Iterator[Path]:
+    """A private folder in ``folder`` for one run, deleted afterwards.
+
+    Those of killed runs are deleted now.
+    """
+    atomic_file.secret_folder(folder)
+    _delete_unused(folder)
+    with ExitStack() as lock:
+        own = _new_folder(folder, lock)
+        _in_use.add(own)
+        try:
+            yield own
+        finally:
+            shutil.rmtree(own, ignore_errors=True)
+            _in_use.discard(own)
+
+
+def delete_own_workspaces() -> None:
+    """For a process that ends while another of its threads is making a backup."""
+    for own in list(_in_use):
+        shutil.rmtree(own, ignore_errors=True)
+
+
+def _delete_unused(folder: Path) -> None:
+    for kept in folder.glob(f"{KEPT_CHANGES}*"):
+        with suppress(OSError):  # another run may delete it now
+            if abs(time.time() - kept.stat().st_mtime) > KEPT_SECONDS:
+                kept.unlink()
+    for old in folder.glob(f"{WORKSPACE}*"):
+        # a run that is alive holds the lock
+        with suppress(OpsError), atomic_file.locked(old, 0):
+            shutil.rmtree(old, ignore_errors=True)
+
+
+def _new_folder(folder: Path, lock: ExitStack) -> Path:
+    """A new private folder in ``folder``, locked until ``lock`` is closed.
+
+    Until it is locked, another run may take it for one of a killed run and delete it.
+    Then the next one is tried.
+    """
+    while True:
+        with file_errors(folder):
+            own = Path(tempfile.mkdtemp(prefix=WORKSPACE, dir=folder))
+        try:
+            lock.enter_context(atomic_file.locked(own, LOCK_TIMEOUT))
+        except OpsError:
+            if own.exists():
+                own.rmdir()
+                raise
+        if own.exists():
+            return own

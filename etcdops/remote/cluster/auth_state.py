@@ -1,0 +1,63 @@
+"""Whether etcd's authentication is on."""
+
+from __future__ import annotations
+
+import base64
+from contextlib import suppress
+from dataclasses import dataclass
+
+from etcdops.errors import OpsError
+from etcdops.pki import read_certificate
+from etcdops.remote.hosts.run_etcdctl import run_client
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+
+# etcd refuses an unknown user only if authentication is on; 3.4 has no `auth status`.
+IS_ON_SCRIPT = r"""
+said=$(ETCDCTL_USER=etcdops-nobody ETCDCTL_PASSWORD=none \
+    $CLIENT --command-timeout=10s get etcdops 2>&1) ||
+case $said in
+*'invalid user ID or password'*) report on yes ;;
+*) echo "$said" | grep -v '^{' | tail -n 1 >&2 && exit 1 ;;
+esac
+"""
+STATE_SCRIPT = r"""
+variable ETCD_CLIENT_CERT_AUTH
+report required "$value"
+certificate=$(sed -n '/BEGIN CERT/,/END CERT/p' $pair.pem 2>/dev/null | base64 -w0)
+report certificate "$certificate"
+"""
+
+
+@dataclass(frozen=True)
+class AuthState:
+    """Of one member: whether authentication is on, and which user etcdctl's certificate
+    there stands for."""
+
+    on: bool
+    accepts_certificates: bool
+    common_name: str
+
+
+def is_on(run: Run) -> bool:
+    """Whether authentication is on; ``HostsFailed`` if a member does not tell, because
+    it may be on then."""
+    return any(state.on for state in read_states(run).values())
+
+
+def seems_on(run: Run) -> bool:
+    """``is_on`` for a restore, which goes on if a member does not tell."""
+    with suppress(OpsError):
+        return is_on(run)
+    return False
+
+
+def read_states(run: Run) -> dict[str, AuthState]:
+    def read(host: Host) -> AuthState:
+        values = Report(run_client(host, IS_ON_SCRIPT + STATE_SCRIPT))
+        pem = base64.b64decode(values["certificate"])
+        common_name = read_certificate.inspect(pem).common_name if pem.strip() else ""
+        return AuthState("on" in values, values["required"] == "true", common_name)
+
+    return run.fleet.all(read)

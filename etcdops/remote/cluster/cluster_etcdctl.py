@@ -1,0 +1,114 @@
+"""Runs etcdctl with the endpoints of the whole cluster, on the first host that can.
+
+hosts/run_etcdctl.py asks the member of one host instead.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable
+from typing import Any
+
+from etcdops import programs
+from etcdops.errors import OpsError
+from etcdops.formats.etcd.credentials import Credentials
+from etcdops.programs import ShellProgram
+from etcdops.remote.cluster import health_gate
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Completed, Host
+
+# client.sh knows where an adopted host has its etcdctl. Since 3.6
+# etcdctl can be told to send more than 2 MiB, if etcd accepts more: 512 KiB are for the
+# rest of the message. Older ones warn that they do not know the variable, so only a
+# transaction gets it: KeyClient does not show the warning.
+SCRIPT = programs.ETCDCTL.then("""
+if ! command -v etcdctl >/dev/null; then
+    echo 'Error: nothing is deployed here; inv deploy' >&2
+    exit 127
+fi
+variable ETCD_MAX_REQUEST_BYTES
+case "$value $* " in
+[1-9]*' txn '*) export ETCDCTL_MAX_REQUEST_BYTES=$((value + 524288)) ;;
+esac
+""")
+ONCE = SCRIPT.then('exec etcdctl $SECURE "$@"')
+LASTING = SCRIPT.then('while_connected etcdctl $SECURE "$@"')
+# Succeeds if the host's member can commit. One that is cut off from the others would
+# never finish a write, and etcdctl would wait for one that does not run.
+CAN_COMMIT = """
+[ "$pid" != 0 ] && client --command-timeout=2s endpoint health >/dev/null 2>&1
+"""
+PATIENCE = 0.5  # seconds
+
+
+def choose_host(run: Run, probe: str = ":") -> str:
+    """A host on which the script ``probe`` succeeds. If there is none, the first that
+    can be reached, unless that is because no member can commit.
+
+    Each host is asked a moment after the one before it, if none has succeeded by then:
+    the first one may be off.
+    """
+    names = sorted(run.names, key=lambda name: not run.fleet[name].is_connected)
+    succeeded = threading.Event()
+
+    def ask(host: Host) -> Completed | None:
+        if succeeded.wait(names.index(host.name) * PATIENCE):
+            return None
+        done = host.run_with_credentials(probe, check=False)
+        if done.rc == 0:
+            succeeded.set()
+        return done
+
+    answers = run.fleet.try_all(
+        ask, names, enough=lambda done: isinstance(done, Completed) and done.rc == 0
+    )
+    reached = {name: done.rc for name, done in answers.items() if done}
+    if not reached:
+        answers.raise_errors()
+    name = min(reached, key=lambda name: reached[name] != 0)
+    if reached[name]:
+        health_gate.require_quorum(run)
+        if answers.errors:
+            _require_answer(run, name, list(answers.errors))
+    return name
+
+
+def _require_answer(run: Run, name: str, away: list[str]) -> None:
+    """``OpsError`` if no member answers a read from the host ``name``.
+
+    The members on hosts that are ``away`` for SSH may still be a quorum. If they are
+    not, `etcdctl txn` would wait for ever; `etcdctl get` ends after five seconds.
+    """
+    done = run_etcdctl(run, name, ["get", "etcdops", "--keys-only"])
+    if done.rc and "context deadline exceeded" in done.stderr:
+        raise OpsError(
+            f"no quorum: no member answers a read from {name}, and {', '.join(away)}"
+            " cannot be reached",
+            hint="inv status; docs/night.md says what to do",
+        )
+
+
+def run_etcdctl(
+    run: Run,
+    name: str,
+    words: list[str],
+    stdin: bytes | Iterable[bytes] = b"",
+    script: ShellProgram = ONCE,
+    **how: Any,
+) -> Completed:
+    """Run etcdctl on host ``name``, with the endpoints of the whole cluster.
+
+    If it fails there, no other host is tried, because it may have changed something
+    already.
+    """
+    flags = {word.partition("=")[0] for word in words}
+    if "--endpoints" not in flags:
+        words = [f"--endpoints={','.join(run.config.client_urls)}", *words]
+    user = Credentials() if "--user" in flags else run.credentials
+
+    def work(host: Host) -> Completed:
+        return host.run_with_credentials(
+            script, *words, user=user, stdin=stdin, check=False, **how
+        )
+
+    return run.fleet.on(name, work)

@@ -1,0 +1,274 @@
+"""Change hosts: find what should be on each, fetch the release, have etcd test its new
+configuration, send changes."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+from etcdops import paths, programs
+from etcdops.config.settings import Config
+from etcdops.errors import Refused, UsageError, reason_lines
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.messages import explain_failure
+from etcdops.formats.etcd.releases import Archive, architecture
+from etcdops.remote.hosts import apply, desired, hand_edits, hand_made, tls_stage
+from etcdops.remote.hosts.facts import Facts, HostFacts
+from etcdops.remote.hosts.hand_made import HandMade
+from etcdops.remote.hosts.refusals.member_list import token_time
+from etcdops.remote.hosts.refusals.settings import files_to_read
+from etcdops.remote.hosts.release_archives import ReleaseArchives
+from etcdops.remote.hosts.resources import Change, File, Release, diff
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, host_lines
+from etcdops.remote.ssh import Host
+
+# of each host, by its name
+Changes = Mapping[str, Sequence[Change]]
+
+
+def desired_states(
+    run: Run, facts: Facts, token: str | None = None
+) -> dict[str, desired.DesiredHost]:
+    """What should be on each host in ``facts``, with the certificates that are in
+    pki.dir now.
+
+    ``token``: the initial-cluster-token, if it is not the one that ``facts`` tell.
+    """
+    tls = run.config.cluster.tls
+    now = run.now()
+    if token is None:
+        token = find_token(run.config, facts)
+    wanted = {}
+    for member in run.config.members:
+        if fact := facts.get(member.name):
+            uses_tls = tls_stage.to_keep(fact, tls)
+            pki = run.keystore.member_files(member, now) if uses_tls else None
+            wanted[member.name] = desired.DesiredHost(
+                run.config, member, fact, token, pki
+            )
+    return wanted
+
+
+def changes_for(
+    wanted: Mapping[str, desired.DesiredHost], *groups: desired.ResourceGroup
+) -> Changes:
+    """What these ``groups`` of a deploy change on each host."""
+    return {
+        name: diff(desired.resources(want, *groups), want.facts)
+        for name, want in wanted.items()
+    }
+
+
+def of_release(changes: Sequence[Change]) -> list[Change]:
+    """Those of ``changes`` that install a release."""
+    return [change for change in changes if isinstance(change.resource, Release)]
+
+
+def find_token(config: Config, facts: Facts) -> str:
+    """The token that the members started with, or the one that an interrupted deploy
+    has written; else a new one."""
+    started = [fact.token for fact in facts.values() if fact.has_data]
+    prepared = [
+        fact.token
+        for fact in facts.values()
+        # once a cluster has formed, it says "existing"
+        if fact.conf.get("ETCD_INITIAL_CLUSTER_STATE") == "new"
+        and fact.token.startswith(f"{config.cluster.name}-")
+    ]
+    return next(filter(None, (*started, *prepared)), "") or new_token(config, facts)
+
+
+def new_token(config: Config, facts: Facts) -> str:
+    """A token that no cluster has had: etcd derives the cluster's id from it, so no
+    member of an old one can join.
+
+    Its time tells which of two clusters is the newer one. So it is later than that of
+    any token on these hosts, even if a clock was wrong.
+    """
+    seen = filter(None, (token_time(fact.token) for fact in facts.values()))
+    later = [datetime.fromisoformat(time) + timedelta(seconds=1) for time in seen]
+    now = f"{max([datetime.now(UTC), *later]):%Y%m%dT%H%M%SZ}"
+    return f"{config.cluster.name}-{now}-{secrets.token_hex(4)}"
+
+
+def with_tls(run: Run) -> Run:
+    """The same run for a cluster with TLS, whatever config.yaml says."""
+    cluster = run.config.cluster.model_copy(update={"tls": True})
+    return run.with_config(run.config.model_copy(update={"cluster": cluster}))
+
+
+def fetch_archives(run: Run, facts: Facts, changes: Changes) -> dict[str, Archive]:
+    """Download and verify the release for each host that needs it, before any host is
+    changed.
+
+    A dry run only raises the errors that can be found without a download.
+    """
+    version = run.config.cluster.version
+    needed = {
+        name: str(architecture(facts[name].machine))
+        for name, of_host in changes.items()
+        if of_release(of_host)
+    }
+    if not needed:
+        return {}
+    with run.ui.transfer("download") as progress:
+        releases = ReleaseArchives(
+            run.config.release, run.config.resolve, run.cache, progress
+        )
+        architectures = sorted(set(needed.values()))
+        if run.dry_run:
+            for arch in architectures:
+                releases.look(version, arch)
+            return {}
+        by_arch = {arch: releases.obtain(version, arch) for arch in architectures}
+    return {name: by_arch[arch] for name, arch in needed.items()}
+
+
+def push(
+    run: Run,
+    changes: Changes,
+    facts: Mapping[str, HostFacts] = {},
+    *,
+    conf_is_tested: bool = False,
+) -> None:
+    """Make ``changes`` on all hosts at once.
+
+    ``facts``: of the hosts that may need the release. ``conf_is_tested``: etcd runs
+    with these settings already.
+    """
+    names = [name for name, of_host in changes.items() if of_host]
+    if not names:
+        return
+    archives = fetch_archives(run, facts, changes)
+    version = "" if conf_is_tested else run.config.cluster.version
+    with run.ui.transfer("send to") as progress:
+        run.fleet.all(
+            lambda host: apply.push(
+                host,
+                changes[host.name],
+                archives.get(host.name),
+                version,
+                lambda done, total: progress(host.name, done, total),
+            ),
+            names,
+        )
+
+
+def on_hosts(
+    run: Run,
+    title: str,
+    lines: Mapping[str, Sequence[str]],
+    work: Callable[[Host], object],
+) -> Step:
+    """The step that runs ``work`` where there is something to change.
+
+    ``lines``: the changes on each host, in words.
+    """
+
+    def do() -> None:
+        run.ui.changes(title, lines)
+        run.fleet.all(work, [name for name, of_host in lines.items() if of_host])
+
+    return Step(host_lines(lines), do)
+
+
+def test_config(run: Run, changes: Changes, etcd: Mapping[str, str] = {}) -> None:
+    """Have the new release test the new etcd.conf on each host; ``Refused`` with what
+    it does not accept.
+
+    ``etcd``: its program, on the hosts where that is not in /opt/etcd.
+    """
+    confs = {
+        name: change.resource.content or b""
+        for name, of_host in changes.items()
+        for change in of_host
+        if isinstance(change.resource, File) and change.resource.path == paths.CONF
+    }
+    version = run.config.cluster.version
+    program = f"{paths.RELEASES}/{version}/etcd"
+    files = files_to_read(run.config.cluster)
+
+    def test(host: Host) -> str:
+        words = [etcd.get(host.name, program), *map(host.member.fill_in, files)]
+        done = host.run(programs.TEST_CONFIG, *words, stdin=confs[host.name])
+        return done.stdout.strip()
+
+    errors = run.fleet.all(test, confs)
+    reasons = [
+        Refused(
+            f"etcd {version} does not accept the configuration:"
+            f" {explain_failure(error)}",
+            host=name,
+            hint="correct it under cluster.settings in config.yaml",
+            kind="config-rejected",
+        )
+        for name, error in errors.items()
+        if error
+    ]
+    if reasons:
+        raise Refused("no member was changed", reasons=reasons, kind="summary")
+
+
+def warn_of_hand_edits(
+    run: Run, facts: Facts, files: Sequence[HandMade] | None = None
+) -> None:
+    """Show what only the hosts have, before a run writes their configuration.
+
+    ``files``: those that the run replaces, if it knows them.
+    """
+    edits = [
+        edit for fact in facts.values() for edit in hand_edits.find(run.config, fact)
+    ]
+    edits += hand_made.reasons(made_by_hand(run, facts) if files is None else files)
+    for line in reason_lines(dict.fromkeys(edits)):
+        run.ui.warn(line)
+
+
+def made_by_hand(run: Run, facts: Facts) -> list[HandMade]:
+    try:
+        wanted = desired_states(run, facts)
+    except UsageError:  # a restart needs no pki.dir, and other tasks report this
+        return []
+    return [
+        made for want in wanted.values() for made in hand_made.find(want, run.now())
+    ]
+
+
+def confirm_lock_out(run: Run, files: Sequence[HandMade]) -> None:
+    """Ask before a file is replaced that clients need. It has been shown why."""
+    if needed := sorted({made.path for made in files if made.locks_out}):
+        run.confirm(
+            f"This replaces {' and '.join(needed)}, and locks out those who need what"
+            " was put there by hand",
+            hint="keep it as shown above; or add --yes, and a copy stays beside it",
+        )
+
+
+def record_joined(
+    run: Run,
+    facts: Facts,
+    views: Mapping[str, View],
+    token: str,
+    names: Sequence[str],
+    *,
+    keep_settings: bool = False,
+) -> None:
+    """Write identity.json for each of ``names``, members that have joined since
+    ``facts``.
+
+    From then on the unit does not start etcd if the data directory is empty.
+    ``keep_settings`` is for ``desired.after_joining``.
+    """
+    now = {}
+    for name, view in views.items():
+        unit = replace(facts[name].unit, active="active")
+        now[name] = replace(facts[name], view=view, unit=unit)
+    wanted = desired_states(run, now, token)
+    changes = {}
+    for name in names:
+        resources = desired.after_joining(wanted[name], keep_settings=keep_settings)
+        changes[name] = [Change(resource, "it has joined") for resource in resources]
+    push(run, changes, conf_is_tested=True)

@@ -1,0 +1,163 @@
+"""Reads and writes keys, which may have any bytes, through etcdctl on a host."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property
+from typing import Any
+
+from etcdops.errors import (
+    HostsFailed,
+    OpsError,
+    cause,
+)
+from etcdops.formats.etcd import messages
+from etcdops.formats.etcd.etcdctl_output import reason
+from etcdops.formats.etcd.key_format import (
+    KeyValue,
+    request,
+)
+from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
+from etcdops.remote.runs.run import Run
+
+# seconds; without a quorum, `etcdctl txn` would try to write for ever
+WRITE_TIMEOUT = 30.0
+BATCH = 100  # requests in one transaction; etcd allows 128
+FIRST_PAGE = 100  # keys with their values in the first answer of etcd
+MAX_PAGE = 10_000  # and in a later one
+PAGE_SIZE = 8 << 20  # bytes that the values in one answer should have
+LARGER = (
+    "for larger values, raise max-request-bytes under cluster.settings; above 2 MiB"
+    " this needs etcd 3.6"
+)
+# What etcd or etcdctl says, and what to do about it.
+HINTS = {
+    messages.QUOTA_IS_FULL: "inv space frees space",
+    messages.IS_COMPACTED: (
+        "inv restore-keys KEY --revision=N --to=/old/ takes it from a backup"
+    ),
+    messages.REQUEST_IS_TOO_LARGE: LARGER,
+    messages.MESSAGE_IS_TOO_LARGE: LARGER,
+}
+
+
+class KeyClient:
+    """Reads and writes keys through the first host whose member can commit."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+
+    @cached_property
+    def _host(self) -> str:
+        return choose_host(self._run, CAN_COMMIT)
+
+    def cluster_id(self) -> str:
+        """The hexadecimal id of the cluster, '' if etcd does not tell it."""
+        done = run_etcdctl(
+            self._run, self._host, ["get", "etcdops", "--keys-only", "--write-out=json"]
+        )
+        with suppress(ValueError, LookupError, TypeError):
+            return f"{int(json.loads(done.stdout)['header']['cluster_id']):x}"
+        return ""
+
+    def revision(self) -> int:
+        """The newest revision of the cluster."""
+        return int(self.send("get --keys-only", b"etcdops")["header"]["revision"])
+
+    def send(self, command: str, *operands: bytes) -> dict[str, Any]:
+        """etcd's answer to one get, put or del."""
+        (answer,) = self.send_all([request(command, *operands)])
+        return answer
+
+    def send_all(
+        self, requests: Sequence[str], conditions: Sequence[str] = ()
+    ) -> list[dict[str, Any]]:
+        """etcd's answers to ``requests``, which happen all or not at all; no answers if
+        a condition does not hold.
+
+        They are sent as a transaction, which etcdctl reads from standard input: so keys
+        and values may have any bytes, and `ps` does not show them.
+        """
+        lines = [*conditions, "", *requests, "", "", ""]
+        text = "\n".join(lines).encode()
+        timeout = None  # the answer to a read may take long to arrive
+        if not all(request.startswith("get ") for request in requests):
+            timeout = min(WRITE_TIMEOUT, self._run.config.ssh.command_timeout)
+        try:
+            done = run_etcdctl(
+                self._run,
+                self._host,
+                ["txn", "--write-out=json"],
+                text,
+                timeout=timeout,
+            )
+        except HostsFailed as error:
+            failed = cause(error)
+            # without etcdctl's log
+            failed.message = failed.message.partition(': {"')[0]
+            raise
+        with suppress(ValueError, LookupError, TypeError, AttributeError):
+            said = json.loads(done.stdout)
+            answers = [
+                answer
+                for response in said.get("responses", ())
+                for answer in response["Response"].values()
+            ]
+            refused = conditions and not said.get("succeeded")
+            expected = 0 if refused else len(requests)
+            if done.rc == 0 and len(answers) == expected:
+                return answers
+        message = reason(done.stderr, done.rc)
+        known = (hint for text, hint in HINTS.items() if text in message)
+        hint = "" if done.rc == 127 else next(known, "inv status")
+        raise self._run.credentials.denial(message) or OpsError(message, hint=hint)
+
+    def read(self, first: bytes, end: bytes, revision: int = 0) -> Iterator[KeyValue]:
+        """The keys from ``first`` to before ``end``, in order, as they were at
+        ``revision``; 0: as they are now.
+
+        They come in pages, which are larger if the values are small, so that little
+        memory is needed.
+        """
+        limit = FIRST_PAGE
+        while True:
+            answer = self.send(f"get --limit={limit} --rev={revision}", first, end)
+            page = [parse_key_value(entry) for entry in answer.get("kvs", ())]
+            yield from page
+            if not answer.get("more"):
+                return
+            first = page[-1].key + b"\0"
+            size = sum(len(entry.value) for entry in page) or 1
+            limit = max(1, min(MAX_PAGE, limit * PAGE_SIZE // size))
+
+    def read_each(self, keys: Sequence[bytes]) -> Iterator[KeyValue]:
+        """Those of the ``keys`` that exist now."""
+        return map(parse_key_value, self._get_each("get", keys))
+
+    def created(self, keys: Sequence[bytes]) -> dict[bytes, int]:
+        """The revision that has created each of the ``keys`` that exist now."""
+        return {
+            base64.b64decode(entry["key"]): int(entry["create_revision"])
+            for entry in self._get_each("get --keys-only", keys)
+        }
+
+    def _get_each(
+        self, command: str, keys: Sequence[bytes]
+    ) -> Iterator[dict[str, Any]]:
+        for start in range(0, len(keys), BATCH):
+            requests = [request(command, key) for key in keys[start : start + BATCH]]
+            for answer in self.send_all(requests):
+                yield from answer.get("kvs", ())
+
+
+def parse_key_value(entry: Mapping[str, Any]) -> KeyValue:
+    """As etcdctl prints it, which leaves out zero values."""
+    return KeyValue(
+        base64.b64decode(entry["key"]),
+        base64.b64decode(entry.get("value", "")),
+        int(entry["mod_revision"]),
+        int(entry.get("lease", 0)),
+    )

@@ -1,0 +1,91 @@
+"""Choose the next leader, and have the present one hand over to it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from etcdops.errors import Reason, Refused
+from etcdops.formats.etcd import cluster_health, quorum_and_leader
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.remote.cluster import health_gate
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.hosts.run_etcdctl import etcdctl
+from etcdops.remote.runs.run import Run
+
+MAX_REQUESTS = 3
+
+
+def hand_over(run: Run, views: Mapping[str, View], target: str = "") -> None:
+    """Make ``target`` the leader, or else the most up-to-date voter, and wait until
+    every member that answers follows it."""
+    leader = quorum_and_leader.find_leader(views)
+    target = target or successor(views, leader)
+    id_ = quorum_and_leader.voters(views)[target].member_id
+    _request(run, views, leader, target, f"{id_:x}")
+
+    def missing(now: Views) -> Sequence[Reason]:
+        statuses = quorum_and_leader.statuses_of(now).values()
+        waits = Reason(f"{target} is to lead, and not every member follows it")
+        return [] if {status.leader for status in statuses} == {id_} else [waits]
+
+    health_gate.wait_until(run, lambda: ask_members(run, views), missing)
+
+
+def _request(
+    run: Run, names: Collection[str], leader: str, target: str, target_id: str
+) -> None:
+    """Ask the leader to hand over, or whoever leads by then, a few times.
+
+    The leader sends the target one message, and gives up after an election timeout, but
+    etcdctl goes on waiting.
+    """
+    failed = f"did not hand over to {target}: "
+    for further in reversed(range(MAX_REQUESTS)):
+        answer = run.fleet.try_all(
+            lambda host: etcdctl(
+                host, "move-leader", target_id, seconds=5, failed=failed
+            ),
+            [leader],
+        )
+        if not answer.errors:
+            return
+        now = health_gate.wait_until(
+            run, lambda: ask_members(run, names), _missing_leader
+        )
+        leader = quorum_and_leader.find_leader(now)
+        if leader == target:
+            return
+        # without one here, a host that cannot be reached may lead
+        if not (further and leader):
+            answer.raise_errors()
+        run.ui.line(f"{next(iter(answer.errors.values()))}; trying again")
+
+
+def _missing_leader(views: Views) -> Sequence[Reason]:
+    """Why nobody can be asked to hand over yet.
+
+    The others may still name a leader that has just ended.
+    """
+    if reasons := list(cluster_health.without_one_leader(views)):
+        return reasons
+    if views.errors or quorum_and_leader.find_leader(views):
+        return []
+    return [Reason("no member that can be reached leads")]
+
+
+def successor(views: Mapping[str, View], leader: str) -> str:
+    """The best next leader: of the voters that can commit, the one that has applied
+    most entries."""
+    applied = {
+        name: status.applied
+        for name, status in quorum_and_leader.voters(views).items()
+        if name != leader
+    }
+    if not applied:
+        raise Refused(
+            f"{leader} is the leader, and no other member can take over",
+            hint="inv status",
+            kind="no-successor",
+        )
+    return max(applied, key=lambda name: applied[name])

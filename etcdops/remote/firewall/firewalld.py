@@ -1,0 +1,218 @@
+"""firewalld, the firewall of RHEL, Fedora and SUSE.
+
+Each rule is added twice, to the running and to the permanent configuration. A reload
+would do it at once, but it deletes the running rules of other people.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from etcdops.remote.firewall.rules import (
+    ALL_PORTS,
+    EVERYBODY,
+    Firewall,
+    Network,
+    Opening,
+    Rule,
+    RuleCommands,
+    overlap,
+    parse_ports,
+    parse_source,
+)
+from etcdops.remote.hosts.script_report import Report
+
+# Rich rules have no comments, so this priority marks ours. Because it is above 0, they
+# come after the operator's rules that deny.
+OURS = 'rule priority="2379" '
+BLOCKLISTS = {"block", "drop"}  # zones whose sources are meant to be kept out
+TCP_PORT = r'(?<!-)port (?=[^>\n]*protocol="tcp")(?:protocol="tcp" )?port="([^"]+)"'
+
+
+@dataclass(frozen=True)
+class FirewallZone:
+    """``settings``: such as ``{"ports": ["2379/tcp"], "target": ["default"]}``"""
+
+    settings: Mapping[str, list[str]]
+    rich_rules: Sequence[str]
+
+    def __getitem__(self, setting: str) -> list[str]:
+        return self.settings.get(setting, [])
+
+    @property
+    def sources(self) -> list[Network]:
+        return [network for text in self["sources"] for network in parse_source(text)]
+
+
+Zones = Mapping[str, FirewallZone]
+
+
+@dataclass(frozen=True)
+class Firewalld(Firewall):
+    name = "firewalld"
+
+    running: Zones  # none if it is stopped
+    permanent: Zones
+    starts_at_boot: bool
+    own_zones: Sequence[str]  # of the interfaces with the member's addresses
+    services: Mapping[str, str]  # the ports and includes in the XML file of each
+    has_policies: bool  # or direct rules: either may let anybody in
+
+    def openings(self, *, after_boot: bool) -> Iterator[Opening]:
+        is_on = self.starts_at_boot if after_boot else bool(self.running)
+        if self.has_policies or not is_on:
+            yield Opening()
+        zones = self.permanent if after_boot else self.running
+        for name, zone in zones.items():
+            if sources := EVERYBODY if name in self.own_zones else zone.sources:
+                yield from (Opening(sources, ports) for ports in self._of_zone(zone))
+                for rule in zone.rich_rules:
+                    yield from self._of_rich_rule(rule, sources)
+
+    def _of_zone(self, zone: FirewallZone) -> Iterator[range]:
+        if "ACCEPT" in zone["target"] or "tcp" in zone["protocols"]:
+            yield ALL_PORTS
+        for port in zone["ports"]:
+            if port.endswith("/tcp"):
+                yield parse_ports(port.removesuffix("/tcp"))
+        for service in zone["services"]:
+            yield from self._of_service(service)
+
+    def _of_service(self, name: str, seen: Collection[str] = ()) -> Iterator[range]:
+        text = self.services.get(name, "")
+        yield from map(parse_ports, re.findall(TCP_PORT, text))
+        for included in re.findall(r'include service="([^"]+)"', text):
+            if included not in seen:
+                yield from self._of_service(included, {*seen, included})
+
+    def _of_rich_rule(self, rule: str, sources: Sequence[Network]) -> Iterator[Opening]:
+        if "accept" not in rule.split():
+            return
+        if source := re.search(r'source address="([^"]+)"', rule):
+            sources = parse_source(source[1])
+        if service := re.search(r'service name="([^"]+)"', rule):
+            ranges = [*self._of_service(service[1])]
+        elif re.search(r' port port=| icmp-type | protocol value="(?!tcp)', rule):
+            ranges = [*map(parse_ports, re.findall(TCP_PORT, rule))]
+        else:
+            ranges = [ALL_PORTS]
+        yield from (Opening(sources, ports) for ports in ranges)
+
+    @property
+    def _configurations(self) -> dict[str, Zones]:
+        """By the command that changes each."""
+        if not self.running:
+            return {"firewall-offline-cmd": self.permanent}
+        return {
+            "firewall-cmd": self.running,
+            "firewall-cmd --permanent": self.permanent,
+        }
+
+    def commands(self, wanted: Sequence[Rule]) -> RuleCommands:
+        add: list[str] = []
+        remove: list[str] = []
+        for program, zones in self._configurations.items():
+            for name, zone in zones.items():
+                present = [rule for rule in zone.rich_rules if rule.startswith(OURS)]
+                needed = [
+                    _rich_rule(rule)
+                    for rule in wanted
+                    if self._may_arrive_in(name, zone, rule.source)
+                ]
+                missing = [rule for rule in needed if rule not in present]
+                old = [rule for rule in present if rule not in needed]
+                add += _command(program, name, "--add-rich-rule", missing)
+                remove += _command(program, name, "--remove-rich-rule", old)
+        return RuleCommands(add, remove)
+
+    def _may_arrive_in(self, name: str, zone: FirewallZone, source: Network) -> bool:
+        """A packet belongs to the zone of its source, or else of its interface."""
+        has_source = name not in BLOCKLISTS and overlap([source], zone.sources)
+        return has_source or name in self.own_zones
+
+    def command_to_open(self, port: int) -> str:
+        return " && ".join(
+            command
+            for program in self._configurations
+            for zone in self.own_zones
+            for command in _command(program, zone, "--add-port", [f"{port}/tcp"])
+        )
+
+
+def _rich_rule(rule: Rule) -> str:
+    """Word for word as firewalld lists it."""
+    return (
+        f'{OURS}family="ipv{rule.source.version}" source address="{rule.source}"'
+        f' port port="{rule.port}" protocol="tcp" accept'
+    )
+
+
+def _command(program: str, zone: str, flag: str, values: list[str]) -> Iterator[str]:
+    """One for all ``values``, if there are any: firewall-cmd is slow to start."""
+    if values:
+        flags = " ".join(f"{flag}={shlex.quote(value)}" for value in values)
+        yield f"{program} --zone={shlex.quote(zone)} {flags}"
+
+
+def parse(report: Report) -> Firewalld | None:
+    """What firewall.sh reports; None if firewalld is off, and stays off."""
+    running = _zones(report, "running")
+    permanent = _zones(report, "permanent")
+    if not permanent:
+        return None
+    zone_of = {
+        interface: name
+        for name, zone in (running or permanent).items()
+        for interface in zone["interfaces"]
+    }
+    default = report["default_zone"]
+    interfaces = [interface for interface, _ in report.of_kind("interface")]
+    # On a host without the program ip, any interface may be the member's.
+    own_zones = {zone_of.get(name, default) for name in interfaces or [*zone_of, ""]}
+    return Firewalld(
+        running,
+        permanent,
+        starts_at_boot="firewalld_at_boot" in report,
+        own_zones=sorted(own_zones),
+        services=_parse_services(report.texts("firewalld")["services"]),
+        has_policies="firewalld_policies" in report,
+    )
+
+
+def _zones(report: Report, configuration: str) -> Zones:
+    if answers := report.of_kind(f"{configuration}_zone"):
+        return {name: _parse_dbus_zone(answer) for name, answer in answers}
+    return _parse_listing(report.texts("firewalld").get(configuration, ""))
+
+
+def _parse_dbus_zone(answer: str) -> FirewallZone:
+    """The output of busctl: {"data": [{"ports": {"data": [["2379", "tcp"]]}, ...}]}"""
+    [variants] = json.loads(answer)["data"]
+    settings = {name: variant["data"] for name, variant in variants.items()}
+    settings["target"] = [settings.get("target", "default")]
+    settings["ports"] = ["/".join(port) for port in settings.get("ports", [])]
+    return FirewallZone(settings, settings.get("rules_str", []))
+
+
+def _parse_listing(text: str) -> Zones:
+    """The output of --list-all-zones: a name, and indented lines below it."""
+    zones = {}
+    for name, body in re.findall(r"(?m)^(\S+).*\n((?:[ \t].*\n)+)", text):
+        settings = re.findall(r"(?m)^ +([\w-]+):(.*)", body)
+        zones[name] = FirewallZone(
+            {setting: words.split() for setting, words in settings},
+            re.findall(r"(?m)^\s+(rule .*)", body),
+        )
+    return zones
+
+
+def _parse_services(text: str) -> dict[str, str]:
+    """Lines such as: /usr/lib/firewalld/services/ssh.xml:<port port="22" .../>"""
+    services: dict[str, str] = {}
+    for name, element in re.findall(r"([^/\n]+)\.xml:(.*\n)", text):
+        services[name] = services.get(name, "") + element.replace("'", '"')
+    return services

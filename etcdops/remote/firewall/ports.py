@@ -1,0 +1,205 @@
+"""Test the ports of the members, and plan the changes of their firewalls."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from etcdops.answers import Answers
+from etcdops.config.settings import Config
+from etcdops.errors import HostError, HostsFailed, Reason, Refused, reason_lines
+from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.remote.firewall import closed_ports, host_ports
+from etcdops.remote.firewall.closed_ports import ClosedPort
+from etcdops.remote.firewall.host_ports import HostPorts
+from etcdops.remote.firewall.rules import RuleCommands, due_commands
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.facts import Facts
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, host_lines
+from etcdops.remote.ssh import Host
+
+NOTHING = Step([], lambda: None)
+
+
+@dataclass(frozen=True)
+class RuleChanges:
+    """``add`` comes before all other changes of a task, and ``remove`` when no member
+    needs the old rules any more."""
+
+    add: Step = NOTHING
+    remove: Step = NOTHING
+
+    def sparing(
+        self,
+        config: Config,
+        members: Iterable[ClusterMember],
+        changed: ClusterMember | None,
+    ) -> RuleChanges:
+        """These changes, but no rule is removed while one of the cluster's ``members``
+        is at an address that ``config`` does not have: it may need that rule.
+
+        ``changed``: the member that leaves its address in this run.
+        """
+        known = {str(member.for_peers) for member in config.members}
+        staying = (member for member in members if member != changed)
+        if any(known.isdisjoint(member.peer_addresses) for member in staying):
+            return RuleChanges(add=self.add)
+        return self
+
+
+NO_CHANGES = RuleChanges()
+
+
+def find_closed(run: Run, names: Collection[str]) -> list[ClosedPort]:
+    """Let the hosts ``names`` try each other's ports. No etcd has to run for that.
+
+    A port counts as closed only if a second try fails, too. The firewalls are read
+    then, or if there is no other host to try from.
+    """
+    is_alone = len(names) == 1
+    members = [] if is_alone else [run.config.member(name) for name in names]
+
+    def ask(*, with_firewall: bool) -> list[ClosedPort]:
+        hosts = run.fleet.try_all(
+            lambda host: host_ports.ask(host, members, with_firewall=with_firewall),
+            names,
+        )
+        for error in hosts.errors.values():
+            run.ui.warn(f"ports not tested: {error}")
+        return [*closed_ports.find(run.config, hosts)]
+
+    if is_alone:
+        return ask(with_firewall=True)
+    suspects = {port.target for port in ask(with_firewall=False)}
+    if not suspects:
+        return []
+    return [port for port in ask(with_firewall=True) if port.target in suspects]
+
+
+def read_firewalls(run: Run, names: Collection[str]) -> Answers[HostPorts]:
+    return run.fleet.try_all(
+        lambda host: host_ports.ask(host, (), with_firewall=True), names
+    )
+
+
+def harmful(closed: Iterable[ClosedPort], member: str = "") -> list[Reason]:
+    """Those that do harm; with ``member``, only to or from that one."""
+    return [
+        port.reason
+        for port in closed
+        if port.does_harm and (not member or port.concerns(member))
+    ]
+
+
+def refuse(reasons: Iterable[Reason]) -> None:
+    refusals.refuse(
+        Refused(reason.message, host=reason.host, hint=reason.hint, kind="port-closed")
+        for reason in reasons
+    )
+
+
+def check(
+    run: Run, names: Collection[str], member: str = "", *, only_warn: bool = False
+) -> None:
+    """``Refused`` if a port is closed that ``plan_rules`` does not open; ``member`` as
+    for ``harmful``. The other closed ports get a warning."""
+    closed = [port for port in find_closed(run, names) if not port.deploy_opens]
+    if not only_warn:
+        refuse(_with_address(run, reason, member) for reason in harmful(closed, member))
+    for line in reason_lines(port.reason for port in closed):
+        run.ui.warn(line)
+
+
+def _with_address(run: Run, reason: Reason, member: str) -> Reason:
+    """The name of a new or moved ``member`` may also be that of its old host."""
+    if reason.host != member:
+        return reason
+    address = run.config.member(member).address
+    return replace(reason, message=f"at {address}, {reason.message}")
+
+
+def require_open(run: Run, names: Collection[str], member: str, outcome: str) -> None:
+    """``HostError`` if a port is closed. ``outcome``: what the run has changed."""
+    if reasons := harmful(find_closed(run, names), member):
+        errors = [
+            HostError(reason.message, host=reason.host, hint=reason.hint)
+            for reason in reasons
+        ]
+        raise HostError(outcome, reasons=errors)
+
+
+def check_and_plan(run: Run, names: Collection[str], member: str = "") -> RuleChanges:
+    """What a task does before members start on new hosts or addresses."""
+    check(run, names, member)
+    return plan_rules(run, names, member)
+
+
+def for_restore(run: Run, facts: Facts) -> RuleChanges:
+    """``check_and_plan`` if a host or its address is new. On the old ones, the cluster
+    has worked, so a firewall that cannot be read does not stop a restore."""
+    if any(fact.has_moved or not fact.has_data for fact in facts.values()):
+        return check_and_plan(run, facts)
+    try:
+        return plan_rules(run, facts)
+    except HostsFailed as error:
+        run.ui.warn(f"no firewall rule is changed: {error.reasons[0]}")
+        return NO_CHANGES
+
+
+def plan_rules(run: Run, names: Collection[str], member: str = "") -> RuleChanges:
+    """What makes the firewalls of these hosts as config.yaml says. When rules were
+    added, the ports are tested; ``member`` as for ``harmful``."""
+    if not run.config.firewall:
+        return NO_CHANGES
+    hosts = read_firewalls(run, names)
+    hosts.raise_errors()
+    due = {
+        name: due_commands(run.config, name, host.firewall, host.resolved)
+        for name, host in hosts.items()
+    }
+    adding = _step(run, "Open ports on", {name: due[name].add for name in due})
+
+    def add_and_test() -> None:
+        adding.do()
+        require_open(run, names, member, "so far, only firewall rules were added")
+
+    add = replace(adding, do=add_and_test) if adding.lines else NOTHING
+    return RuleChanges(add, _removal(run, due))
+
+
+def remove_all_rules(run: Run, name: str) -> Step:
+    """Remove our rules from the host of a member that leaves. That host may be broken,
+    so an error there stops nothing."""
+    if not run.config.firewall:
+        return NOTHING
+    host = read_firewalls(run, [name]).get(name)
+    if host is None or host.firewall is None:
+        return NOTHING
+    removal = _removal(run, {name: host.firewall.commands([])})
+
+    def remove_or_warn() -> None:
+        try:
+            removal.do()
+        except HostsFailed as error:
+            run.ui.warn(f"{error.reasons[0]}; so its firewall keeps the rules for etcd")
+
+    return replace(removal, do=remove_or_warn)
+
+
+def _removal(run: Run, due: Mapping[str, RuleCommands]) -> Step:
+    commands = {name: due[name].remove for name in due}
+    return _step(run, "Remove old firewall rules from", commands)
+
+
+def _step(run: Run, title: str, commands: Mapping[str, Sequence[str]]) -> Step:
+    names = [name for name in commands if commands[name]]
+
+    def change(host: Host) -> None:
+        host.run(" &&\n".join(commands[host.name]))
+
+    def change_all() -> None:
+        run.ui.step(f"{title} {', '.join(names)}")
+        run.fleet.all(change, names)
+
+    return Step(host_lines(commands), change_all) if names else NOTHING

@@ -1,0 +1,160 @@
+"""The files on a host that make its scheduled backups. backup/schedule.py installs
+them.
+
+Every timer fires at the same times. backup.sh decides on the hosts which member
+makes the backup.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shlex
+from datetime import UTC, datetime, timedelta
+
+from etcdops import __version__, paths, programs
+from etcdops.config.notify_url import with_real_url
+from etcdops.config.settings import Config
+from etcdops.output import format_duration
+from etcdops.remote.hosts import revision_times
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.render import render
+from etcdops.remote.hosts.resources import (
+    ETCD_OWNER,
+    ROOT_OWNER,
+    Directory,
+    File,
+    Resource,
+    Symlink,
+)
+
+NOTIFICATIONS = (paths.NOTIFY, paths.NOTIFY_SERVICE)
+LONGEST_RUN = timedelta(hours=1)  # of one backup
+
+MINUTE = timedelta(minutes=1)
+DAY = 24 * 60  # minutes
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+# the epoch began on a Thursday
+DAYS = ("Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed")
+
+
+def resources(config: Config, facts: HostFacts) -> list[Resource]:
+    """The files and folders on a host that make the backups."""
+    settings = config.backup.schedule
+    timer = render(
+        "etcdops-backup.timer.j2",
+        cluster=config.cluster.name,
+        interval=format_duration(settings.every),
+        calendar=calendar(settings.every, backup_offset(config)),
+    )
+    files: list[Resource] = [
+        Directory(paths.LIBRARY, 0o755),
+        Directory(settings.dir, 0o700, owner(facts)),
+        program(),
+        *notifications(config, facts),
+        _service(config, facts),
+        File(paths.BACKUP_TIMER, timer),
+        Directory(paths.ENABLED_TIMERS, 0o755),
+        Symlink(paths.BACKUP_ENABLED, paths.BACKUP_TIMER),
+    ]
+    if facts.runtime.in_container:  # all other members have these from `inv deploy`
+        times = revision_times.resources(config, in_container=True)
+        files += [resource for resource in times if resource not in files]
+    return files
+
+
+def installed_paths(facts: HostFacts) -> list[str]:
+    """Those files of ``resources`` that are on a host."""
+    times = paths.TIMES_FILES if facts.runtime.in_container else ()
+    return [path for path in paths.BACKUP_FILES + times if path in facts.paths]
+
+
+def owner(facts: HostFacts) -> str:
+    """Whose the backups are: only root can read what etcd has in a container."""
+    return ROOT_OWNER if facts.runtime.in_container else ETCD_OWNER
+
+
+def notifications(config: Config, facts: HostFacts) -> list[File]:
+    """What tells others how the backups go, if config.yaml says whom."""
+    if not config.notify:
+        return []
+    notify = with_real_url(config)
+    values = {**notify.urls("backup"), "command": notify.command}
+    lines = [f"{name}={shlex.quote(value)}" for name, value in values.items()]
+    script = programs.NOTIFY.after("\n".join(lines)).text
+    group = owner(facts).partition(":")[0]
+    unit = render("etcdops-notify.service.j2", cluster=config.cluster.name)
+    return [
+        File(paths.NOTIFY, script.encode(), 0o640, f"root:{group}"),
+        File(paths.NOTIFY_SERVICE, unit),
+    ]
+
+
+def program() -> File:
+    """What makes one backup. It finds out by itself how to reach etcd."""
+    # the unit of the first release starts it without a shell
+    script = programs.BACKUP.after("#!/bin/sh").text
+    return File(paths.BACKUP, script.encode(), 0o755)
+
+
+def _service(config: Config, facts: HostFacts) -> File:
+    settings = config.backup.schedule
+    content = render(
+        "etcdops-backup.service.j2",
+        cluster=config.cluster.name,
+        in_container=facts.runtime.in_container,
+        schedule=settings,
+        every=int(settings.every.total_seconds()),
+        offset=int(backup_offset(config).total_seconds()),
+        limit=int(min(settings.every, LONGEST_RUN).total_seconds()),
+        tool_version=__version__,
+        notifies=bool(config.notify),
+    )
+    return File(paths.BACKUP_SERVICE, content)
+
+
+def backup_offset(config: Config) -> timedelta:
+    """When a backup is due, from the beginning of each period since the epoch."""
+    settings = config.backup.schedule
+    if settings.at is None:
+        return due_offset(config.cluster.name, settings.every)
+    return settings.at % settings.every
+
+
+def due_offset(cluster: str, every: timedelta) -> timedelta:
+    """When something is due if nobody has said it, from the beginning of each period
+    since the epoch.
+
+    It depends on the cluster's name, so that several clusters on the same machines do
+    not all begin at once.
+    """
+    digest = hashlib.sha256(cluster.encode()).digest()
+    return int.from_bytes(digest[:8]) % (every // MINUTE) * MINUTE
+
+
+def calendar(every: timedelta, offset: timedelta) -> list[str]:
+    """The due times for systemd's OnCalendar, in UTC whatever the time zone of the host
+    is.
+
+    ``every`` must divide a day or be seven days: OnCalendar has no other periods that
+    are the same on all hosts.
+    """
+    period = every // MINUTE
+    first = offset // MINUTE
+    if period > DAY:
+        day, time = divmod(first, DAY)
+        hour, minute = divmod(time, 60)
+        return [f"{DAYS[day]} *-*-* {hour:02}:{minute:02}:00 UTC"]
+    hours_of: dict[int, list[str]] = {}  # by minute
+    for due in range(first % period, DAY, period):
+        hour, minute = divmod(due, 60)
+        hours_of.setdefault(minute, []).append(f"{hour:02}")
+    lines = []
+    for minute, hours in sorted(hours_of.items()):
+        shown = "*" if len(hours) == 24 else ",".join(hours)
+        lines.append(f"*-*-* {shown}:{minute:02}:00 UTC")
+    return lines
+
+
+def next_due(every: timedelta, offset: timedelta, now: datetime) -> datetime:
+    start = EPOCH + offset
+    return start + ((now - start) // every + 1) * every

@@ -1,0 +1,46 @@
+"""Which other hosts are connected to the client ports of the members."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+
+from etcdops import programs
+from etcdops.remote.hosts.probe import Probe
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.ssh import Fleet, Host
+
+
+def read(fleet: Fleet) -> set[str]:
+    """Their addresses, on all hosts together. The members are among them."""
+    return set().union(*fleet.all(ask).values())
+
+
+def describe(fleet: Fleet) -> str:
+    """Who is connected, for a warning. A program that uses the member on its own host
+    looks like etcd's own gateway, and is left out."""
+    answers = fleet.try_all(ask)
+    addresses = sorted(set().union(*answers.values()))
+    unseen = f" (not seen: {', '.join(answers.errors)})" if answers.errors else ""
+    return f"connected now from other hosts: {', '.join(addresses) or 'none'}{unseen}"
+
+
+def ask(host: Host) -> set[str]:
+    return parse(Report(host.run(programs.CONNECTIONS).stdout))
+
+
+def parse(report: Report) -> set[str]:
+    """The addresses that connections.sh reports, without the host's own."""
+    connections = report.of_kind("connection")
+    return {_address(there) for here, there in connections if here != there}
+
+
+CONNECTED = Probe(parse, programs.CONNECTIONS)
+
+
+def _address(text: str) -> str:
+    """Decode an address of /proc/net/tcp: words of four bytes, little-endian on amd64
+    and arm64."""
+    words = [bytes.fromhex(word)[::-1] for word in re.findall(".{8}", text)]
+    address = ipaddress.ip_address(b"".join(words))
+    return str(getattr(address, "ipv4_mapped", None) or address)

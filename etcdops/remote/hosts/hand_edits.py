@@ -1,0 +1,114 @@
+"""Settings that a host has and config.yaml lacks, with the way to keep each.
+
+They were added on the host by hand, or removed from config.yaml. The next run that
+writes etcd.conf and the unit removes them.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+
+from etcdops import paths
+from etcdops.config.settings import MANAGED_SETTINGS, Config
+from etcdops.errors import Reason
+from etcdops.formats.etcd import flag_values, flags
+from etcdops.formats.etcd.default_settings import default_settings
+from etcdops.formats.etcd.releases import minor
+from etcdops.remote.hosts import desired
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.unit_file import unit_lines
+
+LAST_OF_OURS = "ETCDOPS_STARTED_WITH"  # in etcd.conf
+OUR_VARIABLES = {LAST_OF_OURS, "ETCD_UNSUPPORTED_ARCH"}
+# These keys of the unit follow the release of etcd or of etcdops.
+FOLLOWING = re.compile("Description|Documentation|Assert.*")
+LOST = "which config.yaml lacks, so it will be removed"
+
+
+def find(config: Config, facts: HostFacts) -> Iterator[Reason]:
+    if facts.runtime.is_adopted:  # `inv adopt` has listed what it leaves behind
+        return
+    if replaced := " and ".join(facts.replaced_by_former_owner):
+        yield Reason(
+            f"another tool has replaced {replaced}",
+            "take etcd out of that tool, or it will do so again: docs/adopt.md",
+            facts.name,
+        )
+    yield from in_file(config, facts, paths.CONF)
+    yield from in_file(config, facts, paths.UNIT)
+
+
+def in_file(config: Config, facts: HostFacts, path: str) -> Iterator[Reason]:
+    edits = {paths.CONF: _in_conf, paths.UNIT: _in_unit}.get(path)
+    # In the middle of an upgrade, it has the settings of another release.
+    if edits and minor(facts.installed_version) == config.cluster.minor:
+        for message, hint in edits(config, facts):
+            yield Reason(message, hint, facts.name)
+
+
+def _in_conf(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
+    names = list(facts.conf)
+    if LAST_OF_OURS not in names:  # another tool has written the whole file
+        return
+    edited = names[names.index(LAST_OF_OURS) :]
+    if facts.is_changed_by_hand(paths.CONF):
+        edited = names
+    wanted = config.cluster.settings_of(config.member(facts.name))
+    wanted = default_settings(facts.installed_version) | wanted
+    for name, value in facts.conf.items():
+        flag = flags.flag_of(name)
+        if name in OUR_VARIABLES or value in {"", wanted.get(flag), paths.REVOKED}:
+            continue
+        if not name.startswith("ETCD_"):
+            # those of Go are no secrets; others may be
+            shown = f"{name}={value}" if name.startswith("GO") else name
+            yield (
+                f"etcd.conf has {shown}, {LOST}",
+                "to keep it, add it to cluster.unit.Service.Environment",
+            )
+        elif flag == "trusted-ca-file" and value != paths.CLIENT_CA:
+            yield (
+                f"etcd.conf has {flag}={value}, {LOST}, and the clients of other CAs in"
+                " that file are locked out",
+                "to keep them, copy it to the control machine, then inv trust-ca FILE",
+            )
+        elif MANAGED_SETTINGS.fullmatch(flag):
+            continue
+        # otherwise it is the value that config.yaml had before
+        elif flag not in config.cluster.settings or name in edited:
+            yield f"etcd.conf has {flag}={value}, {LOST}", _keep(config, flag, value)
+
+
+def _keep(config: Config, flag: str, value: str) -> str:
+    known = flags.known(config.cluster.version)
+    if known and flag not in known:
+        return f"etcd {config.cluster.version} has no such setting"
+    if flag_values.wrong_value(flag, value):
+        return "etcd does not accept that value"
+    return f"to keep it: inv config cluster.settings.{flag} {shlex.quote(value)}"
+
+
+def _in_unit(config: Config, facts: HostFacts) -> Iterator[tuple[str, str]]:
+    if paths.UNIT in facts.replaced_by_former_owner:
+        return
+    wanted = set(unit_lines(desired.unit(config, facts).decode()))
+    for section, key, value in unit_lines(facts.unit_text):
+        # then it is the value that config.yaml had before
+        is_configured = key in config.cluster.unit.get(section, {})
+        is_configured &= not facts.is_changed_by_hand(paths.UNIT)
+        if (section, key, value) in wanted or FOLLOWING.fullmatch(key) or is_configured:
+            continue
+        way = _keep_in_unit(config, section, key, value)
+        if re.search(r"\bETCD_|/etcd +-", value):
+            way = "to keep it, write its settings under cluster.settings"
+        yield f"etcd.service has {key}={value}, {LOST}", way
+
+
+def _keep_in_unit(config: Config, section: str, key: str, value: str) -> str:
+    setting = f"cluster.unit.{section}.{key}"
+    # A key may stand several times, and the command would replace the others.
+    if key in config.cluster.unit.get(section, {}) or key.startswith(("Exec", "Env")):
+        return f"to keep it, add it to {setting}"
+    return f"to keep it: inv config {shlex.join([setting, value])}"

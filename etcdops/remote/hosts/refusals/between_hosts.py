@@ -1,0 +1,96 @@
+"""What is wrong between the hosts: one machine twice, names or clocks that differ."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from etcdops.config.settings import Config
+from etcdops.errors import Refused
+from etcdops.remote.hosts.facts import Facts, HostFacts
+
+CLOCK_LIMIT = 1.0  # seconds; etcd itself warns above this drift between peers
+
+
+def hosts_do_not_fit_together(config: Config, facts: Facts) -> Iterator[Refused]:
+    """Two are one machine, one does not find another by its name, or their clocks
+    differ."""
+    yield from same_machine(facts)
+    yield from wrong_dns_names(config, facts)
+    yield from clocks_differ(facts)
+
+
+def same_machine(facts: Facts) -> Iterator[Refused]:
+    first: dict[object, str] = {}
+    for name, fact in facts.items():
+        # Containers on one kernel may share its boot id, but not their addresses.
+        other = first.setdefault((fact.boot_id, fact.addresses), name)
+        if other != name:
+            hint = "each member needs its own host: correct 'ssh'"
+            yield fact.refused(
+                f"is the same machine as {other}", hint, kind="same-machine"
+            )
+
+
+def is_copy(fact: HostFacts, facts: Facts) -> bool:
+    """Whether the disk of this host is a copy of the disk of a member's host.
+
+    That host still has the member.
+    """
+    original = facts.get(str(fact.identity.get("name")))
+    return (
+        original is not None
+        and original.name != fact.name
+        and original.identity == fact.identity
+        and original.has_data
+    )
+
+
+def wrong_dns_names(config: Config, facts: Facts) -> Iterator[Refused]:
+    """A host does not find another member by its DNS name, or finds another host."""
+    for fact in facts.values():
+        for member in config.members:
+            own = facts.get(member.name)
+            for dns_name in member.dns_names:
+                addresses = fact.resolved.get(dns_name)
+                if addresses is None:
+                    continue
+                hint = "correct it in the DNS, or in /etc/hosts of every host"
+                if not addresses:
+                    yield fact.refused(
+                        f"cannot resolve {dns_name}, the address of {member.name}",
+                        hint,
+                        kind="unresolved-name",
+                    )
+                # its own is often 127.0.1.1 in /etc/hosts
+                elif own and own != fact and not addresses & own.addresses:
+                    shown = ", ".join(sorted(addresses))
+                    message = (
+                        f"{dns_name} is {shown} here, and {member.name} does not have"
+                        " that address"
+                    )
+                    yield fact.refused(message, hint, kind="wrong-dns-name")
+
+
+def clocks_differ(facts: Facts) -> Iterator[Refused]:
+    """A clock certainly differs from the one with which most agree.
+
+    Each is known only within the question's time.
+    """
+
+    def seconds_apart(one: HostFacts, two: HostFacts) -> float:
+        ahead = one.clock[0] - two.clock[1]
+        behind = two.clock[0] - one.clock[1]
+        return max(ahead, behind)
+
+    def count_agreeing(one: HostFacts) -> int:
+        return sum(seconds_apart(one, two) <= CLOCK_LIMIT for two in facts.values())
+
+    right = max(facts.values(), key=count_agreeing, default=None)
+    for fact in facts.values():
+        if right and (apart := seconds_apart(right, fact)) > CLOCK_LIMIT:
+            yield fact.refused(
+                f"its clock differs by at least {apart:.1f} s from that of"
+                f" {right.name}",
+                "synchronise the clocks (chrony, systemd-timesyncd)",
+                kind="clocks-differ",
+            )

@@ -1,0 +1,156 @@
+"""What in cluster.settings would keep a member from starting, or from taking writes.
+
+etcd's own test of a configuration (test-config.sh) ends before it finds these.
+What a member runs with already is never refused: it works, or it is no new mistake.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterator
+
+from etcdops import paths
+from etcdops.config.settings import LISTEN_SETTINGS, ClusterSection, Config, listeners
+from etcdops.config.types import ANY, HostPort, is_ip_address
+from etcdops.errors import Refused
+from etcdops.formats.etcd import quota_and_defrag
+from etcdops.formats.etcd.flags import LOG_STREAMS, variable_of
+from etcdops.output import format_size
+from etcdops.remote.hosts.facts import Facts, HostFacts
+
+GIB = 1 << 30
+EMPTY_DATABASE = 20 << 10  # bytes
+LOWEST_PORT = 1024  # that an account without privileges may open
+# With one of these keys in cluster.unit, etcd may be allowed more than in our unit.
+OTHER_RIGHTS = re.compile(
+    "User|.*Groups?|.*Capabilit.*|Protect(Home|System)|PrivateTmp|.*Paths|.*Directory"
+    "|.*Credential.*"
+)
+HIDDEN_BY_UNIT = ("/root/", "/home/", "/tmp/", "/var/tmp/")  # noqa: S108
+
+
+def would_not_work(config: Config, facts: Facts) -> Iterator[Refused]:
+    """All reasons against writing cluster.settings to these hosts."""
+    for fact in facts.values():
+        yield from cannot_listen(config, fact)
+    yield from outside_of_sandbox(config.cluster)
+    yield from new_quota_too_small(config, facts)
+
+
+def cannot_listen(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    """A setting names an address that the host does not have, or a port that etcd
+    cannot open."""
+    member = config.member(facts.name)
+    own_urls = [*member.client_listeners(["http"]), member.peer_listener("http")]
+    taken = listeners(",".join(own_urls))
+    for name in LISTEN_SETTINGS:
+        urls = member.fill_in(str(config.cluster.all_settings.get(name, "")))
+        for at in listeners(urls):
+            trouble = _why_not_at(at, taken, config.cluster, facts)
+            taken.append(at)
+            if trouble and urls != facts.running.get(variable_of(name)):
+                yield facts.refused(
+                    f"etcd could not listen on {at} ({name}): {trouble}",
+                    "correct it under cluster.settings in config.yaml, where {address}"
+                    " stands for the address of each member",
+                    kind="cannot-listen",
+                )
+
+
+def _why_not_at(
+    at: HostPort, taken: list[HostPort], cluster: ClusterSection, facts: HostFacts
+) -> str:
+    if at.host != "localhost" and not is_ip_address(at.host):
+        return "it needs an IP address"
+    if not _is_local(at.host, facts):
+        return "this host does not have that address"
+    if 0 < at.port < LOWEST_PORT and not has_other_rights(cluster):
+        return f"it may not open a port below {LOWEST_PORT}"
+    for other in taken:
+        hosts = {at.host, other.host}
+        if at.port == other.port and (len(hosts) == 1 or hosts & {ANY, "::"}):
+            return f"it also listens on {other}"
+    return ""
+
+
+def _is_local(host: str, facts: HostFacts) -> bool:
+    if host == "localhost":
+        return True
+    address = ipaddress.ip_address(host)
+    is_everywhere = address.is_loopback or address.is_unspecified
+    return is_everywhere or str(address) in facts.addresses
+
+
+def has_other_rights(cluster: ClusterSection) -> bool:
+    return any(map(OTHER_RIGHTS.fullmatch, cluster.unit.get("Service", {})))
+
+
+def files_to_read(cluster: ClusterSection) -> list[str]:
+    """The operator's own files that settings name, if the unit's rights are known."""
+    if has_other_rights(cluster):
+        return []
+    token = str(cluster.settings.get("auth-token", ""))
+    files = re.findall(r"(?:pub|priv)-key=([^,]+)", token)
+    for name in ("client-crl-file", "peer-crl-file"):
+        files.append(str(cluster.settings.get(name, "")))
+    return [path for path in files if path not in {"", paths.REVOKED}]
+
+
+def outside_of_sandbox(cluster: ClusterSection) -> Iterator[Refused]:
+    """A setting names a file that the unit does not let etcd use."""
+    for path in files_to_read(cluster):
+        if path.startswith(HIDDEN_BY_UNIT):
+            yield Refused(
+                f"cluster.settings names {path}, and the unit hides that from etcd",
+                hint=f"copy it to {paths.CONF_DIR} on each host, and name it there",
+                kind="outside-of-sandbox",
+            )
+    outputs = str(cluster.all_settings["log-outputs"]).split(",")
+    writable = (f"{paths.STATE_DIR}/", "/dev/", *HIDDEN_BY_UNIT[2:])
+    for path in outputs:
+        is_allowed = path in {"", *LOG_STREAMS} or path.startswith(writable)
+        if not is_allowed and not has_other_rights(cluster):
+            yield Refused(
+                f"log-outputs is {path}, and the unit lets etcd write only to its data",
+                hint="for a log in /var/log/etcd, set LogsDirectory: etcd under"
+                " cluster.unit.Service",
+                kind="outside-of-sandbox",
+            )
+
+
+def new_quota_too_small(config: Config, facts: Facts) -> Iterator[Refused]:
+    """``exceeds_quota``, unless that is the quota which the members have."""
+    wanted = quota_and_defrag.quota_in_config(config.cluster.all_settings)
+    present = set()
+    sizes = [EMPTY_DATABASE]
+    for fact in facts.values():
+        if fact.has_data:
+            value = (fact.running or fact.conf).get("ETCD_QUOTA_BACKEND_BYTES", "")
+            present.add(
+                quota_and_defrag.quota_in_config({"quota-backend-bytes": value})
+            )
+        status = fact.view.status
+        sizes.append(status.db_size if status else fact.database_size)
+    if present != {wanted}:
+        yield from exceeds_quota(config, max(sizes))
+
+
+def exceeds_quota(config: Config, size: int) -> Iterator[Refused]:
+    """A database of ``size`` bytes exceeds etcd's quota: the members would start, and
+    refuse every write."""
+    limit = quota_and_defrag.quota_in_config(config.cluster.all_settings)
+    if limit and size >= limit:
+        # a quarter more, in GiB
+        enough = max(
+            quota_and_defrag.DEFAULT_QUOTA, -(-(size + size // 4) // GIB) * GIB
+        )
+        yield Refused(
+            f"the data has {format_size(size)}, and with a quota of"
+            f" {format_size(limit)} etcd would refuse every write",
+            hint=(
+                "set quota-backend-bytes under cluster.settings in config.yaml, for"
+                f" example to {enough}"
+            ),
+            kind="exceeds-quota",
+        )

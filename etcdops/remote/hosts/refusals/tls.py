@@ -1,0 +1,129 @@
+"""What is wrong with the TLS of one member: it differs from config.yaml, or a change of
+it is not finished."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from etcdops import paths
+from etcdops.config.settings import Config
+from etcdops.errors import Refused
+from etcdops.pki import revocation
+from etcdops.remote.hosts import tls_stage
+from etcdops.remote.hosts.facts import Facts, HostFacts
+
+
+def runs_other_tls_mode(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    """The member or its entry in the member list has another scheme than config.yaml
+    asks for."""
+    if reasons := [*speaks_other_scheme(config, facts)]:
+        yield from reasons
+    elif not facts.runs_foreign_etcd:
+        yield from peers_use_other_scheme(facts)
+
+
+def speaks_other_scheme(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    """The member speaks plain http and config.yaml asks for TLS, or the other way
+    round."""
+    if facts.runs_foreign_etcd or not (facts.is_running or facts.has_data):
+        return
+    tls = config.cluster.tls
+    stage = tls_stage.of_host(facts)
+    if stage is not None and not tls_stage.fits_config(stage, tls):
+        was, will = ("plain http", "TLS") if tls else ("TLS", "plain http")
+        yield facts.refused(
+            f"runs with {was}, but config.yaml asks for {will}",
+            f"inv {'enable' if tls else 'disable'}-tls changes that, one member at a"
+            f" time; or set cluster.tls: {str(not tls).lower()}, as it was",
+            kind="other-tls-mode",
+        )
+
+
+def restore_changes_scheme(config: Config, facts: Facts) -> Iterator[Refused]:
+    """config.yaml may be older than `inv enable-tls`, and a restore would undo that.
+
+    Only a restore can change it for two members, and for releases that do not serve
+    both. So it may, there.
+    """
+    if len(config.members) != 2 and tls_stage.serves_both(config.cluster.version):
+        for fact in facts.values():
+            yield from speaks_other_scheme(config, fact)
+
+
+def peers_use_other_scheme(facts: HostFacts) -> Iterator[Refused]:
+    """The member list has http for this member and it listens with https, or the other
+    way round."""
+    if right := tls_stage.corrected_peer_urls(facts):
+        id_, urls = right
+        yield facts.refused(
+            "a change between http and TLS was interrupted: the member list has the"
+            " wrong scheme in its peer URL",
+            "for TLS: inv enable-tls; for plain http: inv disable-tls; if another host"
+            f" is lost, both refuse: inv etcdctl member update {id_:x}"
+            f" --peer-urls={','.join(urls)}",
+            kind="tls-change-cut-short",
+        )
+
+
+def between_http_and_tls(facts: HostFacts) -> Iterator[Refused]:
+    """The member is between plain http and TLS, so neither scheme is right for its new
+    address."""
+    if tls_stage.of_host(facts) is tls_stage.TlsStage.BOTH:
+        yield facts.refused(
+            "its change between plain http and TLS is not finished",
+            "inv enable-tls or inv disable-tls --close-https finishes it; if both"
+            " refuse, because a host has a new address already: inv replace-member with"
+            " its --address",
+            kind="tls-change-unfinished",
+        )
+
+
+def connects_from_unnamed_address(
+    name: str, sources: Mapping[str, str], names: Collection[str], then: str
+) -> Iterator[Refused]:
+    """The other members reject its connections, because its certificate does not name
+    the address they come from.
+
+    ``sources``: that address, by the name of the other member; ``names``: those in the
+    certificate; ``then``: what to run once the address is in config.yaml.
+    """
+    others: dict[str, list[str]] = {}
+    for other, source in sources.items():
+        if source not in names:
+            others.setdefault(source, []).append(other)
+    for source, those in others.items():
+        yield Refused(
+            f"connects to {', '.join(those)} from {source}, which its certificate does"
+            " not name, so etcd rejects it",
+            host=name,
+            hint=f"add {source} to 'names' of {name} in config.yaml, then {then}",
+            kind="unnamed-source-address",
+        )
+
+
+def peer_port_without_tls(facts: HostFacts) -> Iterator[Refused]:
+    """Other members still reach this one by http, so a new certificate cannot be tested
+    on its peer port."""
+    stage = tls_stage.of_host(facts)
+    if stage is not None and stage < tls_stage.TlsStage.PEERS:
+        yield facts.refused(
+            "the other members still reach it by plain http, so its peer port"
+            " has no certificate to test",
+            "finish the change to TLS first: inv enable-tls; or return to plain http:"
+            " inv disable-tls",
+            kind="peer-port-without-tls",
+        )
+
+
+def revocation_list_lost(facts: HostFacts, here: bytes | None) -> Iterator[Refused]:
+    """With the list in pki.dir, the member would let revoked clients in again."""
+    if not facts.revocation_list or facts.revocation_list == here:
+        return
+    if revocation.not_revoked(facts.revocation_list, here):
+        yield facts.refused(
+            f"{paths.REVOKED} names revoked certificates that revoked.crl in pki.dir on"
+            " the control machine lacks, and they would give access again",
+            "use the newest copy of the pki folder; or copy the list of this host to"
+            " pki.dir",
+            kind="revocation-list-lost",
+        )

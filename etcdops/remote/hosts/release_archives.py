@@ -1,0 +1,332 @@
+"""Finds or downloads the official etcd archive, checks its SHA-256, and caches it.
+
+The SHA-256 of most releases is in the file SHA256SUMS beside this one, so that whoever
+can change a file on the server cannot change its SHA-256 as well. For others, the file
+SHA256SUMS beside the archive counts, but not over plain http.
+
+In the cache, ``SHA256/NAME`` is an archive. ``sums`` has the published SHA-256 of each
+URL, so that a second run needs no server.
+"""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import http.client
+import re
+import ssl
+import tarfile
+import urllib.error
+import urllib.parse
+import urllib.request
+import zlib
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from etcdops import file_encoding
+from etcdops.atomic_file import (
+    NewFile,
+    file_errors,
+    file_lock,
+    private_folder,
+    write,
+)
+from etcdops.config.settings import ReleaseSection
+from etcdops.errors import OpsError, UsageError
+from etcdops.formats.etcd.releases import Archive, top_folder
+from etcdops.output import Progress
+
+# seconds; another run may be downloading the same archive over a slow line
+LOCK_TIMEOUT = 1800.0
+OFFICIAL_SUMS = Path(__file__).with_name("SHA256SUMS")
+_REPLACE = "put the official archive for this version and architecture in its place"
+_GIVE_SUM = "write the archive's SHA-256 under release.sha256 in config.yaml"
+
+TIMEOUT = 30.0  # seconds without a byte
+TRIES = 3
+CHUNK = 256 * 1024
+
+_OTHER_SOURCE = "set release.url to a mirror or release.archive to a local copy"
+_NO_TRUST = (
+    "check the clock of the control machine; if it has no list of trusted CAs, install"
+    " the package ca-certificates; on a Mac with Python from python.org, run 'Install"
+    " Certificates.command'; if a proxy or mirror has its own CA, set SSL_CERT_FILE"
+)
+
+
+class ReleaseArchives:
+    """The archives that the ``release`` section of config.yaml names.
+
+    ``resolve`` makes paths in that file absolute; ``progress`` is called during a
+    download.
+    """
+
+    def __init__(
+        self,
+        settings: ReleaseSection,
+        resolve: Callable[[str], Path],
+        cache: Path,
+        progress: Progress = lambda name, done, total: None,
+    ) -> None:
+        self._settings = settings
+        self._resolve = resolve
+        self._cache = cache
+        self._progress = progress
+
+    def obtain(self, version: str, arch: str) -> Archive:
+        """The archive that ``release.archive`` names, else the one at ``release.url``,
+        from the cache or downloaded."""
+        with file_errors(self._cache):
+            if self._settings.archive:
+                return self._local(version, arch)
+            return self._download(version, arch)
+
+    def look(self, version: str, arch: str) -> None:
+        """Raise the errors of ``obtain`` that show without a download, such as a
+        release that does not exist."""
+        url, sha256 = self._source(version, arch)
+        if self._settings.archive or self._in_cache(url, sha256):
+            self.obtain(version, arch)
+        elif sha256:
+            open_url(url).close()
+        else:
+            _published_sum(url)
+
+    def _source(self, version: str, arch: str) -> tuple[str, str]:
+        """The URL of an archive, and its SHA-256 if that is known from another place
+        than the server, else ''."""
+        official = official_sums().get(f"{top_folder(version, arch)}.tar.gz", "")
+        sha256 = self._settings.sha256_for(arch) or official
+        return _fill(self._settings.url, version, arch), sha256
+
+    def _remembered(self, url: str) -> Path:
+        return self._cache / "sums" / hashlib.sha256(url.encode()).hexdigest()
+
+    def _in_cache(self, url: str, sha256: str) -> Path | None:
+        """The archive in the cache; None if it is missing or damaged, or if only the
+        server knows its SHA-256."""
+        remembered = self._remembered(url)
+        if not sha256 and remembered.exists():
+            sha256 = remembered.read_text().strip()
+        path = self._cache / sha256 / _file_name(url)
+        return path if path.is_file() and sha256_of(path) == sha256 else None
+
+    def _local(self, version: str, arch: str) -> Archive:
+        path = self._resolve(_fill(self._settings.archive, version, arch))
+        try:
+            digest = sha256_of(path)
+            expected = self._settings.sha256_for(arch) or _sum_beside(path) or digest
+        except OSError as error:
+            raise UsageError(
+                f"{path}: {error.strerror or error}",
+                hint="release.archive in config.yaml names this file",
+            ) from None
+        if digest != expected:
+            raise wrong_sum(str(path), digest, expected)
+        archive = Archive(version, arch, path, digest, path.stat().st_size)
+        _check_names(archive)
+        return archive
+
+    def _download(self, version: str, arch: str) -> Archive:
+        url, known = self._source(version, arch)
+        path = self._in_cache(url, known)
+        if path is None:
+            sha256 = known or _published_sum(url)
+            path = self._cache / sha256 / _file_name(url)
+            private_folder(path.parent)
+            with file_lock(
+                path.with_name("lock"),
+                LOCK_TIMEOUT,
+                f"another run has been downloading {path.name}",
+            ):
+                if not self._in_cache(url, known):
+                    self._fetch(url, path, sha256)
+        return Archive(version, arch, path, path.parent.name, path.stat().st_size)
+
+    def _fetch(self, url: str, path: Path, sha256: str) -> None:
+        data = download(url, partial(self._progress, path.name))
+        digest = hashlib.sha256(data).hexdigest()
+        if digest != sha256:
+            raise wrong_sum(url, digest, sha256)
+        remembered = NewFile(self._remembered(url), f"{sha256}\n".encode(), 0o600)
+        write([NewFile(path, data, 0o600), remembered])
+
+
+def _check_names(archive: Archive) -> None:
+    """``OpsError`` if a local archive is damaged or not one of this release.
+
+    Hosts try its binaries.
+    """
+    try:
+        with tarfile.open(archive.path, "r:gz") as tar:
+            names = tar.getnames()
+    except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError) as error:
+        raise OpsError(
+            f"{archive.path}: is not a whole tar.gz archive: {error}", hint=_REPLACE
+        ) from None
+    missing = [name for name in archive.members if name not in names]
+    if not missing:
+        return
+    hint = _REPLACE
+    folders = {name.partition("/")[0] for name in names}
+    other = "arm64" if archive.arch == "amd64" else "amd64"
+    if top_folder(archive.version, other) in folders:
+        hint = (
+            f"it is for {other}, and a host needs {archive.arch}: put that archive"
+            " beside it, and write {arch} for the architecture in release.archive"
+        )
+    raise OpsError(f"{archive.path}: has no {missing[0]}", hint=hint)
+
+
+def official_sums() -> dict[str, str]:
+    lines = OFFICIAL_SUMS.read_text(encoding="ascii").splitlines()
+    return {
+        name: digest
+        for digest, name in (line.split() for line in lines if not line.startswith("#"))
+    }
+
+
+def _published_sum(url: str) -> str:
+    address = urllib.parse.urlsplit(url)
+    if address.scheme == "http" and address.hostname not in {
+        "localhost",
+        "127.0.0.1",
+        "::1",
+    }:
+        message = (
+            f"{url}: anybody on the way can change what comes over plain http, and its"
+            " SHA-256 as well"
+        )
+        raise UsageError(message, hint=f"use https; or {_GIVE_SUM}")
+    sums = urllib.parse.urljoin(url, "SHA256SUMS")
+    try:
+        text = fetch_text(sums)
+    except NotFound:
+        open_url(url).close()  # raises a better error if the release does not exist
+        raise NotFound(f"{sums}: there is no such file", hint=_GIVE_SUM) from None
+    return _line_for(_file_name(url), text, sums)
+
+
+def _sum_beside(path: Path) -> str:
+    """The SHA-256 from a SHA256SUMS beside ``path``, '' if there is none."""
+    sums = path.with_name("SHA256SUMS")
+    return (
+        _line_for(path.name, file_encoding.decode(sums.read_bytes()), str(sums))
+        if sums.exists()
+        else ""
+    )
+
+
+def _line_for(name: str, text: str, sums: str) -> str:
+    """The sum of ``name``: from its line as sha256sum writes it there, else from any
+    line with this name and a sum."""
+    exact = rf"^([0-9a-f]{{64}}) [ *](?:\./)?{re.escape(name)}\s*$"
+    # with a path, or as BSD has it
+    other = rf"^(?=.*(?<![\w.-]){re.escape(name)}(?![\w.-])).*\b([0-9a-f]{{64}})\b"
+    for pattern in (exact, other):
+        if match := re.search(pattern, text, re.MULTILINE | re.IGNORECASE):
+            return match[1].lower()
+    raise OpsError(f"{sums}: has no line for {name}", hint=_GIVE_SUM)
+
+
+def _file_name(url: str) -> str:
+    return urllib.parse.urlsplit(url).path.rpartition("/")[2] or "archive.tar.gz"
+
+
+def _fill(text: str, version: str, arch: str) -> str:
+    return text.replace("{version}", version).replace("{arch}", arch)
+
+
+class NotFound(OpsError):
+    """The server, or the file system behind a file URL, has no such file."""
+
+
+class DownloadCut(OpsError):
+    """The connection broke before the whole file had come."""
+
+
+def download(
+    url: str, progress: Callable[[int, int], None] = lambda done, total: None
+) -> bytes:
+    """The content of ``url``. If the download is interrupted, it begins again."""
+    for _ in range(TRIES - 1):
+        with suppress(DownloadCut):
+            return _read(url, progress)
+    return _read(url, progress)
+
+
+def _read(url: str, progress: Callable[[int, int], None]) -> bytes:
+    data = bytearray()
+    with open_url(url) as response:
+        total = int(response.headers.get("Content-Length") or 0)
+        try:
+            while chunk := response.read(CHUNK):
+                data += chunk
+                progress(len(data), total)
+            if total and len(data) != total:
+                raise EOFError(f"only {len(data)} of {total} bytes came")
+        except (EOFError, OSError, http.client.HTTPException) as error:
+            raise DownloadCut(
+                f"{url}: the download was interrupted: {_reason(error)}",
+                hint="run the same command again",
+            ) from None
+    return bytes(data)
+
+
+def fetch_text(url: str) -> str:
+    return download(url).decode("utf-8", "replace")
+
+
+def open_url(url: str, seconds: float = 0) -> Any:
+    """Open a URL. Each wait ends after ``seconds``, 0: the usual time.
+
+    Proxies come from the environment, and each error is an ``OpsError`` with a hint.
+    """
+    try:
+        return urllib.request.urlopen(url, timeout=seconds or TIMEOUT)  # noqa: S310 - config/types.py allows http, https and file
+    except urllib.error.HTTPError as error:
+        error.close()
+        answer = f"{url}: {error.code} {error.reason}"
+        if error.code == 404:
+            raise NotFound(
+                answer,
+                hint=(
+                    "check cluster.version and release.url: no such release, or not for"
+                    " this architecture"
+                ),
+            ) from None
+        raise OpsError(answer, hint=f"try again later, or {_OTHER_SOURCE}") from None
+    except (OSError, http.client.HTTPException) as error:
+        reason = getattr(error, "reason", None)
+        if isinstance(reason, FileNotFoundError):
+            raise NotFound(f"{url}: no such file", hint="check release.url") from None
+        hint = f"{_OTHER_SOURCE}; behind a proxy, set https_proxy"
+        if isinstance(reason, ssl.SSLCertVerificationError):
+            hint = _NO_TRUST
+        raise OpsError(
+            f"{url}: cannot be reached: {_reason(error)}", hint=hint
+        ) from None
+
+
+def _reason(error: Exception) -> str:
+    reason = getattr(error, "reason", None) or error
+    return str(getattr(reason, "strerror", None) or reason) or type(reason).__name__
+
+
+def wrong_sum(where: str, digest: str, expected: str) -> OpsError:
+    return OpsError(
+        f"{where}: its SHA-256 is {digest}, but it should be {expected}",
+        hint=(
+            "do not use this file, which may be a page from a proxy: download it again"
+            " from a source that you trust; if it is your own build of etcd, write its"
+            " SHA-256 under release.sha256 in config.yaml"
+        ),
+    )
+
+
+def sha256_of(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()

@@ -1,0 +1,331 @@
+"""The resources that a host should have, and the changes that are needed for that.
+
+--dry-run prints the same list of changes that ``apply`` makes.
+
+Each resource has a ``path`` that must be writable to change it, and the ``command`` for
+apply.sh that does so. ``why`` says why it must change, '' if it is right.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+from etcdops import paths
+from etcdops.formats.etcd.flags import flag_of
+from etcdops.remote.hosts.facts import HostFacts, PathFact, different_names
+from etcdops.remote.hosts.script_report import parse_conf
+
+ROOT_OWNER = "root:root"
+ETCD_OWNER = f"{paths.USER}:{paths.USER}"
+
+Command = tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class User:
+    """The system account that etcd runs as."""
+
+    path = paths.ACCOUNTS
+    command = ("user",)
+
+    def why(self, facts: HostFacts) -> str:
+        return "" if facts.has_user else "new"
+
+    def __str__(self) -> str:
+        return f"user {paths.USER}"
+
+
+@dataclass(frozen=True)
+class Directory:
+    path: str
+    mode: int
+    owner: str = ROOT_OWNER
+
+    @property
+    def command(self) -> Command:
+        return ("dir", f"{self.mode:o}", self.owner, self.path)
+
+    def why(self, facts: HostFacts) -> str:
+        fact = facts.paths.get(self.path)
+        return _metadata_difference(fact, "directory", self) if fact else "new"
+
+    def __str__(self) -> str:
+        return f"{self.path}/"
+
+
+@dataclass(frozen=True)
+class DataFolder:
+    """The folder that has the data.
+
+    If it is not /var/lib/etcd, a unit mounts it there, which has this ``content``.
+    """
+
+    folder: str
+    content: bytes
+    path = paths.MOUNT
+
+    @property
+    def command(self) -> Command:
+        return ("data-folder", self.folder)
+
+    def why(self, facts: HostFacts) -> str:
+        return "" if facts.data_folder == self.folder else f"was {facts.data_folder}"
+
+    def __str__(self) -> str:
+        return f"the data is in {self.folder}"
+
+
+@dataclass(frozen=True)
+class WalFolder:
+    """The folder in which a new member gets a folder for its write-ahead log."""
+
+    path: str
+
+    @property
+    def command(self) -> Command:
+        return ("wal-folder", self.path)
+
+    def why(self, facts: HostFacts) -> str:
+        return "" if facts.log_folder == self.path else "new"
+
+    def __str__(self) -> str:
+        return f"the write-ahead log is in {self.path}"
+
+
+@dataclass(frozen=True)
+class File:
+    """A file.
+
+    ``content`` is None in a dry run if it does not exist yet, such as a new
+    certificate.
+    """
+
+    path: str
+    content: bytes | None
+    mode: int = 0o644
+    owner: str = ROOT_OWNER
+
+    @property
+    def command(self) -> Command:
+        return ("file", f"{self.mode:o}", self.owner, self.path)
+
+    def why(self, facts: HostFacts) -> str:
+        fact = facts.paths.get(self.path)
+        if fact is None:
+            return "new"
+        if self.content is None:
+            return "changed"  # a new certificate will be issued
+        if (
+            fact.kind == "file"
+            and fact.sha256 != hashlib.sha256(self.content).hexdigest()
+        ):
+            return self._difference(facts)
+        # written again only to note its digest, or it would be reported for ever
+        is_of_timer = any(self.path in files for files in paths.TIMER_FILES.values())
+        if is_of_timer and facts.is_changed_by_hand(self.path):
+            return "changed by hand"
+        return _metadata_difference(fact, "file", self)
+
+    def _difference(self, facts: HostFacts) -> str:
+        changed = "changed"
+        if facts.is_changed_by_hand(self.path):
+            changed = "changed by hand, a copy is kept"
+        if self.path != paths.CONF or not facts.conf or self.content is None:
+            return changed
+        old = facts.conf
+        new = parse_conf(self.content.decode())
+        settings = [
+            _setting_difference(name, old.get(name), new.get(name))
+            for name in different_names(old, new)
+            if name.startswith("ETCD_")
+        ]
+        return ", ".join(settings) or changed
+
+    def __str__(self) -> str:
+        return self.path
+
+
+@dataclass(frozen=True)
+class Symlink:
+    path: str
+    target: str
+
+    @property
+    def command(self) -> Command:
+        return ("link", self.target, self.path)
+
+    def why(self, facts: HostFacts) -> str:
+        fact = facts.paths.get(self.path)
+        if fact is None:
+            return "new"
+        if fact.kind != "link":
+            return f"was a {fact.kind}"
+        return "" if fact.target == self.target else f"pointed to {fact.target}"
+
+    def __str__(self) -> str:
+        return f"{self.path} -> {self.target}"
+
+
+@dataclass(frozen=True)
+class Release:
+    """An unpacked etcd release.
+
+    ``sha256`` is the digest of its archive if config.yaml has it, else ''.
+    """
+
+    version: str
+    sha256: str = ""
+    path = paths.CURRENT
+
+    @property
+    def command(self) -> Command:
+        return ("release", self.version)
+
+    def why(self, facts: HostFacts) -> str:
+        if self.version in facts.overwritten:
+            other = facts.overwritten[self.version]
+            return f"its program is that of {other}" if other else "it does not run"
+        installed = facts.releases.get(self.version)
+        if not installed:
+            return "new"
+        return "" if self.sha256 in {"", installed} else "from another archive"
+
+    def __str__(self) -> str:
+        return f"{paths.RELEASES}/{self.version}/"
+
+
+@dataclass(frozen=True)
+class TakenOver:
+    """Our etcd has replaced the one that `inv adopt` found, with the same data."""
+
+    path = paths.DATA_DIR
+    command = ("take-over",)
+
+    def why(self, facts: HostFacts) -> str:
+        runtime = facts.runtime
+        if not runtime.is_adopted:
+            return ""
+        steps = ["stop it"]
+        if runtime.data_dir != paths.DATA_DIR:
+            steps.append(f"move its data from {runtime.data_dir}")
+        if runtime.user != paths.USER:
+            steps.append(f"change the owner from {runtime.user} to {paths.USER}")
+        steps.append(f"keep its old configuration in {paths.CONF_DIR}/adopted/")
+        return ", ".join(steps)
+
+    def __str__(self) -> str:
+        return "take over the etcd that runs there"
+
+
+@dataclass(frozen=True)
+class Reloaded:
+    """systemd has loaded the units as they are on disk."""
+
+    path = ""
+    command = ("reload",)
+
+    def why(self, facts: HostFacts) -> str:
+        return "units changed on disk" if facts.unit.needs_reload else ""
+
+    def __str__(self) -> str:
+        return "systemctl daemon-reload"
+
+
+@dataclass(frozen=True)
+class Enabled:
+    path = paths.UNIT
+    command = ("enable",)
+
+    def why(self, facts: HostFacts) -> str:
+        return "" if facts.unit.enabled == "enabled" else "to start at boot"
+
+    def __str__(self) -> str:
+        return "systemctl enable etcd"
+
+
+Resource = (
+    User
+    | Directory
+    | DataFolder
+    | WalFolder
+    | File
+    | Symlink
+    | Release
+    | TakenOver
+    | Reloaded
+    | Enabled
+)
+
+
+@dataclass(frozen=True)
+class Change:
+    resource: Resource
+    why: str
+
+    def __str__(self) -> str:
+        return f"{self.resource}  ({self.why})"
+
+
+def diff(desired: Iterable[Resource], facts: HostFacts) -> tuple[Change, ...]:
+    """The changes that bring a host from ``facts`` to ``desired``, in the order to make
+    them."""
+    changes = [
+        Change(resource, why) for resource in desired if (why := resource.why(facts))
+    ]
+    units = [change for change in changes if _is_unit(change.resource)]
+    if units and not any(isinstance(change.resource, Reloaded) for change in changes):
+        at = changes.index(units[-1]) + 1
+        changes.insert(at, Change(Reloaded(), "units changed"))
+    return tuple(changes)
+
+
+def facts_after(changes: Sequence[Change], facts: HostFacts) -> HostFacts:
+    """What a host will report of its files once it has these changes."""
+    written = dict(facts.paths)
+    conf = facts.conf
+    for change in changes:
+        match change.resource:
+            case File(path, bytes(content), mode, owner):
+                sha256 = hashlib.sha256(content).hexdigest()
+                written[path] = PathFact("file", mode, owner, sha256)
+                if path == paths.CONF:
+                    conf = parse_conf(content.decode())
+            case Directory(path, mode, owner):
+                written[path] = PathFact("directory", mode, owner)
+            case Symlink(path, target):
+                written[path] = PathFact("link", 0o777, ROOT_OWNER, target=target)
+    return replace(facts, paths=written, conf=conf)
+
+
+def written_paths(changes: Sequence[Change]) -> list[str]:
+    """The paths that ``changes`` write.
+
+    Each change needs /opt, where apply.sh unpacks what it is sent.
+    """
+    written = filter(None, (change.resource.path for change in changes))
+    return [*written, paths.UNPACKING] if changes else []
+
+
+def _is_unit(resource: Resource) -> bool:
+    return isinstance(resource, File) and resource.path.startswith(f"{paths.UNITS}/")
+
+
+def _metadata_difference(fact: PathFact, kind: str, wanted: Directory | File) -> str:
+    if fact.kind != kind:
+        return f"was a {fact.kind}"
+    if fact.mode != wanted.mode:
+        return f"mode {fact.mode:o}, not {wanted.mode:o}"
+    if fact.owner != wanted.owner:
+        return f"owner {fact.owner}, not {wanted.owner}"
+    return ""
+
+
+def _setting_difference(name: str, old: str | None, new: str | None) -> str:
+    flag = flag_of(name)
+    if new is None:
+        return f"removes {flag} {old}"
+    if old is None:
+        return f"{flag} {new}"
+    return f"{flag} {old} -> {new}"

@@ -1,0 +1,90 @@
+"""Notifications of upkeep and of backup --follow; notify.sh sends those of the
+backups that hosts make."""
+
+from __future__ import annotations
+
+import http.client
+import platform
+import subprocess
+import urllib.error
+import urllib.request
+from typing import Literal
+
+from etcdops.config.notify_url import with_real_url
+from etcdops.errors import OpsError
+from etcdops.output import printable
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh.background import in_background
+
+ANSWER_TIMEOUT = 10.0  # seconds for notify.url
+COMMAND_TIMEOUT = 20.0  # seconds for notify.command
+LONGEST = 9000  # characters of a notification; healthchecks.io keeps 10 kB
+
+
+def title(run: Run, what: str = "upkeep") -> str:
+    """The first line of a notification."""
+    return f"{what} of the etcd cluster {run.config.cluster.name} on {platform.node()}"
+
+
+def notify(
+    run: Run,
+    event: Literal["start", "success", "fail"],
+    text: str = "",
+    *,
+    job: Literal["upkeep", "log"] = "upkeep",
+) -> None:
+    """Tell notify.url how the run goes, and notify.command that it failed.
+
+    Whatever goes wrong here costs the run some seconds and a warning, no more.
+    """
+    settings = run.config.notify
+    body = printable(text)[-LONGEST:].encode()
+    if url := _url(run, event, job):
+        # The timeout of a request counts from the last byte, and does not count while a
+        # name is looked up.
+        calling = in_background(lambda: _call(url, body))
+        try:
+            failure = calling.result(ANSWER_TIMEOUT)
+        except TimeoutError:
+            failure = f"no answer within {ANSWER_TIMEOUT:.0f} s"
+        if failure:
+            run.ui.warn(f"notify.url was not reached: {failure}")
+    if settings.command and event == "fail":
+        try:
+            subprocess.run(
+                ["sh", "-c", settings.command],
+                input=body,
+                stdout=subprocess.DEVNULL,
+                check=True,
+                timeout=COMMAND_TIMEOUT,
+            )
+        except subprocess.TimeoutExpired:
+            run.ui.warn(f"notify.command was stopped after {COMMAND_TIMEOUT:.0f} s")
+        except subprocess.CalledProcessError as error:
+            run.ui.warn(f"notify.command ended with exit code {error.returncode}")
+
+
+def _url(run: Run, event: str, job: Literal["upkeep", "log"]) -> str:
+    """The URL to call, '' if there is none."""
+    try:
+        settings = with_real_url(run.config)
+    except OpsError as error:
+        run.ui.warn(f"{error.message}; {error.hint}")
+        return ""
+    # Under the URL of upkeep, this would hide that upkeep has failed.
+    if (job, event) == ("log", "success") and "{job}" not in settings.url:
+        return ""
+    return settings.urls(job)[event]
+
+
+def _call(url: str, body: bytes) -> str:
+    """Send a request; returns why it failed, without the URL, which may be a secret."""
+    try:
+        urllib.request.urlopen(url, body, timeout=ANSWER_TIMEOUT).close()  # noqa: S310 - http or https
+    except urllib.error.HTTPError as error:
+        return f"HTTP {error.code}"
+    except TimeoutError:
+        raise  # the caller waits just as long, and has one message for both timeouts
+    except (OSError, ValueError, http.client.HTTPException) as error:
+        return str(getattr(error, "reason", "") or type(error).__name__)
+    return ""

@@ -1,0 +1,114 @@
+"""The lock, the record and the handling of Ctrl-C of a run that changes something."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Iterable, Sequence
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+from etcdops import __version__
+from etcdops.errors import OpsError, exit_code, refusal_kinds
+from etcdops.output import error_lines
+from etcdops.programs import ShellProgram
+from etcdops.remote.runs.lock import Lock
+from etcdops.remote.runs.lock_owner import Owner, minority_warning
+from etcdops.remote.runs.record import RunRecord, folder_of
+from etcdops.remote.ssh import Completed, Fleet, Host, Session
+
+if TYPE_CHECKING:
+    from etcdops.remote.runs.run import Run
+
+# the exit code of a script when another run has the lock (check-lock.sh)
+LOCK_LOST = 75
+
+
+class Operation:
+    """The lock and the record of one run; ``ssh.CommandHooks`` for each of its
+    commands.
+
+    Its id names the run in its record, on the hosts and in their journals.
+    """
+
+    def __init__(self, run: Run, task: str, *, break_lock: bool = False) -> None:
+        """``break_lock``: take the lock from a run that has it."""
+        began = datetime.now(UTC)
+        run_id = f"{began:%Y%m%dT%H%M%SZ}-{task}-{secrets.token_hex(2)}"
+        owner = Owner.of_this_process(run_id, task)
+        self._ui = run.ui
+        self._interrupts = run.interrupts
+        self.stop_if_interrupted = run.interrupts.stop_if_interrupted
+
+        def describe() -> dict[str, Any]:
+            return {
+                "at": round(began.timestamp(), 3),
+                "run": run_id,
+                "task": task,
+                "command": run.command,
+                "who": owner.who,
+                "pid": owner.pid,
+                "config": str(run.path),
+                "etcdops": __version__,
+                "cluster": run.cluster_name,
+            }
+
+        self.record = RunRecord(folder_of(run.path), run_id, describe, run.ui.warn)
+        self.record_call = self.record.call
+        self.record_event = self.record.write
+        self.lock = Lock(
+            owner,
+            self.record,
+            run.ui.line,
+            command=run.command,
+            break_lock=break_lock,
+        )
+        run.ui.on_line = lambda text: self.record.write("said", text=text)
+
+    def take_lock(self, fleet: Fleet, names: Sequence[str]) -> None:
+        """Take the lock on every host of ``fleet`` that answers; ``Refused`` if another
+        run has it."""
+        failed = self.lock.take(fleet, names)
+        away = {name: error.message for name, error in failed.items()}
+        self.record.write("locked", hosts=self.lock.hosts, away=away)
+        if warning := minority_warning(names, failed):
+            self._ui.warn(warning)
+
+    def record_plan(self, lines: Iterable[str]) -> None:
+        """Record what is going to be done, as a dry run prints it; from here on
+        something may be changed."""
+        self.record.write("decided", lines=list(lines))
+        self._interrupts.planned = True
+
+    def run(
+        self,
+        host: Host,
+        session: Session,
+        program: ShellProgram,
+        args: Sequence[str],
+        execute: Callable[[str], Completed],
+    ) -> Completed:
+        """Call ``execute`` with the program while this run has the lock on ``host``;
+        ``LockLost`` if another has it."""
+        self.lock.hold(host, session)
+        if self._interrupts.planned:
+            self._interrupts.touched = True
+        with self.record.call(host.name, program.name, args) as end:
+            output = execute(program.after(self.lock.check_script).text)
+            end["rc"] = None if output.rc < 0 else output.rc
+        if output.rc == LOCK_LOST and output.stderr.startswith("lock\t"):
+            _, run, *about = output.stderr.split("\t")
+            raise self.lock.lost(host, Owner.parse(run, about))
+        return output
+
+    def close(self, error: BaseException | None) -> None:
+        """Release the lock and end the record; ``error``: what has ended the run."""
+        code = exit_code(error)
+        fields: dict[str, Any] = {}
+        if isinstance(error, OpsError):
+            fields["error"] = error_lines(error)
+            if kinds := refusal_kinds(error):
+                fields["refused"] = kinds
+        elif error:
+            fields["error"] = [repr(error)]
+        self.lock.release(f"ended with {code} after {self.record.seconds:.1f} s")
+        self.record.close(code=code, **fields)

@@ -1,0 +1,54 @@
+"""The variables that systemd gives to a service of this machine at its next start."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import subprocess
+from contextlib import suppress
+from glob import glob
+from pathlib import Path
+
+from etcdops.remote.hosts.script_report import parse_conf
+
+TIMEOUT = 30  # seconds
+
+
+def service_environment(unit: str) -> dict[str, str]:
+    """Those of the manager, with its own PATH, and what the unit adds.
+
+    As everywhere, root has the units of the machine, and others have their own.
+    """
+    variables = parse_conf(_systemctl("show-environment"))
+    assignments = _systemctl("show", "--value", "--property=Environment", unit)
+    for assignment in shlex.split(assignments):
+        name, _, value = assignment.partition("=")
+        variables[name] = value
+    files = _systemctl("show", "--value", "--property=EnvironmentFiles", unit)
+    for line in files.splitlines():
+        pattern, _, _ = line.rpartition(" (ignore_errors=")
+        for path in sorted(glob(pattern)):  # noqa: PTH207 - the pattern is absolute
+            with suppress(OSError):
+                variables |= _read_file(Path(path))
+    return variables
+
+
+def _read_file(path: Path) -> dict[str, str]:
+    """People also write spaces around the = and single quotes, which systemd drops."""
+    text = os.fsdecode(path.read_bytes())
+    text = re.sub(r"(?m)^([ \t]*\w+)[ \t]*=[ \t]*", r"\1=", text)
+    return {
+        name: re.sub(r"^'(.*)'$", r"\1", value)
+        for name, value in parse_conf(text).items()
+    }
+
+
+def _systemctl(*words: str) -> str:
+    """'' if it fails."""
+    argv = ["systemctl", "--user" if os.geteuid() else "--system", *words]
+    try:
+        done = subprocess.run(argv, capture_output=True, check=True, timeout=TIMEOUT)
+    except (OSError, subprocess.SubprocessError):
+        return ""
+    return os.fsdecode(done.stdout)

@@ -1,0 +1,236 @@
+"""Reads a time as people say it, or paste it from a log.
+
+A text must match one of the spellings here from its first character to its last.
+Readers that take more, such as ``datetime.fromisoformat``, also misread more: for them,
+14.31 is a moment after 14:00, and 10:00-10:30 has the zone -10:30.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta
+
+from etcdops.errors import UsageError
+from etcdops.remote.runs.time_zones import Zone, zone_by_name, zone_by_offset
+
+SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
+NUMBER_WORDS = {"a": 1, "an": 1, "one": 1, "half a": 0.5, "half an": 0.5}
+DAYS_AGO = {"today": 0, "yesterday": 1}
+MONTHS = [
+    *("january", "february", "march", "april", "may", "june", "july"),
+    *("august", "september", "october", "november", "december"),
+]
+WEEKDAYS = [
+    *("monday", "tuesday", "wednesday", "thursday", "friday"),
+    *("saturday", "sunday"),
+]
+# A date without a year that is less far ahead is in the future, not of last year: the
+# log that it comes from may be in another zone.
+AHEAD = timedelta(days=31)
+
+# A capital M alone may be a month. 'a' needs its space, or 'am' would be a minute.
+AMOUNT = (
+    r"(\d{1,6}(?:\.\d+)? ?|(?:half )?an? |one )"
+    r"(seconds?|secs?|s|minutes?|mins?|(?-i:m)|hours?|hrs?|h|days?|d|weeks?|w)(?![a-z])"
+)
+# 10m, 1h30m, 'an hour ago', -1h of journalctl, now-1h of Grafana
+AGO = re.compile(
+    rf"now|(?:(?:now)?-)?{AMOUNT}(?:,? ?(?:and )?{AMOUNT})*(?: ago)?", re.IGNORECASE
+)
+# Seconds from 2014 on, or their thousandths, millionths or billionths. A smaller number
+# is rather a revision.
+UNIX = re.compile(r"@?(1[4-9]\d{8}|2\d{9})(?:\.(\d+)|((?:\d{3}){0,3}))")
+# What is copied with a time: quotes and brackets, the '; 2h ago' of systemctl, and the
+# monotonic clock of Go.
+AROUND = re.compile(r"""^(?:since |["'\[])|(?:["'\],]+|; [\w ]+ ago| m=\+[\d.]+)$""")
+
+WEEKDAY = r"(?:(?P<weekday>(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*),? )?"
+YEAR = r"(?P<year>20\d\d)"  # in '26 Dec 1431', 1431 is rather a time
+MONTH = r"(?P<month>(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*)\.?"
+DAY = r"(?P<day>\d\d?)(?:st|nd|rd|th)?"
+# 2026-12-26, 20261226, 2026-W52-6
+ISO_DATE = r"(?P<iso>\d{4}-\d\d-\d\d|\d{8}|\d{4}-?W\d\d(?:-?\d)?)"
+RECENT_DATE = r"(?P<recent>today|yesterday)"
+# 12/26/2026 is not among them: 03/04/2026 has two meanings.
+DATES = (
+    ISO_DATE,
+    RECENT_DATE,
+    rf"{YEAR}[-/](?P<month>\d\d?)[-/]{DAY}",  # 2026/12/26 of Go's log
+    rf"{MONTH} {DAY}(?:,? {YEAR})?",  # Dec 26 of journalctl
+    rf"{DAY}\.?[ /-]{MONTH}(?:[ /-]{YEAR})?",  # 26 Dec 2026 of kubectl describe
+    r"(?-i:[IWEF])(?P<month>\d\d)(?P<day>\d\d)",  # I1226 of klog
+)
+FRACTION = r"(?:[.,:](?P<fraction>\d+))?"
+# 14:31, 9:05:07.123, 2:31 pm, 2pm; but no hour alone
+CLOCK = (
+    r"(?P<hour>\d\d?)(?=:| ?[ap]\.?m)"
+    rf"(?::(?P<minute>\d\d)(?::(?P<second>\d\d){FRACTION})?)?"
+    r"(?: ?(?P<half>[ap])\.?m\b\.?)?"
+)
+# 14, 1431, 143105; but not in 14-05 or 0900-1000
+SHORT_CLOCK = (
+    r"(?:(?<=T)(?!\d\d-)|(?!\d{2,4}-))"
+    rf"(?P<hour>\d\d)(?:(?P<minute>\d\d)(?:(?P<second>\d\d){FRACTION})?)?"
+)
+# +01:00, +0100, +01, UTC+1
+OFFSET = (
+    r"(?P<offset> ?(?:(?:UTC|GMT) ?|(?=[+-]\d\d))"
+    r"(?P<sign>[+-])(?P<hours>\d\d?)(?::?(?P<minutes>\d\d))?)"
+)
+# Go, Java and JavaScript also name the zone: +0100 CET
+ALSO_NAMED = r" (?-i:[A-Z]{2,4}T|UTC|MSK)| [+-]\d+|[ \[][a-z]+/[\w/]+\]?| \([a-z ]+\)"
+ZONE_NAME = r" ?\(?(?!today|yesterday)(?P<zone>[a-z][\w/+-]*)\)?"
+ZONE = rf"(?:{OFFSET}(?(minutes)(?:{ALSO_NAMED})?)|{ZONE_NAME})?"
+BETWEEN = r"(?:,? (?:at |@ )?|(?P<t>T)|[_:/,-])"
+SPELLINGS = (
+    *(f"{WEEKDAY}{day}{BETWEEN}{CLOCK}{ZONE}" for day in DATES),
+    *(f"{WEEKDAY}{day}(?: {ZONE_NAME})?" for day in DATES),
+    f"{ISO_DATE}(?:(?P<t>T)|[ _]|-(?=[0-9]{{4}})){SHORT_CLOCK}{ZONE}",
+    f"{RECENT_DATE} {SHORT_CLOCK}{ZONE}",
+    f"{CLOCK}{ZONE}",
+    *(f"{CLOCK}{ZONE},? (?:on )?{WEEKDAY}{day}" for day in DATES),
+    f"{WEEKDAY}{MONTH} {DAY} {CLOCK}{ZONE} {YEAR}",  # of date
+    f"{WEEKDAY}{MONTH} {DAY} {CLOCK} {YEAR}{ZONE}",  # of git log
+)
+
+# How a time begins or ends that may be none of the above: 14.31, 12/26/2026
+LIKE_A_TIME = re.compile(
+    r"^(\d\d?[:.h]\d\d(?![.\d])|\d\d?[./]\d\d?[./]\d{4}|\d{4}-\d\d-\d\d|today|yesterday)"
+    r"| \d\d?:\d\d| ago$",
+    re.IGNORECASE,
+)
+# 2026-12-26.db, 2026-12-26T04:00:00Z_etcd, 20261226
+LIKE_A_FILE = re.compile(r"\S*(_[a-z]\S*|\.[a-z]{2,}\d?)|[\dTZ]+")
+
+Parts = Mapping[str, str]  # the groups that a spelling has matched
+
+
+def read_time(text: str, now: datetime) -> datetime:
+    """``text`` as a time in UTC; without a date, the last such time before ``now``.
+
+    ``ValueError`` or ``OverflowError`` if it is no time; ``UsageError`` if it may be
+    one of several.
+    """
+    text = AROUND.sub("", " ".join(text.split()))
+    if AGO.fullmatch(text):
+        return now - _duration(text.lower())
+    if unix := UNIX.fullmatch(text):
+        when = datetime.fromtimestamp(int(unix[1]), UTC)
+        return when.replace(microsecond=_microseconds(unix[2] or unix[3]))
+    for spelling in SPELLINGS:
+        if match := re.fullmatch(spelling, text, re.IGNORECASE):
+            parts = {name: part for name, part in match.groupdict().items() if part}
+            zone = _zone(parts)
+            wall = _wall_time(parts, zone, now)
+            _refuse_range(parts, wall)
+            return zone.in_utc(wall)
+    raise ValueError(text)
+
+
+def is_spelling(text: str) -> bool:
+    """Whether all of ``text`` is a time, even if it is unknown which one."""
+    try:
+        with suppress(UsageError):
+            read_time(text, datetime.now(UTC))
+    except (ValueError, OverflowError):
+        return False
+    return True
+
+
+def is_time(text: str) -> bool:
+    """Whether somebody means a time with this, and not the name of a backup."""
+    if LIKE_A_FILE.fullmatch(text):
+        return False
+    return bool(LIKE_A_TIME.search(text)) or is_spelling(text)
+
+
+def _duration(text: str) -> timedelta:
+    seconds = 0.0
+    longer = float("inf")
+    for number, unit in re.findall(AMOUNT, text):
+        size = SECONDS[unit[0]]
+        if size >= longer:  # as in '2h 3h', which are two times
+            raise ValueError(text)
+        longer = size
+        seconds += size * float(NUMBER_WORDS.get(number.strip(), number))
+    return timedelta(seconds=seconds)
+
+
+def _microseconds(fraction: str) -> int:
+    return int(fraction[:6].ljust(6, "0"))
+
+
+def _zone(parts: Parts) -> Zone:
+    if "sign" in parts:
+        minutes = int(parts.get("minutes", 0))
+        return zone_by_offset(parts["sign"], int(parts["hours"]), minutes)
+    return zone_by_name(parts["zone"]) if "zone" in parts else Zone()
+
+
+def _wall_time(parts: Parts, zone: Zone, now: datetime) -> datetime:
+    """What the clocks in the ``zone`` showed."""
+    clock = _clock(parts)
+    today = now.astimezone(zone.rules).date()
+    day = _date(parts, today)
+    if not day:
+        is_past = zone.moments(datetime.combine(today, clock))[0] <= now
+        day = today if is_past else today - timedelta(days=1)
+    if "weekday" in parts and _number(parts["weekday"], WEEKDAYS) != day.isoweekday():
+        raise UsageError(
+            f"{day} is a {WEEKDAYS[day.weekday()].title()}, not {parts['weekday']!r}",
+            hint="correct the date, or leave out the day of the week",
+        )
+    return datetime.combine(day, clock)
+
+
+def _clock(parts: Parts) -> time:
+    hour = int(parts.get("hour", 0))
+    if half := parts.get("half"):
+        if not 1 <= hour <= 12:
+            raise ValueError(hour)
+        hour = hour % 12 + (12 if half.lower() == "p" else 0)
+    minute = int(parts.get("minute", 0))
+    second = int(parts.get("second", 0))
+    return time(hour, minute, second, _microseconds(parts.get("fraction", "")))
+
+
+def _date(parts: Parts, today: date) -> date | None:
+    if "iso" in parts:
+        return date.fromisoformat(parts["iso"].upper())
+    if "recent" in parts:
+        return today - timedelta(days=DAYS_AGO[parts["recent"].lower()])
+    if "month" not in parts:
+        return None
+    name = parts["month"]
+    month = int(name) if name.isdecimal() else _number(name, MONTHS)
+    day = int(parts["day"])
+    if "year" in parts:
+        return date(int(parts["year"]), month, day)
+    latest = today + AHEAD
+    has_come = (month, day) <= (latest.month, latest.day)
+    return date(latest.year if has_come else latest.year - 1, month, day)
+
+
+def _number(word: str, names: list[str]) -> int:
+    """Which of the ``names`` begins with ``word``, counted from 1."""
+    return [name.startswith(word.lower()) for name in names].index(True) + 1
+
+
+def _refuse_range(parts: Parts, wall: datetime) -> None:
+    """``UsageError`` for 09:00-10:00: an hour in a chat, or 09:00 in Hawaii."""
+    is_like_clock = re.fullmatch(r"-\d\d(:\d\d)?", parts.get("offset", ""))
+    # Programs that write an offset also write seconds, or a T.
+    if not is_like_clock or "second" in parts or "t" in parts:
+        return
+    end = time(int(parts["hours"]), int(parts.get("minutes", 0)))
+    is_over_midnight = wall.hour >= 20 and end.hour <= 2
+    # For the hour in which America changes its clocks, our own hint has this spelling.
+    zones = Zone(), zone_by_name("America/New_York")
+    is_hint = any(len(zone.moments(wall)) > 1 for zone in zones)
+    if (wall.time() < end or is_over_midnight) and not is_hint:
+        raise UsageError(
+            f"{wall:%H:%M}{parts['offset']} may be two times, or one with its zone",
+            hint=f"write {wall:%H:%M}, or '{wall:%H:%M} UTC{parts['offset']}'",
+        )

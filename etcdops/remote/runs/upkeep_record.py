@@ -1,0 +1,77 @@
+"""The record of the last run of upkeep, for everybody who tells of it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from typing import ClassVar
+
+from pydantic import AwareDatetime
+
+from etcdops.config.settings import Config
+from etcdops.errors import Reason
+from etcdops.output import format_duration
+from etcdops.remote.runs.local_record import LocalRecord
+
+AGAIN = "then inv upkeep"
+AGE = re.compile(r"\d+ \w+ ago")  # changes while a finding stays the same
+
+
+class LastRun(LocalRecord):
+    """A run that has come to its end.
+
+    One that found the cluster locked by another run leaves no record.
+    """
+
+    kind: ClassVar = "upkeep"
+
+    began: AwareDatetime
+    ended: AwareDatetime
+    exit_code: int
+    error: str = ""  # what was wrong in the end, such as "left to you: backup"
+    # what is left to somebody, such as {"backup": "etcd02: no answer within 10 s"}
+    failed: Mapping[str, str] = {}
+    # when each job was last done, in this run or before
+    done: Mapping[str, AwareDatetime] = {}
+    # backup.age.recipients at the last test restore; earlier releases noted none
+    drilled_for: list[str] | None = None
+    # when the next run must have ended; None after one that somebody ran by hand
+    next_by: AwareDatetime | None = None
+
+    def __str__(self) -> str:
+        return f"upkeep: {format_duration(datetime.now(UTC) - self.ended)} ago"
+
+    def reasons(self, now: datetime, shown: Iterable[Reason] = ()) -> Iterator[Reason]:
+        """What somebody has to look at.
+
+        What is wrong with the cluster itself is not repeated. Nor is a job that has
+        failed for a reason that is ``shown`` anyway.
+        """
+        messages = [AGE.sub("ago", reason.message) for reason in shown]
+        for job, left in self.failed.items():
+            if any(message in AGE.sub("ago", left) for message in messages):
+                continue
+            what = left.removeprefix("error: ").removesuffix(f"; {AGAIN}")
+            yield Reason(f"the last upkeep left {job} to you: {what}", AGAIN)
+        if self.next_by and now > self.next_by:
+            age = format_duration(now - self.ended)
+            yield Reason(
+                f"upkeep has not run by itself for {age}",
+                "inv upkeep.schedule repairs its timer",
+            )
+
+
+def forget_followed_advice(config: Config, task: str) -> None:
+    """``task`` has succeeded, so stop repeating the advice to run it: whoever follows
+    that again might restore twice. The next upkeep reports what is still wrong."""
+    last = LastRun.read(config)
+    if not last or task == "upkeep":
+        return
+    followed = re.escape(task)
+    if task in {"restore", "recover"}:  # the data that was in doubt is replaced
+        followed = "restore|recover|check-data"
+    advice = re.compile(rf"(inv|etcdops) (-f .+? )?({followed})(?![\w-]|\.\w)")
+    left = {job: text for job, text in last.failed.items() if not advice.search(text)}
+    if left != last.failed:
+        last.model_copy(update={"failed": left}).write(config)

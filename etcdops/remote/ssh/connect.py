@@ -1,0 +1,416 @@
+"""Connect to the hosts over SSH.
+
+Fabric supports ~/.ssh/config, the agent and jump hosts. This module adds what it lacks:
+it checks host keys (Fabric accepts any), limits every wait, turns Nagle's algorithm off
+(it makes each command four times slower), and notices when the network is gone.
+"""
+
+from __future__ import annotations
+
+import copy
+import errno
+import logging
+import re
+import socket
+import sys
+import threading
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import paramiko
+from fabric.config import Config
+from fabric.connection import Connection
+from paramiko.ssh_exception import NoValidConnectionsError
+
+from etcdops.config.settings import Member, SshSection
+from etcdops.errors import HostError, Unreachable, UsageError
+from etcdops.remote.ssh.known_hosts import HostKey, KnownHosts, known_name
+from etcdops.remote.ssh.link import Link, close
+from etcdops.remote.ssh.login import KeyLogin, agent_socket
+from etcdops.remote.ssh.openssh import Address, member_address, split_address
+from etcdops.remote.ssh.ssh_config import (
+    UserConfig,
+    expand,
+    expand_path,
+    proxy_command,
+    tokens,
+    without_wrapper,
+)
+from etcdops.remote.ssh.transport import FastSocket, GreetedTransport
+
+KEEPALIVE = 15  # seconds without data until a keep-alive message is sent
+REKEY_AFTER = 32 << 30  # bytes: see Connector._transport
+RETRY_BUSY = 0.4  # seconds until a server with too many logins is tried again
+# seconds without an acknowledgement until the kernel closes the connection
+DEAD_AFTER = 45
+# the option for that on macOS, in seconds; Python has no name for it
+TCP_RXT_CONNDROPTIME = 0x80
+
+# Without a handler, logging prints paramiko's log to stderr.
+logging.getLogger("paramiko").addHandler(logging.NullHandler())
+
+
+class Connector:
+    """Connects to the hosts, with the settings of config.yaml, then of ~/.ssh/config,
+    then the defaults of config.yaml.
+
+    Host keys are checked, also those of jump hosts. All members behind a jump host
+    share one connection to it. Its user is ssh.user if it has no other. These settings
+    of ~/.ssh/config are used: CertificateFile, HostName, HostKeyAlias, IdentitiesOnly,
+    IdentityAgent, IdentityFile, Port, ProxyCommand, ProxyJump and User.
+    """
+
+    def __init__(self, ssh: SshSection, resolve: Callable[[str], Path]) -> None:
+        self._ssh = ssh
+        self._keys = [resolve(ssh.key)] if ssh.key else []
+        self._known = KnownHosts(
+            resolve(ssh.known_hosts), accept_new=ssh.host_keys == "accept-new"
+        )
+        self._user_config = UserConfig()
+        self._jumps: dict[tuple[str, str, int], JumpHost] = {}
+        self._lock = threading.Lock()
+        self._transports: list[paramiko.Transport] = []
+        self._closed = False
+
+    def connect(self, member: Member) -> Link:
+        """Connect to a member and log in.
+
+        ``HostError`` says why that is not possible.
+        """
+
+        def describe() -> Connection:
+            return self._connection(member_address(member, self._ssh), self._gateway())
+
+        address = member.ssh or member.address
+        return self._link(describe, address, "'ssh' of the member, ssh.gateway")
+
+    def connect_other(self, host: str, user: str, port: int) -> Link:
+        """Connect to a host that is not a member, and log in. ``user`` may be '', and
+        ``port`` 0.
+
+        Here ~/.ssh/config overrides ssh.user. ssh.port and ssh.gateway are not used,
+        because they are for members.
+        """
+        describe = partial(self._connection, Address(user, host, port))
+        return self._link(describe, host, "the host's name in config.yaml")
+
+    def close(self) -> None:
+        """Close all connections at once, even while they are being opened, and refuse
+        to open others."""
+        with self._lock:
+            self._closed = True
+        # Jump hosts come first. Once they are closed, no other waits for them.
+        for transport in self._transports:
+            close(transport)
+
+    def _link(
+        self, describe: Callable[[], Connection], address: str, keys: str
+    ) -> Link:
+        """Connect to what ``describe`` returns.
+
+        ``keys``: what in config.yaml leads to ``address``, for errors.
+        """
+
+        def connect() -> Connection:
+            try:
+                connection = describe()
+            except (ValueError, RecursionError) as error:
+                why = f"is not a valid address for SSH: {error}"
+                if isinstance(error, RecursionError):
+                    why = "its jump hosts lead to each other"
+                raise UsageError(
+                    f"{address}: {why}", hint=f"check {keys} and ~/.ssh/config"
+                ) from None
+            self._open(connection)
+            return connection
+
+        return Link(connect)
+
+    def _gateway(self) -> Connection | bool | None:
+        """The jump host of config.yaml.
+
+        None: that of ~/.ssh/config. False: none at all.
+        """
+        if self._ssh.gateway.lower() == "none":
+            return False
+        if not self._ssh.gateway:
+            return None
+        gateway = self._connection(split_address(self._ssh.gateway))
+        return self._jump(gateway).connection
+
+    def _connection(
+        self, address: Address, gateway: Connection | bool | None = None
+    ) -> Connection:
+        """``gateway``: the jump host. None: what ~/.ssh/config says. False: none at
+        all."""
+        # Each connection has its own Config, because several threads connect at once
+        # and reading a Config changes it. ``lazy`` ignores /etc/fabric.yaml,
+        # ~/.fabric.yaml and the environment, which are for other tools.
+        config = Config(
+            lazy=True, ssh_config=self._user_config, overrides={"user": self._ssh.user}
+        )
+        # _prepare replaces connect_kwargs. If it were empty, Fabric would take a
+        # dictionary that all connections share.
+        connection = Connection(
+            address.host,
+            user=address.user or None,
+            port=address.port or None,
+            config=config,
+            connect_kwargs={"compress": False},
+            gateway=False,
+        )
+        connection.gateway = self._proxy(connection) if gateway is None else gateway
+        return self._prepare(connection)
+
+    def _proxy(self, connection: Connection) -> Connection | str | None:
+        """The jump host or the ProxyCommand of ~/.ssh/config.
+
+        Fabric would visit several jump hosts in reverse.
+        """
+        gateway: Connection | None = None
+        hops = expand(connection.ssh_config.get("proxyjump", ""), tokens(connection))
+        for hop in hops.split(",") if hops else ():
+            address = split_address(hop)
+            if address.host in {connection.host, connection.original_host}:
+                return None  # "Host *" sets the jump host for itself, too
+            gateway = self._jump(self._connection(address, gateway)).connection
+        command = connection.ssh_config.get("proxycommand")
+        return gateway or (command and proxy_command(command, tokens(connection)))
+
+    def _prepare(self, connection: Connection) -> Connection:
+        options = connection.ssh_config
+        meaning = tokens(connection)
+        alias = options.get("hostkeyalias")
+        name = alias or known_name(connection.host, connection.port)
+
+        def paths(keyword: str) -> list[Path]:
+            return [expand_path(name, meaning) for name in options.get(keyword, [])]
+
+        limit = self._ssh.connect_timeout
+        # Fabric's own argument only takes whole seconds
+        connection.connect_timeout = limit
+        connection.client.set_missing_host_key_policy(HostKeyCheck(self._known, name))
+        connection.connect_kwargs = {
+            "banner_timeout": limit,
+            "auth_timeout": limit,
+            "channel_timeout": limit,
+            "transport_factory": partial(self._transport, name),
+            "auth_strategy": KeyLogin(
+                connection.user,
+                [*self._keys, *paths("identityfile")],
+                paths("certificatefile"),
+                only=options.get("identitiesonly", "").lower() == "yes",
+                agent=agent_socket(options.get("identityagent", ""), meaning),
+            ),
+        }
+        return connection
+
+    def _jump(self, connection: Connection) -> JumpHost:
+        key = (connection.host, connection.user, connection.port)
+        with self._lock:
+            return self._jumps.setdefault(key, JumpHost(connection))
+
+    def _transport(self, name: str, sock: Any, **options: Any) -> paramiko.Transport:
+        """A transport that prefers fast ciphers and the known types of host keys, and
+        that notices a dead network."""
+        if isinstance(sock, socket.socket):
+            sock = FastSocket(fileno=sock.detach())
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if hasattr(socket, "TCP_USER_TIMEOUT"):
+                sock.setsockopt(
+                    socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_AFTER * 1000
+                )
+            elif sys.platform == "darwin":
+                sock.setsockopt(socket.IPPROTO_TCP, TCP_RXT_CONNDROPTIME, DEAD_AFTER)
+        transport = GreetedTransport(sock, **options)
+        # paramiko 5.1 asks for new keys after 512 MiB, and deadlocks if a command ends
+        # meanwhile. RFC 4344, 3.2, allows 64 GiB for one AES key. OpenSSH asks for new
+        # keys at that size, and then paramiko does not deadlock.
+        transport.packetizer.REKEY_BYTES = REKEY_AFTER
+        security = transport.get_security_options()
+        security.ciphers = sorted(
+            security.ciphers, key=lambda cipher: "gcm" not in cipher
+        )
+        known = self._known.types(name)
+        # rsa-sha2-512 and its like are signatures with a key of the type ssh-rsa.
+        security.key_types = sorted(
+            security.key_types,
+            key=lambda kind: re.sub("^rsa-.*", "ssh-rsa", kind) not in known,
+        )
+        with self._lock:
+            if self._closed:
+                raise HostError("the run has ended")
+            self._transports.append(transport)
+        return transport
+
+    def _open(self, connection: Connection) -> None:
+        if isinstance(connection.gateway, Connection):
+            self._jump(connection.gateway).open(self._open)
+        start = time.monotonic()
+        limit = self._ssh.connect_timeout
+        while True:
+            try:
+                connection.open()
+                connection.transport.set_keepalive(KEEPALIVE)
+                return
+            except BaseException as error:
+                greeting = ""
+                if transport := connection.client.get_transport():
+                    greeting = transport.greeting
+                    close(transport)
+                where = f"{connection.host}:{connection.port}"
+                seconds = time.monotonic() - start
+                expected = explain(error, where, seconds, limit, greeting)
+                if expected is None:
+                    raise
+                is_busy = isinstance(expected, TooManyLogins)
+                if not is_busy or seconds + RETRY_BUSY > limit:
+                    raise expected from None
+            time.sleep(RETRY_BUSY)
+
+
+class JumpHost:
+    """A jump host that members share.
+
+    It is opened once. If that fails, all who waited for it get the same error.
+    """
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self._lock = threading.Lock()
+        # when and why the last attempt has failed
+        self._failed: tuple[float, HostError] = (0.0, HostError(""))
+
+    def open(self, connect: Callable[[Connection], None]) -> None:
+        """Open it with ``connect`` if it is not open.
+
+        ``HostError`` names the jump host.
+        """
+        asked = time.monotonic()
+        with self._lock:
+            if self.connection.is_connected:
+                return
+            if self._failed[0] < asked:
+                try:
+                    connect(self.connection)
+                    return
+                except HostError as error:
+                    name = self.connection.original_host
+                    error.message = f"jump host {name}: {error.message}"
+                    self._failed = time.monotonic(), error
+            raise copy.copy(self._failed[1])
+
+
+class HostKeyCheck(paramiko.MissingHostKeyPolicy):
+    """Checks every host key against ``KnownHosts``.
+
+    paramiko gets no list of known hosts, so it asks for each one.
+    """
+
+    def __init__(self, known: KnownHosts, name: str) -> None:
+        self._known = known
+        self._name = name
+
+    def missing_host_key(
+        self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey
+    ) -> None:
+        """Called by paramiko before the login. It raises if the key is refused."""
+        self._known.check(self._name, HostKey(key.get_name(), key.asbytes()))
+
+
+class TooManyLogins(HostError):
+    """sshd refuses because too many others are logging in."""
+
+
+def explain(
+    error: BaseException,
+    where: str,
+    seconds: float,
+    limit: float,
+    greeting: str = "",
+) -> HostError | None:
+    """The error to show for a failed connection; None if ``error`` is not an expected
+    one.
+
+    ``greeting``: what the server said before it hung up.
+    """
+    if isinstance(error, HostError):
+        return error
+    if "MaxStartups" in greeting:
+        return TooManyLogins(
+            f"{where}: its sshd has too many logins at the same time",
+            hint="try again in a minute, or raise MaxStartups in its sshd_config",
+        )
+    if isinstance(error, NoValidConnectionsError):
+        error = next(iter(error.errors.values()))
+    reason = _reason(error, seconds, limit, greeting)
+    if not reason:
+        return None
+    message, hint = reason
+    return Unreachable(f"{where}: {message}", hint=hint)
+
+
+def _reason(
+    error: BaseException, seconds: float, limit: float, greeting: str
+) -> tuple[str, str] | None:
+    """What went wrong, and what to do."""
+    match error:
+        case ConnectionRefusedError():
+            return (
+                "connection refused",
+                "check that sshd runs there, and that ssh.port in config.yaml is right",
+            )
+        # UnicodeError: a part is empty or over 63 letters long
+        case socket.gaierror() | UnicodeError():
+            return (
+                "the name cannot be resolved"
+                f" ({getattr(error, 'strerror', None) or error})",
+                "check the name in config.yaml ('ssh' and 'address' of a member), and"
+                " ~/.ssh/config",
+            )
+        case TimeoutError():
+            return (
+                f"no answer within {limit:g} s",
+                "check that the host is up and that no firewall blocks the port;"
+                " ssh.connect_timeout sets the limit",
+            )
+        case paramiko.ChannelException():
+            return (
+                f"the jump host cannot reach it ({error.text})",
+                "check the address, and firewalls behind the jump host",
+            )
+        case paramiko.ProxyCommandFailure():
+            return without_wrapper(str(error)), "check ProxyCommand in ~/.ssh/config"
+        case EOFError() | paramiko.SSHException():
+            reason = str(error).rstrip(".") or "the host closed the connection"
+            no_handshake = "banner" in reason or "No existing session" in reason
+            if reason == "Timeout opening channel":
+                reason = f"the jump host got no answer from it within {limit:g} s"
+            elif seconds >= limit * 0.9 and no_handshake:
+                reason = f"no SSH handshake within {limit:g} s"
+            elif "banner" in reason and not greeting:
+                # Podman and Docker accept a connection before they ask the container.
+                return (
+                    "the connection was closed before any SSH server answered",
+                    "if this port is forwarded, as to a container, check that the host"
+                    " behind it is up and has its network; otherwise check the port",
+                )
+            elif "banner" in reason or "protocol version" in reason:
+                reason = "the program that answers there is not an SSH server"
+            return reason, "'ssh -v' to this host shows more"
+        case OSError():
+            hint = (
+                "check that the host is up, and that its address in config.yaml is"
+                " right"
+            )
+            if sys.platform == "darwin" and error.errno == errno.EHOSTUNREACH:
+                hint += (
+                    "; macOS says this, too, if the terminal may not use the local"
+                    " network: allow it in System Settings > Privacy & Security > Local"
+                    " Network"
+                )
+            return error.strerror or str(error), hint
+    return None

@@ -1,0 +1,252 @@
+"""Run shell scripts as root on the host of one member."""
+
+from __future__ import annotations
+
+import copy
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+from etcdops import programs
+from etcdops.errors import ConnectionLost, HostError
+from etcdops.programs import ShellProgram
+from etcdops.remote.ssh.completed import Completed, last_words, saying
+from etcdops.remote.ssh.sudo import Session, become_root
+
+if TYPE_CHECKING:
+    from etcdops.config.settings import Member
+    from etcdops.formats.etcd.credentials import Credentials
+    from etcdops.remote.ssh.fleet import Fleet
+    from etcdops.remote.ssh.link import Relay
+
+T = TypeVar("T")
+
+# seconds for which a host that could not be reached is not tried again
+RETRY_AFTER = 1.0
+
+
+class CommandHooks(Protocol):
+    """What a changing run does around each command on a host: it holds the lock there,
+    and keeps its record."""
+
+    def run(
+        self,
+        host: Host,
+        session: Session,
+        program: ShellProgram,
+        args: Sequence[str],
+        execute: Callable[[str], Completed],
+    ) -> Completed:
+        """Call ``execute`` with the program while this run has locked ``host``."""
+
+    def record_call(self, host: str, what: str) -> AbstractContextManager[object]:
+        """Record the beginning and the end of another action on a host, such as a new
+        connection."""
+
+    def record_event(self, event: str, **fields: object) -> None:
+        """Record what else happened, such as that facts were gathered about a host."""
+
+    def stop_if_interrupted(self) -> None:
+        """Called between two rounds of commands: raises if the operator has pressed
+        Ctrl-C."""
+
+
+class Stream(Protocol):
+    """A connection, as a socket is one."""
+
+    def recv(self, nbytes: int, /) -> bytes:
+        """Up to so many bytes; none at its end."""
+
+    def sendall(self, s: bytes, /) -> None:
+        """All of the bytes."""
+
+    def close(self) -> None:
+        """End it."""
+
+
+class Host:
+    """The host of a member of ``fleet``.
+
+    It connects when it is first used, and again if the connection was lost.
+    """
+
+    def __init__(self, member: Member, fleet: Fleet) -> None:
+        self.member = member
+        self.name = member.name
+        # identifies the machine if two members of different names share it
+        self.key = f"{member.ssh or member.address}:{member.port}"
+        # of all members, which this host must be able to resolve
+        self.dns_names = fleet.dns_names
+        self.credentials = fleet.credentials
+        self.task = fleet.task
+        self._fleet = fleet
+        self._hooks = fleet.hooks
+        self._lock = threading.Lock()
+        self._open: Session | None = None
+        # when and why the last attempt to connect failed
+        self._failed: tuple[float, HostError] | None = None
+
+    def run(
+        self,
+        script: ShellProgram | str,
+        *args: str,
+        stdin: bytes | Iterable[bytes] = b"",
+        timeout: float | None = None,
+        check: bool = True,
+        relay: Relay | None = None,
+    ) -> Completed:
+        """Run ``sh -c SCRIPT etcdops ARGS...`` as root and wait for its end.
+
+        ``stdin`` is sent while output is read, so neither blocks the other. An iterable
+        is read on another thread. If the connection breaks, the script sees the end of
+        its stdin as if the data were complete. So it must know the size or a digest
+        before it puts a file in place.
+
+        ``relay`` gets stdout and stderr as they arrive, and the result has neither.
+
+        After ``timeout`` seconds (default: ssh.command_timeout) the host ends the
+        script and its children. If this run is interrupted, the script goes on there
+        until then.
+
+        ``HostError``: the host cannot be reached, root is refused, the connection
+        breaks, or time runs out. With ``check`` also for an exit status other than 0,
+        with the last lines that the script wrote.
+        """
+        limit = timeout or self._fleet.ssh.command_timeout
+        program = ShellProgram().then(script) if isinstance(script, str) else script
+        with self._name_in_errors():
+            session = self.open()
+            execute = partial(
+                session.execute, args=args, stdin=stdin, limit=limit, relay=relay
+            )
+            if self._hooks:
+                output = self._hooks.run(self, session, program, args, execute)
+            else:
+                output = execute(program.text)
+            if output.was_ended and output.seconds >= limit:
+                raise HostError(
+                    f"stopped, because it took longer than {limit:g} s"
+                    f"{saying(output.stderr)}",
+                    hint=(
+                        "ssh.command_timeout in config.yaml sets the limit for a"
+                        " command"
+                    ),
+                )
+            if output.rc < 0:
+                raise HostError(
+                    f"the command was killed by a signal{saying(output.stderr)}",
+                    hint="on the host: journalctl -e",
+                )
+            if check and output.rc != 0:
+                words = last_words(output.stderr) or last_words(output.stdout)
+                silent = f"a command ended with exit status {output.rc} and no message"
+                raise HostError(words or silent)
+            return output
+
+    def run_with_credentials(
+        self,
+        script: ShellProgram | str,
+        *args: str,
+        user: Credentials | None = None,
+        stdin: bytes | Iterable[bytes] = b"",
+        timeout: float | None = None,
+        check: bool = True,
+        relay: Relay | None = None,
+    ) -> Completed:
+        """``run`` a script that talks to the member on this host.
+
+        client.sh defines ``client`` and logs in to etcd as ``user`` (default: the
+        user of this run). A program includes it; other commands are put after it.
+        """
+        return self.run(
+            programs.CLIENT.then(script) if isinstance(script, str) else script,
+            *args,
+            stdin=(user or self.credentials).prepend_to(stdin),
+            timeout=timeout,
+            check=check,
+            relay=relay,
+        )
+
+    def open(self) -> Session:
+        """The open connection.
+
+        Connects if that is not done yet, or if the connection was lost.
+        """
+        with self._lock:
+            if self._open is None or not self._open.link.alive:
+                if self._failed and time.monotonic() - self._failed[0] < RETRY_AFTER:
+                    raise copy.copy(self._failed[1])
+                self._open = self._connected()
+            return self._open
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether a command can run here without a new connection."""
+        return self._open is not None and self._open.link.alive
+
+    def disconnect(self) -> None:
+        """End the connection with its commands. The next command makes a new one."""
+        if self._open:
+            self._open.link.close()
+
+    def connect(self, address: str, port: int, timeout: float) -> Stream:
+        """Connect from this host to ``address``, such as to a port of its loopback
+        interface.
+
+        No wait on the connection takes longer than ``timeout`` seconds. ``HostError``
+        if it cannot be made.
+        """
+        link = self.open().link
+        with self._name_in_errors(), self._call(f"tunnel {address}:{port}"):
+            return link.tunnel(address, port, timeout)
+
+    @contextmanager
+    def _name_in_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except HostError as error:
+            error.host = error.host or self.name
+            raise
+
+    def record_facts(self, digest: str) -> None:
+        """Write to the record of the run, if there is one, which facts were found
+        here."""
+        if self._hooks:
+            self._hooks.record_event("saw", host=self.name, digest=digest)
+
+    def record_time(self, ahead: float) -> None:
+        """Tell the run by how many seconds the clock here is ahead of ours."""
+        self._fleet.clock.compare(self.name, ahead)
+
+    def _call(self, what: str) -> AbstractContextManager[object]:
+        if self._hooks:
+            return self._hooks.record_call(self.name, what)
+        return nullcontext()
+
+    def _connected(self) -> Session:
+        try:
+            with self._call("connect"):
+                link = self._fleet.connect(self.member)
+        except HostError as error:
+            self._failed = time.monotonic(), error
+            raise
+        try:
+            password = partial(self._fleet.password.of, self.name)
+            return become_root(link, password, self._fleet.ssh.command_timeout)
+        except BaseException:
+            link.close()
+            raise
+
+
+def retry_if_lost(work: Callable[[], T]) -> T:
+    """Call ``work``, and call it once more if the connection is lost meanwhile.
+
+    It must be safe to repeat.
+    """
+    try:
+        return work()
+    except ConnectionLost:
+        return work()

@@ -1,0 +1,377 @@
+"""Log in with SSH keys: which keys are offered, in which order, and the error if none
+is accepted."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import io
+import os
+import re
+import socket
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from paramiko import (
+    AuthenticationException,
+    ECDSAKey,
+    Ed25519Key,
+    PKey,
+    RSAKey,
+    SSHException,
+    Transport,
+)
+from paramiko.agent import AgentKey, AgentSSH
+from paramiko.auth_handler import AuthHandler
+from paramiko.common import cMSG_USERAUTH_REQUEST
+from paramiko.message import Message
+from paramiko.pkey import PublicBlob
+
+from etcdops.errors import HostError
+from etcdops.remote.ssh.ssh_config import expand_path
+from etcdops.remote.ssh.transport import GreetedTransport
+
+# Seconds for the user of an agent to confirm a login, as 1Password, Secretive, `ssh-add
+# -c` and tokens want it. sshd closes the connection after 120.
+SIGNATURE = 60.0
+
+_USUAL = ("id_ed25519", "id_ecdsa", "id_rsa")
+NO_ED25519 = (
+    "the host does not offer Ed25519, as in FIPS mode: set ssh.key to an ECDSA or RSA"
+    " key that it knows; ssh-keygen -t ecdsa makes one"
+)
+
+
+class KeyLogin:
+    """An authentication strategy for paramiko that offers keys as ``ssh`` does.
+
+    First come the key files that are configured: ssh.key in config.yaml, then
+    ``IdentityFile``. If there are none, the usual files in ~/.ssh. Then come the keys
+    of the agent. With ``only`` (IdentitiesOnly) the agent's keys are offered only if
+    they belong to one of these files. The agent's keys that belong to one come first,
+    because a host takes only so many. The certificates of a key are offered after the
+    key itself: the one beside it, and those of ``certificates`` (CertificateFile).
+    ``agent`` is the path of the agent's socket.
+
+    paramiko's own strategy stops at the first missing file, and reports only the last
+    failure.
+    """
+
+    def __init__(
+        self,
+        user: str,
+        files: Sequence[Path],
+        certificates: Sequence[Path],
+        *,
+        only: bool,
+        agent: str,
+    ) -> None:
+        self._user = user
+        self._configured = files
+        self._certificates = certificates
+        self._only = only
+        self._agent = agent
+
+    def authenticate(self, transport: GreetedTransport) -> None:
+        """Log in. ``HostError`` says which keys were tried and why that failed."""
+        tried: list[str] = []
+        locked: list[Path] = []
+        key_types: list[str] = []
+        agent = KeyAgent(self._agent)
+        try:
+            for label, key in self._offers(agent, tried, locked):
+                key_types.append(key.get_name())
+                login = Login(transport)
+                try:
+                    rest = login.log_in(self._user, key)
+                except (SSHException, EOFError) as error:
+                    refused = " (the agent refused to sign)" if login.refused else ""
+                    tried.append(f"{label}{refused}")
+                    if "timeout" in str(error):
+                        raise self._too_slow(label, login, agent) from None
+                    if not transport.is_active():
+                        raise HostError(
+                            f"login as {self._user} refused, tried {', '.join(tried)}; "
+                            "then the host closed the connection",
+                            hint=(
+                                "the host allows only a few keys (MaxAuthTries): set"
+                                " ssh.key to the right one"
+                            ),
+                        ) from None
+                    continue
+                if not rest:
+                    return
+                tried.append(
+                    f"{label} (accepted, but the host also wants: {', '.join(rest)})"
+                )
+        finally:
+            agent.close()
+        refusal = self._refused(tried, locked, agent)
+        only_ed25519 = key_types and all("ed25519" in name for name in key_types)
+        if only_ed25519 and not locked and not transport.offers_ed25519:
+            refusal.hint = NO_ED25519
+        raise refusal
+
+    def _offers(
+        self, agent: KeyAgent, tried: list[str], locked: list[Path]
+    ) -> Iterator[tuple[str, PKey]]:
+        files = self._configured or [Path.home() / ".ssh" / name for name in _USUAL]
+        for path in files:
+            if path.suffix == ".pub":
+                continue  # it says which of the agent's keys is meant
+            if not path.exists():
+                if self._configured:
+                    tried.append(f"{_short(path)} (does not exist)")
+                continue
+            try:
+                yield _short(path), load_key(path)
+                beside = Path(f"{path}-cert.pub")
+                for certificate in (beside, *self._certificates):
+                    if add_certificate(key := load_key(path), certificate):
+                        yield _short(certificate), key
+            except LockedKey:
+                tried.append(f"{_short(path)} (has a passphrase)")
+                locked.append(path)
+            except InvalidKey as error:
+                tried.append(f"{_short(path)} ({error})")
+        wanted = {public for path in files for public in _publics(path)}
+        for held in sorted(agent.get_keys(), key=lambda held: held.blob not in wanted):
+            if not self._only or held.blob in wanted:
+                name = f"the agent's {held.comment or held.get_name()}"
+                yield name, held
+                for certificate in self._certificates:
+                    key = AgentKey(agent, held.blob, held.comment)
+                    if add_certificate(key, certificate):
+                        yield f"{name} with {_short(certificate)}", key
+
+    def _too_slow(self, label: str, login: Login, agent: KeyAgent) -> HostError:
+        if login.signing:
+            return HostError(
+                f"login as {self._user} with {label}: the agent at {agent.path} did"
+                f" not sign within {SIGNATURE:g} s",
+                hint=(
+                    "confirm the login where the agent asks (a window, a fingerprint, a"
+                    " touch of the key)"
+                ),
+            )
+        return HostError(
+            f"login as {self._user} with {label}: no answer within"
+            f" {login.transport.auth_timeout:g} s",
+            hint=(
+                "the host takes too long to check the user; ssh.connect_timeout sets"
+                " the limit"
+            ),
+        )
+
+    def _refused(
+        self, tried: Sequence[str], locked: Sequence[Path], agent: KeyAgent
+    ) -> HostError:
+        offers = ", ".join(tried) or "no key, because there is none in ~/.ssh"
+        if agent.reason:
+            offers += f"; {agent.reason}"
+        hint = (
+            "check ssh.user and ssh.key in config.yaml; ssh-copy-id puts a key on a"
+            " host"
+        )
+        if locked:
+            names = " ".join(map(str, locked))
+            hint = f"unlock the key for this session: ssh-add {names}"
+        return HostError(f"login as {self._user} refused, tried {offers}", hint=hint)
+
+
+def add_certificate(key: PKey, path: Path) -> bool:
+    """Let ``key`` log in with the certificate in ``path``.
+
+    False if that is not a certificate of this key.
+    """
+    public = Message(key.asbytes())
+    public.get_string()  # the type
+    with contextlib.suppress(OSError, ValueError, SSHException):
+        blob = PublicBlob.from_file(str(path))
+        certificate = Message(blob.key_blob)
+        certificate.get_string()  # the type
+        certificate.get_string()  # a random number
+        if certificate.get_remainder().startswith(public.get_remainder()):
+            key.public_blob = blob
+            return True
+    return False
+
+
+def _publics(path: Path) -> Iterator[bytes]:
+    """The public key and the certificate that belong to ``path``, in wire format.
+
+    ``path`` may be the public key.
+    """
+    private = str(path).removesuffix(".pub")
+    for name in (f"{private}.pub", f"{private}-cert.pub"):
+        with contextlib.suppress(OSError, ValueError, IndexError):
+            yield base64.b64decode(Path(name).read_text(encoding="utf-8").split()[1])
+
+
+def _short(path: Path) -> str:
+    try:
+        return f"~/{path.relative_to(Path.home())}"
+    except ValueError:
+        return str(path)
+
+
+class KeyAgent(AgentSSH):
+    """The agent at a socket.
+
+    ``reason`` says why it has no keys. paramiko's own class only knows SSH_AUTH_SOCK.
+    """
+
+    def __init__(self, path: str) -> None:
+        super().__init__()
+        self.path = path
+        self.reason = "there is no SSH agent"
+        if not path:
+            return
+        connection = socket.socket(socket.AF_UNIX)
+        try:
+            connection.connect(path)
+            self._connect(connection)  # type: ignore[attr-defined]
+            self.reason = "" if self.get_keys() else f"the agent at {path} has no keys"
+        except (OSError, SSHException) as error:
+            connection.close()
+            self.reason = (
+                f"the agent at {path} does not answer"
+                f" ({getattr(error, 'strerror', '') or error})"
+            )
+
+    def close(self) -> None:
+        self._close()  # type: ignore[attr-defined]
+
+
+def agent_socket(identity_agent: str, tokens: Mapping[str, str]) -> str:
+    """The path of the agent's socket, '' for none. ``identity_agent``: as in
+    ssh_config(5), '' if it is not set.
+
+    ``none`` is no agent. ``SSH_AUTH_SOCK`` and ``$NAME`` are variables.
+    """
+    if identity_agent.lower() == "none":
+        return ""
+    if identity_agent in {"", "SSH_AUTH_SOCK"}:
+        return os.environ.get("SSH_AUTH_SOCK", "")
+    return str(expand_path(identity_agent, tokens))
+
+
+class Login(AuthHandler):
+    """Asks the host whether it accepts a key, and only then signs, as ``ssh`` does.
+
+    paramiko signs with every key that it offers, and so would make the user of an agent
+    confirm each one.
+    """
+
+    signing = False
+    refused = False  # by the agent or its user
+
+    def log_in(self, user: str, key: PKey) -> list[str]:
+        """As ``Transport.auth_publickey``: what else the host wants."""
+        transport: Transport = self.transport
+        transport.auth_handler = self
+        answered = threading.Event()
+        self.auth_publickey(user, key, answered)
+        deadline = time.monotonic() + SIGNATURE
+        while True:
+            try:
+                return list(self.wait_for_response(answered))
+            except AuthenticationException as error:
+                if (
+                    "timeout" not in str(error)
+                    or not self.signing
+                    or time.monotonic() > deadline
+                ):
+                    raise
+
+    def _parse_service_accept(self, message: Any) -> None:
+        """The host is ready for a login: ask about the key."""
+        self._accepted = message
+        kind, public = self._get_key_type_and_bits(self.private_key)  # type: ignore[attr-defined]
+        query = Message()
+        query.add_byte(cMSG_USERAUTH_REQUEST)
+        for text in (self.username, "ssh-connection", "publickey"):
+            query.add_string(str(text))
+        query.add_boolean(False)
+        query.add_string(self._finalize_pubkey_algorithm(kind))  # type: ignore[attr-defined]
+        query.add_string(public)
+        self.transport._send_message(query)  # type: ignore[attr-defined]
+
+    def _parse_userauth_info_request(self, message: Any) -> None:
+        """The host accepts the key: this message has the number of another one that
+        paramiko knows."""
+        self._accepted.rewind()
+        self.signing = True
+        try:
+            super()._parse_service_accept(self._accepted)  # type: ignore[misc]
+        except SSHException as error:
+            self.refused = True
+            self.transport.saved_exception = error
+            if self.auth_event:
+                self.auth_event.set()
+        finally:
+            self.signing = False
+
+
+class LockedKey(Exception):
+    """The key has a passphrase."""
+
+
+class InvalidKey(Exception):
+    """The file cannot be read, or has no private key that can be used.
+
+    The message says why.
+    """
+
+
+def load_key(path: Path) -> PKey:
+    """The key in ``path``.
+
+    paramiko itself reads neither PKCS#8 nor a key that begins with its EC parameters.
+    """
+    try:
+        text = path.read_bytes()
+    except OSError as error:
+        raise InvalidKey(error.strerror or str(error)) from None
+    if text.startswith(b"PuTTY-User-Key-File"):
+        raise InvalidKey(
+            f"is a key of PuTTY; convert it: puttygen {path} -O private-openssh -o FILE"
+        )
+    text = re.sub(
+        rb"-----BEGIN EC PARAMETERS-----.*?-----END EC PARAMETERS-----\s*",
+        b"",
+        text,
+        flags=re.DOTALL,
+    )
+    for load in (
+        serialization.load_ssh_private_key,
+        serialization.load_pem_private_key,
+    ):
+        try:
+            return _for_paramiko(load(text, password=None))
+        except TypeError:  # raised by `cryptography` if a passphrase is missing
+            raise LockedKey from None
+        except (ValueError, SSHException, UnsupportedAlgorithm):
+            continue
+    raise InvalidKey("is not a valid private key")
+
+
+def _for_paramiko(key: Any) -> PKey:
+    text = key.private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.OpenSSH,
+        serialization.NoEncryption(),
+    )
+    public = key.public_key().public_bytes(
+        serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH
+    )
+    kind = public.split()[0].decode()  # such as ssh-ed25519
+    for paramikos in (RSAKey, ECDSAKey, Ed25519Key):
+        if kind in paramikos.identifiers():
+            return paramikos(file_obj=io.StringIO(text.decode()))
+    raise ValueError("paramiko does not know this type")

@@ -1,1 +1,0 @@
-"""`keys` and `get` with --snapshot: they read a file or a backup, not the cluster."""

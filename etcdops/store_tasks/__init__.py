@@ -1,1 +1,0 @@
-"""backup, and the snapshot.* tasks that work on the store."""

@@ -1,0 +1,1 @@
+"""The tasks, in one package for each subject. No package below this one has a task."""

@@ -1,0 +1,567 @@
+"""adopt: describe a cluster that somebody has built by hand, so that deploy can
+continue it.
+
+adopt reads how the members run. It writes config.yaml, the certificates in pki.dir, and
+a record on each host. It does not touch what runs: the first deploy restarts the
+members with files of etcdops, one at a time.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import stat
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from textwrap import indent
+from typing import Any
+
+from etcdops import atomic_file, file_encoding, output, paths, programs
+from etcdops.atomic_file import NewFile
+from etcdops.config.settings import Config, Member
+from etcdops.config.types import HostPort
+from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.formats.etcd.credentials import Denied
+from etcdops.pki.revocation import SERIALS
+from etcdops.remote.hosts import apply
+from etcdops.remote.hosts.facts import ANSWER_SECONDS, QUERIES
+from etcdops.remote.hosts.refusals import refuse
+from etcdops.remote.hosts.resources import Change, File
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+from etcdops.tasks.adopt import (
+    certificates,
+    config_yaml,
+    deployed,
+    differences,
+    former_owner,
+    refusals,
+)
+from etcdops.tasks.adopt.certificates import FoundCertificates
+from etcdops.tasks.adopt.config_yaml import OldConfig
+from etcdops.tasks.adopt.differences import Difference
+from etcdops.tasks.adopt.keep_binaries import keep_binaries
+from etcdops.tasks.adopt.running_etcd import (
+    RunningMember,
+    host_of,
+    parse_host,
+    parse_member,
+)
+from etcdops.tasks.config.folder_script import missing_script
+from etcdops.tasks.config.init import is_practice
+from etcdops.tasks.deploy import deploy
+
+OTHER_FILE = "use another file: inv -f FILE adopt --hosts=..., or set ETCDOPS_CONFIG"
+LOST_PKI = "put the pki folder back first; if it is lost, see docs/certificates.md"
+PURPOSES = {"server": "clients", "peer": "peers"}  # of a CA, by what it issues
+
+
+def adopt(run: Run, hosts: str, name: str) -> None:
+    """``hosts``: some or all hosts of the cluster, separated by commas. ``name``: for a
+    cluster without a name."""
+    old = OldConfig(run.path, _read(run))
+    config, ssh_user = _first_config(old, hosts)
+    run.config = config
+    running = _find_members(run)
+    if all(member.is_ours for member in running):
+        _describe_deployed(run, old, running, ssh_user)
+        return
+    plan = _decide(config, old, running, name, ssh_user, run.now())
+    if plan.written and not run.dry_run:
+        run.record_plan(plan.lines())
+        _write(run, old, plan)
+    if plan.manager == "kubeadm":
+        keep_binaries(run, plan.config.cluster.version)
+    changes, trouble = _preview_deploy(run, plan)
+    run.emit(
+        plan.document(changes, dry_run=run.dry_run), lambda: _show(run, plan, changes)
+    )
+    if trouble:
+        run.ui.warn(f"inv deploy would refuse to run now: {trouble}")
+
+
+@dataclass(frozen=True)
+class Adoption:
+    """What to write, and what the operator should know."""
+
+    config: Config
+    members: Sequence[RunningMember]
+    text: str  # of config.yaml, '' if it stays as it is
+    certificates: FoundCertificates  # nothing without TLS
+    files: Mapping[str, bytes]  # that are missing in pki.dir
+    records: Mapping[str, bytes]  # by the name of the member
+    differences: Mapping[str, Sequence[Difference]]  # by the name of the member
+    script: Sequence[NewFile] = ()  # ./inv, unless the folder has one
+    outdated: Sequence[str] = ()  # in the old cluster.settings, for this release
+
+    @property
+    def manager(self) -> str:
+        """Who runs the containers, and goes on to do so; '' if deploy takes over."""
+        return self.members[0].manager
+
+    @property
+    def written(self) -> list[tuple[str, str]]:
+        """The files to write, each with its place: 'here', or the name of a host."""
+        files = [("here", str(self.config.path))] if self.text else []
+        files += [("here", str(file.path)) for file in self.script]
+        for name in sorted(self.files):
+            files.append(("here", f"{self.config.pki.dir}/{name}"))
+        return files + [(name, paths.ADOPTED) for name in self.records]
+
+    def lines(self) -> list[str]:
+        return [f"{place}  write {path}" for place, path in self.written]
+
+    def notes(self) -> Iterator[str]:
+        """What the operator should know or do, beside the differences."""
+        if self.outdated:
+            yield (
+                f"cluster.settings loses {', '.join(self.outdated)}: etcd"
+                f" {self.config.cluster.version} has them under other names, or not at"
+                " all"
+            )
+        yield from self.ca_key_lines()
+        if not self.manager:
+            yield former_owner.advice(self.members)
+
+    def ca_key_lines(self) -> Iterator[str]:
+        """Where the key of each CA was found, and what to do about it."""
+        if self.manager:  # it renews the certificates, and needs the key where it is
+            return
+        for ca in self.certificates.cas:
+            purpose = " and ".join(PURPOSES[role] for role in ca.roles)
+            key = f"{self.config.pki.dir}/{ca.stem}-key.pem"
+            place, _, path = ca.key_at.partition(":")
+            if not place:
+                yield (
+                    f"the key of the CA for {purpose} was not found: the present"
+                    " certificates stay, and expire on"
+                    f" {min(self.certificates.kept.values()):%Y-%m-%d}; put the key"
+                    f" into {key}, so that deploy can issue new ones"
+                )
+            elif place != "pki.dir":
+                yield (
+                    f"the key of the CA for {purpose} is in {key} now; {place} still"
+                    f" has it in {path}: leave it there if another program uses it, as"
+                    " Kubernetes and Kubespray may; otherwise keep no copy on a host"
+                )
+
+    def document(
+        self, deploy: Mapping[str, Sequence[str]], *, dry_run: bool
+    ) -> dict[str, Any]:
+        """For --json. ``deploy``: what the first deploy will change, by host."""
+        kept = self.certificates.kept.values()
+        left: dict[Difference, list[str]] = {}
+        for name, of_member in self.differences.items():
+            for difference in of_member:
+                left.setdefault(difference, []).append(name)
+        return {
+            "adopted": not (dry_run and self.written),
+            "config": str(self.config.path),
+            "cluster": self.config.cluster.name,
+            "version": self.config.cluster.version,
+            "tls": self.config.cluster.tls,
+            "members": [describe(member) for member in self.members],
+            "written": [path for _, path in self.written],
+            "left": [
+                {"what": what, "why": why, "members": names}
+                for (what, why), names in left.items()
+            ],
+            "former_owner": None if self.manager else former_owner.advice(self.members),
+            "ca_keys": {ca.stem: ca.key_at for ca in self.certificates.cas},
+            "certificates_end": f"{min(kept):%Y-%m-%dT%H:%M:%SZ}" if kept else None,
+            "deploy": deploy,
+        }
+
+
+def describe(member: RunningMember) -> dict[str, Any]:
+    """How a member runs, for --json."""
+    return {
+        "member": member.name,
+        "address": member.address,
+        "unit": member.service,
+        "user": member.user,
+        "data_dir": member.data_dir,
+        "taken_over": member.is_ours,
+    }
+
+
+def adopted_conf(config: Config, member: RunningMember) -> bytes:
+    """/etc/etcd/adopted.conf: who the member is, and how it runs until the first
+    deploy, or for good if another tool runs its container.
+
+    Scripts read it with sed. So no value has quotes or blanks, except SECURE, which is
+    a list of flags.
+    """
+    assert member.view.status is not None
+    values = {
+        "CLUSTER": config.cluster.name,
+        "TOKEN": member.cluster_token,
+        "CLUSTER_ID": f"{member.view.status.cluster_id:x}",
+        "NAME": member.name,
+        "MEMBER_ID": f"{member.view.status.member_id:x}",
+        "VERSION": member.version,
+        "UNIT": member.service,
+        "MANAGER": member.manager,
+        "USER": member.user,
+        "DATA_DIR": member.data_dir,
+        "WAL_DIR": member.wal_dir if member.has_wal_elsewhere else "",
+        "CERTIFICATE": member.file("cert-file"),
+        "PEER_CERTIFICATE": member.file("peer-cert-file"),
+        "TRUSTED_CA": member.file("trusted-ca-file"),
+        "PEER_TRUSTED_CA": member.file("peer-trusted-ca-file"),
+        "ENDPOINT": member.client_url,
+        "SECURE": member.tls_flags,
+        "BIN_DIR": posixpath.dirname(member.etcdctl).removeprefix(member.root),
+    }
+    until = "" if member.manager else " until `inv deploy` has taken it over"
+    head = f"# Written by `inv adopt`: how it runs{until}. Delete it to give that up.\n"
+    lines = "".join(f"{name}={value}\n" for name, value in values.items() if value)
+    return (head + lines).encode()
+
+
+def _read(run: Run) -> str:
+    """The text of config.yaml; '' if there is none, or only that for practice."""
+    try:
+        content = run.path.read_bytes() if run.path.exists() else b""
+        return "" if is_practice(content) else file_encoding.decode(content)
+    except OSError as error:
+        raise UsageError(f"{run.path}: cannot be read: {error}") from None
+
+
+def _first_config(old: OldConfig, hosts: str) -> tuple[Config, str]:
+    """A configuration with the hosts to look at as its members, and the SSH user for a
+    new config.yaml."""
+    words = [word.strip() for word in hosts.split(",") if word.strip()]
+    config = old.parse()
+    if old.has("members"):
+        known = {
+            name
+            for member in config.members
+            for name in (member.address, member.ssh, member.name)
+        }
+        if not all({word, word.rpartition("@")[2]} & known for word in words):
+            addresses = ", ".join(member.address for member in config.members)
+            raise Refused(
+                f"{old.path} describes another cluster ({addresses}), and was not"
+                " changed",
+                hint=OTHER_FILE,
+                kind="config-of-other-cluster",
+            )
+        return config, ""
+    if not words:
+        raise UsageError(
+            "--hosts is missing",
+            hint="inv adopt --hosts=192.0.2.1,192.0.2.2,192.0.2.3; one is enough",
+        )
+    users = {word.rpartition("@")[0] for word in words}
+    user = users.pop() if len(users) == 1 and not old.text.strip() else ""
+    if user:
+        words = [word.rpartition("@")[2] for word in words]
+        ssh = config.ssh.model_copy(update={"user": user})
+        config = config.model_copy(update={"ssh": ssh})
+    members = [_member(word, word) for word in words]
+    return config.model_copy(update={"members": members}), user
+
+
+def _member(name: str, address: str, **more: Any) -> Member:
+    """A member that need not be valid: config.yaml is checked as a whole later."""
+    return Member.model_construct(name=name, address=address, **more)
+
+
+def _find_members(run: Run) -> list[RunningMember]:
+    """Every member, also on hosts that the operator did not name; ``Refused`` if the
+    cluster cannot be adopted."""
+    run.announce_look()
+    running = _ask(run, run.config.members)
+    listed = {
+        host_of(other.peer_urls[0])
+        for member in running
+        for other in member.view.members or ()
+        if other.started
+    }
+    if missing := sorted(listed - {member.address for member in running}):
+        run.ui.step(f"Look at {', '.join(missing)}, too")
+        running += _ask(run, [_member(address, address) for address in missing])
+        running.sort(key=lambda member: member.name)
+    reasons = [reason for member in running for reason in refusals.of_member(member)]
+    refuse([*reasons, *refusals.of_cluster(running)])
+    return running
+
+
+def _ask(run: Run, members: Sequence[Member]) -> list[RunningMember]:
+    answers = run.with_members(members).fleet.try_all(_ask_host)
+    refuse(
+        reason
+        for error in answers.errors.values()
+        for reason in error.reasons
+        if isinstance(reason, Refused)
+    )
+    answers.raise_errors(
+        "adopt needs all members; remove a member that is lost for good first: etcdctl"
+        " member remove"
+    )
+    return list(answers.values())
+
+
+def _ask_host(host: Host) -> RunningMember:
+    """What runs on a host; ``Refused`` if it cannot be asked about itself."""
+    report = parse_host(host.name, host.run(programs.FIND_ETCD).stdout)
+    refuse(refusals.of_host(report))
+    (process,) = report.processes
+    files = process.tls_flags.replace("=/", f"={process.root}/")
+    client = (
+        f"{report.etcdctl} --endpoints={process.client_url} {files} --dial-timeout=4s"
+    )
+    script = programs.INSPECT_ETCD.given(
+        ROOT=process.root,
+        QUERIES=QUERIES,
+        WAIT=ANSWER_SECONDS,
+        CLIENT=client,
+    )
+    done = host.run(
+        script,
+        *process.folders_to_look_at,
+        "--",
+        *process.certificate_files,
+        paths.ADOPTED,
+        *(deployed.FILES if process.is_ours else ()),
+        stdin=host.credentials.prepend_to(b""),
+    )
+    member = parse_member(report, process, done.stdout)
+    if denied := host.credentials.denial(member.view.error):
+        raise Denied(
+            denied.message,
+            host=host.name,
+            hint="set auth.user in config.yaml, as docs/adopt.md shows",
+        )
+    return member
+
+
+def _describe_deployed(
+    run: Run, old: OldConfig, running: Sequence[RunningMember], ssh_user: str
+) -> None:
+    """For a cluster of etcdops, only config.yaml may be missing."""
+    names = ", ".join(member.name for member in running)
+    lines = [f"nothing to do: etcdops has already deployed {names}"]
+    written = []
+    if not old.has("members"):
+        members = _describe_members([], running)
+        name = deployed.cluster_name(running[0])
+        text, config = config_yaml.describe(old, running, members, name, ssh_user)
+        script = missing_script(old.path)
+        written = [str(old.path), *(str(file.path) for file in script)]
+        lines = [f"here  write {path}" for path in written]
+        lines += indent(text, "    ").splitlines()
+        if not run.dry_run:
+            _write_config(run, old, text)
+            atomic_file.write(script)
+            lines = [
+                f"{old.path} describes {names} again, which etcdops has deployed",
+                "add what else it had, such as the section backup, and compare: inv"
+                " deploy --dry-run",
+            ]
+            if config.cluster.tls and not _read_pki(config):
+                lines.append(LOST_PKI)
+    document = {
+        "adopted": True,
+        "members": [describe(member) for member in running],
+        "left": [],
+        "written": written,
+    }
+    run.emit(document, "\n".join(lines))
+
+
+def _decide(
+    config: Config,
+    old: OldConfig,
+    running: Sequence[RunningMember],
+    name: str,
+    ssh_user: str,
+    now: datetime,
+) -> Adoption:
+    """What to write; ``Refused`` if config.yaml or pki.dir belongs to another
+    cluster."""
+    if running[0].uses_tls:
+        running = certificates.without_unnamed_addresses(running, _read_pki(config))
+    members = _describe_members(config.members if old.has("members") else [], running)
+    addresses = [member.for_peers.host for member in config.members]
+    actual = [member.for_peers.host for member in members]
+    if old.has("members") and set(addresses) != set(actual):
+        raise Refused(
+            f"{old.path} describes another cluster ({', '.join(addresses)}) than the"
+            f" one that runs ({', '.join(actual)}), and was not changed",
+            hint=OTHER_FILE,
+            kind="config-of-other-cluster",
+        )
+    text = old.text
+    old_settings = config.cluster.settings
+    # A deploy that was interrupted has written the files already.
+    is_deployed = any(member.is_ours for member in running)
+    if not is_deployed:
+        text, config = config_yaml.describe(old, running, members, name, ssh_user)
+    pki = _read_pki(config)
+    collected = FoundCertificates()
+    if config.cluster.tls and not is_deployed:
+        collected = certificates.find(running, pki, now)
+    refuse(collected.refusals)
+    records = {}
+    for member in running:
+        record = adopted_conf(config, member)
+        if not (member.is_ours or member.files.get(paths.ADOPTED) == record):
+            records[member.name] = record
+    return Adoption(
+        config=config,
+        members=running,
+        text=text if text != old.text else "",
+        certificates=collected,
+        files={path: data for path, data in collected.files.items() if path not in pki},
+        records=records,
+        script=missing_script(old.path) if records else (),
+        outdated=[key for key in old_settings if key not in config.cluster.settings],
+        # of the first deploy, which is for members that systemd runs
+        differences=(
+            {}
+            if running[0].manager
+            else differences.find(config, running, only_warnings=is_deployed)
+        ),
+    )
+
+
+def _describe_members(
+    configured: Sequence[Member], running: Sequence[RunningMember]
+) -> list[Member]:
+    """The members for config.yaml: named as in the cluster, and reached as this run has
+    reached them."""
+    known = {member.name: member for member in configured}
+    members = []
+    for member in running:
+        ssh = "" if member.host == member.client_address else member.host
+        old = known.get(member.host) or _member("", "", ssh=ssh)
+        names = old.names
+        if names is None:
+            names = certificates.other_names(member, running) or None
+        data_dir = member.data_folder
+        wal_dir = member.log_folder
+        if member.is_ours:
+            data_dir = deployed.data_folder(member)
+            wal_dir = deployed.log_folder(member)
+        is_apart = member.address != member.client_address
+        members.append(
+            _member(
+                name=member.name,
+                address=member.client_address,
+                ssh=old.ssh,
+                port=old.port,
+                names=names,
+                client_port=HostPort.of(member.client_url).port,
+                peer_port=member.for_peers.port,
+                peer_address=member.address if is_apart else None,
+                listen=member.listens_on,
+                data_dir=data_dir,
+                wal_dir=wal_dir,
+            )
+        )
+    return members
+
+
+def _read_pki(config: Config) -> dict[str, bytes]:
+    """The certificates, keys and noted serial numbers in pki.dir, by their path in
+    it."""
+    folder = config.resolve(config.pki.dir)
+    try:
+        files = sorted([*folder.rglob("*.pem"), *folder.rglob(SERIALS)])
+        return {str(path.relative_to(folder)): path.read_bytes() for path in files}
+    except OSError as error:
+        raise UsageError(f"{folder}: cannot be read: {error}") from None
+
+
+def _write(run: Run, old: OldConfig, plan: Adoption) -> None:
+    """Write pki.dir, then config.yaml and ./inv, then the records: a member counts as
+    adopted only once all is there."""
+    folder = plan.config.resolve(plan.config.pki.dir)
+    if plan.files:
+        run.ui.step(f"Write {plan.config.pki.dir}")
+        atomic_file.secret_folder(folder)
+        new = [
+            NewFile(folder / name, data, 0o600 if name.endswith("-key.pem") else 0o644)
+            for name, data in plan.files.items()
+        ]
+        with atomic_file.locked(folder):
+            atomic_file.write(new)
+    if plan.text:
+        _write_config(run, old, plan.text)
+    for script in plan.script:
+        run.ui.step(f"Write {script.path}")
+        atomic_file.write([script])
+    if plan.records:
+        run.ui.step(f"Record it on {', '.join(plan.records)}")
+        run.config = plan.config
+        fleet = run.with_members(plan.config.members).fleet
+        fleet.all(
+            lambda host: _write_record(host, plan.records[host.name]),
+            plan.records,
+        )
+
+
+def _write_config(run: Run, old: OldConfig, text: str) -> None:
+    run.ui.step(f"Write {old.path}")
+    path = old.path.resolve()
+    mode = stat.S_IMODE(path.stat().st_mode) if path.exists() else 0o644
+    before = path.read_bytes() if path.exists() else b""
+    new = [NewFile(path, file_encoding.encode(text, before), mode)]
+    copy = path.with_name(f"{path.name}.before-adopt")
+    # a second run must not replace the operator's file by ours
+    if old.text.strip() and not copy.exists():
+        run.ui.line(f"as it was: {copy}")
+        new.insert(0, NewFile(copy, before, mode))
+    with atomic_file.locked(path.parent):
+        atomic_file.write(new)
+
+
+def _write_record(host: Host, content: bytes) -> None:
+    # a folder that is there stays as it is
+    host.run('mkdir -p -m 755 -- "$1"', paths.CONF_DIR)
+    apply.push(host, [Change(File(paths.ADOPTED, content), "adopted")])
+
+
+def _preview_deploy(run: Run, plan: Adoption) -> tuple[dict[str, Sequence[str]], str]:
+    """What deploy would do now, by host, and why it would refuse to."""
+    if run.dry_run or plan.manager:
+        return {}, ""
+    run = run.with_config(plan.config)
+    try:
+        first = deploy.decide(run, deploy.look_and_check(run))
+    except OpsError as error:
+        return {}, "; ".join(output.error_lines(error))
+    here = {"here": first.certificates} if first.certificates else {}
+    return {**here, **first.host_lines()}, ""
+
+
+def _show(run: Run, plan: Adoption, changes: Mapping[str, Sequence[str]]) -> None:
+    if run.dry_run:
+        for line in plan.lines() or ["nothing to do"]:
+            run.ui.result(line)
+        for line in plan.text.splitlines():
+            run.ui.data(f"    {line}")
+    if left := output.group_by_line(plan.differences):
+        run.ui.result("left behind, or other after the first deploy:")
+        for line in left:
+            run.ui.result(f"    {line}")
+    for line in plan.notes():
+        run.ui.result(line)
+    if changes:
+        run.ui.result("inv deploy will change:")
+        for line in output.group_by_line(changes):
+            run.ui.result(f"    {line}")
+    if not run.dry_run:
+        done = "adopted" if plan.written else "nothing to do: adopted already"
+        cluster = plan.config.cluster
+        size = output.count(len(plan.members), "member")
+        version = plan.members[0].version
+        newer = f", with etcd {cluster.version}" if cluster.version != version else ""
+        then = (
+            f"{plan.manager} goes on to run it"
+            if plan.manager
+            else f"inv deploy takes it over{newer}"
+        )
+        run.ui.result(f"{done}: {cluster.name}, {size}, etcd {version}; {then}")

@@ -1,0 +1,217 @@
+"""The CAs, certificates and keys of an adopted cluster, in the form in which pki.dir
+holds them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+
+from etcdops.config.types import ANY, certificate_name
+from etcdops.errors import Refused
+from etcdops.pki import revocation
+from etcdops.pki.ca import CA, LeafRequest, Pair, Role
+from etcdops.pki.folder import CLIENT_CA, MEMBERS, PEER_CA
+from etcdops.pki.read_certificate import PemError, inspect
+from etcdops.pki.revocation import SERIALS
+from etcdops.tasks.adopt.running_etcd import (
+    CA_SETTINGS,
+    CERTIFICATE_SETTINGS,
+    RunningMember,
+)
+
+
+@dataclass(frozen=True)
+class FoundCa:
+    """``stem``: the name of its files in pki.dir. ``key_at``: where its key was found,
+    '' if it was not."""
+
+    stem: str
+    ca: CA
+    key_at: str
+    roles: Sequence[Role]  # the certificates that it issues
+
+
+@dataclass(frozen=True)
+class FoundCertificates:
+    """``files``: for pki.dir. ``kept``: certificates that stay because the CA's key is
+    missing, with their end."""
+
+    files: Mapping[str, bytes] = field(default_factory=dict)
+    cas: tuple[FoundCa, ...] = ()
+    kept: Mapping[str, datetime] = field(default_factory=dict)
+    refusals: tuple[Refused, ...] = ()
+
+
+def find(
+    members: Sequence[RunningMember], pki: Mapping[str, bytes], now: datetime
+) -> FoundCertificates:
+    """``members`` use TLS; ``pki`` is what pki.dir holds already.
+
+    With the key of a CA, deploy issues new certificates. Without it, those in use are
+    copied to pki.dir, and stay.
+    """
+    cas = _find_cas(members, pki)
+    files: dict[str, bytes] = {
+        f"{MEMBERS}/{member.name}/{SERIALS}": revocation.serials_text(_serials(member))
+        for member in members
+    }
+    kept: dict[str, datetime] = {}
+    refusals: list[Refused] = []
+
+    def copy(stem: str, pair: Pair) -> None:
+        files[f"{stem}.pem"] = pair.certificate_pem
+        files[f"{stem}-key.pem"] = pair.key_pem
+
+    for issuer in cas:
+        files[f"{issuer.stem}.pem"] = issuer.ca.certificate_pem
+        if issuer.ca.key_pem:
+            files[f"{issuer.stem}-key.pem"] = issuer.ca.key_pem
+            refusals += _cannot_issue(issuer, members, now)
+            continue
+        for role in issuer.roles:
+            for member in members:
+                stem = f"{MEMBERS}/{member.name}/{role}"
+                pair = _pair(member, role)
+                request = LeafRequest(role, member.name, member.own_addresses)
+                if why := issuer.ca.why_unusable(pair, request, now):
+                    refusals.append(_unusable(member, role, why, issuer.stem))
+                copy(stem, pair)
+                in_use = pki.get(f"{stem}.pem", pair.certificate_pem)
+                kept[f"{stem}.pem"] = inspect(in_use).not_after
+        # etcdctl uses the server certificate, too, as is usual with cfssl
+        if "server" in issuer.roles:
+            copy("client", _pair(members[0], "server"))
+            for member in members:
+                copy(f"{MEMBERS}/{member.name}/client", _pair(member, "server"))
+    ca_files = [f"{stem}{end}" for stem in CA_SETTINGS for end in (".pem", "-key.pem")]
+    refusals += [
+        Refused(
+            f"{name} in pki.dir belongs to another cluster",
+            hint="move that folder away, or set another pki.dir",
+            kind="pki-of-other-cluster",
+        )
+        for name in ca_files
+        if name in pki and files.get(name, b"").split() != pki[name].split()
+    ]
+    return FoundCertificates(files, tuple(cas), kept, tuple(refusals))
+
+
+def _serials(member: RunningMember) -> set[int]:
+    """Of its present certificates, which must not give access any more once it has left
+    the cluster."""
+    return {
+        serial
+        for certificate, _ in CERTIFICATE_SETTINGS.values()
+        for serial in revocation.serials_of(member.file_content(certificate))
+    }
+
+
+def without_unnamed_addresses(
+    members: Sequence[RunningMember], pki: Mapping[str, bytes]
+) -> list[RunningMember]:
+    """The members, without further addresses for clients that a certificate lacks if
+    nobody can issue another one."""
+    roles = [
+        role
+        for issuer in _find_cas(members, pki)
+        if not issuer.ca.key_pem
+        for role in issuer.roles
+    ]
+    return [
+        replace(member, unnamed=frozenset(_unnamed(member, roles)))
+        for member in members
+    ]
+
+
+def _unnamed(member: RunningMember, roles: Sequence[Role]) -> Iterator[str]:
+    for role in roles:
+        with suppress(PemError):
+            names = inspect(_pair(member, role).certificate_pem).sans
+            yield from set(member.listens_on) - {ANY, *names}
+
+
+def _cannot_issue(
+    issuer: FoundCa, members: Sequence[RunningMember], now: datetime
+) -> Iterator[Refused]:
+    """The CA's own limits forbid the certificates that deploy would issue."""
+    for member in members:
+        try:
+            issuer.ca.issuer_for(
+                LeafRequest(issuer.roles[0], member.name, member.own_addresses), now
+            )
+        except PemError as error:
+            yield Refused(
+                f"inv deploy could not issue its certificates: {error.message}",
+                host=member.name,
+                hint=(
+                    "to keep the present certificates, move the CA's key"
+                    f" ({issuer.key_at}) to another machine, then run inv adopt again"
+                ),
+                kind="cannot-issue-certificate",
+            )
+
+
+def other_names(member: RunningMember, members: Sequence[RunningMember]) -> list[str]:
+    """The names in its certificates that deploy would not give it, and under which
+    clients may reach it."""
+    names = set[str]()
+    for certificate, _ in CERTIFICATE_SETTINGS.values():
+        with suppress(PemError):
+            names.update(inspect(member.file_content(certificate)).sans)
+    for other in members:  # all hosts may share one certificate
+        names -= LeafRequest("server", other.name, other.own_addresses).sans
+    return sorted(filter(_is_dialled, names))
+
+
+def _is_dialled(name: str) -> bool:
+    try:
+        return bool(certificate_name(name))
+    except ValueError:  # some certificates have a title among their names
+        return False
+
+
+def _find_cas(
+    members: Sequence[RunningMember], pki: Mapping[str, bytes]
+) -> list[FoundCa]:
+    """The CAs for clients and for peers, or one if it is the same; with the key if a
+    host or pki.dir has it."""
+    pems = {
+        stem: members[0].file_content(name).strip() + b"\n"
+        for stem, name in CA_SETTINGS.items()
+    }
+    keys = {
+        f"pki.dir:{name}": key for name, key in pki.items() if name.endswith("-key.pem")
+    }
+    for member in members:
+        keys |= {f"{member.name}:{path}": key for path, key in member.keys.items()}
+    roles: dict[str, Sequence[Role]] = {CLIENT_CA: ("server",), PEER_CA: ("peer",)}
+    if CA.load(pems[CLIENT_CA], None).bundle == CA.load(pems[PEER_CA], None).bundle:
+        roles = {CLIENT_CA: ("server", "peer")}
+    return [
+        FoundCa(stem, *_with_key(pems[stem], keys), of_stem)
+        for stem, of_stem in roles.items()
+    ]
+
+
+def _with_key(certificate_pem: bytes, keys: Mapping[str, bytes]) -> tuple[CA, str]:
+    """A CA with its key, and where that is; '' if none of ``keys`` belongs to it."""
+    for place, key in keys.items():
+        with suppress(PemError):
+            return CA.load(certificate_pem, key), place
+    return CA.load(certificate_pem, None), ""
+
+
+def _pair(member: RunningMember, role: Role) -> Pair:
+    return Pair(*map(member.file_content, CERTIFICATE_SETTINGS[role]))
+
+
+def _unusable(member: RunningMember, role: Role, why: str, stem: str) -> Refused:
+    return Refused(
+        f"its {role} certificate cannot be used ({why}), and the CA's key to sign a new"
+        " one was not found",
+        host=member.name,
+        hint=f"put that key into pki.dir as {stem}-key.pem, then run inv adopt again",
+        kind="unusable-certificate",
+    )

@@ -1,0 +1,200 @@
+"""config.yaml of an adopted cluster: adopt writes its sections 'cluster' and 'members',
+and keeps the others."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+from ruamel.yaml.error import YAMLError
+
+from etcdops.config import yaml_edit
+from etcdops.config.load import ConfigError, parse_config
+from etcdops.config.settings import ClusterSection, Config, Member, MemberDefaults
+from etcdops.config.yaml_edit import PLAIN
+from etcdops.config.yaml_reader import new_reader
+from etcdops.errors import Refused, UsageError
+from etcdops.formats.etcd.releases import minor, parse_version
+from etcdops.tasks.adopt import deployed
+from etcdops.tasks.adopt.kept_settings import (
+    common_limits,
+    common_settings,
+    for_release,
+)
+from etcdops.tasks.adopt.running_etcd import RunningMember
+
+HEAD = (
+    "# Written by `inv adopt` from the cluster that runs on these hosts. Every key:"
+    " docs/config.md\n"
+)
+PLACEHOLDERS = {
+    "cluster": "cluster: {name: adopted, version: 3.5.0}\n",
+    "members": "members: [{name: adopted, address: 192.0.2.1}]\n",
+}
+# What must stay before the first section: everything up to the line `---`
+START = re.compile("(?:(?:(?:[#%].*)?\n)*---[ \t]*(?:#.*)?\n)?")
+IN_BRACES = re.compile(r"(?:\s|[#%].*\n|---)*\{")  # perhaps after comments
+WORDS = {"true", "false", "yes", "no", "on", "off", "null", "y", "n", "default"}
+
+
+@dataclass(frozen=True)
+class OldConfig:
+    """config.yaml before adopt changes it. ``text`` is '' if there is no file."""
+
+    path: Path
+    text: str
+
+    @cached_property
+    def _data(self) -> Any:
+        try:
+            return new_reader().load(self.text)
+        except YAMLError:
+            # raises an error that says what is wrong, and where
+            return parse_config(self.text, self.path)
+
+    def has(self, section: str) -> bool:
+        return isinstance(self._data, dict) and section in self._data
+
+    def parse(self) -> Config:
+        """What the file says, with placeholders for 'cluster' and 'members' if it does
+        not have them."""
+        missing = [
+            text for section, text in PLACEHOLDERS.items() if not self.has(section)
+        ]
+        if missing:
+            self._require_lines()
+        return parse_config("\n".join([self.text, *missing]), self.path)
+
+    def _require_lines(self) -> None:
+        """``UsageError`` if the sections are in braces, as in JSON."""
+        if IN_BRACES.match(self.text):
+            raise UsageError(
+                f"{self.path}: inv adopt cannot edit this file",
+                hint="write each top-level key on a line of its own",
+            )
+
+    def replace(self, sections: Mapping[str, str]) -> str:
+        """The text with these sections instead of the old ones.
+
+        Sections that are new come first.
+        """
+        text = self.text
+        new = ""
+        for name, section in sections.items():
+            if self.has(name):
+                self._require_lines()
+                text = yaml_edit.replace_section(text, name, section)
+            else:
+                new += f"{section}\n"
+        if not text.strip():
+            return HEAD + new
+        return START.sub(lambda start: start[0] + new, text, count=1)
+
+
+def describe(
+    old: OldConfig,
+    running: Sequence[RunningMember],
+    members: Sequence[Member],
+    name: str = "",
+    ssh_user: str = "",
+) -> tuple[str, Config]:
+    """The new text of config.yaml, and its meaning; ``Refused`` if it cannot describe
+    the running cluster.
+
+    ``name``: of the cluster, if the file has none. ``ssh_user``: for a new file.
+    """
+    common = {}
+    for key in MemberDefaults.model_fields:
+        values = [member.own_or_default(key) for member in members]
+        common[key] = max(values, key=values.count)
+    before = old.parse()
+    cluster = before.cluster
+    version = running[0].version
+    if not old.has("cluster"):
+        cluster = cluster.model_copy(update={"name": name or running[0].cluster_token})
+    # a newer patch release may be wanted from the first deploy on
+    elif cluster.minor == minor(version):
+        version = max(cluster.version, version, key=parse_version)
+    limits = {
+        key: values if len(values) > 1 else values[0]
+        for key, values in common_limits(running).items()
+    }
+    service = {**limits, **cluster.unit.get("Service", {})}
+    unit = {**cluster.unit, "Service": service} if service else cluster.unit
+    if running[0].is_ours:
+        unit = {**deployed.unit(running[0]), **cluster.unit}
+    settings = {**common_settings(running), **cluster.settings}
+    wanted = {
+        "version": version,
+        "tls": running[0].uses_tls,
+        "settings": for_release(settings, version),
+        "unit": unit,
+        **common,
+    }
+    sections = {}
+    new_cluster = cluster.model_copy(update=wanted)
+    if not old.has("cluster") or new_cluster != cluster:
+        sections["cluster"] = _cluster(new_cluster)
+    new_members = _members(members, common)
+    if not old.has("members") or new_members != _members(before.members, common):
+        sections["members"] = new_members
+    text = old.replace(sections)
+    if ssh_user and not old.text.strip():
+        text += f"ssh:\n  user: {scalar(ssh_user)}\n"
+    try:
+        return text, parse_config(text, old.path)
+    except ConfigError as error:
+        what = "config.yaml cannot describe the running cluster"
+        reasons = [
+            Refused(
+                f"{what}: {problem.key}: {problem.message}",
+                kind="config-cannot-describe",
+            )
+            for problem in error.problems
+        ]
+        raise Refused("nothing was changed", reasons=reasons, kind="summary") from None
+
+
+def _cluster(cluster: ClusterSection) -> str:
+    first = {"name": cluster.name, "version": cluster.version, "tls": cluster.tls}
+    values = {**first, **cluster.model_dump(exclude_defaults=True)}
+    return "\n".join(_lines({"cluster": values}))
+
+
+def _lines(values: Mapping[str, Any], indent: str = "") -> list[str]:
+    """A mapping in YAML, without the mappings in it that are empty."""
+    lines = []
+    for key, value in values.items():
+        if not isinstance(value, dict):
+            lines.append(f"{indent}{key}: {scalar(value)}")
+        elif inner := _lines(value, f"{indent}  "):
+            lines += [f"{indent}{key}:", *inner]
+    return lines
+
+
+def _members(members: Sequence[Member], common: Mapping[str, object]) -> str:
+    """A line for each member, without the values that are ``common`` to most."""
+    lines = ["members:"]
+    for member in members:
+        pairs = [
+            f"{key}: {scalar(value)}"
+            for key, value in member.model_dump(exclude_defaults=True).items()
+            if value != common.get(key)
+        ]
+        lines.append(f"  - {{{', '.join(pairs)}}}")
+    return "\n".join(lines)
+
+
+def scalar(value: object) -> str:
+    """A value, in quotes if YAML would read it as something else than this text."""
+    if isinstance(value, list):
+        return f"[{', '.join(map(scalar, value))}]"
+    if isinstance(value, str) and PLAIN.fullmatch(value) and value.lower() not in WORDS:
+        return value
+    # 600.0 seconds are 600
+    return json.dumps(value, ensure_ascii=False).removesuffix(".0")

@@ -1,0 +1,57 @@
+"""What config.yaml said when etcdops deployed a member, as far as its host shows it."""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from pathlib import PurePosixPath
+
+from etcdops import paths
+from etcdops.formats.etcd.default_settings import default_settings
+from etcdops.remote.hosts.unit_file import unit_lines
+from etcdops.tasks.adopt.running_etcd import RunningMember
+
+FILES = (paths.IDENTITY, paths.MOUNT)  # that must be read on the host
+# In etcd.service, the lines of cluster.unit end each section.
+OWN_LINES = re.compile(r"(?ms)^(\[\w+\]\n)(?:(?!^\[).)*?^# From config.yaml\n(.*?)^$")
+
+
+def cluster_name(member: RunningMember) -> str:
+    """'' if the host has not recorded it."""
+    with suppress(ValueError, LookupError):
+        return str(json.loads(member.files[paths.IDENTITY])["cluster"])
+    return ""
+
+
+def data_folder(member: RunningMember) -> str:
+    """The folder that a unit of etcdops mounts at /var/lib/etcd, or else that one."""
+    unit = member.files.get(paths.MOUNT, b"").decode(errors="replace")
+    mounted = re.match(r"(?s)# Written by etcdops.*\nWhat=([^\n]+)", unit)
+    return mounted[1] if mounted else paths.STATE_DIR
+
+
+def log_folder(member: RunningMember) -> str:
+    """/disks/log if the WAL is a link to /disks/log/etcd-20261220T143102Z/wal."""
+    target = member.links.get(member.usual_wal_dir)
+    return str(PurePosixPath(target).parent.parent) if target else ""
+
+
+def is_default(member: RunningMember, name: str, value: str) -> bool:
+    """Whether the member has this setting without a word of it in config.yaml."""
+    return value in (default_settings(member.version).get(name), paths.REVOKED)
+
+
+def unit(member: RunningMember) -> dict[str, dict[str, str | list[str]]]:
+    """``cluster.unit``, such as ``{"Service": {"MemoryMax": "2G"}}``."""
+    text = "".join(map("".join, OWN_LINES.findall(f"{member.unit_text}\n\n")))
+    sections: dict[str, dict[str, list[str]]] = {}
+    for section, key, value in unit_lines(text):
+        sections.setdefault(section, {}).setdefault(key, []).append(value)
+    return {
+        section: {
+            key: values if len(values) > 1 else values[0]
+            for key, values in lines.items()
+        }
+        for section, lines in sections.items()
+    }

@@ -1,0 +1,246 @@
+"""What the first deploy changes about an adopted member, with the reason: the operator
+sees every difference first."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from etcdops import paths
+from etcdops.config.settings import (
+    LISTEN_SETTINGS,
+    LOOPBACK,
+    MANAGED_SETTINGS,
+    Config,
+    Member,
+)
+from etcdops.config.types import ANY, HostPort
+from etcdops.formats.etcd import api_v2, flag_values
+from etcdops.formats.etcd.default_settings import default_settings
+from etcdops.formats.etcd.known_bugs import data_loss_bug
+from etcdops.remote.hosts.effective_settings import NOT_SETTINGS, as_flag
+from etcdops.remote.hosts.unit_file import unit_lines
+from etcdops.tasks.adopt.kept_settings import (
+    OWN_LIMITS,
+    common_settings,
+    for_release,
+    most_common,
+    why_dropped,
+)
+from etcdops.tasks.adopt.running_etcd import (
+    DEFAULT_TOKEN,
+    RunningMember,
+    host_of,
+)
+
+# Settings of a unit that the unit of etcdops has, too, with its own value. What is in
+# Environment is compared by itself.
+REPLACED = re.compile(
+    "Unit (Description|Documentation|After|Wants)"
+    "|Service (Type|User|Group|ExecStart|EnvironmentFile|Restart|RestartSec"
+    "|TimeoutStartSec|TimeoutStopSec|TimeoutSec|WorkingDirectory|StateDirectory"
+    "|NotifyAccess|KillSignal|UMask|Environment)"
+    "|Install WantedBy"
+)
+SET_BY_SYSTEMD = {
+    "PATH",
+    "LANG",
+    "HOME",
+    "LOGNAME",
+    "USER",
+    "SHELL",
+    "INVOCATION_ID",
+    "JOURNAL_STREAM",
+    "NOTIFY_SOCKET",
+    "SYSTEMD_EXEC_PID",
+    "STATE_DIRECTORY",
+    "PWD",
+    "OLDPWD",  # these three come from a shell that starts etcd
+    "SHLVL",
+    "_",
+    "MEMORY_PRESSURE_WATCH",
+    "MEMORY_PRESSURE_WRITE",
+    "CREDENTIALS_DIRECTORY",
+}
+COMPACTION = "auto-compaction-retention"
+Pair = tuple[str, str]  # what is different, and why
+
+
+class Difference(NamedTuple):
+    """Something of a member that will be missing or different after the first
+    deploy."""
+
+    what: str
+    why: str
+
+    def __str__(self) -> str:
+        return f"{self.what}: {self.why}"
+
+
+def find(
+    config: Config, members: Sequence[RunningMember], *, only_warnings: bool = False
+) -> dict[str, list[Difference]]:
+    """Every setting, address, variable and line of a unit that will change, for each
+    member; before them, what else the operator should know."""
+    by_member = {}
+    for member in members:
+        pairs = [*_warnings(config, member, members)]
+        if not only_warnings:
+            pairs += _settings(config, member, members)
+            pairs += _urls(member, config.member(member.name))
+            pairs += _unit(config, member)
+            pairs += _variables(config, member)
+            pairs += _new_settings(config, members)
+        by_member[member.name] = [Difference(*pair) for pair in pairs]
+    return by_member
+
+
+def _new_settings(config: Config, members: Sequence[RunningMember]) -> Iterator[Pair]:
+    """The defaults of deploy that nobody has set yet."""
+    given = {name for member in members for name in member.settings.values}
+    given.update(config.cluster.settings)
+    defaults = default_settings(members[0].version)
+    added = [f"{name} {value}" for name, value in defaults.items() if name not in given]
+    if added:
+        yield ", ".join(added), "set by deploy; for other values use cluster.settings"
+    if COMPACTION not in given:
+        yield (
+            f"{COMPACTION} {defaults[COMPACTION]}",
+            "old revisions of keys will be deleted after the first deploy; to keep"
+            f' them, set {COMPACTION}: "0" in cluster.settings',
+        )
+
+
+def _settings(
+    config: Config, member: RunningMember, members: Sequence[RunningMember]
+) -> Iterator[Pair]:
+    yield from member.settings.ignored.items()
+    fill_in = config.member(member.name).fill_in
+    for name, value in member.settings.values.items():
+        common = most_common(members, name)
+        configured = config.cluster.settings.get(name, common)
+        wanted = fill_in(as_flag(flag_values.with_unit(name, configured)))
+        why = why_dropped(name, value, member.version)
+        is_ours = MANAGED_SETTINGS.fullmatch(name)
+        if not (why or is_ours) and value != wanted:
+            why = f"config.yaml has {wanted}"
+            if configured == common:
+                why = _not_for_all(name, wanted)
+        elif not (why or is_ours):
+            successors = for_release({name: value}, member.version)
+            if successors and name not in successors:
+                why = f"becomes {', '.join(successors)}"
+        if not why and name.endswith("-crl-file"):
+            why = f"stays; user {paths.USER} must be able to read the file"
+        if why and value:
+            yield f"{name} {value}", why
+    for name, value in common_settings(members).items():
+        wanted = as_flag(config.cluster.settings.get(name, value))
+        if name not in member.settings.values:
+            source = "most members have" if wanted == value else "config.yaml has"
+            yield f"{name} {wanted}", f"will be added, because {source} it"
+
+
+def _not_for_all(name: str, wanted: str) -> str:
+    """Why a member cannot keep a value of its own."""
+    if name in LISTEN_SETTINGS:
+        return (
+            f"will be {wanted or 'left out'}, because config.yaml has one value for all"
+            f" members; to listen on every address, write {ANY} in cluster.settings"
+        )
+    return f"most members have {wanted or 'none'}, and config.yaml has one for all"
+
+
+def _urls(member: RunningMember, wanted: Member) -> Iterator[Pair]:
+    """Addresses on which it listens now, and will not after the first deploy."""
+    scheme = member.client_url.partition(":")[0]
+    new_urls = {
+        "listen-client-urls": wanted.client_listeners([scheme]),
+        "listen-peer-urls": [wanted.peer_listener(scheme)],
+    }
+    old_urls = member.settings.urls("listen-client-urls")
+    if old_urls and set(map(host_of, old_urls)) <= {LOOPBACK, "localhost", "::1"}:
+        yield (
+            f"listen-client-urls {','.join(old_urls)}",
+            f"other hosts will reach it, too, at {wanted.for_clients.url(scheme)}",
+        )
+    for setting, new in new_urls.items():
+        for url in member.settings.urls(setting):
+            at_all_addresses = (
+                HostPort.of(url)._replace(host=ANY).url(url.partition(":")[0])
+            )
+            if url not in new and at_all_addresses not in new:
+                yield (
+                    f"{setting} {url}",
+                    f"etcd will listen only on {' and '.join(new)}",
+                )
+
+
+def _unit(config: Config, member: RunningMember) -> Iterator[Pair]:
+    for section, key, value in unit_lines(member.unit_text):
+        is_replaced = REPLACED.fullmatch(f"{section} {key}")
+        if is_replaced or (key, value) in OWN_LIMITS or not value:
+            continue
+        given = config.cluster.unit.get(section, {}).get(key)
+        wanted = list(map(as_flag, given if isinstance(given, list) else [given]))
+        if value not in wanted:
+            why = "will be removed; to keep it, add it to cluster.unit"
+            if given is not None:
+                why = f"config.yaml has {', '.join(wanted)}"
+            yield f"{key}={value} of its unit", why
+
+
+def _variables(config: Config, member: RunningMember) -> Iterator[Pair]:
+    """Variables of its process, by name only: their values may be secrets."""
+    own = NOT_SETTINGS & member.environ.keys()
+    environment = config.cluster.unit.get("Service", {}).get("Environment", "")
+    wanted = set(re.findall(r"(\w+)=", str(environment)))
+    for name in sorted({*member.other_variables, *own} - SET_BY_SYSTEMD - wanted):
+        yield (
+            f"variable {name}",
+            "will be removed; to keep it, add it to cluster.unit.Service.Environment",
+        )
+
+
+def _warnings(
+    config: Config, member: RunningMember, members: Sequence[RunningMember]
+) -> Iterator[Pair]:
+    """What else the operator should know before the first deploy."""
+    cluster = config.cluster
+    if bug := data_loss_bug(cluster.version):
+        yield (
+            f"etcd {cluster.version}",
+            f"{bug}: set cluster.version to a newer {cluster.minor} release, also"
+            " before the first deploy",
+        )
+    if v2 := api_v2.not_in_backups(cluster.settings):
+        yield v2.message, v2.hint
+    if len(members) == 1:
+        yield (
+            "one member",
+            "the first deploy interrupts the cluster while the member restarts",
+        )
+    if len(members) == 2:
+        yield (
+            "two members",
+            "the cluster stops while one of them restarts: run inv stop before the"
+            " deploy",
+        )
+    if member.cluster_token == DEFAULT_TOKEN:
+        yield (
+            f"initial-cluster-token {DEFAULT_TOKEN}",
+            "stays, because the cluster's id depends on it: never restore its snapshots"
+            " by hand into a second cluster",
+        )
+    if member.user != paths.USER:
+        yield (
+            f"user {member.user}",
+            f"will be replaced by user {paths.USER}, who will own the data",
+        )
+    for address in sorted(member.unnamed):
+        yield (
+            f"address {address}",
+            "clients cannot use it any more: the certificate lacks it, and the CA's key"
+            " to sign another was not found",
+        )

@@ -1,0 +1,519 @@
+"""Reasons not to adopt what runs, each with what to do about it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from urllib.parse import urlsplit
+
+from etcdops import paths
+from etcdops.config.settings import LOOPBACK
+from etcdops.config.types import HostPort
+from etcdops.errors import Refused
+from etcdops.formats.etcd.cluster_health import (
+    different_clusters,
+    member_list_differences,
+)
+from etcdops.formats.etcd.quorum_and_leader import member_list
+from etcdops.formats.etcd.releases import SUPPORTED_MINORS, minor
+from etcdops.pki.ca import CA
+from etcdops.pki.read_certificate import PemError
+from etcdops.tasks.adopt.running_etcd import (
+    CA_SETTINGS,
+    CERTIFICATE_SETTINGS,
+    EtcdHost,
+    RunningMember,
+    is_address_of_one_host,
+)
+
+SAFE_IN_SHELL = re.compile(r"[A-Za-z0-9/._@:+,=\[\]-]*")
+SYMLINK_HINT = (
+    "stop this member; rm {new} && mkdir {new} && mount --bind {old} {new}, and the"
+    " same in /etc/fstab; start it"
+)
+# Tools that run an etcd of their own, by a part of their paths, and what to type there
+OTHER_TOOLS = {
+    "/k3s/": "k3s etcd-snapshot save; to restore: k3s server --cluster-reset",
+    "/rke2/": "rke2 etcd-snapshot save; to restore: rke2 server --cluster-reset",
+    "/k0s/": "k0s backup; to restore: k0s restore",
+}
+
+
+def of_host(host: EtcdHost) -> list[Refused]:
+    """Why the etcd on a host cannot be asked about itself."""
+    return _on_host(host.address, _host(host))
+
+
+def of_member(member: RunningMember) -> list[Refused]:
+    """Why deploy could not continue with a member."""
+    return _on_host(member.name, _member(member))
+
+
+def _on_host(name: str, reasons: Iterator[Refused]) -> list[Refused]:
+    return [
+        Refused(reason.message, host=name, hint=reason.hint, kind=reason.kind)
+        for reason in reasons
+    ]
+
+
+def _of_other_tool(host: EtcdHost) -> Iterator[Refused]:
+    signs = " ".join(process.executable for process in host.processes)
+    # k3s has etcd inside its own process; elsewhere, such files may be old
+    if all(process.manager for process in host.processes):
+        signs += host.files
+    for path, commands in OTHER_TOOLS.items():
+        if path in signs:
+            tool = path.strip("/")
+            yield Refused(
+                f"{tool} runs an etcd of its own here, which only {tool} can manage",
+                hint=f"to back it up: {commands}",
+                kind="managed-elsewhere",
+            )
+
+
+def _host(host: EtcdHost) -> Iterator[Refused]:
+    if reasons := list(_of_other_tool(host)):
+        yield from reasons
+        return
+    if not host.processes:
+        yield Refused(
+            "no etcd runs here",
+            hint="adopt needs a running cluster: start it, or correct --hosts",
+            kind="no-etcd-runs",
+        )
+        return
+    if len(host.processes) > 1:
+        shown = ", ".join(
+            f"pid {process.pid} ({process.service or 'no service'})"
+            for process in host.processes
+        )
+        yield Refused(
+            f"{len(host.processes)} etcd processes run here: {shown}",
+            hint="each host has one member: move the others",
+            kind="several-etcds",
+        )
+        return
+    (etcd,) = host.processes
+    if not etcd.has_lasting_data:
+        yield Refused(
+            f"its data, {etcd.data_dir}, is in its container, and is lost with that",
+            hint=(
+                "etcdctl snapshot save FILE; then restore that into a folder of the"
+                " host, and start the container with this folder, as with"
+                f" --volume=/var/lib/etcd:{etcd.data_dir}"
+            ),
+            kind="data-in-container",
+        )
+    elif etcd.manager:
+        pass
+    elif not etcd.service:
+        yield Refused(
+            f"its etcd (pid {etcd.pid}) does not run as a systemd service",
+            hint=(
+                "adopt cannot take over an etcd that was started by hand; to move its"
+                " data into a new cluster: etcdctl snapshot save FILE, stop all old"
+                " members, then inv restore FILE: see docs/adopt.md"
+            ),
+            kind="not-a-service",
+        )
+    elif etcd.unit.get("MainPID") != str(etcd.pid):
+        yield Refused(
+            (
+                f"etcd (pid {etcd.pid}) is not the main process of {etcd.service}, but"
+                " a child of it"
+            ),
+            hint=(
+                "write 'exec' before etcd in the script that starts it, restart it,"
+                " then run inv adopt again"
+            ),
+            kind="not-main-process",
+        )
+    if why := etcd.settings.unreadable:
+        yield Refused(
+            f"its configuration file cannot be read: {why}",
+            hint="correct it, then restart etcd",
+            kind="unreadable-etcd-config",
+        )
+    # A root shell reads these values in a script, so none of them may be able to become
+    # a command.
+    values = [
+        *etcd.certificate_files,
+        etcd.data_dir,
+        etcd.wal_dir,
+        etcd.client_url,
+        host.etcdctl,
+    ]
+    if unsafe := [text for text in values if not SAFE_IN_SHELL.fullmatch(text)]:
+        yield Refused(
+            (
+                f"{unsafe[0]!r}: adopt does not accept spaces or special characters in"
+                " a path or URL"
+            ),
+            hint="change it",
+            kind="special-characters",
+        )
+    if not host.etcdctl:
+        yield Refused(
+            "there is no etcdctl",
+            hint=f"install the etcdctl of the same release beside {etcd.executable}",
+            kind="no-etcdctl",
+        )
+
+
+def _member(member: RunningMember) -> Iterator[Refused]:
+    view = member.view
+    if not view.healthy or view.status is None or member.listed is None:
+        why = view.error or "it does not report its status and members"
+        yield Refused(
+            f"is not healthy: {why}",
+            hint="adopt needs a healthy cluster: repair it first",
+            kind="unhealthy",
+        )
+        return
+    if minor(member.version) not in SUPPORTED_MINORS:
+        yield Refused(
+            f"runs etcd {member.version}",
+            hint=f"only {', '.join(SUPPORTED_MINORS)} are supported",
+            kind="unsupported-release",
+        )
+    yield from _defaults_of_one_host(member)
+    if member.manager:  # deploy will not touch it
+        return
+    if member.settings.is_true("force-new-cluster"):
+        yield Refused(
+            (
+                "was started with force-new-cluster: its next start would remove the"
+                " other members"
+            ),
+            hint="remove that setting, and restart the member",
+            kind="force-new-cluster",
+        )
+    for name in member.settings.values:
+        if "cert-allowed-" in name:
+            yield Refused(
+                (
+                    f"{name} is set, but the certificates that deploy makes have other"
+                    " names"
+                ),
+                hint=(
+                    "remove that setting and restart the members, one at a time; then"
+                    " run inv adopt again"
+                ),
+                kind="allowed-names",
+            )
+    yield from _urls(member)
+    yield from _certificates(member)
+    if not member.is_ours:  # the links to a log in wal_dir are ours, too
+        yield from _data(member)
+    yield from _drop_ins(member)
+
+
+def _defaults_of_one_host(member: RunningMember) -> Iterator[Refused]:
+    """A single member may run with a name and a peer URL that no cluster can use."""
+    assert member.listed is not None
+    if member.name == "default":
+        folder = "" if member.settings.get("data-dir") else member.data_dir
+        also = folder and f", and data-dir to {folder}"
+        yield Refused(
+            "has the name 'default', which etcd gives to every member without a name",
+            hint=f"where it is configured, set name (ETCD_NAME) to etcd01{also};"
+            " restart it, which keeps its data; then run inv adopt again",
+            kind="default-name",
+        )
+    if member.address in {LOOPBACK, "localhost", "::1"}:
+        known = filter(is_address_of_one_host, (member.client_address, member.host))
+        at = member.for_peers._replace(host=next(known, "ADDRESS"))
+        url = at.url(urlsplit(member.listed.peer_urls[0]).scheme)
+        etcdctl = f"etcdctl --endpoints={member.client_url} {member.tls_flags}".strip()
+        yield Refused(
+            f"its peer URL is {member.listed.peer_urls[0]}, and a member needs an"
+            " address that other hosts can reach",
+            hint=f"on the host: {etcdctl} member update {member.listed.id:x}"
+            f" --peer-urls={url}; then run inv adopt again",
+            kind="loopback-peer-url",
+        )
+
+
+def _urls(member: RunningMember) -> Iterator[Refused]:
+    listed = member.listed
+    client_url = member.client_url
+    assert listed is not None
+    scheme = "https" if member.uses_tls else "http"
+    if len({urlsplit(url).scheme for url in (*listed.peer_urls, client_url)}) > 1:
+        yield Refused(
+            (
+                f"peers use {urlsplit(listed.peer_urls[0]).scheme}, but clients use"
+                f" {scheme}"
+            ),
+            hint=(
+                "both must use TLS, or neither: change the peer URLs with `etcdctl"
+                " member update`, one member at a time; then run inv adopt again"
+            ),
+            kind="mixed-schemes",
+        )
+        return
+    if len(listed.peer_urls) != 1:
+        yield Refused(
+            f"its peer URL is {', '.join(listed.peer_urls)}, but must be one",
+            hint=(
+                f"etcdctl member update {listed.id:x}"
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                ""
+                f" --peer-urls={scheme}://ADDRESS:{HostPort.of(listed.peer_urls[0]).port}"
+            ),
+            kind="several-peer-urls",
+        )
+    port = HostPort.of(client_url).port
+    urls = member.settings.urls("listen-client-urls")
+    listens = [HostPort.of(url).port for url in urls]
+    if listens and port not in listens:
+        yield Refused(
+            (
+                f"advertises port {port} to clients, but listens on"
+                f" {', '.join(map(str, listens))}"
+            ),
+            hint="make it listen on the port that it advertises, and restart it",
+            kind="advertises-other-port",
+        )
+
+
+def _certificates(member: RunningMember) -> Iterator[Refused]:
+    if not member.uses_tls:
+        return
+    settings = member.settings
+    for prefix, who in (("", "clients"), ("peer-", "peers")):
+        # etcd ignores auto-tls where it has a certificate
+        if not settings.get(f"{prefix}cert-file"):
+            yield Refused(
+                f"{prefix}auto-tls: no CA has signed its certificates",
+                hint=(
+                    "give it certificates of a CA, one member at a time; then run inv"
+                    " adopt again"
+                ),
+                kind="auto-tls",
+            )
+        elif not settings.get(f"{prefix}trusted-ca-file"):
+            yield Refused(
+                (
+                    f"accepts {who} without a certificate, but would reject them after"
+                    " a deploy"
+                ),
+                hint=(
+                    f"give them certificates, then set {prefix}trusted-ca-file, member"
+                    " by member; then run inv adopt again"
+                ),
+                kind="no-client-cert-auth",
+            )
+        else:
+            yield from _certificate_files(member, prefix)
+
+
+def _certificate_files(member: RunningMember, prefix: str) -> Iterator[Refused]:
+    """Files that are missing, or a certificate that the trusted CA has not signed."""
+    trusted = f"{prefix}trusted-ca-file"
+    certificate, key = CERTIFICATE_SETTINGS["peer" if prefix else "server"]
+    places = {name: member.file(name) for name in (trusted, certificate, key)}
+    missing = [name for name, path in places.items() if path not in member.files]
+    for name in missing:
+        yield Refused(
+            f"{places[name]} ({name}) is missing",
+            hint="put it back",
+            kind="certificate-file-missing",
+        )
+    if missing:
+        return
+    ca_path = places[trusted]
+    cert_path = places[certificate]
+    try:
+        ca = CA.load(member.files[ca_path], None)
+    except PemError as error:
+        yield Refused(f"{ca_path} {error.message}", hint=error.hint, kind="unusable-ca")
+        return
+    if not ca.has_signed(member.files[cert_path]):
+        yield Refused(
+            f"{cert_path} was not signed by the CA in {ca_path}",
+            hint="add the CA that has signed it to that file, and restart etcd",
+            kind="signed-by-other-ca",
+        )
+
+
+def _data(member: RunningMember) -> Iterator[Refused]:
+    """Data that cannot be moved to the data directory of etcdops by a rename."""
+    old = member.data_dir
+    new = paths.DATA_DIR
+    here = member.data_folders[old]
+    there = member.data_folders[new]
+    if not here.has_data:
+        yield Refused(
+            f"{old} has no member's data",
+            hint="check data-dir: it may have changed since etcd was started",
+            kind="no-data",
+        )
+        return
+    # deploy changes the owner of the data, and follows no symlink: etcd could not read
+    # what is behind one.
+    folders = (new, f"{old}/member", f"{old}/member/wal", f"{old}/member/snap")
+    links = {path: member.links[path] for path in folders if path in member.links}
+    for path, target in links.items():
+        yield Refused(
+            f"{path} is a symlink to {target}",
+            hint=(SYMLINK_HINT.format(old=target, new=path)),
+            kind="data-is-symlink",
+        )
+    if links:
+        return
+    log = member.wal_dir
+    # deploy would not find it after the rename
+    if member.has_wal_elsewhere and log.startswith(f"{old}/member/"):
+        yield Refused(
+            f"its write-ahead log is in {log}, inside of {old}/member",
+            hint=f"stop this member; mv {log} {old}/wal; set wal-dir to {old}/wal;"
+            " start it",
+            kind="wal-inside-member",
+        )
+    # two paths with the same inode are one folder
+    if there.has_data and here.inode != there.inode:
+        yield Refused(
+            f"its data is in {old}, but {new} has data, too",
+            hint=f"mv {new} {new}.old",
+            kind="data-in-both-folders",
+        )
+
+
+def _drop_ins(member: RunningMember) -> Iterator[Refused]:
+    """Drop-ins of a package, which would change the unit that deploy writes."""
+    for path in member.unit.get("DropInPaths", "").split():
+        if f"/{paths.SERVICE}.d/" in path and not path.startswith(
+            ("/etc/systemd/system/", "/run/systemd/system/")
+        ):
+            yield Refused(
+                f"{path} would also change the unit that deploy writes",
+                hint=(
+                    "ln -s /dev/null"
+                    f" /etc/systemd/system/{paths.SERVICE}.d/{path.rpartition('/')[2]}"
+                ),
+                kind="drop-in",
+            )
+
+
+def of_cluster(members: Sequence[RunningMember]) -> Iterator[Refused]:
+    """Members that are not one whole cluster, or do not run alike."""
+    views = {member.name: member.view for member in members}
+    if shown := different_clusters(views):
+        yield Refused(
+            f"the hosts are in different clusters ({shown})",
+            hint="name the hosts of one cluster only",
+            kind="different-clusters",
+        )
+        return
+    for reason in member_list_differences(views):
+        yield Refused(
+            reason.message,
+            hint="wait a moment, then run inv adopt again",
+            kind="member-lists-differ",
+        )
+    running_ids = {member.listed.id for member in members if member.listed}
+    for listed in member_list(views):
+        if not listed.started:
+            yield Refused(
+                f"member {listed.id:x} at {', '.join(listed.peer_urls)} has never"
+                " started",
+                hint=f"etcdctl member remove {listed.id:x}, or start it",
+                kind="member-never-started",
+            )
+        elif listed.learner:
+            yield Refused(
+                "is a learner",
+                host=listed.name,
+                hint=f"etcdctl member promote {listed.id:x}, or remove it",
+                kind="learner",
+            )
+        elif listed.id not in running_ids:
+            yield Refused(
+                "is a member, but its host was not checked",
+                host=listed.name,
+                hint=(
+                    f"its peer URL is {', '.join(listed.peer_urls)}: name the host in"
+                    " --hosts"
+                ),
+                kind="host-not-checked",
+            )
+    versions = {member.name: member.version for member in members if member.version}
+    if len(set(versions.values())) > 1:
+        shown = ", ".join(f"{name}: {version}" for name, version in versions.items())
+        yield Refused(
+            f"the members run different releases ({shown})",
+            hint="finish the upgrade first",
+            kind="mixed-releases",
+        )
+    if len({member.uses_tls for member in members}) > 1:
+        yield Refused(
+            "some members serve clients with TLS, others without",
+            hint="finish that change first",
+            kind="mixed-tls",
+        )
+    for setting in CA_SETTINGS.values():
+        if len({member.file_content(setting).strip() for member in members}) > 1:
+            yield Refused(
+                f"the members do not trust the same CA ({setting})",
+                hint="give all of them the same file",
+                kind="different-cas",
+            )

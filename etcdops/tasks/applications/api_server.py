@@ -1,0 +1,75 @@
+"""How an API server of Kubernetes on the host of a member logs in to etcd."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from dataclasses import dataclass
+
+from cryptography import x509
+
+from etcdops import programs
+from etcdops.pki.read_certificate import UNREADABLE, signed_by
+from etcdops.remote.hosts.probe import Probe
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+
+RENEW_IN_POD = "on that host: kubeadm certs renew apiserver-etcd-client"
+RENEW = (
+    "inv client.add kubernetes makes a new one; its kubeadm.yaml says where to copy it"
+)
+
+
+@dataclass(frozen=True)
+class ApiServer:
+    """``pid``: '' if it does not run. ``has_read_ca``: it reads that file only when it
+    starts, but its own certificate at each connection."""
+
+    certificate_file: str
+    certificate: bytes
+    ca_file: str
+    cas: bytes
+    pid: str = ""
+    has_read_ca: bool = True
+
+    def trusts(self, ca: x509.Certificate) -> bool:
+        return ca in _read(self.cas)
+
+    def is_signed_by(self, ca: x509.Certificate) -> bool:
+        return any(signed_by(own, ca) for own in _read(self.certificate))
+
+
+def _read(pem: bytes) -> list[x509.Certificate]:
+    try:
+        return x509.load_pem_x509_certificates(pem)
+    except UNREADABLE:
+        return []
+
+
+def parse(report: Report) -> ApiServer | None:
+    """None if the host has no API server."""
+    if not report.of_kind("api_certificate"):
+        return None
+    [(certificate_file, certificate)] = report.of_kind("api_certificate")
+    [(ca_file, cas)] = report.of_kind("api_ca")
+    [(pid, started_after_change)] = report.of_kind("api_process") or [["", "0"]]
+    return ApiServer(
+        certificate_file,
+        b64decode(certificate),
+        ca_file,
+        b64decode(cas),
+        pid,
+        has_read_ca=int(started_after_change) >= 0,
+    )
+
+
+API_SERVER = Probe(parse, programs.API_SERVER_LOGIN)
+
+
+def on_hosts(run: Run) -> dict[str, ApiServer]:
+    """Those on the hosts that answer; a warning names the other hosts."""
+    answers = run.fleet.try_all(
+        lambda host: parse(Report(host.run(programs.API_SERVER_LOGIN).stdout))
+    )
+    for error in answers.errors.values():
+        run.ui.warn(f"{error}; an API server there is left out")
+    return {name: server for name, server in answers.items() if server}

@@ -1,0 +1,190 @@
+"""Kubernetes' answers to the three questions.
+
+Each API server writes the key masterleases/ADDRESS every ten seconds, and begins with
+that when its /readyz has said that it is ready. So etcd itself shows which of them
+work, also of those on hosts that etcdops cannot reach.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Self
+
+from cryptography import x509
+
+from etcdops.errors import Reason, Refused
+from etcdops.output import printable
+from etcdops.pki.ca_rollover import CaRollover
+from etcdops.remote.hosts.tls_stage import HTTP, HTTPS
+from etcdops.remote.runs.effects import Effect, KeyEdit, OnClients, Revoked
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.adopt.leave_kubeadm import USUAL_PKI, command_for_kubeadm
+from etcdops.tasks.applications import api_server, own_keys
+from etcdops.tasks.applications.api_server import ApiServer
+from etcdops.tasks.applications.known import KeysByName, Recovered, wait_at_most
+
+LONGEST_WAIT = 180  # seconds: the kubelet waits longer each time that a pod has failed
+ITS_NAMESPACE = "namespaces/kube-system"
+# It comes into a command for the shell, so only a plain path counts.
+CERTIFICATES_DIR = re.compile(r"^certificatesDir: ([\w/.-]+)$", re.MULTILINE)
+NEW_FILES = (
+    "inv client.add kubernetes; copy its three files as its kubeadm.yaml says, and"
+    " restart each API server"
+)
+
+
+@dataclass(frozen=True)
+class Kubernetes:
+    """``prefix``: such as /registry/. ``servers``: the addresses of the API servers.
+    ``kubeadm_has_etcd``: its configuration says that it runs etcd itself.
+    ``pki``: the certificatesDir of that configuration."""
+
+    prefix: str
+    servers: Collection[str]
+    kubeadm_has_etcd: bool = False
+    pki: str = USUAL_PKI
+    any_will_do: bool = False  # the servers are those of a snapshot, and may be gone
+
+    @classmethod
+    def find(cls, keys: KeysByName) -> Self | None:
+        marks = [name for name in keys if name.endswith(f"/{ITS_NAMESPACE}")]
+        if not marks:
+            return None
+        prefix = min(marks, key=len).removesuffix(ITS_NAMESPACE)
+        config = keys.get(f"{prefix}configmaps/kube-system/kubeadm-config")
+        text = config.value.decode(errors="replace") if config else ""
+        has_etcd = "\netcd:\n  local:" in text
+        pki = next(iter(CERTIFICATES_DIR.findall(text)), USUAL_PKI)
+        return cls(prefix, _written_after(0, prefix, keys), has_etcd, pki)
+
+    @classmethod
+    def after_restore_of(cls, restored: KeysByName, present: KeysByName) -> Self | None:
+        """As a snapshot has it, but with the API servers that run now."""
+        then = cls.find(restored)
+        now = cls.find(present)
+        if then and now and now.servers:
+            return replace(then, servers=now.servers)
+        return then and replace(then, any_will_do=True)
+
+    def __str__(self) -> str:
+        servers = printable(", ".join(self.servers))
+        return f"Kubernetes (API servers: {servers})" if servers else "Kubernetes"
+
+    def harm(self, run: Run, effect: Effect) -> Iterator[Reason | Refused]:
+        match effect:
+            case OnClients.OUTAGE:
+                yield Reason(f"{self} answers no request without etcd; pods go on")
+            case Revoked(name, prefix) if self.prefix.startswith(prefix):
+                yield Reason(f"{self} stops if it logs in as {name}")
+            case KeyEdit() if effect.touches(self.prefix):
+                yield Reason(
+                    f"{self} keeps its objects there, and none of its checks and"
+                    " finalizers sees this change",
+                    "kubectl changes them safely",
+                )
+            case OnClients.COMPACTION:
+                yield Reason(
+                    f"{self} still needs the last minutes of the history: lists that"
+                    " are under way may fail, and their clients begin again"
+                )
+            case OnClients.CLOSED_PORT | OnClients.CLOSED_HTTP | OnClients.CLOSED_HTTPS:
+                yield Reason(
+                    f"{self} stops unless --etcd-servers has the new endpoints",
+                    f"add {','.join(_new_endpoints(run, effect))} there first",
+                )
+            case OnClients.NEW_CA:
+                yield Reason(
+                    f"{self} stops unless it gets new files before stages 2 and 3",
+                    NEW_FILES,
+                )
+            case OnClients.NEW_CA_SIGNS | OnClients.OLD_CA_ENDS:
+                new_ca = CaRollover(run.keystore).new_issuer(run.now())
+                yield from not_ready(api_server.on_hosts(run), new_ca, effect)
+
+    def wait(self, run: Run, seconds: float | None = None) -> Iterator[Recovered]:
+        if not self.servers:
+            yield Recovered(False, "Kubernetes: etcd does not show any API server")
+            return
+        first = 0
+
+        def ready() -> list[str]:
+            nonlocal first
+            reading = own_keys.below(run, [f"{self.prefix}masterleases/"])
+            if not reading:
+                return []
+            first = first or reading.revision
+            return _written_after(first, self.prefix, reading.keys)
+
+        def missing(servers: Collection[str]) -> list[Reason]:
+            if servers and self.any_will_do:
+                return []
+            silent = printable(", ".join(sorted({*self.servers} - {*servers})))
+            return (
+                [Reason(f"the API server at {silent} is not ready")] if silent else []
+            )
+
+        limit = LONGEST_WAIT if seconds is None else seconds
+        servers = wait_at_most(run, ready, missing, limit)
+        for reason in missing(servers):
+            look = Reason("Kubernetes: read the log of that API server, or restart it")
+            yield Recovered(False, f"Kubernetes: {reason.message}", [look])
+            return
+        names = printable(", ".join(servers))
+        yield Recovered(True, f"Kubernetes: the API servers are ready: {names}")
+
+    def left_to_do(self, run: Run, *, in_pods: bool) -> Iterator[Reason]:
+        """After a restore. ``in_pods``: kubeadm runs the members, and the API servers
+        have restarted with them."""
+        nodes = "every other node" if in_pods else "every node"
+        yield Reason(
+            f"Kubernetes: pods may run that the snapshot does not have; on {nodes}",
+            "systemctl restart kubelet",
+        )
+        if self.kubeadm_has_etcd and not in_pods:
+            yield Reason(
+                "kubeadm takes etcd for its own again, so its next upgrade would fail",
+                command_for_kubeadm(run.config.client_urls, self.pki),
+            )
+
+
+def _new_endpoints(run: Run, effect: Effect) -> list[str]:
+    """If one run goes the whole way to TLS or back, config.yaml has the old scheme."""
+    if effect is OnClients.CLOSED_PORT:
+        return run.config.client_urls
+    scheme = HTTPS if effect is OnClients.CLOSED_HTTP else HTTP
+    return [member.for_clients.url(scheme) for member in run.config.members]
+
+
+def _written_after(revision: int, prefix: str, keys: KeysByName) -> list[str]:
+    """The API servers that have written their key since then."""
+    folder = f"{prefix}masterleases/"
+    return sorted(
+        name.removeprefix(folder)
+        for name, key in keys.items()
+        if name.startswith(folder) and key.changed > revision
+    )
+
+
+def not_ready(
+    servers: Mapping[str, ApiServer], new_ca: x509.Certificate, stage: Effect
+) -> Iterator[Refused]:
+    """The API servers, by their hosts, that this stage of rotate-ca would shut out."""
+    for host, server in servers.items():
+        hint = NEW_FILES
+        if not server.trusts(new_ca):
+            why = f"{server.ca_file} does not have the new CA"
+        elif stage is OnClients.OLD_CA_ENDS and not server.is_signed_by(new_ca):
+            why = f"{server.certificate_file} is from the old CA"
+        elif stage is OnClients.NEW_CA_SIGNS and not server.has_read_ca:
+            why = f"it has not read {server.ca_file} yet"
+            hint = f"restart it: inv ssh {host} kill {server.pid}"
+        else:
+            continue
+        yield Refused(
+            f"the next stage would shut its API server out: {why}",
+            host=host,
+            hint=f"{hint}; then run the same command again",
+            kind="api-server-not-ready",
+        )

@@ -1,0 +1,1 @@
+"""backup, backup --follow, and the snapshot.* tasks that work on the store."""

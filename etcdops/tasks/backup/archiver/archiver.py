@@ -1,0 +1,280 @@
+"""Copies what is new in the cluster's WAL to the store, from whichever member has it.
+
+It keeps no state of its own: the names in the store say where to go on. All members
+have the same committed entries, so two archivers do no harm, and need no lock.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+
+from etcdops.errors import HostError, HostsFailed, OpsError, Refused
+from etcdops.formats.etcd.quorum_and_leader import quorum, statuses_of
+from etcdops.formats.etcd.releases import minor, saves_index_too_early
+from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.plan.timeline_history import FOLDER as TIMELINES
+from etcdops.recovery.repository.listing import read_catalog
+from etcdops.recovery.repository.metric import objective
+from etcdops.recovery.repository.timeline_switch import (
+    NotChosen,
+    require_chosen,
+    send_records,
+)
+from etcdops.recovery.snapshots import create
+from etcdops.recovery.store.archive.file_names import (
+    STOP,
+    ArchiveFile,
+    End,
+    end_of,
+    entry_of,
+    is_stopped,
+)
+from etcdops.recovery.store.archive.segments import Segment
+from etcdops.recovery.store.archive.wal_archive import add_segment, archive_files
+from etcdops.recovery.store.store import Store
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.typed_times import show
+from etcdops.tasks.backup.archiver.remote_wal import Look, RemoteWal
+from etcdops.tasks.backup.archiver.tail import MissingEntry, OtherWrites, WalTail
+
+BACKUP_PAUSE = 600.0  # seconds between two backups that a gap has caused
+GAP_PATIENCE = 30.0  # seconds for a silent member that may have what the others lack
+LIST_EVERY = 60.0  # seconds between two looks at which timeline is the chosen one
+NO_AGE = "set backup.age.recipients: docs/stores.md#encryption"
+
+
+class Archiver:
+    """``on_gap`` is told when the WAL archive gets a gap. ``look`` is what a member has
+    said last."""
+
+    def __init__(self, run: Run, store: Store, on_gap: Callable[[str], None]) -> None:
+        self.look: Look | None = None
+        self._run = run
+        self._store = store
+        self._on_gap = on_gap
+        self._names = list(run.names)  # one that has failed goes to the end
+        self._tail: WalTail | None = None
+        self._unsent: Segment | None = None
+        self._sent: ArchiveFile | None = None  # the last one
+        # by cluster id: the backup from which the next segment leads on
+        self._begins: dict[str, End] = {}
+        # the member and its term, when it was last found not to be split off
+        self._not_split: tuple[str, int] | None = None
+        self._next_backup = 0.0
+        self._next_listing = 0.0
+        self._listed: set[str] = set()
+        self._catalogs: dict[str, Catalog] = {}  # by cluster id
+
+    def copy(self) -> list[ArchiveFile]:
+        """Store all that was acknowledged until now. It can be called again after an
+        error."""
+        files = [self._send(self._unsent)] if self._unsent else []
+        while True:
+            segment = self._next_segment()
+            files.append(self._send(segment))
+            if segment.times:
+                return files
+
+    def record_recovery_point(self, newest: ArchiveFile) -> None:
+        """For the metrics of the member that is followed."""
+        try:
+            if self._tail:
+                limit = objective(self._run.config)
+                self._tail.remote.record_recovery_point(newest.end.time, limit)
+        except HostError:
+            self._give_up_member()
+
+    def resume(self, run: Run, store: Store) -> None:
+        """Go on with new connections, after ``close``."""
+        self._run = run
+        self._store = store
+        if segment := self._unsent:
+            # Only the answer may have been lost. Some buckets refuse to overwrite, and
+            # age makes a file of another size each time.
+            for file in archive_files(store):
+                if segment.is_stored_as(file):
+                    self._unsent = None
+                    self._sent = file
+
+    def close(self) -> None:
+        if self._tail:
+            self._tail.remote.close()
+            self._tail = None
+
+    def _send(self, segment: Segment) -> ArchiveFile:
+        # On a quiet cluster, two looks within one second give the same name.
+        if self._sent and segment.is_stored_as(self._sent):
+            return self._sent
+        self._unsent = segment  # while the store is away, the hosts are left alone
+        self._begins.pop(segment.cluster_id, None)
+        self._sent = add_segment(self._run.config, self._store, segment)
+        self._unsent = None
+        return self._sent
+
+    def _next_segment(self) -> Segment:
+        if time.monotonic() >= self._next_listing:
+            self._list_again()
+        if self._tail:
+            # a new search says what is wrong
+            with suppress(HostError, OtherWrites, NotChosen):
+                self.look = self._look_at(self._tail.remote)
+                return self._tail.next_segment(self.look)
+            self._give_up_member()
+        self._list_again()
+        until = time.monotonic() + GAP_PATIENCE
+        while True:  # each turn waits for a member, or goes on from a later backup
+            errors: list[OpsError] = []
+            for name in list(self._names):
+                try:
+                    return self._search(name)
+                except (HostError, NotChosen) as error:
+                    if isinstance(error, HostError) and error.host != name:
+                        raise  # of the store
+                    errors.append(error)
+                    self._give_up_member()
+            gaps = [error for error in errors if isinstance(error, MissingEntry)]
+            if not self.look or not gaps:
+                refusals = (one for one in errors if isinstance(one, NotChosen))
+                raise next(refusals, HostsFailed(errors, hint="inv status"))
+            if gaps == errors or time.monotonic() >= until:
+                self._go_on_after_gap(self.look, errors)
+            else:
+                time.sleep(GAP_PATIENCE / 6)
+
+    def _give_up_member(self) -> None:
+        self.close()
+        self._names.append(self._names.pop(0))
+
+    def _search(self, name: str) -> Segment:
+        """Find the end of the WAL archive in the WAL of a member, and read on."""
+        remote = RemoteWal(self._run.fleet[name])
+        with ExitStack() as on_error:
+            on_error.callback(remote.close)
+            look = self._look_at(remote)
+            self._refuse_passwords(look)
+            files = self._files_of(look)
+            end = self._end_of(look, files)
+            if is_stopped(files):
+                raise OtherWrites(end, name)
+            tail = WalTail(remote, look.cluster_id, end)
+            # again, because the store may have got more from another run since then
+            self.look = self._look_at(remote)
+            try:
+                segment = tail.next_segment(self.look)
+            except OtherWrites:
+                stop = ArchiveFile(look.cluster_id, end.entry + 1, end, STOP)
+                self._store.put(stop.path, b"")
+                raise
+            on_error.pop_all()
+        self._run.ui.line(f"the WAL comes from {name}")
+        self._tail = tail
+        return segment
+
+    def _look_at(self, remote: RemoteWal) -> Look:
+        """Ask a member how far it is. Raises if its WAL must not be archived."""
+        look = remote.look()
+        # A member that is made a cluster of its own elects itself, in a new term.
+        if self._not_split != (remote.name, look.status.term):
+            _refuse_split_off(self._run, remote, look)
+            self._not_split = (remote.name, look.status.term)
+        self._require_chosen(look.cluster_id)
+        return look
+
+    def _refuse_passwords(self, look: Look) -> None:
+        if minor(look.status.version) == "3.4" and not self._run.config.backup.age:
+            raise Refused(
+                "etcd 3.4 writes passwords into its WAL, so that is stored only if it"
+                " is encrypted",
+                hint=NO_AGE,
+                kind="log-has-passwords",
+            )
+
+    def _files_of(self, look: Look) -> list[ArchiveFile]:
+        """List them for each search: upkeep may have archived since the last one."""
+        files = archive_files(self._store)
+        return [file for file in files if file.cluster_id == look.cluster_id]
+
+    def _end_of(self, look: Look, files: list[ArchiveFile]) -> End:
+        """Where the WAL archive of this cluster ends; without one, at a new backup."""
+        id_ = look.cluster_id
+        if not files and id_ not in self._begins:
+            self._begins[id_] = back_up(self._run, look)
+        ends = [file.end for file in files]
+        if id_ in self._begins:
+            ends.append(self._begins[id_])
+        return max(ends)
+
+    def _list_again(self) -> None:
+        """Notice that another timeline has been chosen, perhaps on another machine."""
+        self._next_listing = time.monotonic() + LIST_EVERY
+        self._not_split = None  # another host may have started since
+        send_records(self._run, self._store)
+        before = self._listed
+        self._listed = {*self._store.files(TIMELINES), *self._store.files()}
+        if self._listed != before:
+            self._catalogs.clear()
+
+    def _require_chosen(self, id_: str) -> None:
+        if id_ not in self._catalogs:
+            self._catalogs[id_] = read_catalog(self._run, self._store, [id_])
+        require_chosen(self._catalogs[id_], id_)
+
+    def _go_on_after_gap(self, look: Look, errors: list[OpsError]) -> None:
+        id_ = look.cluster_id
+        end = self._end_of(look, self._files_of(look))
+        later = [
+            end_of(backup)
+            for backup in self._store.manifests()
+            if backup.cluster_id == id_ and entry_of(backup) > end.entry
+        ]
+        if not later and time.monotonic() < self._next_backup:
+            raise HostsFailed(errors, hint="inv backup lets the WAL begin again")
+        if not later:
+            self._next_backup = time.monotonic() + BACKUP_PAUSE
+        self._begins[id_] = begin = min(later) if later else back_up(self._run, look)
+        self._on_gap(
+            f"the WAL archive has a gap from {show(end.time)} to {show(begin.time)},"
+            f" and goes on from a backup: {'; '.join(map(str, errors))}"
+        )
+
+
+def _refuse_split_off(run: Run, remote: RemoteWal, look: Look) -> None:
+    """Separate clusters with one id would write their WALs under the same names.
+
+    A cluster that has most of the hosts is archived without asking the others, so that
+    a host that is down does not delay it.
+    """
+    if remote.count_members() >= quorum(len(run.names)):
+        return
+    with_same_id = {
+        name: view
+        for name, view in ask_members(run).items()
+        if view.status and view.status.cluster_id == look.status.cluster_id
+    }
+    if find_split(with_same_id):
+        raise HostError(
+            "the hosts are separate clusters, so the WAL is not archived",
+            host=remote.name,
+        )
+
+
+def back_up(run: Run, look: Look) -> End:
+    """From a member like the one that has answered ``look``: others may be on an old
+    timeline, or in the middle of an upgrade."""
+    views = ask_members(run)
+    kind = look.status.cluster_id, minor(look.status.version)
+    others = [
+        name
+        for name, status in statuses_of(views).items()
+        if (status.cluster_id, minor(status.version)) != kind
+    ]
+    backup = create.backup_without_pruning(run, views.without(others))
+    end = end_of(backup)
+    if saves_index_too_early(backup.etcd_version):  # so the archive needs that entry
+        return replace(end, entry=end.entry - 1)
+    return end

@@ -1,0 +1,209 @@
+"""backup --follow: stores what is new in the WAL every few seconds, until it is
+stopped."""
+
+from __future__ import annotations
+
+import gc
+import time
+import traceback
+from concurrent.futures import Future
+from contextlib import closing, suppress
+from dataclasses import dataclass
+
+from etcdops.config.load import load_config
+from etcdops.config.settings import Config, ContinuousSection
+from etcdops.errors import OpsError, UsageError
+from etcdops.output import MIB, format_duration, sign_of_life
+from etcdops.recovery.repository.store_health import patience
+from etcdops.recovery.store.archive.file_names import ArchiveFile
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.store import DeletionRefused, Store
+from etcdops.recovery.store.workspace import delete_own_workspaces
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.typed_times import show
+from etcdops.remote.ssh.background import in_background
+from etcdops.remote.ssh.clock import steady
+from etcdops.tasks.backup.archiver.archiver import NO_AGE, Archiver
+from etcdops.tasks.backup.archiver.new_start import Start
+from etcdops.tasks.backup.archiver.notifications import Notifications
+from etcdops.tasks.backup.archiver.remote_wal import Look
+from etcdops.tasks.backup.archiver.tidy import tidy
+
+TIDY_EVERY = 3600.0  # seconds
+TIDY_SIZE = 64 * MIB  # or after so many bytes
+TIDY_AGAIN = 300.0  # seconds after it has failed
+# seconds until the next try after an error, and between two looks at config.yaml
+LONGEST_PAUSE = 10.0
+
+
+def follow(run: Run) -> None:
+    """No error of a host or of the store ends it: nobody may be there to start it
+    again. It begins anew when config.yaml changes, and ends if that turns it off."""
+    if not run.config.backup.continuous:
+        raise UsageError(
+            "continuous backups are not turned on",
+            hint="inv config backup.continuous.keep 7d",
+        )
+    start = Start.now()
+    with suppress(KeyboardInterrupt), sign_of_life.paused():
+        while settings := run.config.backup.continuous:
+            _warn_without_age(run)
+            Loop(run, settings).until_config_changes(start)
+            run = run.anew(_present_config(run))
+        run.ui.result("backup.continuous is not set any more, so no WAL is archived")
+    delete_own_workspaces()
+    if run.interrupts.is_terminated:  # systemd starts it again only after a failure
+        raise KeyboardInterrupt
+
+
+def archive_once(run: Run) -> None:
+    """Store what is new in the WAL, for upkeep."""
+    _warn_without_age(run)
+    with (
+        open_store(run.config) as store,
+        closing(Archiver(run, store, run.ui.warn)) as archiver,
+    ):
+        *_, newest = archiver.copy()
+    run.ui.line(_how_far(newest))
+    assert archiver.look
+    try:
+        tidy(run, archiver.look)
+    except DeletionRefused as error:
+        run.ui.warn(f"the WAL is archived, but {error}; {error.hint}")
+
+
+def _how_far(newest: ArchiveFile) -> str:
+    end = newest.end
+    return f"the store has the writes up to revision {end.revision} ({show(end.time)})"
+
+
+def _warn_without_age(run: Run) -> None:
+    if not run.config.backup.age:
+        run.ui.warn(
+            "the WAL is stored unencrypted, with every value that a key ever had;"
+            f" {NO_AGE}"
+        )
+
+
+class Loop:
+    """Stores the WAL with one state of config.yaml."""
+
+    def __init__(self, run: Run, settings: ContinuousSection) -> None:
+        self._run = run
+        self._every = settings.every
+        self._notifications = Notifications(run, patience(settings))
+        self._tidying = Tidying(run, self._notifications)
+        # It outlasts an error, or each try might begin with another backup.
+        self._archiver: Archiver | None = None
+        self._began = 0.0  # the last try
+
+    def until_config_changes(self, start: Start) -> None:
+        while True:
+            try:
+                self._connect_and_store()
+                return
+            except Exception as error:
+                self._notifications.failed(_as_expected(error))
+            gc.collect()  # a client of boto3 leaves megabytes, and tasks collect seldom
+            if not self._pause(min(self._every.total_seconds(), LONGEST_PAUSE)):
+                return
+            if not self._tidying.is_running:  # it may be in the middle of a backup
+                start.repeat_if_outdated(self._run)
+
+    def _connect_and_store(self) -> None:
+        """Read credentials, keys and known hosts as a new start does. Then store the
+        WAL until something fails, or config.yaml changes."""
+        self._began = steady()
+        config = self._run.config
+        with (
+            closing(self._run.anew(config)) as run,
+            open_store(config) as store,
+            closing(self._archiver_with(run, store)) as archiver,
+        ):
+            while True:
+                files = archiver.copy()
+                assert archiver.look
+                self._notifications.stored(_how_far(files[-1]))
+                self._tidying.go_on(archiver.look, files)
+                if not self._tidying.has_failed:  # else a backup may be missing
+                    archiver.record_recovery_point(files[-1])
+                if not self._pause(self._every.total_seconds()):
+                    return
+                self._began = steady()
+
+    def _archiver_with(self, run: Run, store: Store) -> Archiver:
+        if self._archiver:
+            self._archiver.resume(run, store)
+            return self._archiver
+        every = format_duration(self._every)
+        run.ui.step(f"Archive the WAL in {store.where} every {every}, until Ctrl-C")
+        self._archiver = Archiver(run, store, self._notifications.gap)
+        return self._archiver
+
+    def _pause(self, seconds: float) -> bool:
+        """Wait until the last try began so long ago, including the time in which this
+        machine has slept. False as soon as config.yaml has changed."""
+        while True:
+            left = self._began + seconds - steady()
+            time.sleep(min(max(left, 0), LONGEST_PAUSE))
+            if _present_config(self._run) != self._run.config:
+                return False
+            if left <= LONGEST_PAUSE:
+                return True
+
+
+def _present_config(run: Run) -> Config:
+    """A file with a mistake does not count: somebody may be editing it."""
+    with suppress(OpsError):
+        return load_config(run.path)
+    return run.config
+
+
+def _as_expected(error: BaseException) -> OpsError:
+    """A bug gets its traceback. But if it ended the process, nobody would be told."""
+    if isinstance(error, OpsError):
+        return error
+    traceback.print_exception(error)
+    return OpsError(f"{type(error).__name__}: {error}")
+
+
+@dataclass
+class Tidying:
+    """Runs ``tidy`` beside the archiver, which must not wait for a backup."""
+
+    run: Run
+    notifications: Notifications
+    has_failed: bool = False  # the last time
+    _running: Future[None] | None = None
+    _due: float = 0.0
+    _size: int = 0
+    _release: tuple[str, str] = ("", "")
+
+    @property
+    def is_running(self) -> bool:
+        return self._running is not None and not self._running.done()
+
+    def go_on(self, look: Look, stored: list[ArchiveFile]) -> None:
+        self._size += sum(file.size for file in stored)
+        if self._running and self._running.done():
+            self._note_end(self._running.exception())
+        release = (look.cluster_id, look.status.version)
+        is_due = steady() >= self._due or self._size >= TIDY_SIZE
+        if not self._running and (is_due or release != self._release):
+            self._due = steady() + TIDY_EVERY
+            self._size = 0
+            self._release = release
+            self._running = in_background(lambda: self._tidy(look))
+
+    def _tidy(self, look: Look) -> None:
+        """With connections of its own: the archiver closes its own after an error."""
+        with closing(self.run.anew(self.run.config)) as run:
+            tidy(run, look)
+
+    def _note_end(self, error: BaseException | None) -> None:
+        self._running = None
+        gc.collect()
+        self.notifications.tidied(_as_expected(error) if error else None)
+        self.has_failed = bool(error) and not isinstance(error, DeletionRefused)
+        if self.has_failed:
+            self._due = steady() + TIDY_AGAIN

@@ -1,0 +1,89 @@
+"""Tells the journal, ``notify`` and ``status`` how backup --follow does."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+
+from etcdops.errors import OpsError
+from etcdops.output import error_lines
+from etcdops.recovery.store.store import DeletionRefused
+from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.notify import notify, title
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh.background import in_background
+
+SUCCESS_EVERY = 60.0  # seconds between two notifications that all is well
+
+
+class Notifications:
+    """Prints each change of the state once, and tells ``notify`` of a failure that
+    lasts longer than ``patience``. The time in which this machine sleeps does not
+    count."""
+
+    def __init__(self, run: Run, patience: timedelta) -> None:
+        self._run = run
+        self._patience = patience.total_seconds()
+        self._last_good = time.monotonic()
+        self._next_success = 0.0
+        self._printed: str | None = None  # the last error; '' while all is well
+        self._is_told = False
+        self._failed_tidyings = 0  # in a row
+        self._may_delete = True
+
+    def stored(self, state: str) -> None:
+        """``state`` says how far the store has come."""
+        self._last_good = time.monotonic()
+        self._is_told = False
+        self._record("")
+        if self._printed != "":
+            self._printed = ""
+            self._next_success = 0.0
+            self._run.ui.result(f"{state}, and gets the next ones")
+        is_due = self._last_good >= self._next_success
+        if is_due and self._failed_tidyings < 2:
+            self._next_success = self._last_good + SUCCESS_EVERY
+            in_background(lambda: notify(self._run, "success", state, job="log"))
+
+    def failed(self, error: OpsError) -> None:
+        text = _one_line(error)
+        if text != self._printed:
+            self._printed = text
+            self._run.ui.error(error)
+        if not self._is_told and time.monotonic() - self._last_good > self._patience:
+            self._is_told = True
+            self._tell(text)
+        self._record(text)
+
+    def tidied(self, error: OpsError | None) -> None:
+        """The WAL is stored all the same, so this must not use up the notification of a
+        real outage. A store that deletes nothing may be meant so, and is no failure."""
+        if not error or isinstance(error, DeletionRefused):
+            self._failed_tidyings = 0
+            if error and self._may_delete:
+                self._run.ui.warn(f"the WAL is archived, but {_one_line(error)}")
+            self._may_delete = not error
+            return
+        self._failed_tidyings += 1
+        text = f"the WAL is archived, but its hourly upkeep failed: {_one_line(error)}"
+        self._run.ui.warn(text)
+        if self._failed_tidyings == 2:
+            self._tell(text)
+
+    def gap(self, text: str) -> None:
+        self._run.ui.warn(text)
+        self._tell(text)
+
+    def _record(self, error: str) -> None:
+        last = LastTry(ended=datetime.now(UTC), error=error, has_lasted=self._is_told)
+        with suppress(OpsError, OSError):  # storing matters more
+            last.write(self._run.config)
+
+    def _tell(self, text: str) -> None:
+        message = f"{title(self._run, 'the continuous backup')}\n{text}"
+        in_background(lambda: notify(self._run, "fail", message, job="log"))
+
+
+def _one_line(error: OpsError) -> str:
+    return "; ".join(line.removeprefix("error: ") for line in error_lines(error))

@@ -1,0 +1,174 @@
+"""Asks one member for its WAL, through a script that stays on its host.
+
+With a new command for each question, sudo would write the whole script into the journal
+every few seconds.
+"""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import queue
+from concurrent.futures import Future
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+
+from etcdops import programs
+from etcdops.errors import CommandTimeout, HostError
+from etcdops.formats.etcd.etcdctl_output import (
+    EndpointStatus,
+    parse_hashkv,
+    parse_object,
+    parse_view,
+)
+from etcdops.recovery.store import revision_times
+from etcdops.recovery.store.revision_times import RevisionTime
+from etcdops.recovery.store.witnesses import AuthWitness, Witness
+from etcdops.remote.hosts.script_report import Report, decode
+from etcdops.remote.ssh import Completed, Host
+from etcdops.remote.ssh.background import by_line, in_background
+
+LIFETIME = 24 * 3600  # seconds, after which the host ends the script
+# Seconds. Each of the two calls of etcdctl has four, and another member may be quicker.
+LOOK_TIMEOUT = 12
+READ_TIMEOUT = 60
+
+
+@dataclass(frozen=True)
+class Look:
+    """All that was acknowledged before the member was asked is in ``revision``, and in
+    the entries that ``status`` calls applied. ``time`` is right after that."""
+
+    time: datetime
+    revision: int
+    status: EndpointStatus
+    auth: AuthWitness | None = None
+
+    @property
+    def cluster_id(self) -> str:
+        return f"{self.status.cluster_id:x}"
+
+    @property
+    def record(self) -> RevisionTime:
+        """Its entry is known only if no key was written between the two questions."""
+        is_quiet = self.status.revision == self.revision
+        return RevisionTime(
+            self.time, self.revision, self.status.applied if is_quiet else 0
+        )
+
+
+class RemoteWal:
+    """Every failure is a ``HostError``, after which this is of no use any more."""
+
+    def __init__(self, host: Host) -> None:
+        self.name = host.name
+        self._host = host
+        self._requests: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+        self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
+        self._script: Future[Completed] | None = None
+        self._auth_revision = ""  # at the end of the last look
+
+    def look(self) -> Look:
+        report = self._ask("look", LOOK_TIMEOUT)
+        header = parse_object(report.get("read", "")).get("header", {})
+        status = parse_view({"status": report.get("status", "")}, {}).status
+        if not status or "revision" not in header:
+            raise HostError("etcdctl has not told its revision", host=self.name)
+        time = datetime.fromtimestamp(int(report["time"]), UTC)
+        auth = self._auth_witness(status.applied, report.get("auth_revision", ""))
+        return Look(time, header["revision"], status, auth)
+
+    def _auth_witness(self, entry: int, revision: str) -> AuthWitness | None:
+        """It is exact if the member has told the same revision before and after it
+        has told the entry."""
+        before = self._auth_revision
+        self._auth_revision = revision
+        if revision != before or not revision.isdecimal() or not int(revision):
+            return None
+        return AuthWitness(entry, int(revision))
+
+    def count_members(self) -> int:
+        report = self._ask("members", LOOK_TIMEOUT)
+        return len(parse_object(report.get("members", "")).get("members", ()))
+
+    def hash_after(self, look: Look) -> Witness | None:
+        """The member's HashKV; None if it gives none in time. If no key was written
+        since ``look`` began, the entry of that is exact."""
+        report = self._ask("hash", LOOK_TIMEOUT)
+        answer: Any = parse_hashkv(report.get("hash", ""))
+        if "hash" not in answer:
+            return None
+        revision = answer["header"]["revision"]
+        return Witness(
+            look.time,
+            revision,
+            look.record.entry if revision == look.revision else 0,
+            is_exact=True,
+            hash=answer["hash"],
+            compacted=max(answer.get("compact_revision", 0), 0),
+        )
+
+    def file_with(self, entry: int) -> int | None:
+        """The number of the file in which to search for an entry; None if the WAL
+        begins later."""
+        number = self._ask(f"find {entry}", READ_TIMEOUT).get("file")
+        return int(number) if number else None
+
+    def read(self, file: int, offset: int, size: int) -> tuple[bytes, bool]:
+        """Some bytes of a file of the WAL, and whether that file was complete."""
+        report = self._ask(f"read {file} {offset} {size}", READ_TIMEOUT)
+        return gzip.decompress(base64.b64decode(report["bytes"])), "goes_on" in report
+
+    def recorded_times(self, cluster_id: str) -> list[RevisionTime]:
+        """What the host has recorded each minute."""
+        report = self._ask(f"times {int(cluster_id, 16)}", READ_TIMEOUT)
+        return revision_times.parse_records(decode(report["times"]).splitlines())
+
+    def record_recovery_point(self, time: datetime, objective: int) -> None:
+        self._ask(f"stored {int(time.timestamp())} {objective}", LOOK_TIMEOUT)
+
+    def close(self) -> None:
+        self._requests.put(b"")
+
+    def _ask(self, request: str, timeout: float) -> Report:
+        script = self._script or self._start()
+        self._requests.put(f"{request}\n".encode())
+        lines = []
+        try:
+            while line := self._lines.get(timeout=timeout):
+                lines.append(line)
+        except queue.Empty:
+            self._host.disconnect()  # the next command would wait as well
+            message = f"no answer within {timeout} s"
+            raise CommandTimeout(message, host=self.name) from None
+        if line is None:
+            script.result()  # raises what the script has said
+            raise HostError("the script that reads its WAL has ended", host=self.name)
+        return Report("\n".join(lines))
+
+    def _start(self) -> Future[Completed]:
+        try:
+            self._host.open()  # a prompt for a password has no time limit
+        except HostError as error:
+            error.host = self.name
+            raise
+        self._script = in_background(self._run)
+        return self._script
+
+    def _run(self) -> Completed:
+        try:
+            return self._host.run_with_credentials(
+                programs.FOLLOW_WAL,
+                stdin=iter(self._requests.get, b""),
+                timeout=LIFETIME,
+                relay=(by_line(self._take), None),
+            )
+        finally:
+            self._lines.put(None)
+
+    def _take(self, line: str) -> None:
+        if line == "failed":
+            self.close()  # or the command would wait for the end of its input
+        else:
+            self._lines.put(line)

@@ -1,0 +1,64 @@
+"""Looks after the WAL archive now and then: it gets bundles and a new backup, and old
+files are deleted."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from etcdops.config.settings import KeepSection
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.plan.coverage import Coverage, Damage
+from etcdops.recovery.repository.expire import expire, retention_here
+from etcdops.recovery.repository.known_window import remember_window
+from etcdops.recovery.repository.listing import read_catalog
+from etcdops.recovery.repository.retention import why_backup_is_due
+from etcdops.recovery.repository.scrub import known_damage
+from etcdops.recovery.store.archive.bundles import bundle_segments
+from etcdops.recovery.store.archive.file_names import FOLDER, unfinished_in
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.store import DeletionRefused, Store
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.archiver.archiver import back_up
+from etcdops.tasks.backup.archiver.remote_wal import Look
+
+ABANDONED = timedelta(days=1)
+
+
+def tidy(run: Run, look: Look) -> None:
+    """``look`` is what a member has said for the newest segment.
+
+    ``DeletionRefused`` comes after all else is done.
+    """
+    with open_store(run.config) as store:
+        config = run.config
+        id_ = look.cluster_id
+        catalog = read_catalog(run, store, [id_])
+        damage = known_damage(config, catalog)
+        if why := why_backup_is_due(catalog, damage, id_, look.status.version):
+            run.ui.line(f"a backup is due: {why}")
+            back_up(run, look)
+        try:
+            _bundle(store, catalog, damage, look)
+        except DeletionRefused:
+            _expire(run, store, id_)  # the locks of old files may have ended
+            raise
+        _expire(run, store, id_)
+
+
+def _bundle(store: Store, catalog: Catalog, damage: Damage, look: Look) -> None:
+    wals = [
+        wal
+        for timeline in reversed(catalog.followed)
+        for wal in Coverage(timeline, damage).ranges
+    ]
+    bundle_segments(store, *wals)
+    for path in unfinished_in(store.files(FOLDER), look.time - ABANDONED):
+        store.delete(path)
+
+
+def _expire(run: Run, store: Store, id_: str) -> None:
+    catalog = read_catalog(run, store, [id_])
+    remember_window(run.config, catalog, run.now())
+    # An empty rule keeps all backups: only backup and upkeep delete those.
+    retention = retention_here(run.config, catalog, KeepSection(), run.now())
+    list(expire(run, store, retention))

@@ -1,0 +1,83 @@
+"""The part of a test restore that tests the WAL archive."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from etcdops.errors import Refused
+from etcdops.recovery.execution.executor import Executor
+from etcdops.recovery.execution.plan_replay import PlanReplay, witness_of
+from etcdops.recovery.plan.planner import Plan
+from etcdops.recovery.plan.recovery_target import AtPoint, RecoveryPoint
+from etcdops.recovery.replay.by_etcd import EtcdReplayer
+from etcdops.recovery.replay.replay import WalReplay
+from etcdops.recovery.repository.scrub import check_files
+from etcdops.recovery.repository.store_health import REPAIR
+from etcdops.recovery.repository.unreadable_files import bases_for_present_key
+from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store.archive.file_names import STOP, ranges_of
+
+
+def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None:
+    """Read every segment of the snapshot's timeline. Replay the WAL from one backup to
+    the next, and compare all keys; after the newest backup, also replay it to its end.
+
+    The second backup is ``snapshot``, or the last before it that the archive covers.
+    Returns how far it has come, for --json; None if there is no such backup.
+    """
+    manifest = snapshot.manifest
+    if not manifest:
+        return None
+    executor = Executor.of_store(backups, manifest.cluster_id)
+    timeline = executor.catalog.timeline(manifest.cluster_id)
+    segments = [file for file in timeline.archive if file.kind != STOP]
+    damaged = check_files(backups.run, backups.store, segments, executor.catalog)
+    _refuse_damage([*damaged.values()])
+    # Status names the backups for an earlier key. Only the present key is tested.
+    bases = bases_for_present_key(executor.catalog, timeline.id)
+    until_it = [base for base in bases if base.taken <= manifest.taken]
+    ranges = [wal for wal in ranges_of(segments, until_it) if wal.bases]
+    if not ranges:
+        return None
+    *earlier, later = ranges[-1].bases[-2:]
+    result = {"from": later.name, "same_keys_as": None, "revision": later.revision}
+
+    def compare(plan: Plan) -> None:
+        second = executor.snapshot_after(only_later, later.revision)
+        replay = PlanReplay(executor, plan, second)
+
+        def work(wal: WalReplay[EtcdReplayer]) -> None:
+            replay.go_to_end(wal)
+            result["from"] = wal.origin
+            if second and wal.compare(second):
+                result["same_keys_as"] = later.name
+
+        replay.by_etcd(work)
+
+    def to_end(plan: Plan) -> None:
+        replay = PlanReplay(executor, plan)
+
+        def work(wal: WalReplay[EtcdReplayer]) -> int:
+            replay.go_to_end(wal)
+            replay.confirm(wal)
+            return wal.revision
+
+        if plan.replays:
+            result["revision"] = replay.by_etcd(work)
+
+    only_later = replace(timeline, backups=[later])
+    if earlier:
+        point = RecoveryPoint(later.revision, entry=witness_of(later).entry)
+        executor.carry_out(AtPoint(replace(timeline, backups=earlier), point), compare)
+    if until_it == bases:
+        executor.carry_out(Latest(timeline.id), to_end)
+    _refuse_damage(executor.damage.reasons)
+    return result
+
+
+def _refuse_damage(reasons: list[str]) -> None:
+    """A restore goes on without a damaged file if it can. A test restore must not."""
+    if reasons:
+        raise Refused("; ".join(reasons[:3]), hint=REPAIR, kind="stored-log-broken")

@@ -1,0 +1,56 @@
+"""The first scheduled backup of a cluster, which is not left to the timer: the WAL of a
+member leads back only as far as a backup."""
+
+from __future__ import annotations
+
+from etcdops.errors import OpsError
+from etcdops.formats.etcd.quorum_and_leader import cluster_id_of
+from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.hosts.backup_units import LONGEST_RUN
+from etcdops.remote.hosts.facts import Facts, views_of
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
+
+# Waits for the end of the service, and prints why it has failed.
+START = r"""
+systemctl start etcdops-backup.service 2>/dev/null && exit
+timeout 5 journalctl --sync # on a busy host the journal is written late
+journalctl --unit=etcdops-backup.service --output=cat --lines=20 |
+    sed -n 's/^backup failed: //p' | tail -n 1
+"""
+CHANGE = "systemctl start etcdops-backup  (the first backup, if it has the turn)"
+
+
+def first_backup(run: Run, facts: Facts) -> Step:
+    """The step that has the members make a backup now, unless a host has one with the
+    present id of the cluster."""
+    serving = {name: view for name, view in views_of(facts).items() if view.has_quorum}
+    id_ = cluster_id_of(serving)
+    if not id_:
+        run.ui.warn("there is no quorum, so no backup can be made now; inv status")
+    names = list(serving) if id_ and not _backup_on_hosts(run, id_) else []
+    return Step.on(names, CHANGE, lambda: _make(run, names, id_))
+
+
+def _make(run: Run, names: list[str], id_: str) -> None:
+    run.ui.step("Make the first backup")
+    limit = LONGEST_RUN.total_seconds()
+    said = run.fleet.all(lambda host: host.run(START, timeout=limit).stdout, names)
+    backup = _backup_on_hosts(run, id_)
+    if not backup:
+        reasons = [f"{name}: {why.strip()}" for name, why in said.items() if why]
+        why = "; ".join(reasons) or "no member has made it"
+        raise OpsError(
+            f"backups are scheduled, but the first one has failed: {why}",
+            hint="see journalctl -u etcdops-backup there; then inv snapshot.schedule",
+        )
+    run.ui.line(f"{backup.name} is on {backup.member}")
+
+
+def _backup_on_hosts(run: Run, id_: str) -> Manifest | None:
+    for backups in manifests_by_host(run).values():
+        for backup in backups:
+            if backup.cluster_id == id_:
+                return backup
+    return None

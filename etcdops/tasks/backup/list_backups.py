@@ -1,0 +1,128 @@
+"""snapshot.list: shows the backups in the store."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from datetime import UTC, datetime
+
+from etcdops.errors import OpsError
+from etcdops.output import format_duration, format_size
+from etcdops.recovery.plan.catalog import Catalog, with_hosts
+from etcdops.recovery.plan.member_wal import WALS
+from etcdops.recovery.plan.recovery_window import (
+    describe_begin,
+    describe_window,
+    how_far_back,
+    stored_window,
+    window_document,
+)
+from etcdops.recovery.repository.listing import read_catalog
+from etcdops.recovery.repository.scrub import known_damage
+from etcdops.recovery.repository.unreadable_files import describe_cold, for_other_keys
+from etcdops.recovery.snapshots.missing_writes import known_loss
+from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.manifest import Manifest, describe_age
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.runs.run import Run
+
+
+def list_(run: Run) -> None:
+    """Show every backup in the store, newest first, and warn of damaged ones."""
+    now = datetime.now(UTC)
+    with open_store(run.config) as store:
+        catalog = read_catalog(run, store)
+    manifests = catalog.listing.backups
+    cold = [describe_cold(path, store.archived) for path in store.archived]
+    for what in (*store.damaged, *for_other_keys(catalog).values(), *cold):
+        run.ui.warn(what)
+    own_names = {one.name for timeline in catalog.followed for one in timeline.backups}
+    window = stored_window(catalog, known_damage(run.config, catalog))
+    backups = [
+        {
+            **manifest.fields(),
+            "age_s": int((now - manifest.taken).total_seconds()),
+            "own": manifest.name in own_names,
+        }
+        for manifest in manifests
+    ]
+    if not run.json:  # before the hosts are asked, which may be down
+        _show(run, store.where, manifests, own_names, now)
+        if window or run.config.backup.continuous:
+            run.ui.result(describe_window(window))
+    back_to = _back_to(run, catalog)
+    document = {
+        "store": store.where,
+        "backups": backups,
+        "damaged": store.damaged,
+        "back_to": back_to and back_to.isoformat(),
+        "stored_log": window_document(window),
+        "timelines": [
+            record.model_dump(mode="json") for record in catalog.history.records
+        ],
+    }
+
+    def show_begin() -> None:
+        if back_to or not window:
+            run.ui.line(describe_begin(back_to))
+
+    run.emit(document, show_begin)
+
+
+def _back_to(run: Run, catalog: Catalog) -> datetime | None:
+    """How far back a restore can go; None if no host answers."""
+    try:
+        views = ask_members(run, queries="status", also=(SCHEDULE, WALS))
+    except OpsError:  # such as a password that is wrong: it was not needed for the list
+        return None
+    damage = known_damage(run.config, catalog)
+    catalog = with_hosts(catalog, views, [], known_loss(run.config), run.now())
+    return how_far_back(catalog, views, damage)
+
+
+def _show(
+    run: Run,
+    where: str,
+    manifests: Sequence[Manifest],
+    own_names: Collection[str],
+    now: datetime,
+) -> None:
+    if not manifests:
+        run.ui.result(f"{where}: no backup")
+        return
+    columns = [
+        "name",
+        "age",
+        "history",
+        "revision",
+        "keys",
+        "size",
+        "etcd",
+        "member",
+        "encrypted",
+    ]
+    rows = []
+    for manifest in manifests:
+        member = manifest.member
+        is_own = manifest.name in own_names
+        if manifest.cluster == run.config.cluster.name and not is_own:
+            # such as that of a restore which was undone, or whose data was lost
+            is_here = manifest.addresses & run.config.peer_hosts
+            other = "on another timeline" if is_here else "of another cluster"
+            member += f" {other}, {manifest.cluster_id}"
+        age = describe_age(now - manifest.taken).removesuffix(" old")
+        history = manifest.since and format_duration(manifest.taken - manifest.since)
+        rows.append(
+            [
+                manifest.name,
+                age,
+                history or "",
+                str(manifest.revision),
+                "" if manifest.keys is None else str(manifest.keys),
+                format_size(manifest.stored_size),
+                manifest.etcd_version,
+                member,
+                "age" if manifest.encrypted else "no",
+            ]
+        )
+    run.ui.table(columns, rows)

@@ -1,0 +1,51 @@
+"""snapshot.prune: deletes the backups that ``backup.keep`` does not keep, and the WAL
+that is older than ``backup.continuous.keep``."""
+
+from __future__ import annotations
+
+from etcdops.config.settings import KeepSection
+from etcdops.errors import UsageError
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.repository.expire import expire, retention_here
+from etcdops.recovery.repository.listing import read_catalog
+from etcdops.recovery.repository.retention import Retention
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.manifest import Manifest, describe_other
+from etcdops.remote.runs.run import Run
+
+
+def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
+    """Delete the backups of this cluster that ``backup.keep`` does not keep, and say
+    why the others stay.
+
+    ``id_`` is the id of this cluster, if known. ``keep``: so many of the newest stay,
+    whatever ``backup.keep`` says.
+    """
+    if keep < 0:
+        raise UsageError("--keep must be a number of backups")
+    rule = KeepSection(last=keep) if keep else run.config.backup.keep
+    with open_store(run.config) as store:
+        catalog = read_catalog(run, store, [id_])
+        retention = retention_here(run.config, catalog, rule, run.now(), bool(keep))
+        deleted = []
+        for name in expire(run, store, retention):
+            deleted.append(name)
+            run.ui.result(f"{name}  {'would be deleted' if run.dry_run else 'deleted'}")
+    for what in store.damaged:
+        run.ui.warn(f"{what}; not deleted")
+    for backup in catalog.listing.backups:
+        is_ours = (backup.cluster, backup.purpose) == (catalog.cluster, "backup")
+        if is_ours and backup.name not in deleted:
+            run.ui.result(
+                f"{backup.name}  kept: {_why_kept(backup, catalog, retention)}"
+            )
+    if not deleted:
+        run.ui.result("nothing to do")
+
+
+def _why_kept(backup: Manifest, catalog: Catalog, retention: Retention) -> str:
+    if backup.cluster_id not in catalog.timelines or not catalog.history.is_ours:
+        return describe_other(backup)
+    if retention.doubt or backup in retention.expired_backups:
+        return "it is not certain that a restore can do without it"
+    return retention.kept.get(backup.name, "it is not on the chosen timeline")

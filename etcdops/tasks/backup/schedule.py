@@ -1,0 +1,171 @@
+"""snapshot.schedule, snapshot.unschedule: backups that the members make themselves, by
+a systemd timer on each host.
+
+Every timer fires at the same times. backup.sh decides on the hosts which member
+makes the backup.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from etcdops import paths, programs
+from etcdops.config import edit_config
+from etcdops.config.settings import Config
+from etcdops.errors import Refused
+from etcdops.formats.etcd.credentials import PASSWORD
+from etcdops.output import format_duration
+from etcdops.recovery.snapshots.create import warn_of_v2_keys
+from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.remote.cluster import host_timers
+from etcdops.remote.cluster.host_changes import on_hosts
+from etcdops.remote.cluster.host_timers import HostTimer
+from etcdops.remote.hosts import backup_units, refusals
+from etcdops.remote.hosts.facts import HostFacts, read_facts
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out, lines_of
+from etcdops.tasks.backup.first_backup import first_backup
+
+# An empty one, as /srv often is, must not be given to the user etcd either.
+FOLDERS_OF_THE_SYSTEM = re.compile(
+    "/(bin|boot|dev|etc|lib[0-9]*|proc|run|sbin|sys|tmp|usr)(/.*)?|/(home|media|mnt|opt|root|srv|var)|/var/[a-z]+"
+)
+
+# That of busybox has no --version, nor a way to read the URL from its input, as
+# notify.sh wants it.
+FIND_CALLER = "command -v curl || wget --version 2>/dev/null || :"
+
+
+def schedule(run: Run, given: Mapping[str, object]) -> None:
+    """Install and start the timer on every host, and have the first backup made.
+
+    A host where it runs as configured is left alone. ``given``: settings to change in
+    config.yaml before that; those that are empty stay.
+    """
+    changes = {
+        f"backup.schedule.{name}": value for name, value in given.items() if value
+    }
+    edit = edit_config.change_settings(run.config, changes) if changes else None
+    if edit:
+        run = run.with_config(edit.config)
+    facts = _read_hosts(run)
+    refusals.refuse_hosts(facts, lambda fact: _not_ready(run.config, fact))
+    refusals.refuse(_folders_of_others(run, facts))
+    warn_of_v2_keys(run)
+    unwanted = [] if run.config.notify else backup_units.NOTIFICATIONS
+    timers = {}
+    for name, fact in facts.items():
+        installed = SCHEDULE.of(fact.view)
+        timers[name] = HostTimer(
+            fact,
+            backup_units.resources(run.config, fact),
+            runs=installed is not None and installed.timer_runs,
+            unwanted=[path for path in unwanted if path in fact.paths],
+            writes_to=[run.config.backup.schedule.dir],
+        )
+    steps = [
+        host_timers.install(run, "Schedule backups on", "etcdops-backup", timers),
+        first_backup(run, facts),
+    ]
+    if edit and edit.new != edit.old:
+        line = f"here  {edit.path.name}: {', '.join(changes)}"
+        steps.insert(0, Step([line], edit.write))
+    carry_out(run, steps, effects=())
+    if run.dry_run:
+        return
+    if run.config.notify.url:
+        callers = run.fleet.all(lambda host: host.run(FIND_CALLER))
+        if silent := [name for name, result in callers.items() if not result.stdout]:
+            run.ui.warn(
+                f"{', '.join(silent)}: without curl or GNU wget, no backup made there"
+                " can call notify.url"
+            )
+    settings = run.config.backup.schedule
+    offset = backup_units.backup_offset(run.config)
+    due = backup_units.next_due(settings.every, offset, run.now())
+    run.ui.result(
+        f"{'done' if lines_of(steps) else 'nothing to do'}: a backup every"
+        f" {format_duration(settings.every)}, the next at {due:%Y-%m-%d %H:%M} UTC;"
+        f" each host keeps its newest {settings.keep} in {settings.dir}"
+    )
+
+
+def unschedule(run: Run) -> None:
+    """Stop the timer on every host, and remove what makes the backups.
+
+    The backups stay.
+    """
+    installed = {
+        name: backup_units.installed_paths(fact)
+        for name, fact in _read_hosts(run).items()
+    }
+    lines = {
+        name: [f"remove {path}" for path in files] for name, files in installed.items()
+    }
+    step = on_hosts(
+        run,
+        "Remove the schedule from",
+        lines,
+        lambda host: host.run(programs.REMOVE_SCHEDULE, *installed[host.name]),
+    )
+    carry_out(run, [step], effects=())
+    if not run.dry_run:
+        run.ui.result(
+            "done: the hosts make no more backups, and keep the ones that they have"
+            if step.lines
+            else "nothing to do"
+        )
+
+
+def _read_hosts(run: Run) -> dict[str, HostFacts]:
+    """Read every host before the first is changed.
+
+    ``Refused`` if one belongs to another cluster.
+    """
+    folder = run.config.backup.schedule.dir
+    facts = run.fleet.all(lambda host: read_facts(host, folder, also=(SCHEDULE,)))
+    refusals.refuse_other_members(run.config, facts)
+    return facts
+
+
+def _not_ready(config: Config, facts: HostFacts) -> Iterator[Refused]:
+    yield from refusals.host.nothing_to_start(config, facts)
+    yield from refusals.host.missing_programs(facts)
+    has_certificate = facts.runtime.in_container or paths.CLIENT in facts.paths
+    if config.cluster.tls and not has_certificate:
+        yield facts.refused(
+            f"{paths.CLIENT} does not exist yet", "inv distribute", kind="not-deployed"
+        )
+    if config.auth.user and not config.cluster.tls:
+        yield facts.refused(
+            f"without TLS a backup needs the password of {config.auth.user}, and"
+            " etcdops stores no password on a host",
+            "run inv backup in cron on the control machine instead, with the password"
+            f" in {PASSWORD}",
+            kind="schedule-needs-password",
+        )
+
+
+def _folders_of_others(run: Run, facts: Mapping[str, HostFacts]) -> Iterator[Refused]:
+    """The folder for the backups is given to the user etcd and closed to others, so it
+    must not have their files."""
+    folder = run.config.backup.schedule.dir
+    owners = {
+        name: fact.paths[folder].owner
+        for name, fact in facts.items()
+        if folder in fact.paths and fact.paths[folder].owner != backup_units.owner(fact)
+    }
+    find = 'find "$1" -mindepth 1 ! -name lost+found -print -quit'
+    files = run.fleet.all(lambda host: host.run(find, folder), list(owners))
+    for name, done in files.items():
+        content = done.stdout.strip()
+        if content or FOLDERS_OF_THE_SYSTEM.fullmatch(folder):
+            what = f" and has {content}" if content else ""
+            yield facts[name].refused(
+                f"{folder} belongs to {owners[name]}{what}, and scheduled backups need"
+                " their own folder",
+                "set backup.schedule.dir in config.yaml to another one, such as"
+                " /var/backups/etcd",
+                kind="folder-of-other-owner",
+            )

@@ -1,0 +1,92 @@
+"""snapshot.verify: verifies a backup, or any snapshot in a file."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from datetime import UTC, datetime
+from typing import Any
+
+from etcdops.errors import OpsError
+from etcdops.formats.etcd_files.read_keys import count_keys
+from etcdops.output import count, format_size
+from etcdops.recovery.execution.latest import find_snapshot
+from etcdops.recovery.snapshots import find
+from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.stored import parse_stored
+from etcdops.recovery.store.manifest import describe_age
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.drill import drill
+from etcdops.tasks.backup.drill_archive import drill_archive
+
+
+def verify(
+    run: Run, which: str, id_: str = "", *, with_drill: bool = False, raw: bool = False
+) -> None:
+    """Verify the snapshot ``which``, as ``parse_stored`` reads it; ``with_drill`` also
+    by a restore.
+
+    ``id_`` is the id of this cluster, if known.
+    """
+    with find.open_backups(run, id_) as backups:
+        snapshot = find_snapshot(backups, parse_stored(which, raw=raw))
+        keys = _count_keys(snapshot)
+        drilled = drill(run, snapshot) if with_drill else None
+        replayed = drill_archive(backups, snapshot) if drilled else None
+        if drilled and (replayed or run.config.backup.continuous):
+            drilled["log"] = replayed
+    manifest = snapshot.manifest
+    if not manifest:
+        run.ui.warn(
+            f"{snapshot.name} has no manifest, so its cluster and its age are unknown"
+        )
+    document = {
+        "name": snapshot.name,
+        **asdict(snapshot.info),
+        "manifest": manifest.fields() if manifest else None,
+        "keys": keys,
+        "drill": drilled,
+    }
+    run.emit(document, lambda: run.ui.result(_summary(snapshot, keys, drilled)))
+
+
+def _summary(snapshot: Snapshot, keys: int, drilled: dict[str, Any] | None) -> str:
+    info = snapshot.info
+    manifest = snapshot.manifest
+    text = (
+        f"{snapshot.name}: verified: revision {info.revision}, {count(keys, 'key')},"
+        f" {format_size(info.size)}"
+    )
+    if info.raw:
+        text += "; without a SHA-256, some damage cannot be found"
+    if manifest:
+        age = describe_age(datetime.now(UTC) - manifest.taken)
+        text += f", {age}, from {manifest.member}"
+    if drilled:
+        hashes = {
+            "hash_as_in_manifest": "its manifest",
+            "hash_as_in_cluster": "the cluster",
+        }
+        text += f"; a test restore on {drilled['on']} works"
+        if same := [what for key, what in hashes.items() if drilled.get(key)]:
+            text += f", with the same data as {' and '.join(same)}"
+        if replayed := drilled.get("log"):
+            text += f"; the WAL archive leads from {replayed['from']}"
+            if replayed["same_keys_as"]:
+                text += f" to the keys of {replayed['same_keys_as']}, and"
+            text += f" to revision {replayed['revision']}"
+    return text
+
+
+def _count_keys(snapshot: Snapshot) -> int:
+    keys = count_keys(snapshot.path)
+    manifest = snapshot.manifest
+    if manifest and manifest.keys not in (None, keys):
+        raise OpsError(
+            f"{snapshot.name}: has {keys} keys, but the cluster had {manifest.keys} at"
+            " that revision",
+            hint=(
+                "use another backup (inv snapshot.list), and compare the members: inv"
+                " check-data"
+            ),
+        )
+    return keys

@@ -1,0 +1,70 @@
+"""certs: until when each certificate in pki.dir is valid, and that of API servers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import chain
+from pathlib import Path
+from typing import Any
+
+from cryptography import x509
+
+from etcdops.errors import UsageError
+from etcdops.pki.folder import CLIENT_CA, OLD
+from etcdops.pki.pem_file import CERTIFICATE, explain, fill, readable
+from etcdops.pki.read_certificate import UNREADABLE, inspect, to_pem
+from etcdops.remote.cluster import certificates
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.applications import api_server
+from etcdops.tasks.clients import application
+
+KUBEADM_CA = "etcd-ca"  # Kubespray gives its CA the same name
+MARK = b"BEGIN CERTIFICATE-"  # also in a file with a key, but not in a revocation list
+
+
+def certs(run: Run, days: int = 0) -> None:
+    """Show each certificate once, also where several files have it. ``days``: only
+    those that end so soon."""
+    certificates.require_tls(run)
+    rows: dict[x509.Certificate, dict[str, Any]] = {}
+    for file, path, content in chain(_in_pki(run), _of_api_servers(run)):
+        try:
+            bundle = x509.load_pem_x509_certificates(readable(content))
+        except UNREADABLE:
+            message, hint = explain(content, CERTIFICATE)
+            raise UsageError(f"{path}: {message}", hint=fill(hint, path)) from None
+        for certificate in bundle:
+            info = inspect(to_pem([certificate]))
+            row = {
+                "file": file,
+                "name": info.common_name,
+                "valid_until": f"{info.not_after:%Y-%m-%d}",
+                "days_left": info.days_left(run.now()),
+            }
+            rows.setdefault(certificate, row)
+    document = [row for row in rows.values() if not days or row["days_left"] <= days]
+    cells = [[*map(str, row.values())] for row in document]
+    columns = ("file", "name", "valid until", "days left")
+    run.emit(document, lambda: run.ui.table(columns, cells))
+
+
+def _in_pki(run: Run) -> Iterator[tuple[str, Path, bytes]]:
+    """Each file as the table names it, its path, and its content."""
+    folder = run.keystore.folder
+    for path in sorted(folder.rglob("*.pem")):
+        file = path.relative_to(folder)
+        content = path.read_bytes()
+        if OLD not in file.parts and MARK in content:
+            yield str(file), path, content
+
+
+def _of_api_servers(run: Run) -> Iterator[tuple[str, Path, bytes]]:
+    """Those with which API servers on the members' hosts log in. Other clusters are
+    not asked, so that this task needs no host there."""
+    ca = run.keystore.read(run.keystore.certificate(CLIENT_CA)) or b""
+    is_from_kubernetes = MARK in ca and inspect(ca).common_name == KUBEADM_CA
+    programs = [client.program for client in application.read_all(run.keystore)]
+    if is_from_kubernetes or "kubernetes" in programs:
+        for host, server in api_server.on_hosts(run).items():
+            file = server.certificate_file
+            yield f"{host}:{file}", Path(file), server.certificate

@@ -1,0 +1,87 @@
+"""gen-ca and gen-server-cert: make the CAs and the certificates. They write to pki.dir
+on the control machine, and to no host."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from etcdops.errors import UsageError
+from etcdops.pki import signing_requests
+from etcdops.pki.keystore import FileAction
+from etcdops.remote.cluster import revoke_member
+from etcdops.remote.cluster.certificates import require_tls
+from etcdops.remote.runs.run import Run
+
+
+def gen_ca(run: Run) -> None:
+    """Make a CA for clients and one for peers, unless there are valid ones."""
+    require_tls(run)
+    _show_results(run, _make_ca(run))
+
+
+def _make_ca(run: Run) -> list[FileAction]:
+    cas = run.keystore.ca_stems(is_new=True)
+    return run.keystore.update(run.now(), cas=cas, dry_run=run.dry_run)
+
+
+def gen_server_cert(run: Run, *, only_requests: bool = False) -> None:
+    """Make a server and a peer certificate for each member, and the operator's client
+    certificate."""
+    keystore = run.keystore
+    require_tls(run)
+    if only_requests:
+        _refuse_needless_requests(run)
+    made: list[FileAction] = []
+    if keystore.needs_ca_for_members:
+        made = [item for item in _make_ca(run) if item.action == "make"]
+        _show_results(run, made)
+    if only_requests:
+        _write_requests(run, signs_for_members=bool(made))
+        return
+    leaves = keystore.requests(run.config.members)
+    _show_results(run, keystore.update(run.now(), leaves, dry_run=run.dry_run))
+
+
+def _refuse_needless_requests(run: Run) -> None:
+    if None in [ca for _, ca in run.keystore.cas()]:
+        raise UsageError(
+            f"{run.config.pki.dir}: there is no CA yet",
+            hint=(
+                f"put the certificate of your CA into {run.config.pki.dir}/ca.pem; its"
+                " key can stay where it is"
+            ),
+        )
+    if revoke_member.can_issue(run):
+        raise UsageError(
+            f"{run.config.pki.dir}: the key of the CA is here",
+            hint="inv gen-server-cert signs with it",
+        )
+
+
+def _write_requests(run: Run, *, signs_for_members: bool) -> None:
+    """Write signing requests for the certificates that are due and that no CA here can
+    sign."""
+    wanted = {}
+    for stem, request in run.keystore.requests(run.config.members).items():
+        ca = run.keystore.issuer(request).ca
+        is_signed_here = signs_for_members and request.role == "peer"
+        if not is_signed_here and not (ca and ca.key_pem):
+            wanted[stem] = request
+    items = signing_requests.update(
+        run.keystore, wanted, run.now(), dry_run=run.dry_run
+    )
+    _show_results(run, items)
+    if items:
+        run.ui.result(
+            "have your CA sign each .csr, and put the answer beside it with the ending"
+            " .pem; then inv deploy"
+        )
+    else:
+        run.ui.result("nothing to do: no certificate is missing or expires soon")
+
+
+def _show_results(run: Run, items: Sequence[FileAction]) -> None:
+    for item in items:
+        run.ui.result(
+            f"{item.action:<6} {run.config.pki.dir}/{item.path}  ({item.why})"
+        )

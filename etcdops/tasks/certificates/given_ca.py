@@ -1,0 +1,65 @@
+"""A company's CA that rotate-ca is given as the new CA for clients."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from etcdops.atomic_file import file_errors
+from etcdops.errors import Refused, UsageError
+from etcdops.pki.ca import CA
+from etcdops.pki.ca_rollover import CaRollover
+from etcdops.pki.pem_file import fill
+from etcdops.pki.read_certificate import PemError
+from etcdops.remote.runs.run import Run
+
+
+def read(run: Run, certificate: str, key: str) -> CA | None:
+    """The CA in these two files; None if neither is named. ``UsageError`` unless it can
+    issue all certificates for the client ports."""
+    if not certificate and not key:
+        return None
+    if not certificate or not key:
+        raise UsageError(
+            "--ca-cert and --ca-key are needed together",
+            hint="if the key may not leave its place, ask for an intermediate CA",
+        )
+    paths = {
+        "certificate": Path(certificate).expanduser(),
+        "key": Path(key).expanduser(),
+    }
+    try:
+        ca = CA.load(_content(paths["certificate"]), _content(paths["key"]))
+        for request in run.keystore.requests(run.config.members).values():
+            if request.role != "peer":
+                ca.issuer_for(request, run.now())
+    except PemError as error:
+        path = paths[error.part]
+        raise UsageError(
+            f"{path}: {error.message}", hint=fill(error.hint, path)
+        ) from None
+    return ca
+
+
+def _content(path: Path) -> bytes:
+    with file_errors(path, "read"):
+        return path.read_bytes()
+
+
+def reasons_against(run: Run, files: CaRollover, given: CA) -> Iterator[Refused]:
+    if files.stage:
+        if files.new_issuer(run.now()) not in given.issuers:
+            yield Refused(
+                "a rotation to another CA is under way",
+                hint="finish it without --ca-cert and --ca-key, then begin this one",
+                kind="rotation-under-way",
+            )
+        return
+    present = [one for _, ca in run.keystore.cas() if ca for one in ca.bundle]
+    for shared in {*present} & {*given.bundle}:
+        yield Refused(
+            f"the members trust {shared.subject.rfc4514_string()} already, so the old"
+            " certificates would stay valid",
+            hint="leave it out of the file of --ca-cert",
+            kind="ca-is-not-new",
+        )

@@ -1,0 +1,416 @@
+"""rotate-ca: replace both CAs in three stages, while clients write. Each stage ends
+with a test of every port."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import nullcontext
+from dataclasses import dataclass, field
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any
+
+from etcdops import paths
+from etcdops.errors import HostError, Refused
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.quorum_and_leader import leader_last
+from etcdops.output import printable
+from etcdops.pki.ca import CA
+from etcdops.pki.ca_rollover import (
+    CA_STEMS,
+    STAGES,
+    CaRollover,
+    RolloverStage,
+    is_made_here,
+)
+from etcdops.pki.folder import CLIENT_CA
+from etcdops.remote.cluster import (
+    certificates,
+    compare_data,
+    health_gate,
+    host_changes,
+    tls_checks,
+)
+from etcdops.remote.cluster.canary import running_canary
+from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster.rolling_restart import require_third_member, restart_all
+from etcdops.remote.cluster.start_order import start_members
+from etcdops.remote.hosts import connected_clients, desired, refusals
+from etcdops.remote.hosts.facts import Facts, fingerprints, read_facts, views_of
+from etcdops.remote.hosts.resources import File, diff
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.tasks.certificates import given_ca
+from etcdops.tasks.certificates.rotate_certs import look_at_cluster, send_certificates
+from etcdops.tasks.deploy import deploy
+
+RENEW = "for the applications of client.add: inv client.renew"
+ASK_FIRST = (
+    "run it in a terminal, where it waits before each stage; --yes waits for no client,"
+    " and shuts out all that are not ready"
+)
+STAGE_GOALS: Mapping[RolloverStage, str] = {
+    "trust": "every member trusts both CAs, and the old ones still sign",
+    "leaves": "every member gets certificates of the new CAs",
+    "retire": "every member trusts only the new CAs",
+}
+# what changes in pki.dir when a stage begins
+LOCAL_CHANGES: Mapping[RolloverStage, str] = {
+    "trust": "make {pki}/next/{stem}.pem, and add it to {stem}.pem, beside the old one",
+    "leaves": "issue all certificates in {pki} with the new CAs",
+    "retire": "take the old CA out of {pki}/{stem}.pem",
+}
+# what clients need from then on
+CLIENTS_NEED: Mapping[RolloverStage, str] = {
+    "leaves": (
+        "from now on every client must trust both CAs: give it {pki}/ca.pem, which has"
+        " both; {renew}"
+    ),
+    "retire": (
+        "from now on every client must use a certificate of the new CA; {renew}; to"
+        " sign others: openssl x509 -req -in CLIENT.csr -CA {pki}/next/ca.pem -CAkey"
+        " {pki}/ca-key.pem"
+    ),
+}
+CAS = f"{paths.CLIENT_CA}, {paths.PEER_CA}"
+CERTIFICATES = f"{paths.SERVER}, {paths.PEER}, {paths.CLIENT}"
+RESTART = "systemctl restart etcd"
+
+
+def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
+    """Replace the CA for clients and the one for peers in pki.dir by new ones; the
+    first by that in the files ``ca_cert`` and ``ca_key``, if they are named."""
+    certificates.require_tls(run)
+    rotation = Rotation(run, given_ca.read(run, ca_cert, ca_key))
+    facts = look_at_cluster(run)
+    rotation.check(facts)
+    by_hand = host_changes.made_by_hand(run, facts)
+    host_changes.warn_of_hand_edits(run, {}, by_hand)
+    host_changes.confirm_lock_out(run, by_hand)
+    seconds = carry_out(
+        run,
+        rotation.steps(facts),
+        rotation.ask,
+        effects=[OnClients.NEW_CA, OnClients.RESTARTS],
+        document={"stage": rotation.files.stage},
+    )
+    if seconds is None:
+        return
+    retired = rotation.retired
+    run.emit(
+        {
+            "stages": rotation.done,
+            "retired": str(retired),
+            "seconds": round(seconds, 1),
+        },
+        f"done in {seconds:.1f} s: only the new CAs are trusted now; the old ones"
+        f" are kept in {run.config.pki.dir}/{retired.name}",
+    )
+    run.ui.line(
+        f"clients no longer need the old CA: {run.keystore.certificate(CLIENT_CA)} has"
+        f" only the new one; make a new backup copy of {run.config.pki.dir}/"
+    )
+
+
+def _warn_of_own_ca(run: Run) -> None:
+    ca = run.keystore.cas()[0].ca
+    if ca and not is_made_here(ca.issuers[0]):
+        name = printable(ca.issuers[0].subject.rfc4514_string())
+        run.ui.warn(
+            f"your CA {name} is replaced by one that etcdops makes; to bring a new one"
+            " of your own, add --ca-cert=FILE --ca-key=FILE"
+        )
+
+
+@dataclass
+class Rotation:
+    """``done``: the stages that this run has finished, for --json.
+
+    ``expired``: the old CAs have expired, so that members and clients refuse each
+    other. ``check`` finds out.
+    """
+
+    run: Run
+    given: CA | None = None  # for clients, instead of one that is made here
+    done: list[dict[str, Any]] = field(default_factory=list)
+    expired: bool = False
+    retired: Path = Path()  # where the old CAs are kept in the end
+
+    @cached_property
+    def files(self) -> CaRollover:
+        return CaRollover(self.run.keystore)
+
+    def check(self, facts: Facts) -> None:
+        """``Refused`` with every reason not to change anything."""
+        run = self.run
+        if self.given:
+            refusals.refuse(given_ca.reasons_against(run, self.files, self.given))
+        elif not self.files.stage:
+            _warn_of_own_ca(run)
+        written = (paths.SERVER, paths.UNPACKING)
+        refusals.refuse_hosts(
+            facts, lambda fact: refusals.host.read_only_folders(fact, written)
+        )
+        refusals.refuse(refusals.next_start.unsafe_restart(facts, run.names))
+        self.expired = self._is_expired(facts)
+        if self.expired:
+            return
+        deploy.refuse_unfit_pki_folder(host_changes.desired_states(run, facts))
+        if not any(fact.is_running for fact in facts.values()):
+            # This is so after inv stop, which a cluster of two members needs for a
+            # restart: one member alone has no quorum.
+            return
+        verdict = check_health(run.config.names, views_of(facts))
+        if not verdict:
+            hint = "inv status; if certificates have expired: inv rotate-certs"
+            raise Refused(
+                f"nothing was changed: {verdict}", hint=hint, kind="unhealthy"
+            )
+        refusals.refuse(tls_checks.hosts_without_forwarding(run))
+        require_third_member(run, views_of(facts), run.names)
+
+    def _is_expired(self, facts: Facts) -> bool:
+        """Whether the old CAs have expired while members still need them.
+
+        In stage 2 they may expire without harm, if every member has its certificates of
+        the new CAs.
+        """
+        stage = self.files.stage
+        if stage == "retire" or not self.files.old_ca_expired(self.run.now()):
+            return False
+        return stage != "leaves" or bool(self._find_missing(facts))
+
+    def _find_missing(self, facts: Facts) -> dict[str, str]:
+        return find_missing(host_changes.desired_states(self.run, facts))
+
+    def ask(self) -> None:
+        run = self.run
+        cluster = run.config.cluster.name
+        if self.expired:
+            run.confirm(
+                f"the CAs of cluster {cluster} have expired, so its members accept no"
+                " connections: all members get new CAs, and restart at the same time"
+            )
+        elif not self.files.stage:
+            run.confirm(
+                f"cluster {cluster} gets new CAs: its members restart twice, one at a"
+                " time; every client needs the new ca.pem before the second stage, and"
+                " a certificate of the new CA before the third",
+                hint=ASK_FIRST,
+            )
+
+    def steps(self, facts: Facts) -> list[Step]:
+        """Every stage that is not finished yet."""
+        pki = self.run.config.pki.dir
+        begun = self.files.stage
+        steps = []
+        if self.expired:
+            changes = f"{CAS}, {CERTIFICATES}; {RESTART}"
+            lines = [f"here  replace the CAs and all certificates in {pki}"]
+            lines += [f"{name}  {changes}" for name in facts]
+            steps.append(Step(lines, self._replace_at_once))
+            begun = "retire"
+        for stage in STAGES[STAGES.index(begun or "trust") :]:
+            lines = [f"stage {describe(stage)}"]
+            due = list(facts)
+            if stage != begun:
+                change = f"here  {LOCAL_CHANGES[stage]}"
+                of_cas = (change.format(pki=pki, stem=stem) for stem in CA_STEMS)
+                lines += dict.fromkeys(of_cas)  # some have one line for both CAs
+                if self.given and stage == "trust":
+                    lines[-1] = (
+                        f"here  copy your CA to {pki}/next, and add it to ca.pem"
+                    )
+            elif not self.expired:
+                due = list(self._find_missing(facts))
+            what = CERTIFICATES if stage == "leaves" else f"{CAS}; {RESTART}"
+            lines += [f"{name}  {what}" for name in leader_last(due, views_of(facts))]
+            steps.append(Step(lines, partial(self._do_stage, stage)))
+        return [*steps, Step([f"here  set the old CAs aside in {pki}"], self._retire)]
+
+    def _do_stage(self, stage: RolloverStage) -> None:
+        """Do one stage while a canary writes; without a canary if no member runs."""
+        run = self.run
+        if stage != "trust" and self.files.stage != stage:
+            self._begin(stage)
+        began = time.monotonic()
+        run.ui.step(f"Stage {describe(stage)}")
+        is_running = any(fact.is_running for fact in run.fleet.all(read_facts).values())
+        with running_canary(run) if is_running else nullcontext():
+            if stage == "trust":
+                self._trust_both()
+            elif stage == "leaves":
+                facts, _, changes = self._look_again()
+                send_certificates(run, facts, changes)
+            else:
+                self._trust_new_only()
+        self.done.append(
+            {
+                "stage": stage,
+                "seconds": round(time.monotonic() - began, 1),
+                "canary": run.canary_report,
+            }
+        )
+
+    def _begin(self, stage: RolloverStage) -> None:
+        """Ask first, because clients that are not ready for it are locked out."""
+        pki = self.run.keystore.folder
+        need = CLIENTS_NEED[stage].format(pki=pki, renew=RENEW)
+        self._confirm_stage(
+            stage, f"{connected_clients.describe(self.run.fleet)}; {need}"
+        )
+        if stage == "leaves":
+            self.run.announce(OnClients.NEW_CA_SIGNS)
+            self.files.issue_with_new_cas()
+        else:
+            self.run.announce(OnClients.OLD_CA_ENDS)
+            self.files.trust_only_new_cas()
+
+    def _retire(self) -> None:
+        self.retired = self.files.retire_old_cas(self.run.now())
+
+    def _confirm_stage(self, stage: RolloverStage, what: str) -> None:
+        """Ask before a stage that locks out clients which are not ready for it."""
+        run = self.run
+        if run.yes:
+            run.ui.line(f"clients: {what}")
+        run.confirm(
+            what,
+            otherwise=(
+                f"stage {STAGES.index(stage)} of {len(STAGES)} is done; to continue:"
+                f" {run.command}"
+            ),
+            hint=ASK_FIRST,
+        )
+        # The answer may have taken hours, in which the hosts may have changed.
+        self._check_stage()
+
+    def _check_stage(self) -> None:
+        """``HostError`` if a member still lacks something that this stage brings."""
+        if missing := self._find_missing(self.run.fleet.all(read_facts)):
+            raise HostError(
+                "; ".join(f"{name}: {what}" for name, what in missing.items()),
+                hint=health_gate.resume_hint(self.run),
+            )
+
+    def _replace_at_once(self) -> None:
+        """Restart all members together with new CAs: the old ones have expired, so no
+        member accepts another."""
+        run = self.run
+        run.ui.step(
+            f"Make new CAs for {', '.join(run.names)}, because the old ones have"
+            " expired"
+        )
+        certificates.show_progress(run, self.files.add_new_cas(run.now(), self.given))
+        self.files.issue_with_new_cas()
+        self._restart_with_new_files("new CAs")
+        self.expired = False
+        health_gate.wait_healthy(run)
+        tls_checks.wait_for_certificates(run)
+        self.files.trust_only_new_cas()
+
+    def _trust_both(self) -> None:
+        made = self.files.add_new_cas(self.run.now(), self.given)
+        certificates.show_progress(self.run, made)
+        self._restart_with_new_files("both CAs")
+        new = self.files.new_cas
+        tls_checks.wait_until_correct(
+            self.run, lambda host: tls_checks.new_ca_errors(self.run, host, new)
+        )
+
+    def _trust_new_only(self) -> None:
+        self._restart_with_new_files("only the new CAs")
+        tls_checks.wait_for_certificates(self.run)
+        old = self.files.old_cas
+        tls_checks.wait_until_correct(
+            self.run, lambda host: tls_checks.old_ca_errors(self.run, host, old)
+        )
+        compare_data.check_same(self.run, health_gate.wait_healthy(self.run))
+
+    def _restart_with_new_files(self, what: str) -> None:
+        """Send the CA files of pki.dir, then restart the members: etcd reads them only
+        when it starts.
+
+        One by one, unless they do not accept each other any more.
+        """
+        run = self.run
+        facts, missing, changes = self._look_again()
+        together = {
+            name: "restart" if fact.is_running else "start"
+            for name, fact in facts.items()
+            if not fact.is_running or (self.expired and name in missing)
+        }
+        if together:
+            host_changes.push(run, {name: changes[name] for name in together})
+            run.ui.step(f"Start {', '.join(together)}")
+            start_members(run, together, together)
+        running = [name for name in missing if name not in together]
+        restart_all(run, dict.fromkeys(running, what), changes)
+        self._check_stage()
+
+    def _look_again(self) -> tuple[Facts, dict[str, str], Changes]:
+        """Issue what is due.
+
+        Returns the facts of the hosts, what each lacks, and the changes that bring it.
+        """
+        facts = self.run.fleet.all(read_facts)
+        certificates.issue(self.run, facts)
+        wanted = host_changes.desired_states(self.run, facts)
+        changes = host_changes.changes_for(wanted, desired.distribute)
+        return facts, find_missing(wanted), changes
+
+
+@dataclass(frozen=True)
+class CaRotation:
+    """``missing``: what each member still lacks in this stage. If none lacks anything,
+    the stage can be tested."""
+
+    stage: RolloverStage
+    missing: Mapping[str, str]
+    hint = "to continue: inv rotate-ca"
+
+    @property
+    def document(self) -> dict[str, Any]:
+        number = STAGES.index(self.stage) + 1
+        return {
+            "stage": self.stage,
+            "number": number,
+            "of": len(STAGES),
+            "behind": dict(self.missing),
+        }
+
+    def __str__(self) -> str:
+        missing = ", ".join(f"{name}: {what}" for name, what in self.missing.items())
+        return (
+            f"rotation of the CAs, stage {describe(self.stage)} ({missing or 'all do'})"
+        )
+
+
+def describe(stage: RolloverStage) -> str:
+    return f"{STAGES.index(stage) + 1} of {len(STAGES)}: {STAGE_GOALS[stage]}"
+
+
+def find_missing(wanted: Mapping[str, desired.DesiredHost]) -> dict[str, str]:
+    """For each host that lacks certificates of pki.dir, or whose member has not read
+    them yet: what is missing."""
+    return {
+        name: missing for name, want in wanted.items() if (missing := _missing_on(want))
+    }
+
+
+def _missing_on(want: desired.DesiredHost) -> str:
+    names = [
+        change.resource.path.removeprefix(f"{paths.SSL_DIR}/")
+        for change in diff(desired.distribute(want), want.facts)
+        if isinstance(change.resource, File) and change.resource.path.endswith(".pem")
+    ]
+    if names:
+        return f"{' '.join(names)} not copied yet"
+    if want.pki and want.facts.is_running:
+        bundles = {paths.CLIENT_CA: want.pki.client_ca, paths.PEER_CA: want.pki.peer_ca}
+        for path, pem in bundles.items():
+            if want.facts.loaded_cas(path) != fingerprints((pem or b"").decode()):
+                return "not restarted yet"
+    return ""

@@ -1,0 +1,101 @@
+"""rotate-certs: replace every certificate, whatever its age, without a restart."""
+
+from __future__ import annotations
+
+import time
+
+from etcdops.errors import Refused, Unhealthy
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.output import count
+from etcdops.pki.folder import CLIENTS
+from etcdops.remote.cluster import (
+    certificates,
+    health_gate,
+    host_changes,
+    tls_checks,
+    without_hosts,
+)
+from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.hosts import desired, refusals
+from etcdops.remote.hosts.facts import Facts, views_of
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.deploy import deploy
+
+
+def rotate_certs(run: Run) -> None:
+    """Issue new certificates for each member and for the operator, then wait until
+    every port shows the new one.
+
+    Until then a file in pki.dir says that a rotation is unfinished. The next run
+    continues it, and issues no certificate twice.
+    """
+    began = time.monotonic()
+    facts = look_at_cluster(run)
+    now = run.now()
+    keystore = run.keystore.for_rotation(now)
+    run.keystore = keystore
+    plan = deploy.decide(run, facts, desired.distribute)
+    refusals.refuse(tls_checks.hosts_without_forwarding(run))
+    run.announce(OnClients.INTERRUPTION)
+    deploy.record_plan(run, plan)
+    if run.dry_run:
+        return
+    keystore.begin_rotation(now)
+    certificates.issue(run, facts)
+    send_certificates(run, facts, deploy.decide(run, facts, desired.distribute).changes)
+    keystore.end_rotation()
+    without_hosts.remind(run)
+    seconds = time.monotonic() - began
+    run.ui.result(
+        f"done in {seconds:.1f} s: the certificates of the members and yours are new,"
+        f" and both ports of {count(len(facts), 'member')} use theirs"
+    )
+    if any((keystore.folder / CLIENTS).glob("*")):
+        run.ui.line("applications keep theirs: inv client.renew")
+
+
+def look_at_cluster(run: Run) -> Facts:
+    """The facts of every host; ``Refused`` if there is no cluster whose certificates
+    and CAs can be replaced."""
+    certificates.require_tls(run)
+    facts = deploy.look_and_check(run)
+    if not any(fact.has_data for fact in facts.values()):
+        raise Refused(
+            "there is no cluster here yet",
+            hint="inv deploy creates one, with its CAs and certificates",
+            kind="no-cluster",
+        )
+    refusals.refuse_hosts(facts, refusals.tls.peer_port_without_tls)
+    return facts
+
+
+def send_certificates(run: Run, facts: Facts, changes: Changes) -> None:
+    """Send each member its certificates, and wait until its ports show them.
+
+    In a healthy cluster one member after the other, and the cluster must be healthy
+    after each. In an unhealthy one all members at once: expired certificates may be the
+    reason, and then no single member can become healthy alone.
+    """
+    groups = [[name] for name in changes]
+    views = views_of(facts).map(View.without_nospace)
+    if not check_health(run.config.names, views):
+        groups = [list(changes)]
+    for names in groups:
+        run.check_canary()
+        due = {name: changes[name] for name in names}
+        run.ui.changes("Change", due)
+        host_changes.push(run, due)
+        stopped = [name for name in names if not facts[name].is_running]
+        if stopped:
+            raise Unhealthy(
+                "the new certificates are installed, but not tested: etcd does not run"
+                f" on {', '.join(stopped)}",
+                hint=(
+                    f"inv start; then {run.command}, which tests them and issues no"
+                    " others"
+                ),
+            )
+        health_gate.wait_healthy(run, look=health_gate.ask_ignoring_nospace)
+        tls_checks.wait_for_certificates(run, *names)

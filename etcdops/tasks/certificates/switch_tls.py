@@ -1,0 +1,453 @@
+"""enable-tls and disable-tls: change a running cluster from plain http to TLS, or back.
+
+In between, the client port serves both http and https for as long as the operator needs
+to change all clients. The plan follows from what the members run with now, so that it
+also continues a change that was interrupted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.config import edit_config
+from etcdops.errors import Refused
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.quorum_and_leader import leader_last
+from etcdops.pki import ca_rollover
+from etcdops.remote.cluster import (
+    auth_state,
+    certificates,
+    compare_data,
+    health_gate,
+    host_changes,
+    tls_checks,
+)
+from etcdops.remote.cluster.canary import Canary, running_canary
+from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster.rolling_restart import (
+    Rollback,
+    one_by_one,
+    restart_and_wait,
+    restart_member,
+)
+from etcdops.remote.hosts import desired, refusals, tls_stage
+from etcdops.remote.hosts.facts import HostFacts, read_facts, views_of
+from etcdops.remote.hosts.resources import Change, diff
+from etcdops.remote.hosts.tls_stage import HTTP, HTTPS, TlsStage
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out, do_all, host_lines, lines_of
+from etcdops.tasks.clients import auth_refusals
+from etcdops.tasks.members import member_list
+
+
+def enable_tls(run: Run, *, close_http: bool) -> None:
+    """Turn on TLS between members, and https for clients; with ``close_http`` no longer
+    serve http."""
+    change = plan(run, TlsStage.TLS if close_http else TlsStage.PEERS)
+    if close_http and change.is_due:
+        is_plain = TlsStage.PLAIN in change.stages.values()
+        who = " (all clients use it so far)" if is_plain else ""
+        run.announce(OnClients.CLOSED_HTTP)
+        run.confirm(
+            f"The members stop serving plain http{who}, one after the other: clients"
+            " then need https",
+            change.facts,
+        )
+    _change(change)
+
+
+def disable_tls(run: Run, *, close_https: bool) -> None:
+    """Turn off TLS between members, and serve http to clients; with ``close_https`` no
+    longer serve https."""
+    change = plan(run, TlsStage.PLAIN if close_https else TlsStage.BOTH)
+    if auth_state.is_on(run):
+        refusals.refuse(auth_refusals.cut_off_without_tls(run, change.facts))
+    if change.is_due:
+        if close_https:
+            run.announce(OnClients.CLOSED_HTTPS)
+        away = (
+            "; the members stop serving https, one after the other: clients then need"
+            " http"
+            if close_https
+            else ""
+        )
+        run.confirm(
+            "Without TLS, others on the network can read the data of cluster"
+            f" {run.config.cluster.name}, and change it without a certificate{away}",
+            change.facts,
+        )
+    _change(change)
+
+
+def plan(run: Run, goal: TlsStage) -> TlsChange:
+    """Look at every host; ``Refused`` with every reason against the change."""
+    run.announce_look()
+    facts = run.fleet.all(read_facts)
+    refusals.refuse(refusals.for_tls_change(run.config, facts))
+    change = TlsChange(run, goal, facts, _find_failed(run, facts))
+    refusals.refuse(_reasons_against(change))
+    host_changes.warn_of_hand_edits(run, facts)
+    if run.config.cluster.tls != change.tls:
+        # not written yet: it raises now if it cannot be written later
+        edit_config.change_settings(run.config, {"cluster.tls": change.tls})
+    if len(run.names) == 2 and change.is_due:
+        raise Refused(
+            "a cluster of two members cannot serve while one of them restarts",
+            hint=(
+                "stop all writers; inv backup; change cluster.tls in config.yaml; inv"
+                " restore latest"
+            ),
+            kind="two-members",
+        )
+    return change
+
+
+def _find_failed(run: Run, facts: Answers[HostFacts]) -> dict[str, TlsStage]:
+    """The member that an interrupted change has left down, if there is one, with the
+    stage that it had before.
+
+    ``Refused`` if a member is down for another reason, or more than one is down.
+    """
+    views = facts.map(lambda fact: fact.view.without_nospace())
+    verdict = check_health(run.config.names, views)
+    if verdict:
+        return {}
+    down = [name for name, view in views.items() if not view.healthy]
+    if len(down) == 1:
+        others = facts.without(down).values()
+        before = tls_stage.previous(facts[down[0]], others)
+        if before is not None:
+            return {down[0]: before}
+    raise Refused(
+        f"the cluster is not healthy: {verdict}",
+        hint="inv status; inv start",
+        kind="unhealthy",
+    )
+
+
+def _reasons_against(change: TlsChange) -> Iterator[Refused]:
+    config = change.run.config
+    version = config.cluster.version
+    serves_both = change.due(TlsStage.BOTH) or change.due(TlsStage.PEERS)
+    if serves_both and not tls_stage.serves_both(version):
+        yield Refused(
+            f"with etcd {version}, a member that serves both http and https does not"
+            " answer http after some starts",
+            hint=(
+                "inv upgrade first, to 3.4.25, 3.5.8 or newer; or stop all writers; inv"
+                " backup; change cluster.tls in config.yaml; inv restore latest"
+            ),
+            kind="http-unreliable",
+        )
+    if ca_rollover.current_stage(config.resolve(config.pki.dir)):
+        yield Refused(
+            "a rotation of the CAs is under way",
+            hint="inv rotate-ca finishes it",
+            kind="rotation-under-way",
+        )
+    wants = [change.desired_host(name, stage) for name, stage in change.stages.items()]
+    # a restart must bring nothing else, because that could not be taken back
+    for want in wants:
+        if not want.facts.is_running:
+            continue
+        if why := desired.restart_reason(want, sends_cas=change.tls):
+            yield want.facts.refused(
+                f"a restart would change more than TLS: {why}",
+                "run inv deploy first",
+                kind="other-changes",
+            )
+    for want in wants:
+        # unused certificates on members without TLS are replaced
+        if change.tls and want.stage and want.pki:
+            yield from refusals.trusted_cas.unfit(want.facts, want.pki)
+
+
+def _change(change: TlsChange) -> None:
+    """Make all changes, and say what clients need now."""
+    is_done = change.is_done
+    effects = [OnClients.RESTARTS] if change.is_due else []
+    seconds = carry_out(change.run, change.steps(), effects=effects)
+    if seconds is None:
+        return
+    config = change.run.config
+    ui = change.run.ui
+    tls = config.cluster.tls
+    rest = tls_stage.unfinished_change(change.stages, tls)
+    done = "nothing to do" if is_done else f"done in {seconds:.1f} s"
+    document = {
+        "transport": {
+            name: stage.name.lower() for name, stage in change.stages.items()
+        },
+        "restarts": change.restarts,
+        "seconds": 0.0 if is_done else round(seconds, 1),
+        "canary": change.run.canary_report,
+    }
+
+    def show() -> None:
+        if rest is None:
+            ui.result(f"{done}: {len(config.names)} members use {tls_stage.final(tls)}")
+            return
+        ui.result(f"{done}: {rest.message}")
+        if tls:
+            urls = ",".join(member.for_clients.url(HTTPS) for member in config.members)
+            ui.result(f"a client needs  endpoints    {urls}")
+            ui.result(f"                CA           {config.pki.dir}/ca.pem")
+            ui.result(
+                "                certificate  of its own, from inv client.add NAME"
+            )
+        ui.result(rest.hint)
+
+    change.run.emit(document, show)
+
+
+@dataclass
+class TlsChange:
+    """The plan, which gets new ``facts`` after each step.
+
+    ``failed``: a member that is down since an interrupted change, and the old stage to
+    which it must go back first.
+    """
+
+    run: Run
+    goal: TlsStage
+    facts: Answers[HostFacts]
+    failed: Mapping[str, TlsStage] = field(default_factory=dict)
+    restarts: int = 0
+    canary: Canary | None = None
+
+    @property
+    def tls(self) -> bool:
+        """The value that cluster.tls in config.yaml gets."""
+        return self.goal >= TlsStage.PEERS
+
+    @property
+    def stages(self) -> dict[str, TlsStage]:
+        stages = {name: tls_stage.of_host(fact) for name, fact in self.facts.items()}
+        return {name: stage for name, stage in stages.items() if stage is not None}
+
+    @property
+    def is_due(self) -> bool:
+        """Whether a member has to restart."""
+        return bool(tls_stage.passes(self.stages, self.goal))
+
+    @property
+    def is_done(self) -> bool:
+        return not self.is_due and self.run.config.cluster.tls == self.tls
+
+    def due(self, stage: TlsStage) -> list[str]:
+        """The members to restart with ``stage``, the leader last."""
+        names = tls_stage.passes(self.stages, self.goal).get(stage, [])
+        return leader_last(names, views_of(self.facts))
+
+    def peer_url(self, name: str, stage: TlsStage) -> str:
+        return self.run.config.member(name).for_peers.url(stage.peers)
+
+    def desired_host(self, name: str, stage: TlsStage) -> desired.DesiredHost:
+        run = host_changes.with_tls(self.run) if stage or self.tls else self.run
+        return replace(host_changes.desired_states(run, self.facts)[name], stage=stage)
+
+    def config_changes(self, name: str, stage: TlsStage) -> tuple[Change, ...]:
+        return diff(desired.configure(self.desired_host(name, stage)), self.facts[name])
+
+    def certificate_changes(self) -> Changes:
+        """The certificates that each host needs before its member can serve https."""
+        return {
+            name: diff(desired.distribute(self.desired_host(name, TlsStage.BOTH)), fact)
+            for name, fact in self.facts.items()
+        }
+
+    def steps(self) -> list[Step]:
+        run = self.run
+        steps = []
+        for name, stage in self.failed.items():
+            line = (
+                f"{name}  is down since an interrupted change, and first returns to its"
+                " old settings"
+            )
+            restore = partial(self._restore_failed, name, stage)
+            steps.append(Step([line], restore))
+        steps.append(self._repair_interrupted())
+        if self.is_done:
+            return steps
+        if self.tls:
+            steps += [
+                certificates.step(
+                    host_changes.with_tls(run),
+                    self.facts,
+                    # another CA would separate members that use certificates already
+                    is_new=not any(self.stages.values()),
+                ),
+                member_list.change_hosts(
+                    run, "Copy certificates to", self.certificate_changes
+                ),
+            ]
+        restarts = self._restarts()
+        return [
+            *steps,
+            Step(lines_of(restarts), lambda: self._do_with_canary(restarts)),
+        ]
+
+    def _restarts(self) -> list[Step]:
+        """All members change to serving both schemes, then clients, then all members to
+        the goal."""
+        now = self.stages
+        steps = []
+        for stage in dict.fromkeys((TlsStage.BOTH, self.goal)):
+            lines = []
+            for name in self.due(stage):
+                if stage.peers != now[name].peers:
+                    lines.append(self._update_line(name, stage))
+                lines.append(f"{name}  {paths.CONF}  ({stage})")
+                lines.append(f"{name}  systemctl restart etcd")
+                now[name] = stage
+            steps.append(Step(lines, partial(self._restart_all, stage)))
+            if stage is TlsStage.BOTH:
+                steps.append(self._switch_clients())
+        return steps
+
+    def _update_line(self, name: str, stage: TlsStage) -> str:
+        url = self.peer_url(name, stage)
+        return f"{name}  etcdctl member update --peer-urls={url}"
+
+    def _look_again(self) -> None:
+        self.facts = self.run.fleet.all(read_facts)
+
+    def _restore_failed(self, name: str, old: TlsStage) -> None:
+        """Start a member that an interrupted change has left down, with the stage that
+        it had before."""
+        self.run.ui.step(
+            f"{name} is down since an interrupted change: return it to {old}"
+        )
+        self._put_back(name, old)
+        self._look_again()
+
+    def _repair_interrupted(self) -> Step:
+        """Where a change ended before a restart, correct the peer URL and etcd.conf to
+        what the member runs with."""
+        stages = self.stages
+        urls = {
+            name: stages[name]
+            # one that has failed gets its old URL before this
+            for name, fact in self.facts.without(self.failed).items()
+            if tls_stage.corrected_peer_urls(fact)
+        }
+        settings = {
+            name: self.config_changes(name, stage)
+            for name, stage in stages.items()
+            if tls_stage.from_settings(self.facts[name].conf) != stage
+        }
+
+        def repair() -> None:
+            for name, stage in urls.items():
+                self._set_peer_url(name, stage)
+            host_changes.push(self.run, settings)
+            if urls or settings:
+                self._look_again()
+
+        lines = [self._update_line(name, stage) for name, stage in urls.items()]
+        return Step([*lines, *host_lines(settings)], repair)
+
+    def _do_with_canary(self, restarts: Sequence[Step]) -> None:
+        run = self.run
+        new = HTTPS if self.tls else HTTP
+        old = HTTP if self.tls else HTTPS
+        serve_new = all(new in stage.clients for stage in self.stages.values())
+        with running_canary(run, (new if serve_new else old, new)) as canary:
+            self.canary = canary
+            do_all(restarts)
+            compare_data.check_same(run, health_gate.wait_healthy(run))
+
+    def _restart_all(self, stage: TlsStage) -> None:
+        """Restart the members that are due, one by one, and test their ports."""
+        self._look_again()
+        order = self.due(stage)
+        for name, rest in one_by_one(self.run, order, f"changed to {stage}"):
+            self._restart(name, stage, rest)
+        if order or stage is self.goal:
+            self._look_again()
+            _test_ports(self.run, self.stages)
+        self.restarts += len(order)
+
+    def _switch_clients(self) -> Step:
+        """All members serve both schemes: config.yaml and the canary change to the new
+        one."""
+        run = self.run
+        tls = self.tls
+        value = f"cluster.tls: {str(tls).lower()}"
+        is_set = run.config.cluster.tls == tls
+
+        def switch() -> None:
+            if not is_set:
+                edit_config.change_settings(run.config, {"cluster.tls": tls}).write()
+                run.reload_config()
+                run.ui.line(f"{run.path.name} has {value} now")
+            if self.canary:
+                self.canary.switch_scheme()
+
+        return Step([] if is_set else [f"here  {run.path.name}: {value}"], switch)
+
+    def _restart(self, name: str, stage: TlsStage, rest: Sequence[str]) -> None:
+        """Restart one member with ``stage``.
+
+        If it does not come back, it gets its old stage, and the run ends.
+        """
+        old = self.stages[name]
+        changes = self.config_changes(name, stage)
+
+        def prepare() -> None:
+            self._set_peer_url(name, stage)
+            host_changes.push(self.run, {name: changes})
+
+        rollback = Rollback(
+            new=str(stage),
+            old=str(old),
+            serves_new=lambda: self._can_commit(name, stage),
+            undo=lambda: self._put_back(name, old),
+        )
+        self.run.ui.step(f"Restart {name} ({stage})")
+        restart_member(self.run, name, rest, prepare, rollback)
+
+    def _can_commit(self, name: str, stage: TlsStage) -> bool:
+        """Whether the member runs with ``stage`` and has a quorum."""
+        fact = self.run.fleet.try_all(read_facts, [name]).get(name)
+        return bool(fact and fact.view.can_commit and tls_stage.of_host(fact) is stage)
+
+    def _put_back(self, name: str, stage: TlsStage) -> None:
+        run = self.run
+        alone = len(run.names) == 1
+        if not alone:
+            self._set_peer_url(name, stage)
+        self.facts = Answers({**self.facts, name: run.fleet.on(name, read_facts)})
+        host_changes.push(run, {name: self.config_changes(name, stage)})
+        if not self._can_commit(name, stage):  # if it can, it was not restarted yet
+            restart_and_wait(run, name)
+        if alone:  # a single member can change its own URL only once it runs
+            self._set_peer_url(name, stage)
+
+    def _set_peer_url(self, name: str, stage: TlsStage) -> None:
+        """Tell the other members by which scheme to reach ``name``."""
+        others = [other for other in self.run.names if other != name] or [name]
+        id_ = int(self.facts[name].identity["member_id"], 16)
+        url = self.peer_url(name, stage)
+        member_list.set_peer_url(self.run, others, id_, url, name)
+
+
+def _test_ports(run: Run, stages: Mapping[str, TlsStage]) -> None:
+    """Test that each port lets in the right clients and no others."""
+    run.ui.step("Test every port with a certificate, without one, and with plain http")
+    tested = list(run.names)
+    for reason in tls_checks.hosts_without_forwarding(run):
+        run.ui.warn(str(reason))
+        tested.remove(reason.host)
+    if tested:
+        tls_checks.wait_until_correct(
+            run,
+            lambda host: tls_checks.access_errors(run, host, stages[host.name]),
+            *tested,
+            seconds=run.timeout,
+        )

@@ -1,0 +1,97 @@
+"""trust-ca: take a further CA into pki.dir, from a file or from a member's host."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+from cryptography import x509
+
+from etcdops import atomic_file, paths
+from etcdops.atomic_file import NewFile
+from etcdops.errors import UsageError
+from etcdops.pki import other_cas
+from etcdops.pki.other_cas import FOR_CLIENTS, FOR_PEERS, certificates_in
+from etcdops.pki.read_certificate import extension, to_pem
+from etcdops.remote.cluster import certificates
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.facts import read_facts
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+
+# by the folder in pki.dir
+Cas = dict[str, list[x509.Certificate]]
+
+
+def trust_ca(run: Run, source: str) -> None:
+    certificates.require_tls(run)
+    keystore = run.keystore
+    cas = _of_member(run, source) if source in run.names else _of_file(Path(source))
+    own = [ca for _, files in keystore.cas() if files for ca in files.bundle]
+    steps = []
+    for folder, for_folder in cas.items():
+        trusted = [*own, *other_cas.read_all(keystore, folder)]
+        for ca in dict.fromkeys(for_folder):
+            if ca not in trusted:
+                name = f"{folder}/{other_cas.file_name(ca)}"
+                line = f"here  write {run.config.pki.dir}/{name}"
+                steps.append(Step([line], partial(_write, run, name, ca)))
+    if carry_out(run, steps, effects=()) is None:
+        return
+    if steps:
+        run.ui.result("inv deploy restarts the members with it, one at a time")
+    else:
+        run.ui.result(f"nothing to do: {run.config.pki.dir} has every CA of {source}")
+        if source in run.names:
+            run.ui.line(
+                f"one that was removed earlier is in {paths.CLIENT_CA}.before-* there:"
+                " copy that file here, then inv trust-ca FILE"
+            )
+
+
+def _of_file(path: Path) -> Cas:
+    with atomic_file.file_errors(path, "read"):
+        is_file = path.is_file()
+    if not is_file:
+        raise UsageError(
+            f"{path} is no file here, and no member",
+            hint="name the file with the certificate of the CA",
+        )
+    with atomic_file.file_errors(path, "read"):
+        cas = other_cas.parse_file(path.read_bytes(), path)
+    for ca in cas:
+        constraints = extension(ca, x509.BasicConstraints)
+        if ca.subject != ca.issuer and not (constraints and constraints.ca):
+            raise UsageError(
+                f"{path}: {ca.subject.rfc4514_string()} is not a CA",
+                hint=f"name the file of its CA, {ca.issuer.rfc4514_string()}",
+            )
+    return {FOR_CLIENTS: cas}
+
+
+def _of_member(run: Run, name: str) -> Cas:
+    """The CAs in its files, and those that its etcd has read before they were
+    replaced."""
+    facts = run.fleet.on(name, read_facts)
+    pki = run.keystore.member_files(run.config.member(name), run.now())
+    refusals.refuse(refusals.trusted_cas.unfit(facts, pki))
+    rotated_out = certificates_in(pki.replaced_cas)
+    folders = {FOR_CLIENTS: paths.CLIENT_CA, FOR_PEERS: paths.PEER_CA}
+    return {
+        folder: [
+            ca
+            for ca in certificates_in(facts.trusted_pem(path).encode())
+            if ca not in rotated_out
+        ]
+        for folder, path in folders.items()
+    }
+
+
+def _write(run: Run, name: str, ca: x509.Certificate) -> None:
+    folder = run.keystore.folder
+    atomic_file.secret_folder(folder)
+    with atomic_file.locked(folder):
+        atomic_file.write([NewFile(folder / name, to_pem([ca]), 0o644)])
+    run.ui.result(
+        f"{run.config.pki.dir}/{name} has the CA {ca.subject.rfc4514_string()}"
+    )

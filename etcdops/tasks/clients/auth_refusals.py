@@ -1,0 +1,183 @@
+"""Whom etcd would refuse once authentication is on: our own tasks, scheduled backups,
+and the programs that use it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from etcdops import paths
+from etcdops.errors import Refused
+from etcdops.formats.etcd.credentials import PASSWORD, ROOT
+from etcdops.remote.cluster.auth_state import AuthState
+from etcdops.remote.hosts import backup_units, connected_clients
+from etcdops.remote.hosts.facts import Facts
+from etcdops.remote.hosts.resources import diff
+from etcdops.remote.hosts.run_etcdctl import run_client
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.clients import application
+from etcdops.tasks.clients.application import PROGRAMS, Application
+from etcdops.tasks.clients.users_and_roles import Access, Permission
+
+SCRIPT = r"""
+get() { client --command-timeout=10s get "$@"; }
+for prefix; do
+    key=$(get --prefix --limit=1 --keys-only -- "$prefix") || exit
+    report "key $prefix" "$(printf %s "$key" | head -n 1)"
+done
+"""
+
+
+def cut_off_without_tls(run: Run, facts: Facts) -> Iterator[Refused]:
+    """Why the tasks, or scheduled backups, would have no access without
+    certificates."""
+    if not run.config.auth.user:
+        yield Refused(
+            "without TLS there are no certificates, so etcdops needs a user and a"
+            " password to log in",
+            hint=(
+                "set auth.user in config.yaml, for example to root; give its password"
+                f" in {PASSWORD}, or when asked"
+            ),
+            kind="password-needed",
+        )
+    for fact in facts.values():
+        if paths.BACKUP_SERVICE in fact.paths:
+            yield fact.refused(
+                "its scheduled backups would fail: without TLS they need a password,"
+                " and etcdops stores none on a host",
+                "inv snapshot.unschedule, and run inv backup in cron instead",
+                kind="schedule-needs-password",
+            )
+
+
+def tasks_cut_off(
+    run: Run, facts: Facts, states: Mapping[str, AuthState]
+) -> Iterator[Refused]:
+    """Why the tasks, or scheduled backups, would have no access."""
+    user = run.credentials
+    tls = run.config.cluster.tls
+    needs_certificate = tls and not user.user
+    if not tls:
+        yield from cut_off_without_tls(run, facts)
+    if any(letter.isspace() for letter in user.password):
+        yield Refused(
+            "the password contains a space, and etcdctl only reads what is before it",
+            hint="choose another",
+            kind="space-in-password",
+        )
+    for name, state in states.items():
+        fact = facts[name]
+        if needs_certificate and not state.accepts_certificates:
+            yield fact.refused(
+                "etcd does not accept certificates here: it was started without"
+                " client-cert-auth",
+                "inv deploy",
+                kind="no-client-cert-auth",
+            )
+        elif needs_certificate and state.common_name != ROOT:
+            yield fact.refused(
+                "the certificate of etcdctl on this host is for the user"
+                f" {state.common_name or '(none)'}, not {ROOT}",
+                "inv deploy",
+                kind="certificate-not-root",
+            )
+        is_scheduled = tls and paths.BACKUP_SERVICE in fact.paths
+        if is_scheduled and diff(backup_units.resources(run.config, fact), fact):
+            yield fact.refused(
+                "its scheduled backups would fail: what makes them is out of date",
+                "inv snapshot.schedule",
+                kind="schedule-outdated",
+            )
+
+
+@dataclass(frozen=True)
+class InUse:
+    """``keys``: the first one below each prefix of a program."""
+
+    clients: Sequence[str] = ()  # addresses of other machines that are connected
+    keys: Sequence[str] = ()
+    applications: Sequence[Application] = ()  # that have a certificate from here
+
+
+def look(run: Run, facts: Facts) -> InUse:
+    own = {"127.0.0.1", "::1"}
+    for fact in facts.values():
+        own |= fact.addresses
+    connected = connected_clients.read(run.fleet)
+    prefixes = [prefix for program in PROGRAMS.values() for prefix in program.prefixes]
+    host = run.fleet[run.names[0]]
+    keys = Report(run_client(host, SCRIPT, *prefixes))
+    return InUse(
+        sorted(connected - own),
+        [key for key in keys.values() if key],
+        application.read_all(run.keystore) if run.config.cluster.tls else (),
+    )
+
+
+def programs_cut_off(
+    used: InUse, known: Access, own_users: Collection[str] = ()
+) -> Iterator[Refused]:
+    """The programs that authentication would cut off, each with the order that works.
+
+    ``own_users``: the users of the tasks, which no program logs in as.
+
+    Keys are enough, even if no other machine is connected: programs also run on the
+    members' own hosts, as Kubernetes does. If the keys are left from a program that is
+    gone, a user for it does no harm.
+    """
+    roles = {
+        role
+        for user, granted in known.users.items()
+        if user not in {ROOT, *own_users}
+        for role in granted
+    }
+    for name, program in PROGRAMS.items():
+        refused = [
+            key
+            for key in used.keys
+            if key.startswith(program.prefixes) and not _may_read(known, roles, key)
+        ]
+        if refused and not (program.rights == ROOT and ROOT in roles):
+            yield Refused(
+                f"{name} has keys in this cluster, and would be refused: no user of"
+                f" etcd has a role for {refused[0]}",
+                hint=(
+                    f"inv client.add {name}, and give it the new files if it still"
+                    " runs; without TLS: docs/access.md says how"
+                ),
+                kind="keys-without-role",
+            )
+    for client in used.applications:
+        if client.name not in known.users:
+            yield Refused(
+                f"{client.name} would be refused: etcd has no user for it, as after the"
+                " restore of a backup from before it",
+                hint=(
+                    f"inv client.add {client.name}; or, if it is gone: inv"
+                    f" client.revoke {client.name}"
+                ),
+                kind="client-without-user",
+            )
+
+
+def _may_read(known: Access, roles: Collection[str], key: str) -> bool:
+    """Whether one of the roles is for this key.
+
+    The role root is for none: its user is another program or a person.
+    """
+    return any(
+        _covers(permission, key.encode())
+        for role in roles
+        if role != ROOT
+        for permission in known.roles.get(role, ())
+    )
+
+
+def _covers(permission: Permission, key: bytes) -> bool:
+    if not permission.end:
+        return key == permission.key
+    if permission.end == b"\0":  # all that follow
+        return permission.key <= key
+    return permission.key <= key < permission.end

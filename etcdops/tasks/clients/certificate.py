@@ -1,0 +1,122 @@
+"""client.renew, and what else is done for the certificate of an application, in
+pki.dir/clients/NAME."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from datetime import datetime
+from functools import partial
+
+from etcdops import atomic_file
+from etcdops.atomic_file import NewFile
+from etcdops.pki import revocation
+from etcdops.pki.ca import LeafRequest
+from etcdops.pki.folder import CLIENT_CA, CLIENTS
+from etcdops.pki.keystore import MISSING, FileAction, Keystore
+from etcdops.pki.read_certificate import PemError, inspect
+from etcdops.pki.signing_requests import read_key
+from etcdops.remote.cluster import certificates
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.tasks.clients import application
+from etcdops.tasks.clients.application import Application, folder_of
+
+REQUEST = "client.csr"
+
+
+def renew(run: Run, name: str = "") -> None:
+    """Renew the certificate of one application, or of all for which it is time."""
+    certificates.require_tls(run)
+    keystore = run.keystore
+    now = run.now()
+    if name:
+        clients = [application.find(keystore, name)]
+        keystore = replace(keystore, since=now)  # whatever the age of its certificate
+    else:
+        clients = application.read_all(keystore)
+    pki = run.config.shown(run.config.pki.dir)
+
+    def renew_one(client: Application) -> None:
+        issue(keystore, client, now)
+        folder = application.shown_folder(run.config, client.name)
+        run.ui.result(f"renewed {client.name}: copy {folder}/*.pem to its host")
+        if client.kind.uses_gateway:
+            run.ui.line(
+                f"its password stays; for a new one: inv client.renew {client.name}"
+                " --password"
+            )
+
+    steps = []
+    for client in clients:
+        if items := plan(keystore, client, now):
+            lines = [f"{item.action}  {pki}/{item.path}" for item in items]
+            steps.append(Step(lines, partial(renew_one, client)))
+    if carry_out(run, steps, effects=()) is not None and not steps:
+        run.ui.result("nothing to do: no certificate of an application expires soon")
+
+
+def plan(
+    keystore: Keystore, wanted: Application, now: datetime, csr: bytes = b""
+) -> Sequence[FileAction]:
+    """What ``issue`` would change."""
+    items = keystore.update(now, _request(keystore, wanted, csr), dry_run=True)
+    path = f"{CLIENTS}/{wanted.name}/{CLIENT_CA}.pem"
+    present = keystore.read(path)
+    if present is None:
+        items.append(FileAction(path, "make", MISSING))
+    elif present != _ca_pem(keystore):
+        items.append(FileAction(path, "renew", "the CA has changed"))
+    return [item for item in items if item.action != "keep"]
+
+
+def plan_all(keystore: Keystore, now: datetime) -> dict[str, Sequence[FileAction]]:
+    return {
+        client.name: plan(keystore, client, now)
+        for client in application.read_all(keystore)
+    }
+
+
+def issue(keystore: Keystore, wanted: Application, now: datetime) -> None:
+    """Write ca.pem, client.pem and client-key.pem for an application.
+
+    A certificate that is good for long is kept.
+    """
+    keystore.update(now, _request(keystore, wanted))
+    folder = folder_of(keystore, wanted.name)
+    with atomic_file.locked(keystore.folder):
+        # Now, because the next certificate may come from a CA elsewhere, and be put
+        # there by hand.
+        revocation.note_serials(folder)
+        ca = NewFile(folder / f"{CLIENT_CA}.pem", _ca_pem(keystore), 0o644)
+        atomic_file.write([ca])
+
+
+def days_left(keystore: Keystore, name: str, now: datetime) -> int | None:
+    """How long the certificate is valid; None if there is none."""
+    try:
+        return inspect(
+            (folder_of(keystore, name) / "client.pem").read_bytes()
+        ).days_left(now)
+    except (OSError, PemError):
+        return None
+
+
+def _ca_pem(keystore: Keystore) -> bytes:
+    """The CAs of the members, in the form that they get, too."""
+    ca = keystore.cas()[0].ca
+    return ca.certificate_pem if ca else b""
+
+
+def _request(
+    keystore: Keystore, wanted: Application, csr: bytes = b""
+) -> dict[str, LeafRequest]:
+    """Its name becomes the CN, which is the user in etcd."""
+    name = wanted.name
+    kept = folder_of(keystore, name) / REQUEST
+    csr = csr or keystore.read(kept) or b""
+    key = read_key(csr, str(kept)) if csr else None
+    request = LeafRequest(
+        "client", name, only_these=True, for_gateway=wanted.kind.uses_gateway, key=key
+    )
+    return {f"{CLIENTS}/{name}/client": request}

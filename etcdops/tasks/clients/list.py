@@ -1,0 +1,94 @@
+"""client.list: the applications, their rights, and whether the cluster agrees."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+from etcdops.errors import OpsError
+from etcdops.pki.keystore import Keystore
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.clients import application, certificate, users_and_roles
+from etcdops.tasks.clients.application import Application
+from etcdops.tasks.clients.users_and_roles import Access
+
+
+def list_(run: Run) -> None:
+    """Show every application.
+
+    If the cluster does not answer, show what is known here, then raise its error.
+    """
+    clients = application.read_all(run.keystore)
+    known: Access | None = Access()
+    failed: OpsError | None = None
+    if clients:
+        try:
+            _, known = users_and_roles.read(run, [client.name for client in clients])
+        except OpsError as error:
+            known = None
+            failed = error
+    rows = [_row(run.keystore, client, known, run.now()) for client in clients]
+
+    def show() -> None:
+        if not rows:
+            run.ui.result(
+                "no application has a certificate from here; inv client.add NAME"
+                " --prefix=/NAME/ makes one"
+            )
+            return
+        lines = [
+            (
+                client.name,
+                client.prefix,
+                client.rights,
+                "no certificate" if row["days_left"] is None else str(row["days_left"]),
+                _agreement(client, row, known),
+            )
+            for client, row in zip(clients, rows, strict=True)
+        ]
+        run.ui.table(("name", "prefix", "rights", "days left", "cluster"), lines)
+        if known and not known.on:
+            run.ui.warn(
+                "authentication is off, so each of them can do everything; inv"
+                " auth-enable changes that"
+            )
+
+    document = {"authentication": known.on if known else None, "clients": rows}
+    run.emit(document, show)
+    if failed:
+        raise failed
+
+
+def _row(
+    keystore: Keystore, client: Application, known: Access | None, now: datetime
+) -> dict[str, Any]:
+    due = [
+        item.why
+        for item in certificate.plan(keystore, client, now)
+        if item.action == "renew"
+    ]
+    difference = users_and_roles.difference(client, known) if known else ""
+    return {
+        "name": client.name,
+        "program": client.program,
+        "prefix": client.prefix,
+        "rights": client.rights,
+        "days_left": certificate.days_left(keystore, client.name, now),
+        "renew": due[0] if due else "",
+        "agrees": not difference if known else None,
+        "difference": difference,
+    }
+
+
+def _agreement(client: Application, row: dict[str, Any], known: Access | None) -> str:
+    if row["renew"]:
+        return (
+            f"needs a new certificate ({row['renew']}); inv client.renew {client.name}"
+        )
+    if known is None:
+        return "unknown"
+    # client.add helps only if something is missing: it takes no rights away.
+    advice = (
+        f"; inv client.add {client.name}" if users_and_roles.plan(client, known) else ""
+    )
+    return f"{row['difference']}{advice}" if row["difference"] else "agrees"

@@ -1,0 +1,56 @@
+"""client.renew --password: a new password for an application."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from etcdops import atomic_file
+from etcdops.errors import Refused, UsageError
+from etcdops.remote.cluster import certificates
+from etcdops.remote.runs.effects import NewLogin
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.tasks.clients import application, users_and_roles
+
+
+def renew_password(run: Run, name: str) -> None:
+    """The old password stops working at once: etcd keeps only one for a user.
+
+    The files come first, so that etcd never has a password that nobody knows.
+    """
+    certificates.require_tls(run)
+    if not name:
+        raise UsageError("missing: 'name'", hint="inv client.renew NAME --password")
+    client = application.find(run.keystore, name)
+    if not client.kind.uses_gateway:
+        raise UsageError(
+            f"{name} has no password: it logs in with its certificate",
+            hint=f"inv client.renew {name} makes a new one",
+        )
+    member, access = users_and_roles.read(run, [name])
+    if name not in access.users:
+        raise Refused(
+            f"etcd has no user for {name}",
+            hint=f"inv client.add {name}",
+            kind="client-without-user",
+        )
+    password = application.make_password()
+    folder = application.folder_of(run.keystore, name)
+    contents = application.files(run.config, folder, client, password, access.on)
+    files = atomic_file.outdated(contents)
+    write = partial(application.write, run.keystore, files)
+    shown = application.shown_folder(run.config, name)
+    command = users_and_roles.new_password(client)
+    steps = [
+        Step([f"write  {shown}/{file.path.name}" for file in files], write),
+        users_and_roles.step(run, member, [command], password),
+    ]
+    effects = [NewLogin(client.prefix)] if access.on else []
+    if carry_out(run, steps, effects=effects) is not None:
+        when = (
+            "now: the old one" if access.on else "before inv auth-enable: the old one"
+        )
+        run.ui.result(
+            f"give {name} the password in {shown}/{application.PASSWORD} {when} no"
+            " longer works"
+        )

@@ -1,0 +1,233 @@
+"""The users and roles of applications in etcd: what there is, and the commands that
+bring what there should be."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from etcdops.errors import HostError, Refused
+from etcdops.formats.etcd.key_format import range_end
+from etcdops.remote.cluster import auth_state, health_gate
+from etcdops.remote.hosts.run_etcdctl import etcdctl, run_client
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
+from etcdops.tasks.clients.application import Application
+
+SCRIPT = r"""
+ask() { client --command-timeout=10s "$@"; }
+users=$(ask user list) && roles=$(ask role list) || exit
+[ $# -gt 0 ] || { set -f && set -- $users $roles; }
+for name; do
+    report "user $name" "$(ask --write-out=json user get "$name" 2>/dev/null)"
+    report "role $name" "$(ask --write-out=json role get "$name" 2>/dev/null)"
+done
+"""
+# as etcd numbers them
+READ = 0
+READWRITE = 2
+Command = tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class Permission:
+    """A range of keys, and what may be done with them."""
+
+    kind: int
+    key: bytes
+    end: bytes
+
+    def grant(self, role: str) -> Command:
+        kind = "read" if self.kind == READ else "readwrite"
+        return self._change("grant", role, kind)
+
+    def revoke(self, role: str) -> Command:
+        return self._change("revoke", role)
+
+    def _change(self, verb: str, *role_and_kind: str) -> Command:
+        flags = ["--prefix=true"] if self.end else []
+        key = self.key.decode()
+        return ("role", f"{verb}-permission", *flags, *role_and_kind, "--", key)
+
+
+def needed_by(application: Application) -> list[Permission]:
+    kind = READ if application.rights == "read" else READWRITE
+    permissions = []
+    for prefix in (application.prefix, application.kind.also_writes):
+        if first := prefix.encode():
+            permissions.append(Permission(kind, first, range_end(first)))
+    if key := application.kind.also_reads:
+        permissions.append(Permission(READ, key.encode(), b""))
+    return permissions
+
+
+@dataclass(frozen=True)
+class Access:
+    """The users with their roles, and the roles with their permissions, as far as they
+    were asked for."""
+
+    on: bool = False
+    users: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    roles: Mapping[str, Sequence[Permission]] = field(default_factory=dict)
+
+
+def read(run: Run, names: Sequence[str] = ()) -> tuple[str, Access]:
+    """What the cluster knows of these users, or of all, and the name of the first
+    member that could tell."""
+    script = auth_state.IS_ON_SCRIPT + SCRIPT
+    answers = run.fleet.try_all(lambda host: parse(run_client(host, script, *names)))
+    if not answers:
+        health_gate.require_quorum(run, HostError)
+        answers.raise_errors()
+    return next(iter(answers.items()))
+
+
+def parse(report: str) -> Access:
+    values = Report(report)
+    users = {}
+    roles = {}
+    for about, text in values.items():
+        kind, _, name = about.partition(" ")
+        if kind == "user" and text:
+            granted = json.loads(text).get("roles") or ()
+            users[name] = tuple(granted)
+        elif kind == "role" and text:
+            permissions = json.loads(text).get("perm") or ()
+            roles[name] = tuple(map(_permission, permissions))
+    return Access("on" in values, users, roles)
+
+
+def _permission(answer: Mapping[str, Any]) -> Permission:
+    """Zero values are left out of etcdctl's JSON."""
+    return Permission(
+        answer.get("permType", 0),
+        base64.b64decode(answer.get("key", "")),
+        base64.b64decode(answer.get("range_end", "")),
+    )
+
+
+def plan(
+    wanted: Application,
+    access: Access,
+    old: Application | None = None,
+    *,
+    new_password: bool = False,
+) -> list[Command]:
+    """The etcdctl commands that give ``wanted`` its user and role, and take away what
+    only ``old`` needed.
+
+    Rights that somebody has added by hand stay. ``new_password``: an existing user
+    cannot get a first password, so it is made again.
+    """
+    name = wanted.name
+    role = wanted.role
+    needed = needed_by(wanted)
+    granted = access.roles.get(name, ())
+    roles = access.users.get(name, ())
+
+    commands: list[Command] = []
+    if name in access.users and new_password:
+        commands.append(("user", "delete", name))
+        roles = ()
+    if name not in access.users or new_password:
+        login = "--interactive=false" if wanted.kind.uses_gateway else "--no-password"
+        commands.append(("user", "add", name, login))
+    if role == name:  # else it is root, which may do everything
+        if name not in access.roles:
+            commands.append(("role", "add", name))
+        for permission in needed:
+            if permission not in granted:
+                commands.append(permission.grant(name))
+    if role not in roles:
+        commands.append(("user", "grant-role", name, role))
+    if old is None:
+        return commands
+
+    if old.role != role and old.role in roles:
+        commands.append(("user", "revoke-role", name, old.role))
+    keys = {permission.key for permission in needed}
+    for permission in needed_by(old):
+        if permission in granted and permission.key not in keys:
+            commands.append(permission.revoke(name))
+    return commands
+
+
+def new_password(application: Application) -> Command:
+    return ("user", "passwd", application.name, "--interactive=false")
+
+
+def describe(command: Command) -> str:
+    """The command without its flags."""
+    words = [word for word in command if not word.startswith("--")]
+    return f"etcdctl {' '.join(words)}"
+
+
+def reasons_against(wanted: Application, access: Access) -> Iterator[Refused]:
+    """Why a user or role that client.add has not made must not become that of the
+    application."""
+    name = wanted.name
+    hint = "choose another name; or delete it first, if nobody uses it: inv etcdctl "
+    if others := _other_roles(wanted, access):
+        yield Refused(
+            f"etcd already has a user {name}, with the role {', '.join(others)}",
+            hint=f"{hint}user delete {name}",
+            kind="user-exists",
+        )
+    if wanted.role == name and _has_other_rights(wanted, access):
+        yield Refused(
+            f"etcd already has a role {name}, with other rights",
+            hint=f"{hint}role delete {name}",
+            kind="role-exists",
+        )
+
+
+def _other_roles(wanted: Application, access: Access) -> list[str]:
+    """The roles that the user with its name has, and does not need."""
+    roles = access.users.get(wanted.name, ())
+    return [role for role in roles if role != wanted.role]
+
+
+def _has_other_rights(wanted: Application, access: Access) -> bool:
+    """Whether the role with its name may do something that it does not need."""
+    granted = access.roles.get(wanted.name, ())
+    return not set(granted).issubset(needed_by(wanted))
+
+
+def difference(wanted: Application, access: Access) -> str:
+    """How the cluster differs from what client.add has recorded, or ''."""
+    if wanted.name not in access.users:
+        return "has no user for it"
+    granted = access.roles.get(wanted.name, ())
+    needed = needed_by(wanted)
+    # who may read and write keys may read them
+    reads = [replace(right, kind=READ) for right in granted if right.kind == READWRITE]
+    if plan(wanted, replace(access, roles={wanted.name: [*granted, *reads]})):
+        return "gives it fewer rights"
+    more = _other_roles(wanted, access)
+    for right in granted:
+        if right not in needed:
+            is_own = replace(right, kind=READ) in needed
+            more.append("the right to write" if is_own else "other keys")
+    return f"gives it more: {', '.join(dict.fromkeys(more))}" if more else ""
+
+
+def step(
+    run: Run, member: str, commands: Sequence[Command], password: str = ""
+) -> Step:
+    """``change`` as a step of a plan."""
+    lines = [f"{member}  {describe(words)}" for words in commands]
+    return Step(lines, lambda: change(run, member, commands, password))
+
+
+def change(
+    run: Run, member: str, commands: Sequence[Command], password: str = ""
+) -> None:
+    """Run etcdctl commands on the host of ``member``, one after the other; only `user
+    add` and `user passwd` read the password."""
+    stdin = f"{password}\n".encode()
+    for words in commands:
+        etcdctl(run.fleet[member], *words, stdin=stdin)

@@ -1,0 +1,1 @@
+"""init and config: they write config.yaml."""

@@ -1,0 +1,114 @@
+"""init: writes a first config.yaml, and the script ./inv."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+from jinja2 import Template
+
+from etcdops import atomic_file, paths
+from etcdops.config.load import ConfigError, parse_config
+from etcdops.config.yaml_edit import written
+from etcdops.errors import Refused, UsageError
+from etcdops.formats.etcd.releases import NEWEST
+from etcdops.output import Reporter
+from etcdops.tasks.config.folder_script import missing_script
+
+DEFAULT_NAME = "etcd-cluster"
+EXAMPLE = ("10.0.0.11", "10.0.0.12", "10.0.0.13")
+# SHA-256 of the config.yaml that the project ships for virtual machines, now and in
+# earlier releases
+PRACTICE = {
+    "ad56a2496bd3f1a9d8307399048e21f58ef1436f6776dc019bd4ec7773f232db",
+    "55705a12348df52eef0c7713ee0fd89ab5e625357dd396849247664185abb0b1",
+    "0be9ca692859662ec889e67e6d5ab625797491aa0826f49297921e8f21733194",
+    "c4d8183d20b3054d341c222fc5184dd5ee648fe50a2f1bfe05b760cb60b7ab26",
+}
+
+
+def is_practice(content: bytes) -> bool:
+    """Whether this is the config.yaml that the project ships, and nobody has changed
+    it: it may be replaced."""
+    return hashlib.sha256(content).hexdigest() in PRACTICE
+
+
+def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> str:
+    """Write ``path`` and the script ./inv; return what to do next.
+
+    ``hosts``: the members, as ADDRESS or USER@ADDRESS, with commas between them.
+    ``ask``: without a ``name`` for the cluster, ask for one.
+    """
+    _refuse_existing(path)
+    logins = [host.strip() for host in hosts.split(",") if host.strip()]
+    text = _text(path, logins or EXAMPLE, name or DEFAULT_NAME)
+    if ask and not name:  # after the hosts were checked
+        text = _text(path, logins or EXAMPLE, _ask_name(path), "the name")
+        _refuse_existing(path)
+    script = missing_script(path)
+    # config.yaml comes last: once it is there, the same command is refused
+    atomic_file.write([*script, atomic_file.NewFile(path, text.encode(), 0o644)])
+    beside = ", and the script 'inv' beside it" if script else ""
+    first = "" if logins else "write the addresses of your hosts into it, then "
+    return f"wrote {path}{beside}; next: {first}inv check"
+
+
+def offered_name(path: Path) -> str:
+    """A name for the cluster of the file ``path``: prod for prod/config.yaml, and for
+    prod.yaml."""
+    word = path.parent.name if path.name == "config.yaml" else path.stem
+    return re.sub(r"[^A-Za-z0-9._]+", "-", word)[:63].strip("._-") or DEFAULT_NAME
+
+
+def _ask_name(path: Path) -> str:
+    offered = offered_name(path)
+    question = f"Name of the cluster, which cannot change after deploy [{offered}]:"
+    answer = Reporter().ask(question)
+    if answer is None:
+        raise Refused("no name; nothing was written", kind="not-confirmed")
+    return answer.strip() or offered
+
+
+def _refuse_existing(path: Path) -> None:
+    if path.is_symlink() or (path.exists() and not is_practice(path.read_bytes())):
+        variable = "ETCDOPS_CONFIG"
+        named = f", and {variable} names it" if os.environ.get(variable) else ""
+        raise Refused(
+            f"{path} exists already{named}",
+            hint="to write another file: inv -f FILE init",
+            kind="config-exists",
+        )
+
+
+def _text(
+    path: Path, logins: Sequence[str], name: str, given_as: str = "--name"
+) -> str:
+    """The content of the new file; ``UsageError`` if a login or the name is wrong."""
+    users = {login.rpartition("@")[0] for login in logins}
+    common_user = users.pop() if len(users) == 1 else ""
+    members = [
+        (login.rpartition("@")[2], "" if common_user or "@" not in login else login)
+        for login in logins
+    ]
+    template = Template(
+        (paths.TEMPLATES / "config.yaml.j2").read_text(encoding="utf-8"),
+        keep_trailing_newline=True,
+    )
+    text: str = template.render(
+        name=written(name),
+        version=NEWEST["3.6"],
+        members=members,
+        user=written(common_user or "root"),
+        # clusters that share a folder have keys and backups of their own
+        suffix="" if path.name == "config.yaml" else f"-{path.stem}",
+    )
+    try:
+        parse_config(text, path)
+    except ConfigError as error:  # the only text in it that we have not written
+        mistakes = "; ".join(problem.message for problem in error.problems)
+        flag = given_as if error.problems[0].key == "cluster.name" else "--hosts"
+        raise UsageError(f"{flag}: {mistakes}") from None
+    return text

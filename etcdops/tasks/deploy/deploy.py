@@ -1,0 +1,537 @@
+"""deploy; and its parts install, distribute and configure, which are tasks of their
+own. start_stop_restart.py has start.
+
+``deploy`` lists the phases, and they follow in that order. What is done depends only on
+what the hosts report. So a run that was killed can be repeated, and ends in the same
+state.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from etcdops import paths
+from etcdops.config.settings import Config
+from etcdops.errors import Unhealthy
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.quorum_and_leader import leader_last
+from etcdops.formats.etcd.why_down import changed_unit
+from etcdops.formats.etcd.why_unhealthy import hanging_members
+from etcdops.output import count
+from etcdops.remote.cluster import (
+    certificates,
+    compare_data,
+    health_gate,
+    host_changes,
+    rolling_restart,
+    without_hosts,
+)
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.canary import running_canary
+from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster.rolling_restart import Rollback
+from etcdops.remote.cluster.start_order import restart_hanging, start_members
+from etcdops.remote.firewall import ports
+from etcdops.remote.hosts import desired, hand_made, refusals, tls_stage
+from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
+from etcdops.remote.hosts.hand_made import HandMade
+from etcdops.remote.hosts.resources import (
+    Change,
+    Directory,
+    Release,
+    written_paths,
+)
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import host_lines
+
+
+def deploy(
+    run: Run,
+    rollbacks: Mapping[str, Rollback] = {},
+    before_first: Callable[[Run], None] = lambda run: None,
+) -> bool:
+    """Bring every host to what config.yaml says. True: a new, empty cluster runs.
+
+    ``rollbacks``: what to do with these members if they do not come back from their
+    restart. ``before_first`` is called before any change if no host has data.
+    """
+    began = time.monotonic()
+    facts = look_and_check(run, skip_empty=True)
+    is_new = not any(fact.has_data for fact in facts.values())
+    if is_new:
+        before_first(run)
+    plan = decide(run, facts)
+    without_hosts.refuse_if_unsafe(run, facts, plan.restart)
+    plan = check_ports(run, plan)
+    plan = issue_certificates(run, plan)
+    record_plan(run, plan)
+    if run.dry_run:
+        return False
+    change_hosts(run, plan)
+    start_stopped_members(run, plan)
+    # the members that serve now know what the empty hosts need
+    if len(facts) < len(run.names):
+        views = ask_members(run)
+        raise Unhealthy(str(check_health(run.config.names, views)))
+    restart_members(run, plan, rollbacks)
+    plan.firewall.remove.do()
+    check_cluster(run, plan)
+    report(run, plan, began, is_checked=True)
+    without_hosts.remind(run)
+    return is_new
+
+
+@dataclass(frozen=True)
+class DeployPlan:
+    """What a run will do.
+
+    ``restart_reasons``: why each running member needs a restart, '' if it does not.
+    """
+
+    facts: Facts
+    token: str
+    certificates: Sequence[str]  # to make in pki.dir, one line each
+    changes: Changes
+    restart_reasons: Mapping[str, str]
+    start: Mapping[str, str]  # as members_to_start
+    restart: Mapping[str, str]  # as members_to_restart
+    by_hand: Sequence[HandMade] = ()  # what the changes replace
+    firewall: ports.RuleChanges = ports.NO_CHANGES
+
+    @property
+    def joining(self) -> list[str]:
+        return [name for name in self.start if not self.facts[name].identity]
+
+    @property
+    def reconfigured(self) -> Facts:
+        """The hosts whose etcd.conf or unit is written."""
+        return {
+            name: self.facts[name]
+            for name, changes in self.changes.items()
+            if {paths.CONF, paths.UNIT} & set(written_paths(changes))
+        }
+
+    @property
+    def late(self) -> dict[str, list[Change]]:
+        """What each member gets right before its restart.
+
+        So a mistake reaches one member, not all.
+        """
+        late = {}
+        for name in self.restart:
+            changes = self.changes[name]
+            adopted = self.facts[name].runtime.is_adopted
+            late[name] = [
+                change
+                for change in changes
+                if not _may_precede_restart(change, changes, adopted)
+            ]
+        return late
+
+    def sparing_hand_made(self) -> DeployPlan:
+        changes = {}
+        for name, of_host in self.changes.items():
+            files = [made for made in self.by_hand if made.reason.host == name]
+            changes[name] = hand_made.sparing(of_host, files)
+        return replace(self, changes=changes, by_hand=())
+
+    def host_lines(self) -> dict[str, list[str]]:
+        lines = {name: [*map(str, changes)] for name, changes in self.changes.items()}
+        for name, command in self.start.items():
+            lines[name].append(f"systemctl {command} etcd")
+        for name, why in self.restart.items():
+            lines[name].append(f"systemctl restart etcd  ({why})")
+        for name in self.joining:
+            lines[name].append(
+                "once it has joined: /etc/etcd/identity.json, and initial-cluster-state"
+                " existing"
+            )
+        return lines
+
+    def lines(self) -> list[str]:
+        """Everything that happens, each line with its place: 'here', or the name of a
+        host."""
+        return [
+            *host_lines({"here": self.certificates}),
+            *self.firewall.add.lines,
+            *host_lines(self.host_lines()),
+            *self.firewall.remove.lines,
+        ]
+
+
+def look_and_check(
+    run: Run,
+    *,
+    skip_silent: bool = False,
+    skip_empty: bool = False,
+) -> Facts:
+    """The facts of every host. ``HostsFailed`` if one does not answer, ``Refused`` if a
+    change would be unsafe.
+
+    ``skip_silent``: leave out the hosts that do not answer, unless that is all of them.
+    ``skip_empty``: leave out those without data while the cluster is down, if it can
+    serve without them.
+    """
+    run.announce_look()
+    facts = run.fleet.try_all(read_facts)
+    if not (skip_silent and facts):
+        without_hosts.require_others(run, facts)
+    if skip_empty and (empty := refusals.data.empty_hosts(run.config, facts)):
+        run.ui.line(
+            f"{', '.join(empty)}: no data here, so only the other members are started"
+        )
+        facts = facts.without(empty)
+    refusals.refuse(refusals.for_deploy(run.config, facts))
+    return facts
+
+
+def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan:
+    """What to change on each host, and which members to start or restart. Reads
+    pki.dir, and changes nothing.
+
+    With only some ``groups``, no member restarts.
+    """
+    groups = groups or desired.GROUPS
+    is_sent = desired.distribute in groups
+    starts = desired.start in groups
+    restarts = groups == desired.GROUPS
+    if desired.configure in groups:
+        refusals.refuse(refusals.settings.would_not_work(run.config, facts))
+    missing = []
+    if is_sent and _has_certificates(run, facts):
+        missing = certificates.plan(run, is_new=_is_new(facts))
+    token = host_changes.find_token(run.config, facts)
+    wanted = host_changes.desired_states(run, facts, token)
+    if is_sent or starts:
+        refuse_unfit_pki_folder(wanted, restarts=restarts, is_sent=is_sent)
+    changes = host_changes.changes_for(wanted, *groups)
+    refusals.refuse(
+        reason
+        for name, of_host in changes.items()
+        for reason in refusals.host.read_only_folders(
+            facts[name], written_paths(of_host)
+        )
+    )
+    reasons = {
+        name: _restart_reason(want, changes[name]) for name, want in wanted.items()
+    }
+    start = members_to_start(facts, reasons) if starts else {}
+    restart = members_to_restart(facts, reasons) if restarts else {}
+    deployed = facts if restarts else ()
+    refusals.refuse(refusals.next_start.data_in_danger(facts, start, deployed))
+    refusals.refuse(refusals.next_start.unsafe_restart(facts, restart, deployed))
+    by_hand = [
+        made
+        for name, want in wanted.items()
+        for made in hand_made.in_changes(want, changes[name], run.now())
+        if is_sent or not made.locks_out
+    ]
+    return DeployPlan(
+        facts, token, missing, changes, reasons, start, restart, by_hand=by_hand
+    )
+
+
+def members_to_start(
+    facts: Facts, restart_reasons: Mapping[str, str]
+) -> dict[str, str]:
+    """The members that do not serve, with the systemctl command for each."""
+    commands = dict.fromkeys(hanging_members(views_of(facts)), "restart")
+    for name, fact in facts.items():
+        if fact.unit.active != "active":
+            runs_with_old_files = fact.is_running and restart_reasons.get(name)
+            commands[name] = "restart" if runs_with_old_files else "start"
+    return commands
+
+
+def members_to_restart(
+    facts: Facts, restart_reasons: Mapping[str, str]
+) -> dict[str, str]:
+    """The members that serve with old files, with the reason for each. They restart one
+    at a time, in this order."""
+    start = members_to_start(facts, restart_reasons)
+    due = [name for name in facts if name not in start and restart_reasons.get(name)]
+    return {name: restart_reasons[name] for name in leader_last(due, views_of(facts))}
+
+
+def _restart_reason(want: desired.DesiredHost, changes: Sequence[Change]) -> str:
+    """Why a running member must be restarted, '' if it need not be or does not run."""
+    if not want.facts.is_running:
+        return ""
+    gets_release = host_changes.of_release(changes)
+    other_archive = "its release comes from another archive" if gets_release else ""
+    return desired.restart_reason(want, sends_cas=True) or other_archive
+
+
+def _is_new(facts: Facts) -> bool:
+    """Whether no member has certificates yet."""
+    return not any(
+        fact.has_data or fact.runtime.is_adopted or fact.ca_files
+        for fact in facts.values()
+    )
+
+
+def refuse_unfit_pki_folder(
+    wanted: Mapping[str, desired.DesiredHost],
+    *,
+    restarts: bool = False,
+    is_sent: bool = True,
+) -> None:
+    """``Refused`` if pki.dir is lost, another cluster's or an older copy: it would cut
+    members off.
+
+    ``restarts``: the members restart where they need to, so new files do not cut them
+    off. ``is_sent``: the certificates in pki.dir are sent to the hosts.
+    """
+    folder = refusals.trusted_cas
+    checks = [folder.unfit, folder.new_ca_not_loaded] if is_sent else []
+    if not restarts:
+        checks.append(folder.cut_off)
+    refusals.refuse(
+        reason
+        for want in wanted.values()
+        if want.pki
+        for check in checks
+        for reason in check(want.facts, want.pki)
+    )
+
+
+def _has_certificates(run: Run, facts: Facts) -> bool:
+    """Whether any member uses certificates, or will."""
+    tls = run.config.cluster.tls
+    return any(tls_stage.to_keep(fact, tls) for fact in facts.values())
+
+
+def check_ports(run: Run, plan: DeployPlan) -> DeployPlan:
+    """Return the plan with the changes of the firewalls.
+
+    ``Refused`` if a port would stay closed while members join or restart. Other changes
+    may be repairs, which must not wait for that.
+    """
+    if plan.lines():
+        ports.check(run, plan.facts, only_warn=not (plan.joining or plan.restart))
+    return replace(plan, firewall=ports.plan_rules(run, plan.facts))
+
+
+def issue_certificates(
+    run: Run, plan: DeployPlan, *groups: desired.ResourceGroup
+) -> DeployPlan:
+    """Make the certificates that are missing, and return the plan that sends them."""
+    facts = plan.facts
+    if run.dry_run or not _has_certificates(run, facts):
+        return plan
+    issuing = host_changes.with_tls(run)
+    if not certificates.issue(issuing, facts, is_new=_is_new(facts)):
+        return plan
+    sending = decide(run, facts, *groups)
+    return replace(sending, certificates=plan.certificates, firewall=plan.firewall)
+
+
+def record_plan(run: Run, plan: DeployPlan) -> None:
+    """Record the plan, or print it in a dry run.
+
+    A dry run also refuses what the run would refuse later: a restart in a cluster of
+    two, a configuration that etcd rejects, a release that cannot be downloaded.
+    """
+    rolling_restart.require_third_member(run, views_of(plan.facts), [*plan.restart])
+    host_changes.warn_of_hand_edits(run, plan.reconfigured, plan.by_hand)
+    host_changes.confirm_lock_out(run, plan.by_hand)
+    if plan.restart:
+        closes = closed_client_ports(run.config, plan.facts)
+        run.announce(OnClients.RESTARTS, *([OnClients.CLOSED_PORT] if closes else []))
+    run.record_plan(plan.lines())
+    if run.dry_run:
+        _test_config(run, plan)
+        host_changes.fetch_archives(run, plan.facts, plan.changes)
+
+
+def closed_client_ports(config: Config, facts: Facts) -> list[str]:
+    """The ports at which members serve clients now, if config.yaml names others."""
+    closed = set()
+    for name, fact in facts.items():
+        urls = fact.running.get("ETCD_LISTEN_CLIENT_URLS", "")
+        ports = set(re.findall(r":(\d+)(?:,|$)", urls))
+        closed |= ports - {str(config.member(name).for_clients.port)}
+    return sorted(closed)
+
+
+def _test_config(run: Run, plan: DeployPlan) -> Changes:
+    """Test the new configuration of the running members whose hosts have the release
+    already, and return their changes."""
+    etcd = {
+        name: program
+        for name, fact in plan.facts.items()
+        if (program := program_of_release(fact, run.config.cluster.version))
+    }
+    tested = {name: plan.changes[name] for name in etcd}
+    host_changes.test_config(run, tested, etcd)
+    return tested
+
+
+def program_of_release(facts: HostFacts, version: str) -> str:
+    """Where the host of a running member has the etcd of this release, or ''."""
+    if not facts.is_running:
+        return ""
+    if version in facts.releases:
+        return f"{paths.RELEASES}/{version}/etcd"
+    if not facts.runtime.is_adopted or facts.running_version != version:
+        return ""
+    if facts.runtime.in_container:
+        return f"/proc/{facts.unit.pid}/exe"
+    # not if a package has replaced it since: "/usr/bin/etcd (deleted)"
+    return facts.executable if facts.executable.endswith("/etcd") else ""
+
+
+def change_hosts(run: Run, plan: DeployPlan) -> None:
+    """Send every change but those that a member gets right before its restart.
+
+    etcd tests its new configuration before any host is changed. Where the release is
+    not installed yet, that is possible only after the first changes.
+    """
+    tested = _test_config(run, plan)
+    plan.firewall.add.do()
+    run.ui.changes("Change", plan.host_lines())
+    late = plan.late
+    early = {
+        name: [change for change in changes if change not in late.get(name, ())]
+        for name, changes in plan.changes.items()
+    }
+    host_changes.push(run, early, plan.facts)
+    untested = {
+        name: changes
+        for name, changes in plan.changes.items()
+        if name in late and name not in tested
+    }
+    host_changes.test_config(run, untested)
+
+
+def _may_precede_restart(
+    change: Change, changes: Sequence[Change], adopted: bool
+) -> bool:
+    """Whether a running member may get this change before its restart: a release, or
+    certificates of the same CAs.
+
+    Certificates must not wait: with expired ones the cluster is not healthy, and no
+    restart would begin. An adopted member is the exception: its certificate and key are
+    two files, which do not match while only one is replaced.
+    """
+    if isinstance(change.resource, Release):
+        return True
+    if adopted:
+        return change.resource == Directory(paths.RELEASES, 0o755)
+    changed = {other.resource.path for other in changes}
+    if changed & {paths.CLIENT_CA, paths.PEER_CA}:
+        return False
+    return change.resource.path in {paths.SERVER, paths.PEER, paths.CLIENT}
+
+
+def start_stopped_members(run: Run, plan: DeployPlan) -> None:
+    """Start the members that are down, side by side, and then restart those that
+    hang."""
+    hanging = hanging_members(views_of(plan.facts))
+    stopped = {name: verb for name, verb in plan.start.items() if name not in hanging}
+    if stopped:
+        run.ui.step(f"Start {', '.join(stopped)}")
+        with_data = [name for name, fact in plan.facts.items() if fact.has_data]
+        start_members(run, stopped, with_data)
+    restart_hanging(run, hanging)
+
+
+def restart_members(
+    run: Run, plan: DeployPlan, rollbacks: Mapping[str, Rollback]
+) -> None:
+    """Restart the members that run with something old, one at a time."""
+    if not plan.restart:
+        return
+    warn_of_drop_ins(run, plan.facts)
+    with running_canary(run):
+        rolling_restart.restart_all(run, plan.restart, plan.late, rollbacks)
+
+
+def warn_of_drop_ins(run: Run, facts: Facts) -> None:
+    """Name the files that change the unit of etcd: a member may not come back with
+    them."""
+    for name, fact in facts.items():
+        for path in fact.unit.drop_ins:
+            run.ui.warn(str(changed_unit(path, name)))
+
+
+def check_cluster(run: Run, plan: DeployPlan, *, keep_settings: bool = False) -> None:
+    """Wait until the whole cluster is healthy, then record the members that have
+    joined.
+
+    ``keep_settings`` is for ``desired.after_joining``.
+    """
+    views = views_of(plan.facts)
+    if plan.start or plan.restart or not check_health(run.config.names, views):
+        run.ui.step("Check the cluster")
+        # what has ended by itself before may do so again
+        has_failed = any(plan.facts[name].view.has_failed for name in plan.start)
+        settle = health_gate.SETTLE_AFTER_FAILURE if has_failed else 0
+        views = health_gate.wait_healthy(run, settle=settle)
+    if plan.restart:
+        compare_data.check_same(run, views)
+    if plan.joining:
+        host_changes.record_joined(
+            run,
+            plan.facts,
+            views,
+            plan.token,
+            plan.joining,
+            keep_settings=keep_settings,
+        )
+
+
+def report(run: Run, plan: DeployPlan, began: float, *, is_checked: bool) -> None:
+    """``is_checked``: the whole cluster is healthy."""
+    seconds = time.monotonic() - began
+    lines = plan.lines()
+    text = f"{'done' if lines else 'nothing to do'} in {seconds:.1f} s"
+    if is_checked:
+        text += (
+            f": {count(len(run.names), 'member')} healthy, etcd"
+            f" {run.config.cluster.version}"
+        )
+    document = {
+        "changes": lines,
+        "started": [*plan.start],
+        "restarted": [*plan.restart],
+        "seconds": round(seconds, 1),
+    }
+    run.emit(document, text)
+    stages = {name: tls_stage.of_host(fact) for name, fact in plan.facts.items()}
+    if unfinished := tls_stage.unfinished_change(stages, run.config.cluster.tls):
+        run.ui.line(f"transport: {unfinished}")
+
+
+def change_files(
+    run: Run, group: desired.ResourceGroup, *, unattended: bool = False
+) -> None:
+    """install, distribute or configure: change files on every host, and restart no
+    member.
+
+    ``unattended``: leave out hosts that do not answer, and files that somebody else has
+    changed.
+    """
+    began = time.monotonic()
+    facts = look_and_check(run, skip_silent=unattended)
+    plan = decide(run, facts, group)
+    if group is desired.distribute:
+        plan = issue_certificates(run, plan, group)
+    if unattended:
+        plan = plan.sparing_hand_made()
+    record_plan(run, plan)
+    if run.dry_run:
+        return
+    change_hosts(run, plan)
+    report(run, plan, began, is_checked=False)
+    if group is not desired.configure:
+        return
+    for name, why in plan.restart_reasons.items():
+        if why:
+            is_installed = run.config.cluster.version in facts[name].releases
+            way = "inv restart" if is_installed else "inv install, then inv restart"
+            run.ui.warn(f"{name} still runs with its old configuration ({why}); {way}")

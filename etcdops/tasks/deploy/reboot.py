@@ -1,0 +1,263 @@
+"""reboot: restart the hosts themselves, one after the other, while the cluster serves.
+
+Before the first one, each host gets a note with its boot, which it keeps until all are
+done. So the hosts know how far a run has come that was killed: who still has the boot
+of the note was not rebooted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from concurrent.futures import wait
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from etcdops.errors import (
+    ConnectionLost,
+    HostError,
+    HostsFailed,
+    Reason,
+    Unhealthy,
+    cause,
+)
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.quorum_and_leader import leader_last
+from etcdops.output import count
+from etcdops.remote.cluster import health_gate, without_hosts
+from etcdops.remote.cluster.canary import running_canary
+from etcdops.remote.cluster.rolling_restart import (
+    in_turn,
+    require_third_member,
+    wait_until_safe,
+)
+from etcdops.remote.firewall import closed_ports, ports
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.facts import Facts, read_facts, views_of
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out, within
+from etcdops.remote.ssh import Host
+from etcdops.remote.ssh.background import in_background
+
+BOOT = 1800.0  # seconds: a large server tests its memory first
+BEFORE = 7200.0  # seconds for the operator's command, such as an upgrade of packages
+PAUSE = 1.0  # seconds between two tries to reach a host that is down
+READ_NOTE = r"""
+file=/var/lib/etcdops/reboot
+# after a day it is no longer the same job
+[ -z "$(find "$file" -mmin -1440 2>/dev/null)" ] || cat "$file"
+"""
+WRITE_NOTE = r"""
+mkdir -p /var/lib/etcdops &&
+    cat /proc/sys/kernel/random/boot_id >/var/lib/etcdops/reboot
+"""
+DELETE_NOTE = "rm -f /var/lib/etcdops/reboot"
+READ_BOOT = "cat /proc/sys/kernel/random/boot_id"
+REBOOT = "systemctl --no-block reboot"
+
+
+def reboot(run: Run, members: str, *, if_needed: bool, before: str) -> None:
+    """Reboot the hosts of all members or of these, with commas between them.
+
+    ``if_needed``: only those that ask for it. ``before``: a shell command that runs on
+    each host just before, such as an upgrade of its packages.
+    """
+    chosen = run.config.chosen(members)
+    facts = run.fleet.try_all(read_facts)
+    without_hosts.require_others(run, facts)
+    refusals.refuse(refusals.between_hosts.same_machine(facts))
+    names = chosen or run.names
+    if if_needed and not before:
+        names = [name for name in names if facts[name].wants_reboot]
+    elif not chosen and not if_needed:
+        names = _rest_of_earlier_run(run, facts) or names
+    if here := [name for name in names if facts[name].boot_id == _own_boot()]:
+        names = [name for name in names if name not in here]
+        run.ui.warn(
+            f"{here[0]} is the control machine, so it is left out: reboot it yourself"
+            " when this is done"
+        )
+    if not names:
+        no_plan: dict[str, object] = {"plan": []} if run.dry_run else {}
+        run.emit(
+            {"rebooted": [], "seconds": 0.0, **no_plan},
+            "nothing to do: no host asks for a reboot",
+        )
+        return
+    refusals.refuse(refusals.next_start.unsafe_reboot(facts, names))
+    views = views_of(facts)
+    health = check_health(run.names, views)
+    if run.dry_run and not health:
+        raise Unhealthy(
+            f"no host would be rebooted now: {health}", hint=health.hint("inv status")
+        )
+    names = leader_last(names, views)
+    require_third_member(run, views, names)
+    _refuse_closed_ports(run, names)
+    plan = Reboots(run, facts, if_needed, before)
+    seconds = carry_out(run, plan.steps(names), effects=[OnClients.RESTARTS])
+    if seconds is None:
+        return
+    run.emit(
+        {
+            "rebooted": plan.rebooted,
+            "seconds": round(seconds, 1),
+            "canary": run.canary_report,
+        },
+        f"{count(len(plan.rebooted), 'host')} rebooted in {seconds:.0f} s; all members"
+        " are healthy",
+    )
+
+
+def _refuse_closed_ports(run: Run, names: Sequence[str]) -> None:
+    """``Refused`` if a port is closed, or would be after the boot of these hosts."""
+    reasons = ports.harmful(ports.find_closed(run, run.names))
+    hosts = ports.read_firewalls(run, names)
+    for error in hosts.errors.values():
+        run.ui.warn(f"{error}; so nobody knows whether its ports stay open")
+    for name, host in hosts.items():
+        reasons += closed_ports.after_boot(run.config, name, host)
+    ports.refuse(reasons)
+
+
+@dataclass
+class Reboots:
+    """The plan of ``reboot``, with its options."""
+
+    run: Run
+    facts: Facts
+    if_needed: bool
+    before: str
+    rebooted: list[str] = field(default_factory=list)
+
+    def steps(self, names: Sequence[str]) -> list[Step]:
+        run = self.run
+        noted = [] if self.if_needed else names
+        reboots = [
+            in_turn(run, names, self._steps_of_host, "rebooted"),
+            Step([], lambda: health_gate.wait_healthy(run)),
+        ]
+        return [
+            Step([], lambda: run.fleet.all(lambda host: host.run(WRITE_NOTE), noted)),
+            within(running_canary(run), reboots),
+            Step([], lambda: run.fleet.all(lambda host: host.run(DELETE_NOTE))),
+        ]
+
+    def _steps_of_host(self, name: str, _: Sequence[str]) -> list[Step]:
+        why = self.facts[name].wants_reboot
+        if self.if_needed and not why:
+            why = "if it asks for that then"
+        change = f"systemctl reboot  ({why})" if why else "systemctl reboot"
+        reboot = Step.on([name], change, lambda: self._reboot(name))
+        if not self.before:
+            return [reboot]
+        run = self.run
+        return [
+            Step([], lambda: wait_until_safe(run, name)),
+            Step.on([name], self.before, lambda: _run_before(run, name, self.before)),
+            reboot,
+        ]
+
+    def _reboot(self, name: str) -> None:
+        run = self.run
+        fact = run.fleet.on(name, read_facts)
+        if self.if_needed and not fact.wants_reboot:
+            run.ui.line(f"{name} needs no reboot")
+            return
+        # the operator's command may have deleted or changed files of etcd
+        now = {**self.facts, name: fact}
+        if reasons := [*refusals.next_start.unsafe_reboot(now, [name])]:
+            raise HostsFailed(reasons, hint=f"once that is fixed: {run.command}")
+        wait_until_safe(run, name)  # the operator's command may have taken hours
+        _reboot_host(run, name)
+        self.rebooted.append(name)
+
+
+def unfinished(notes: Mapping[str, str], facts: Facts) -> list[str]:
+    """The hosts that a killed run has not rebooted yet, if it has begun.
+
+    It writes the notes to all hosts before it reboots the first.
+    """
+    # the notes of older releases begin with {, and stayed when all was done
+    noted = [name for name, boot in notes.items() if boot and boot[0] != "{"]
+    left = [name for name in noted if notes[name] == facts[name].boot_id]
+    return left if len(left) < len(noted) else []
+
+
+def _rest_of_earlier_run(run: Run, facts: Facts) -> list[str]:
+    notes = run.fleet.all(lambda host: host.run(READ_NOTE).stdout.strip())
+    rest = unfinished(notes, facts)
+    if rest:
+        run.ui.line(f"an earlier run has rebooted the others; left: {', '.join(rest)}")
+    return rest
+
+
+def _run_before(run: Run, name: str, command: str) -> None:
+    run.ui.step(f"Run the command on {name}")
+    try:
+        run.fleet.on(name, lambda host: host.run('sh -c "$1"', command, timeout=BEFORE))
+    except HostsFailed as error:
+        raise HostError(
+            f"not rebooted, because the command failed: {cause(error).message}",
+            host=name,
+            hint=f"correct that on the host, then {run.command}",
+        ) from None
+
+
+def _begin_reboot(host: Host) -> str:
+    """Returns the id of the boot that ends now."""
+    boot = host.run(READ_BOOT).stdout.strip()
+    with suppress(ConnectionLost):  # it may go down before it has answered
+        host.run(REBOOT)
+    return boot
+
+
+def _reboot_host(run: Run, name: str) -> None:
+    run.ui.step(f"Reboot {name}")
+    # it may have booted since the run began
+    boot = run.fleet.on(name, _begin_reboot)
+
+    def ask() -> str:
+        answers = run.fleet.try_all(lambda host: host.run(READ_BOOT).stdout, [name])
+        return answers.get(name, "").strip()
+
+    def current_boot() -> str:
+        # A host that is off is silent for minutes, and Ctrl-C must not wait for that.
+        asking = in_background(ask)
+        while True:
+            run.interrupts.stop_if_interrupted()
+            if wait([asking], timeout=health_gate.POLL).done:
+                return asking.result()
+
+    waits = Reason(
+        f"{name} has not booted yet; it gets up to {BOOT / 60:.0f} min, and Ctrl-C ends"
+        " the wait"
+    )
+    # It boots without us, and may never come back.
+    with run.interrupts.allow(f"{name} is still booting"):
+        health_gate.wait_until(
+            run,
+            current_boot,
+            lambda now: [] if now not in {"", boot} else [waits],
+            seconds=BOOT,
+            pause=lambda: PAUSE,
+        )
+    _wait_until_it_serves(run, name)
+
+
+def _wait_until_it_serves(run: Run, name: str) -> None:
+    """The ports are tested last, when its network and its firewall are up."""
+    outcome = f"{name} has booted, and no further host was rebooted"
+    ports.read_firewalls(run, [name])  # firewalld answers when it has loaded its rules
+    try:
+        health_gate.wait_healthy(run, settle=health_gate.SETTLE)
+    except Unhealthy:
+        ports.require_open(run, run.names, name, outcome)  # that may be the cause
+        raise
+    ports.require_open(run, run.names, name, outcome)
+
+
+def _own_boot() -> str:
+    path = Path("/proc/sys/kernel/random/boot_id")
+    return path.read_text().strip() if path.exists() else ""

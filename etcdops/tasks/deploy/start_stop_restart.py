@@ -1,0 +1,311 @@
+"""start, stop and restart: etcd's service on every member."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from etcdops.config.settings import Config
+from etcdops.errors import HostsFailed, Refused, Unhealthy
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import Views, leader_last, quorum
+from etcdops.formats.etcd.why_unhealthy import hanging_members
+from etcdops.output import count
+from etcdops.remote.cluster import (
+    compare_data,
+    health_gate,
+    host_changes,
+    without_hosts,
+)
+from etcdops.remote.cluster.canary import running_canary
+from etcdops.remote.cluster.rolling_restart import require_third_member, restart_all
+from etcdops.remote.cluster.start_order import (
+    FIRST_ANSWER,
+    restart_hanging,
+    start_members,
+)
+from etcdops.remote.hosts import apply, desired, refusals
+from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out, within
+from etcdops.tasks.deploy.deploy import (
+    change_hosts,
+    check_cluster,
+    check_ports,
+    decide,
+    record_plan,
+    report,
+    start_stopped_members,
+    warn_of_drop_ins,
+)
+
+RESTART = "systemctl restart etcd"
+
+
+def start(run: Run, members: Collection[str] = ()) -> None:
+    """Start the members that are down, and wait until the cluster is healthy; with
+    ``members``, only these."""
+    if members:
+        if not start_others(run, (), members) and not run.dry_run:
+            run.ui.result(f"nothing to do: etcd runs on {', '.join(members)}")
+        return
+    began = time.monotonic()
+    run.announce_look()
+    try:
+        facts = run.fleet.all(read_facts)
+        _require_data(facts)
+    except HostsFailed as error:
+        start_others(run, {failure.host for failure in error.reasons})
+        raise
+    if any(fact.runtime.is_adopted for fact in facts.values()):
+        # Adopted members start with their old setup, as they did before.
+        start_others(run, ())
+        if not run.dry_run:
+            health_gate.wait_healthy(run)
+            run.ui.result(
+                f"{count(len(run.names), 'member')} healthy, with their old setup; inv"
+                " deploy replaces it"
+            )
+        return
+    if _is_down_between_releases(run.config, facts):
+        start_others(run, ())
+        if not run.dry_run:
+            health_gate.wait_healthy(run)
+        run.ui.warn(
+            "not all members have the release of config.yaml; inv upgrade or inv"
+            " downgrade finishes a change that was interrupted"
+        )
+        return
+    refusals.refuse(refusals.for_deploy(run.config, facts))
+    plan = decide(run, facts, desired.start)
+    refusals.refuse_hosts(
+        facts, lambda fact: refusals.host.nothing_to_start(run.config, fact)
+    )
+    views = views_of(facts)
+    is_stuck = any(view.hangs or view.waits_for_disk for view in views.values())
+    if is_stuck and not plan.start:
+        # no restart helps, or there is no quorum for one: it is of no use to wait
+        raise Unhealthy(str(check_health(run.config.names, views)))
+    if plan.joining:
+        plan = check_ports(run, plan)
+    if plan.start:
+        run.announce(OnClients.START)
+    record_plan(run, plan)
+    if run.dry_run:
+        return
+    change_hosts(run, plan)
+    start_stopped_members(run, plan)
+    plan.firewall.remove.do()
+    check_cluster(run, plan, keep_settings=True)
+    report(run, plan, began, is_checked=True)
+
+
+def _is_down_between_releases(config: Config, facts: Facts) -> bool:
+    """Whether a member is down after an upgrade or a downgrade was interrupted. It
+    starts with the release that it has, because the change can only go on with it."""
+    hosts = facts.values()
+    return (
+        any(any(refusals.host.runs_other_minor(config, fact)) for fact in hosts)
+        and any(fact.may_serve and _is_down(fact) for fact in hosts)
+        and len({fact.token for fact in hosts}) == 1
+    )
+
+
+def _is_down(fact: HostFacts) -> bool:
+    """An etcd that fails at every start has a process whenever systemd tries again."""
+    return not fact.is_running or fact.unit.active == "activating"
+
+
+def _require_data(facts: Facts) -> None:
+    """``HostsFailed`` if members have lost their data while others, which have theirs,
+    are down."""
+    lost = [
+        reason
+        for fact in facts.values()
+        for reason in refusals.data.data_is_gone(fact, facts)
+    ]
+    hosts = {reason.host for reason in lost}
+    if lost and any(
+        fact.has_data and _is_down(fact) and fact.name not in hosts
+        for fact in facts.values()
+    ):
+        raise HostsFailed(lost)
+
+
+def start_others(run: Run, away: Collection[str], chosen: Collection[str] = ()) -> bool:
+    """Start the members on all hosts but those that are ``away``, or only the
+    ``chosen`` ones, as a reboot of their hosts would.
+
+    Only members that have been in the cluster before: a first start needs all hosts.
+    One that hangs is restarted. Returns whether there was any of these.
+    """
+    facts = run.fleet.all(read_facts, [name for name in run.names if name not in away])
+    refusals.refuse_other_members(run.config, facts)
+    refusals.refuse_hosts(facts, refusals.host.interrupted_restore)
+    members = {name: fact for name, fact in facts.items() if fact.may_serve}
+    wanted = [name for name in members if name in (chosen or members)]
+    stopped = [name for name in wanted if _is_down(facts[name])]
+    hanging = [name for name in hanging_members(views_of(facts)) if name in wanted]
+    refusals.refuse(refusals.next_start.data_in_danger(facts, [*stopped, *hanging]))
+    has_quorum = len(members) >= quorum(len(run.names))
+    start = partial(_start_stopped, run, stopped, has_quorum=has_quorum)
+    steps = [
+        Step.on(stopped, "systemctl start etcd", start),
+        Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
+    ]
+    started = ", ".join([*stopped, *hanging])
+    if carry_out(run, steps, effects=[OnClients.START]) is not None and started:
+        run.ui.result(f"etcd runs on {started}")
+    return bool(started)
+
+
+def _start_stopped(run: Run, names: Sequence[str], *, has_quorum: bool) -> None:
+    run.ui.step(f"Start {', '.join(names)}")
+    if has_quorum:
+        start_members(run, dict.fromkeys(names, "start"), names)
+    else:  # none would become ready
+        run.fleet.all(
+            lambda host: apply.control_etcd(host, "begin", seconds=FIRST_ANSWER), names
+        )
+
+
+def stop(run: Run, members: Sequence[str] = ()) -> None:
+    """Stop these members, for example for work on their hosts, while the others go on;
+    without ``members``, all. The data stays where it is."""
+    if not members:
+        if run.can_confirm:  # else it is refused at once, without a connection
+            run.announce(OnClients.OUTAGE)
+        run.confirm(
+            f"This stops etcd on {', '.join(run.names)}: cluster"
+            f" {run.config.cluster.name} is down until inv start"
+        )
+    facts = run.fleet.all(read_facts)
+    _require_deployed(run, facts)
+    if members:
+        _require_quorum_without(run, members, facts)
+    names = members or [
+        name for name, fact in facts.items() if fact.unit.fragment or fact.is_running
+    ]
+    refusals.refuse(refusals.next_start.data_in_danger(facts, names))
+    step = Step.on(names, "systemctl stop etcd", lambda: _stop(run, names, facts))
+    if carry_out(run, [step], effects=[OnClients.INTERRUPTION]) is None:
+        return
+    done = f"{', '.join(names)} stopped, and the others serve" if members else "stopped"
+    run.ui.result(f"{done}; inv start starts it again")
+
+
+def _stop(run: Run, names: Sequence[str], facts: Facts) -> None:
+    run.ui.step(f"Stop {', '.join(names)}")
+    # A leader that stops first hands over to another member, and waits 7 s if that one
+    # is stopping too. Once it is alone it does not try.
+    for leads in (False, True):
+        run.fleet.all(
+            lambda host: apply.control_etcd(host, "stop", seconds=run.timeout),
+            [name for name in names if facts[name].view.is_leader == leads],
+        )
+
+
+def _require_quorum_without(run: Run, members: Sequence[str], facts: Facts) -> None:
+    """``Refused`` if clients could not write without these members."""
+    if len(run.names) - len(members) < quorum(len(run.names)):
+        raise Refused(
+            f"without {', '.join(members)}, the cluster has no quorum",
+            hint="inv stop stops the whole cluster",
+            kind="would-lose-quorum",
+        )
+    views = views_of(facts).map(View.without_nospace)
+    _require_healthy(run, views.without(members), "stopped")
+
+
+def _require_healthy(run: Run, views: Views, done: str) -> None:
+    """``Refused``, because nothing can be ``done`` while something else is wrong."""
+    health = check_health(run.config.names, views)
+    if not health:
+        hint = health.hint("inv start", "then run the same command again")
+        raise Refused(f"nothing was {done}: {health}", hint=hint, kind="unhealthy")
+
+
+def restart(run: Run, members: str = "") -> None:
+    """Restart the members one at a time, the leader last; the whole cluster must be
+    healthy before and after each.
+
+    ``members``: only these, with commas between them, each by its name or address.
+    """
+    chosen = run.config.chosen(members)
+    facts = run.fleet.try_all(read_facts)
+    without_hosts.require_others(run, facts, restarts=True)
+    _require_deployed(run, facts)
+    without_hosts.refuse_if_unsafe(run, facts, restart=facts)
+    refusals.refuse(refusals.data.members_in_different_clusters(facts))
+    # The hint is to replace a member, which needs a quorum.
+    if any(fact.view.has_quorum for fact in facts.values()):
+        refusals.refuse_hosts(
+            facts, lambda fact: refusals.data.data_is_gone(fact, facts)
+        )
+    views = views_of(facts).map(View.without_nospace)
+    names = chosen or run.names
+    hanging = [name for name in hanging_members(views) if name in names]
+    # a member that hangs is restarted first
+    _require_healthy(run, views.without(hanging), "restarted")
+    refusals.refuse(refusals.next_start.unsafe_restart(facts, names))
+    serving = [name for name in names if name in views and name not in hanging]
+    others = leader_last(serving, views)
+    require_third_member(run, views, others)
+    host_changes.warn_of_hand_edits(run, {}, host_changes.made_by_hand(run, facts))
+    rolling = [
+        Step.on(
+            others, RESTART, lambda: restart_all(run, dict.fromkeys(others, ""), {})
+        ),
+        Step([], lambda: compare_data.check_same(run, health_gate.wait_healthy(run))),
+    ]
+    steps = [
+        Step([], lambda: warn_of_drop_ins(run, facts)),
+        Step.on(hanging, RESTART, lambda: restart_hanging(run, hanging)),
+        within(running_canary(run), rolling),
+    ]
+    seconds = carry_out(run, steps, effects=[OnClients.RESTARTS])
+    if seconds is None:
+        return
+    order = [*hanging, *others]
+    run.emit(
+        {
+            "restarted": order,
+            "seconds": round(seconds, 1),
+            "canary": run.canary_report,
+        },
+        f"{count(len(order), 'member')} restarted and healthy in {seconds:.1f} s",
+    )
+    without_hosts.remind(run)
+
+
+def _require_deployed(run: Run, facts: Facts) -> None:
+    """``Refused`` if nothing is deployed, or if a host has a member of another
+    cluster."""
+    if not any(fact.unit.fragment for fact in facts.values()):
+        raise Refused(
+            "nothing is deployed here",
+            host=", ".join(run.names),
+            hint="inv deploy",
+            kind="not-deployed",
+        )
+    refusals.refuse_other_members(run.config, facts)
+
+
+def require_running(run: Run, facts: Facts, version: str) -> None:
+    """``Unhealthy`` if a killed upgrade has left a member down with ``version``.
+
+    config.yaml does not have that version yet.
+    """
+    down = [name for name, fact in facts.items() if not fact.is_running]
+    if down:
+        raise Unhealthy(
+            f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} down, with etcd"
+            f" {version} installed",
+            hint=(
+                "on that host: systemctl start etcd; if it fails: journalctl -u etcd"
+                f" -e; then {run.command}"
+            ),
+        )

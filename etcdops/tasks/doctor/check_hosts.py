@@ -1,0 +1,76 @@
+"""check: whether hosts are fit for etcd, before there is a cluster on them."""
+
+from __future__ import annotations
+
+from statistics import median_high
+
+from etcdops import paths
+from etcdops.config.settings import Member
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.doctor import checkup
+from etcdops.tasks.doctor.checkup import WRITE_SECONDS, Checkup
+from etcdops.tasks.doctor.findings_table import Row, milliseconds, named, report
+from etcdops.tasks.doctor.rules import (
+    backups,
+    certificates,
+    disk_space,
+    hosts,
+    latency,
+    network,
+    releases,
+)
+
+# In the order in which they are shown: first what the others depend on.
+HOSTS = named(
+    hosts.hosts,
+    hosts.machine,
+    hosts.names,
+    hosts.clock,
+    disk_space.room,
+    network.reach,
+    hosts.data,
+)
+CHECK = {
+    **HOSTS,
+    "disk": latency.disk_before_deploy,
+    **named(hosts.account, releases.release, certificates.pki),
+    "backup": backups.backup_key,
+}
+
+
+def check(run: Run) -> None:
+    """Check the hosts before there is a cluster; ``Unhealthy`` when something needs
+    care."""
+    cluster = checkup.with_release_errors(run, checkup.collect(run, WRITE_SECONDS))
+    report(run, CHECK, cluster, _row_with_disk)
+
+
+def _host_row(member: Member, cluster: Checkup) -> Row:
+    host = cluster.hosts.get(member.name)
+    row = {
+        "member": member.name,
+        "address": member.address,
+        "reached": host is not None,
+    }
+    if host is None:
+        return row
+    row |= {
+        "machine": host.machine,
+        "systemd": host.systemd,
+        "clock_ms": round(1000 * host.clock[1]),
+        "disk_free": host.free_space.get(paths.DATA_DIR, 0),
+        "reach": [
+            {"member": name, "port": port, "state": connection.state}
+            for (name, port), connection in host.connections.items()
+        ],
+    }
+    return row
+
+
+def _row_with_disk(member: Member, cluster: Checkup) -> Row:
+    """Only check measures the disk; doctor has the rest of the row, too."""
+    row = _host_row(member, cluster)
+    host = cluster.hosts.get(member.name)
+    if host and (seconds := WRITE_SECONDS.of(host.view)):
+        row["sync_ms"] = milliseconds(median_high(seconds))
+    return row

@@ -1,0 +1,108 @@
+"""Install the packages of requirements-dev.lock in a checkout, for `inv verify` and for
+the tools in dev/."""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, TextIO
+
+from etcdops.errors import OpsError, UsageError
+from etcdops.output import sign_of_life
+from etcdops.paths import ROOT
+
+if TYPE_CHECKING:
+    from etcdops.remote.runs.run import Run
+
+DEV_LOCK = ROOT / "requirements-dev.lock"
+# --no-deps: the lock files have every package
+LOCKED = ("--quiet", "--no-deps", "--require-hashes", "-r")
+UV = (sys.executable, "-m", "uv", "pip")
+
+
+def install(run: Run) -> None:
+    """Install the packages of requirements-dev.lock in this environment, unless it has
+    them."""
+    if sys.prefix == sys.base_prefix:
+        raise UsageError(
+            "the test tools are only installed in .venv",
+            hint="run ./inv instead, which makes it",
+        )
+    venv = Path(sys.prefix)
+    # a copy of the lock file, written when all its packages are installed
+    stamp = venv / DEV_LOCK.name
+    wanted = DEV_LOCK.read_bytes()
+    if stamp.exists() and stamp.read_bytes() == wanted:
+        return
+    if not os.access(venv, os.W_OK):
+        remove = shlex.join(["sudo", "rm", "-rf", str(venv), f"{venv}.lock"])
+        raise UsageError(
+            f"the test tools cannot be installed: {venv} belongs to another user",
+            hint=f"delete it, then type the same again: {remove}",
+        )
+    run.ui.step(f"Install the test tools from {DEV_LOCK.name}")
+    with _for_owner_of(venv):
+        _install(wanted.decode())
+        stamp.write_bytes(wanted)
+
+
+@contextmanager
+def _for_owner_of(venv: Path) -> Iterator[None]:
+    """If root installs in somebody's .venv, the new files become theirs, so that they
+    can replace them later. For a new .venv, ./inv has the same step."""
+    owner = venv.stat()
+    is_for_other = os.geteuid() == 0 and owner.st_uid != 0
+    if is_for_other:
+        # with hard links, they would own the files in the cache of root, too
+        os.environ["UV_LINK_MODE"] = "copy"
+    try:
+        yield
+    finally:
+        if is_for_other:
+            subprocess.run(["chown", "-hR", f"{owner.st_uid}:{owner.st_gid}", venv])
+
+
+def _install(lock: str) -> None:
+    """Install all packages of a lock file. pip only installs uv, which takes two
+    seconds instead of nearly a minute.
+
+    If uv does not find the packages, pip installs them all: uv does not read the
+    settings of pip.
+    """
+    if importlib.util.find_spec("pip") is None:  # uv has made .venv, without pip
+        call([sys.executable, "-m", "ensurepip"])
+    pip = [
+        sys.executable,
+        "-m",
+        "pip",
+        "install",
+        "--disable-pip-version-check",
+        *LOCKED,
+    ]
+    with tempfile.NamedTemporaryFile("w", suffix=".txt") as uv_alone:
+        uv_alone.writelines(re.findall(r"^uv==.*\n(?:[ #].*\n)*", lock, re.MULTILINE))
+        uv_alone.flush()
+        call([*pip, uv_alone.name])
+    try:
+        call([*UV, "install", "--python", sys.executable, *LOCKED, str(DEV_LOCK)], None)
+    except OpsError:
+        call([*pip, str(DEV_LOCK)])
+
+
+@sign_of_life.paused()
+def call(argv: Sequence[str], stdout: TextIO | None = sys.stderr) -> None:
+    """Run a tool, and show its output. ``OpsError`` if it fails."""
+    code = subprocess.run(argv, cwd=ROOT, stdout=stdout, check=False).returncode
+    if code:
+        name = " ".join(word for word in argv[:4] if word not in {sys.executable, "-m"})
+        raise OpsError(
+            f"'{name} ...' ended with {code}", hint="its output above says why"
+        )

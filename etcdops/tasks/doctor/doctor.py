@@ -1,0 +1,115 @@
+"""doctor checks a cluster like an expert would.
+
+Each host is asked in one round trip, all at the same time. Then each rule gets a line
+of the table.
+"""
+
+from __future__ import annotations
+
+from etcdops import paths
+from etcdops.config.settings import Member
+from etcdops.recovery.plan.member_wal import WALS
+from etcdops.recovery.repository.store_health import lost_cluster
+from etcdops.recovery.snapshots import missing_writes
+from etcdops.remote.cluster.handshake import Served
+from etcdops.remote.hosts.connected_clients import CONNECTED
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.applications.api_server import API_SERVER
+from etcdops.tasks.doctor import checkup
+from etcdops.tasks.doctor.check_hosts import HOSTS, _host_row
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.findings_table import Row, milliseconds, named, report
+from etcdops.tasks.doctor.rules import (
+    applications,
+    backups,
+    certificates,
+    disk_space,
+    latency,
+    members,
+    releases,
+)
+from etcdops.tasks.space.defrag import databases
+from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
+
+DOCTOR = HOSTS | named(
+    members.service,
+    members.restart,
+    members.boot,
+    members.membership,
+    members.transport,
+    members.leader,
+    members.lag,
+    members.alarms,
+    members.config,
+    releases.version,
+    releases.release,
+    disk_space.database,
+    latency.disk,
+    latency.peers,
+    latency.requests,
+    certificates.certificates,
+    certificates.served,
+    certificates.trust,
+    certificates.pki,
+    certificates.clients,
+    certificates.revoked,
+    applications.applications,
+    applications.watchers,
+    backups.backup,
+    backups.upkeep,
+)
+# They compare a host with what deploy would make of it.
+OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
+
+
+def doctor(run: Run) -> None:
+    """Check everything about the cluster; ``Unhealthy`` when something needs care."""
+    cluster = checkup.collect(
+        run, *missing_writes.PROBES, WALS, SLOW_REQUESTS, API_SERVER, CONNECTED
+    )
+    cluster = checkup.with_patroni(run, cluster)
+    cluster = checkup.with_newest_backup(run, cluster)
+    health = cluster.store_health
+    if lost := cluster.is_new and health and lost_cluster(health.catalog):
+        run.ui.warn(lost.text)
+    skipped = OF_DEPLOY if cluster.is_managed else set()
+    rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}
+    report(run, rules, cluster, _member_row)
+
+
+def _member_row(member: Member, cluster: Checkup) -> Row:
+    """The row of the host, and what is known of the member on it."""
+    row = _host_row(member, cluster)
+    host = cluster.hosts.get(member.name)
+    if host is None:
+        return row
+    metrics = host.metrics
+    row |= {
+        "running": host.is_running,
+        "at_boot": host.unit.enabled == "enabled",
+        "restarts": host.restarts,
+    }
+    if status := host.view.status:
+        row |= {
+            "version": status.version,
+            "role": status.role,
+            "db_size": status.db_size,
+            "db_in_use": status.db_in_use,
+            "quota": databases(cluster.hosts)[member.name].quota,
+            "leader_changes": metrics.leader_changes if metrics else None,
+        }
+    if metrics:
+        row |= {
+            "fsync_p99_ms": milliseconds(metrics.p99.get("wal fsync")),
+            "commit_p99_ms": milliseconds(metrics.p99.get("backend commit")),
+            "round_trip_p99_ms": milliseconds(
+                metrics.p99.get("round trip to its peers")
+            ),
+        }
+    # the fields have these names whatever the ports are
+    for port, path in ((2379, paths.SERVER), (2380, paths.PEER)):
+        on_disk = host.certificates.get(path, "")
+        served = host.served.get(path, Served()).certificate
+        row[f"days_left_{port}"] = certificates.days_left(on_disk, cluster.now)
+        row[f"served_days_left_{port}"] = certificates.days_left(served, cluster.now)
+    return row

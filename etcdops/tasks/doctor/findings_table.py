@@ -1,0 +1,126 @@
+"""Apply the rules of doctor or check, and show what they find as a table or as JSON."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from etcdops.errors import NeedsCare, Unhealthy, reason_lines
+from etcdops.output import count
+from etcdops.remote.hosts import task_table
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules.members import one_cluster
+from etcdops.tasks.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
+
+Row = dict[str, Any]  # of a JSON document
+SERIOUS = ("error", "warning")
+
+
+def named(*rules: Rule) -> dict[str, Rule]:
+    """The rules by the names of their functions, which the table and ``--json`` show: a
+    new name breaks scripts."""
+    return {rule.__name__: rule for rule in rules}
+
+
+def report(
+    run: Run, rules: Mapping[str, Rule], cluster: Checkup, row: Callable[..., Row]
+) -> None:
+    """``row``: what the document has about a member."""
+    results = apply(rules, cluster)
+    lines = [line for result in results for line in result.lines]
+    # as in the table, where one finding on three hosts is one line
+    counts = Counter(state for state, _, _ in lines)
+    troubles = [count(counts[level], level) for level in SERIOUS if counts[level]]
+    document = {
+        "cluster": run.config.cluster.name,
+        "well": not troubles,
+        "checks": [
+            {"check": result.rule, "state": result.state, "summary": result.summary}
+            for result in results
+        ],
+        "findings": [
+            {
+                "check": result.rule,
+                "level": finding.level,
+                "member": finding.host,
+                "found": finding.message,
+                "do": finding.hint,
+            }
+            for result in results
+            for finding in result.findings
+        ],
+        "members": [row(member, cluster) for member in run.config.members],
+    }
+    run.emit(
+        document, lambda: run.ui.table(("state", "check", "result; what to do"), lines)
+    )
+    cluster.hosts.raise_errors()
+    if troubles:
+        where = [result.rule for result in results if result.state in SERIOUS]
+        kind = Unhealthy if counts["error"] else NeedsCare
+        raise kind(
+            f"{' and '.join(troubles)}: {', '.join(where)}",
+            hint="each line of the table says what to do",
+        )
+
+
+@dataclass(frozen=True)
+class RuleResult:
+    """The findings of a rule; the summary only if there are none."""
+
+    rule: str
+    findings: tuple[Finding, ...]
+    summary: str = ""
+
+    @property
+    def state(self) -> str:
+        """The worst level; without any, whether something was seen at all."""
+        is_seen = self.summary and not isinstance(self.summary, NotKnownYet)
+        return min(
+            (finding.level for finding in self.findings),
+            key=LEVELS.index,
+            default="ok" if is_seen else "unseen",
+        )
+
+    @property
+    def lines(self) -> list[tuple[str, str, str]]:
+        """A line for each finding, together with all hosts that have it."""
+        if not self.findings:
+            return [(self.state, self.rule, self.summary or "could not be checked")]
+        return [
+            (level, self.rule, line)
+            for level in LEVELS
+            for line in reason_lines(
+                finding.reason for finding in self.findings if finding.level == level
+            )
+        ]
+
+
+def apply(rules: Mapping[str, Rule], cluster: Checkup) -> list[RuleResult]:
+    """Apply the rules in their order.
+
+    If two rules have the same finding, only the first result shows it.
+    """
+    if any(one_cluster(cluster)):  # the other rules would name wrong causes
+        rules = {"data": one_cluster}
+    seen: set[Finding] = set()
+    results = []
+    for name, rule in rules.items():
+        findings = []
+        summary = ""
+        for answer in rule(cluster):
+            if isinstance(answer, str):
+                summary = summary or answer
+            elif answer not in seen:
+                seen.add(answer)
+                hint = task_table.fitting_advice(answer.hint, cluster.runtime)
+                findings.append(replace(answer, hint=hint))
+        results.append(RuleResult(name, tuple(findings), "" if findings else summary))
+    return results
+
+
+def milliseconds(seconds: float | None) -> float | None:
+    return None if seconds is None else round(1000 * seconds, 2)

@@ -1,0 +1,60 @@
+"""Rules about the applications on top of the cluster."""
+
+from __future__ import annotations
+
+from etcdops.output import format_size
+from etcdops.remote.hosts.connected_clients import CONNECTED
+from etcdops.tasks.applications import api_server
+from etcdops.tasks.applications.api_server import API_SERVER
+from etcdops.tasks.applications.patroni.postgres import judge
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules import certificates
+from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
+
+MANY_WATCHERS = 10_000  # as in the alert EtcdWatchersMany
+
+
+def applications(cluster: Checkup) -> FindingsAndSummary:
+    """Patroni that is paused or has no primary, and certificates of API servers that
+    end soon."""
+    seen = []
+    for postgres in cluster.postgres or ():
+        state = judge(postgres, postgres.nodes, is_renewed=True)
+        seen.append(state.words)
+        if state.to_do and not state.works:
+            yield Finding("error", state.words, hint=postgres.patronictl("list"))
+        yield from findings(state.to_do, level="warning")
+    for name, host in cluster.hosts.items():
+        if not (server := API_SERVER.of(host.view)):
+            continue
+        renew = (
+            api_server.RENEW_IN_POD if host.runtime.in_container else api_server.RENEW
+        )
+        what = f"the certificate of its API server, {server.certificate_file},"
+        if info := certificates.read(server.certificate.decode(errors="replace")):
+            yield from certificates.wrong_dates(info, what, name, cluster.now, renew)
+            days = info.days_left(cluster.now)
+            seen.append(f"the API server on {name} can log in for {days} days")
+        else:
+            yield Finding("error", f"{what} cannot be read", name, renew)
+    if cluster.postgres is not None and cluster.hosts:
+        yield "; ".join(seen) or "no Patroni, and no API server on these hosts"
+
+
+def watchers(cluster: Checkup) -> FindingsAndSummary:
+    """Members with so many watchers that a client seems to leak them. etcd does not
+    tell whose they are."""
+    for name, metrics in cluster.metrics.items():
+        if metrics.watchers >= MANY_WATCHERS:
+            clients = ", ".join(sorted(CONNECTED.of(cluster.hosts[name].view)))
+            yield Finding(
+                "warning",
+                f"it has {metrics.watchers} watchers, and takes"
+                f" {format_size(metrics.memory)} of memory; its clients are on"
+                f" {clients or 'its own host'}",
+                name,
+                "restart the client that does not close its watches",
+            )
+    if cluster.metrics:
+        most = max(metrics.watchers for metrics in cluster.metrics.values())
+        yield f"at most {most} on a member"

@@ -1,0 +1,125 @@
+"""The rules about backups and upkeep: there is one, and it is recent."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from etcdops import paths
+from etcdops.config.notify_url import with_real_url
+from etcdops.errors import OpsError
+from etcdops.formats.etcd import api_v2
+from etcdops.output import count, format_duration
+from etcdops.recovery.plan.recovery_window import describe_window
+from etcdops.recovery.snapshots import schedule_status
+from etcdops.recovery.store import last_backup
+from etcdops.recovery.store.age_keys import key_misfit
+from etcdops.remote.hosts import backup_units
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
+from etcdops.tasks.status.status import backup_line
+
+# without a schedule: one backup a day, and an hour to make it
+MAX_AGE = timedelta(hours=25)
+MAKE_ONE = "inv backup makes one now; inv snapshot.schedule makes them regularly"
+
+
+def backup_key(cluster: Checkup) -> FindingsAndSummary:
+    """What can be checked before there is a backup."""
+    age = cluster.config.backup.age
+    if misfit := key_misfit(cluster.config):
+        yield from findings([misfit], level="warning")
+    elif age and age.identity:
+        yield "the secret key of age fits"
+    else:
+        yield "the secret key of age is elsewhere" if age else "not encrypted"
+
+
+def backup(cluster: Checkup) -> FindingsAndSummary:
+    if cluster.is_new:
+        yield from findings(filter(None, [key_misfit(cluster.config)]), level="warning")
+        return
+    if v2 := api_v2.not_in_backups(cluster.config.cluster.settings):
+        yield from findings([v2], level="warning")
+    summary = []
+    schedule = schedule_status.summarize(cluster.answers)
+    if schedule:
+        summary.append(backup_line(schedule).removeprefix("backup: "))
+        yield from findings(
+            schedule.reasons,
+            "inv backup makes one now; journalctl -u etcdops-backup on the host says"
+            " what is wrong",
+            "warning",
+        )
+    has_url = True
+    try:
+        with_real_url(cluster.config)
+    except OpsError as unreadable:
+        has_url = False
+        yield Finding("warning", unreadable.message, "", unreadable.hint)
+    script = backup_units.program()
+    for name, fact in cluster.hosts.items():
+        if script.why(fact) == "changed":
+            yield Finding(
+                "note",
+                "the script for its scheduled backups is from another version of"
+                " etcdops",
+                name,
+                "inv snapshot.schedule installs the current one",
+            )
+        elif (
+            paths.BACKUP in fact.paths
+            and has_url
+            and any(
+                notice.why(fact)
+                for notice in backup_units.notifications(cluster.config, fact)
+            )
+        ):
+            yield Finding(
+                "warning",
+                "its scheduled backups do not follow 'notify' in config.yaml yet",
+                name,
+                "inv snapshot.schedule",
+            )
+    age = timedelta()
+    if newest := cluster.newest_backup:
+        age = cluster.now - newest.taken
+        summary.append(f"{format_duration(age)} ago in {cluster.store}")
+    if error := cluster.store_error:
+        yield Finding(
+            "warning", f"the backup store cannot be read: {error}", hint=error.hint
+        )
+    elif cluster.why_gone:
+        yield Finding("error", cluster.why_gone, hint=last_backup.WAY)
+    elif not summary:
+        yield Finding(
+            "warning", f"there is no backup in {cluster.store}", hint=MAKE_ONE
+        )
+    elif not schedule and age > MAX_AGE:
+        yield Finding(
+            "warning",
+            f"the newest backup in {cluster.store} is {format_duration(age)} old",
+            hint=MAKE_ONE,
+        )
+    if health := cluster.store_health:
+        reasons = health.reasons(cluster.config.backup.continuous)
+        others = (reason for reason in reasons if reason.message != cluster.why_gone)
+        yield from findings(others, level="warning")
+        archived = health.catalog.listing.archived
+        if cold := [one for one in health.catalog.own_backups if one.file in archived]:
+            yield Finding(
+                "note",
+                f"cold storage has {count(len(cold), 'backup')}, up to {cold[0].name}",
+                hint="inv snapshot.list says how to read them",
+            )
+        summary += [describe_window(health.window)] if health.window else []
+    yield "; ".join(summary)
+
+
+def upkeep(cluster: Checkup) -> FindingsAndSummary:
+    if last := cluster.last_upkeep:
+        shown = [made.reason for made in cluster.by_hand]
+        if health := cluster.store_health:
+            shown += health.reasons(cluster.config.backup.continuous)
+        yield from findings(last.reasons(cluster.now, shown), "inv upkeep", "warning")
+        yield str(last).removeprefix("upkeep: ")
+    yield "has not run from here yet; inv upkeep.schedule makes a timer for it"

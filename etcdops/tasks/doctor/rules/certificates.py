@@ -1,0 +1,278 @@
+"""Rules about certificates: on the hosts' disks, on the members' ports, and in
+pki.dir."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+from etcdops import paths
+from etcdops.errors import NoForwarding
+from etcdops.pki.folder import CLIENT_CA, PEER_CA
+from etcdops.pki.read_certificate import PemError, general_name, inspect, san_texts
+from etcdops.pki.renewal import renew_from
+from etcdops.remote.hosts import refusals, tls_stage
+from etcdops.remote.hosts.desired import CLIENTS_LIST, revocation_list
+from etcdops.remote.hosts.resources import File, diff
+from etcdops.remote.hosts.tls_stage import TlsStage
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
+
+if TYPE_CHECKING:
+    from etcdops.pki.read_certificate import CertInfo
+
+RENEW = "inv distribute issues a new one; no restart is needed"
+TRUST = (
+    refusals.trusted_cas.other_cluster,
+    refusals.trusted_cas.older_copy,
+    refusals.trusted_cas.cut_off,
+    refusals.trusted_cas.new_ca_not_loaded,
+)
+CA_FILES = {f"{CLIENT_CA}.pem", f"{PEER_CA}.pem"}  # in pki.dir
+
+
+def certificates(cluster: Checkup) -> FindingsAndSummary:
+    """Certificates and CAs on the hosts that end soon, or are for another address."""
+    days = []
+    for name, host in cluster.hosts.items():
+        # the certificates are not used
+        if tls_stage.of_host(host) is TlsStage.PLAIN:
+            continue
+        member = cluster.config.member(name)
+        names = [*san_texts(map(general_name, cluster.config.pki.names_for(member)))]
+        runtime = host.runtime
+        renew = runtime.way_to_change if runtime.in_container else RENEW
+        # where an adopted member has the certificates of its two ports
+        of_ports = {
+            paths.SERVER: runtime.certificate,
+            paths.PEER: runtime.peer_certificate,
+        }
+        for path, pem in host.certificates.items():
+            info = read(pem)
+            if info is None:
+                yield Finding("error", f"{path} holds no certificate", name, renew)
+                continue
+            days.append(info.days_left(cluster.now))
+            where = of_ports.get(path) or path
+            yield from wrong_dates(info, where, name, cluster.now, renew)
+            missing = ", ".join(wanted for wanted in names if wanted not in info.sans)
+            if path in of_ports and missing:  # clients that use it refuse the member
+                present = ", ".join(info.sans) or "no address"
+                yield Finding(
+                    "error",
+                    f"{path} is not for {missing}, but for {present}",
+                    name,
+                    RENEW,
+                )
+        for path, pem in host.ca_files.items():
+            if ca := read(pem):
+                yield from wrong_dates(
+                    ca,
+                    path,
+                    name,
+                    cluster.now,
+                    "inv rotate-ca replaces it while the cluster serves",
+                )
+    yield f"{min(days)} days left or more" if days else _no_tls(cluster)
+
+
+def served(cluster: Checkup) -> FindingsAndSummary:
+    """Ports that serve no certificate, or another one than that on the disk."""
+    ports = 0
+    for name, host in cluster.hosts.items():
+        member = cluster.config.member(name)
+        for path, shown in host.served.items():
+            port = (member.for_peers if path == paths.PEER else member.for_clients).port
+            info = read(shown.certificate)
+            disk = read(host.certificates.get(path, ""))
+            ports += bool(info)
+            if shown.unseen:
+                yield Finding(
+                    "note",
+                    f"the certificates on its ports could not be read: {shown.unseen}",
+                    name,
+                    NoForwarding.HINT,
+                )
+            elif shown.trouble:
+                yield Finding(
+                    "warning",
+                    f"port {port} shows no certificate: {shown.trouble}",
+                    name,
+                    "inv status",
+                )
+            elif info and disk and info.serial != disk.serial:
+                yield Finding(
+                    "error" if info.not_after <= cluster.now else "warning",
+                    f"port {port} shows another certificate than the one in {path}:"
+                    f" valid from {info.not_before:%Y-%m-%d} to"
+                    f" {info.not_after:%Y-%m-%d}, days left:"
+                    f" {info.days_left(cluster.now)}",
+                    name,
+                    "inv restart, so that etcd reads the file; if etcd uses other"
+                    " files: inv deploy",
+                )
+    if ports:
+        yield f"{ports} ports show the certificates that are on the disk"
+    yield _no_tls(cluster)
+
+
+def trust(cluster: Checkup) -> FindingsAndSummary:
+    """Members that do not trust the CA in pki.dir, or have not loaded it yet."""
+    is_known = False
+    for want in cluster.desired.values():
+        if want.pki:
+            for reasons in TRUST:
+                yield from findings(reasons(want.facts, want.pki))
+        stage = tls_stage.of_host(want.facts)
+        is_known |= bool(want.facts.ca_files) and stage is not TlsStage.PLAIN
+    if cluster.lets_clients_in and not cluster.is_new:
+        yield Finding(
+            "note",
+            "one CA signs for clients and members, so a client's certificate is also"
+            " accepted between members",
+            hint="inv rotate-ca makes a CA for each; every client needs new files then",
+        )
+    yield "every member trusts the CAs in pki.dir" if is_known else _no_tls(cluster)
+
+
+def pki(cluster: Checkup) -> FindingsAndSummary:
+    """Files in pki.dir that are missing, end soon or can be read by others, and
+    unfinished rotations."""
+    where = cluster.config.pki.dir
+    if error := cluster.pki_error:
+        yield from findings([error], "put the pki folder of this cluster back")
+        return
+    if rotation := cluster.ca_rotation:
+        yield Finding("warning", f"not finished: {rotation}", hint=rotation.hint)
+    if began := cluster.leaf_rotation_began:
+        yield Finding(
+            "warning",
+            f"a rotation of all certificates, begun on {began:%Y-%m-%d %H:%M} UTC, is"
+            " not finished",
+            hint="inv rotate-certs finishes it",
+        )
+    missing = [item for item in cluster.pki_items if item.action == "make"]
+    wrong = [item for item in cluster.pki_items if item.action not in {"make", "keep"}]
+    if missing and not cluster.hosts:  # nobody knows whether there is a cluster
+        yield Finding(
+            "note",
+            f"files that are missing in {where}: {len(missing)}",
+            hint="if the cluster is new, inv deploy makes them; else"
+            f" {refusals.trusted_cas.NEWEST_COPY}",
+        )
+    elif not cluster.is_new:
+        wrong += missing
+        cas = [item for item in missing if item.path in CA_FILES]
+        if cas:  # no task can renew the others without them
+            names = " and ".join(f"{where}/{item.path}" for item in cas)
+            yield Finding(
+                "error",
+                f"without {names} this cluster gets no new certificates",
+                hint=refusals.trusted_cas.NEWEST_COPY,
+            )
+            return
+    for item in wrong:
+        yield Finding(
+            "warning",
+            f"{where}/{item.path}: {item.why}",
+            hint="inv distribute corrects it",
+        )
+    if missing:
+        yield f"inv deploy will make {len(missing)} files"
+    if cluster.pki_items:
+        yield f"{len(cluster.pki_items)} files in {where} are good"
+    yield _no_tls(cluster)
+
+
+def revoked(cluster: Checkup) -> FindingsAndSummary:
+    """A revocation list that is missing or damaged, so that etcd refuses everybody, and
+    certificates that it lacks."""
+    for name in cluster.former_members:
+        yield Finding(
+            "warning",
+            f"{name} is no member, and its certificates in {cluster.config.pki.dir}"
+            " still give access",
+            hint=f"inv remove-member {name} revokes them",
+        )
+    using = [
+        name
+        for name, host in cluster.running.items()
+        if host.running.get(CLIENTS_LIST) == paths.REVOKED
+    ]
+    for name in using:
+        want = cluster.desired.get(name)
+        if not want or not want.pki:
+            continue
+        lost = [*refusals.tls.revocation_list_lost(want.facts, want.pki.revoked)]
+        yield from findings(lost)
+        listed = revocation_list(want)
+        if listed and not lost and diff([File(paths.REVOKED, listed)], want.facts):
+            yield Finding(
+                "error",
+                f"{paths.REVOKED} is missing or is not that in pki.dir; without it"
+                " etcd refuses everybody",
+                name,
+                "inv distribute puts it back, and no restart is needed",
+            )
+    if using:
+        yield f"members with the revocation list: {len(using)}"
+    yield "nobody was shut out"
+
+
+def clients(cluster: Checkup) -> FindingsAndSummary:
+    """Certificates of applications that end soon, or that the members will not
+    accept."""
+    for name, items in cluster.client_items.items():
+        for item in items:
+            yield Finding(
+                "warning",
+                f"{cluster.config.pki.dir}/{item.path}: {item.why}",
+                hint=f"inv client.renew {name}, then copy its files to its host",
+            )
+    if cluster.client_items:
+        yield f"applications with a good certificate: {len(cluster.client_items)}"
+    if not cluster.pki_error:
+        yield "no application has a certificate from here"
+
+
+def days_left(pem: str, now: datetime) -> int | None:
+    info = read(pem)
+    return info.days_left(now) if info else None
+
+
+def wrong_dates(
+    info: CertInfo, what: str, name: str, now: datetime, hint: str
+) -> Iterator[Finding]:
+    if info.not_after <= now:
+        yield Finding(
+            "error", f"{what} expired on {info.not_after:%Y-%m-%d}", name, hint
+        )
+    elif info.not_before > now:
+        yield Finding(
+            "error",
+            f"{what} is not valid before {info.not_before:%Y-%m-%d %H:%M} UTC",
+            name,
+            f"check the clocks of the hosts; {hint}",
+        )
+    elif now >= renew_from(info):
+        yield Finding(
+            "warning",
+            f"{what} expires on {info.not_after:%Y-%m-%d}, days left:"
+            f" {info.days_left(now)}",
+            name,
+            hint,
+        )
+
+
+def read(pem: str) -> CertInfo | None:
+    try:
+        return inspect(pem.encode())
+    except PemError:
+        return None
+
+
+def _no_tls(cluster: Checkup) -> str:
+    if cluster.config.cluster.tls:
+        return ""
+    return "the cluster uses plain http, without certificates"

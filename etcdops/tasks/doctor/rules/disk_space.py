@@ -1,0 +1,86 @@
+"""Rules about the disks of the hosts: what kind they are, and whether the databases fit
+on them."""
+
+from __future__ import annotations
+
+from etcdops import paths
+from etcdops.formats.etcd.quota_and_defrag import too_full
+from etcdops.output import MIB, format_size
+from etcdops.remote.hosts import refusals
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
+from etcdops.tasks.space.defrag import databases
+
+# etcd writes files of 64 MB, and makes the next one before the last is full
+SPACE_FOR_WAL = 256 * MIB
+IN_MEMORY = ("tmpfs", "ramfs")
+REMOTE = ("nfs", "cifs", "smb2", "fuseblk", "ceph", "9p", "v9fs")
+
+
+def room(cluster: Checkup) -> FindingsAndSummary:
+    """File systems that are not for a database, and the free space."""
+    rooms = []
+    for name, host in cluster.hosts.items():
+        folder = paths.DATA_DIR
+        if host.filesystem in IN_MEMORY:
+            yield Finding(
+                "error",
+                f"{folder} is in memory ({host.filesystem}): a reboot deletes the"
+                " member's data",
+                name,
+                f"mount a disk at {paths.STATE_DIR}",
+            )
+        elif host.filesystem in REMOTE:
+            yield Finding(
+                "warning",
+                f"{folder} is on a remote file system ({host.filesystem})",
+                name,
+                f"etcd needs a local disk: mount one at {paths.STATE_DIR}",
+            )
+        space = host.free_space
+        log_folder = host.log_folder
+        if space.get(log_folder, SPACE_FOR_WAL) < SPACE_FOR_WAL:
+            yield Finding(
+                "warning",
+                f"{format_size(space[log_folder])} free for its write-ahead log in"
+                f" {log_folder}: a full disk stops the member",
+                name,
+                f"free some space there, {format_size(SPACE_FOR_WAL)} or more",
+            )
+        if folder in space:
+            rooms.append(space[folder])
+    if rooms:
+        is_above = cluster.runtime.data_dir == paths.STATE_DIR  # as with kubeadm
+        named = paths.STATE_DIR if is_above else paths.DATA_DIR
+        yield f"{format_size(min(rooms))} or more free for {named}"
+
+
+def database(cluster: Checkup) -> FindingsAndSummary:
+    """Databases that are nearly full, mostly empty, or too large for their disk."""
+    yield from findings(refusals.release.never_compacts(cluster.config))
+    by_member = databases(cluster.hosts)
+    for name, text in too_full(by_member).items():
+        yield Finding(
+            "error",
+            text,
+            name,
+            "inv space frees space, or says that the keys themselves fill it",
+        )
+    for name, sizes in by_member.items():
+        if sizes.is_worth_defragmenting:
+            yield Finding("warning", str(sizes), name, "inv defrag gives it back")
+        may_grow = sizes.quota - sizes.size
+        if sizes.quota and sizes.free < may_grow:
+            yield Finding(
+                "warning",
+                f"{format_size(sizes.free)} free on the disk, and its database may"
+                f" grow by {format_size(may_grow)}: a full disk stops the member, a"
+                " full quota only its writes",
+                name,
+                "free some space, or set quota-backend-bytes in cluster.settings, then"
+                " inv deploy",
+            )
+    if by_member:
+        largest = format_size(max(sizes.size for sizes in by_member.values()))
+        share = 100 * max(sizes.share for sizes in by_member.values())
+        yield f"{largest} or less, {share:.0f} % of the quota"

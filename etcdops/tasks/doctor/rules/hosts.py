@@ -1,0 +1,135 @@
+"""Rules about the hosts on which etcd runs."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+from etcdops import paths
+from etcdops.output import count, format_duration
+from etcdops.recovery.store.manifest import CLOCK_SKEW
+from etcdops.remote.hosts import refusals
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
+
+# the oldest systemd that knows every setting of the unit; others ignore what they do
+# not know
+FULL_SANDBOX = 247
+SAFE_RESET = "there, always kubeadm reset --skip-phases=remove-etcd-member"
+
+
+def hosts(cluster: Checkup) -> FindingsAndSummary:
+    yield from findings(cluster.hosts.errors.values())
+    if answering := len(cluster.hosts):
+        yield f"{answering} {'host answers' if answering == 1 else 'hosts answer'}"
+
+
+def machine(cluster: Checkup) -> FindingsAndSummary:
+    """Hosts on which etcd cannot run."""
+    facts = cluster.hosts
+    for name, fact in facts.items():
+        yield from findings(refusals.host.unsuitable_host(cluster.config, fact))
+        if not fact.runtime.in_container:
+            yield from findings(refusals.settings.cannot_listen(cluster.config, fact))
+        if 0 < fact.systemd < FULL_SANDBOX:
+            yield Finding(
+                "note",
+                f"systemd {fact.systemd} ignores some security settings of the unit;"
+                f" {FULL_SANDBOX} knows all",
+                name,
+                "etcd runs anyway; on the host, systemd-analyze security etcd.service"
+                " lists them",
+            )
+        if fact.wants_reboot:
+            yield Finding(
+                "note",
+                f"waits for a reboot because of {fact.wants_reboot}",
+                name,
+                "inv reboot --if-needed",
+            )
+    yield from findings(refusals.between_hosts.same_machine(facts))
+    yield from findings(refusals.between_hosts.wrong_dns_names(cluster.config, facts))
+    if facts:
+        machines = sorted({fact.machine for fact in facts.values()})
+        versions = sorted({fact.systemd for fact in facts.values()})
+        yield f"{', '.join(machines)}, systemd {', '.join(map(str, versions))}"
+
+
+def names(cluster: Checkup) -> FindingsAndSummary:
+    """A host with the name of another member: the addresses in config.yaml may be mixed
+    up."""
+    for name, host in cluster.hosts.items():
+        own = host.hostname.partition(".")[0]
+        if own != name and own in cluster.config.names:
+            yield Finding(
+                "warning",
+                f"its hostname is {own}, the name of another member",
+                name,
+                "if the hosts are mixed up, correct 'address' or 'ssh' in config.yaml;"
+                " else rename the host",
+            )
+    if cluster.hosts:
+        yield "no host has the name of another member"
+
+
+def account(cluster: Checkup) -> FindingsAndSummary:
+    """The account etcd, as somebody else has made it, and folders for backups."""
+    for name, host in cluster.hosts.items():
+        shell = host.account.rpartition(":")[2]
+        if shell and not shell.endswith(("/nologin", "/false")):
+            yield Finding(
+                "note",
+                f"its user {paths.USER} can log in ({shell})",
+                name,
+                f"on the host: usermod --shell /usr/sbin/nologin {paths.USER}",
+            )
+    if missing := sum(not host.has_user for host in cluster.hosts.values()):
+        yield f"inv deploy will make the user {paths.USER} on {count(missing, 'host')}"
+    elif cluster.hosts:
+        yield f"user {paths.USER} exists on {count(len(cluster.hosts), 'host')}"
+
+
+def clock(cluster: Checkup) -> FindingsAndSummary:
+    yield from findings(refusals.between_hosts.clocks_differ(cluster.hosts))
+    offsets = [fact.clock[1] for fact in cluster.hosts.values()]
+    least = min(offsets, key=abs, default=0.0)
+    if abs(least) > CLOCK_SKEW.total_seconds():
+        difference = format_duration(timedelta(seconds=abs(least)))
+        direction = "behind" if least > 0 else "ahead of"
+        yield Finding(
+            "warning",
+            f"the clock of the control machine is {difference} {direction} those of the"
+            " hosts",
+            hint="set it, because inv client.renew and inv gen-ca date certificates by"
+            " it; in WSL: sudo hwclock --hctosys",
+        )
+    if len(offsets) > 1:
+        yield f"about {1000 * (max(offsets) - min(offsets)):.0f} ms apart"
+    elif offsets and len(cluster.config.members) == 1:
+        yield "there is no other host to compare it with"
+
+
+def data(cluster: Checkup) -> FindingsAndSummary:
+    """Data that does not belong to its member or to this cluster, and old data that has
+    come back."""
+    config = cluster.config
+    facts = cluster.hosts
+    if cluster.missing_writes:
+        yield from findings([cluster.missing_writes.reason])
+    else:
+        yield from findings(cluster.unique_writes)
+    for name, fact in facts.items():
+        if fact.has_kubeadm and not fact.runtime.in_container:
+            yield Finding(
+                "note",
+                f"kubeadm reset on this host would delete all in {paths.STATE_DIR}",
+                name,
+                SAFE_RESET,
+            )
+        yield from findings(refusals.host.differs_from_config(config, fact))
+        yield from findings(refusals.host.data_in_other_folder(config, fact))
+    yield from findings(refusals.data.data_of_other_cluster(config, facts))
+    yield from findings(refusals.data.member_lost_its_data(config, facts))
+    if with_data := sum(fact.has_data for fact in facts.values()):
+        yield f"{with_data} of {len(facts)} hosts have data of one cluster"
+    if facts:
+        yield "no host has data yet"

@@ -1,0 +1,151 @@
+"""Rules about what is slow: a disk, the way to the other members, or requests."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from statistics import median_high
+
+from etcdops import paths
+from etcdops.formats.etcd.releases import minor
+from etcdops.tasks.doctor.checkup import WRITE_SECONDS, Checkup
+from etcdops.tasks.doctor.etcd_metrics import ENOUGH
+from etcdops.tasks.doctor.rules import network
+from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, NotKnownYet
+from etcdops.tasks.status.slow_requests import SLOW_REQUESTS
+
+# Seconds in which 99 of 100 events should end, and from which on etcd's own alerts
+# begin.
+LIMITS = {
+    "wal fsync": (0.010, 0.500),
+    "backend commit": (0.025, 0.250),
+    "round trip to its peers": (0.050, 0.150),  # the first is half a heartbeat
+}
+MAX_OPEN_FILES = 0.8  # of those that the process may open
+MAX_WRITE_SECONDS = 0.010  # etcd's recommendation for 99 of 100 writes
+MANY_SLOW = 100  # requests of more than 300 ms in an hour
+
+
+def disk_before_deploy(cluster: Checkup) -> FindingsAndSummary:
+    """How long a write takes before there is a member; once there is one,
+    ``disk`` says it."""
+    medians = []
+    for name, host in cluster.hosts.items():
+        times = sorted(WRITE_SECONDS.of(host.view))
+        if not times:
+            yield Finding(
+                "note",
+                "the speed of its disk could not be measured",
+                name,
+                "check that it has 1 MiB free",
+            )
+            continue
+        median = median_high(times)
+        slowest = times[len(times) * 99 // 100]
+        medians.append(median)
+        text = (
+            f"a write to its disk takes {1000 * median:.1f} ms, and the slowest of 100"
+            f" took {1000 * slowest:.1f} ms"
+        )
+        if slowest > MAX_WRITE_SECONDS:
+            yield Finding(
+                "warning" if median > MAX_WRITE_SECONDS else "note",
+                text,
+                name,
+                f"etcd needs 10 ms or less: put {paths.STATE_DIR} on an SSD, or check"
+                " which other programs use the disk",
+            )
+    if medians:
+        yield f"a write to the disk takes {1000 * max(medians):.1f} ms or less"
+
+
+def disk(cluster: Checkup) -> FindingsAndSummary:
+    """How long the write-ahead log and the database need to reach the disk."""
+    for name, host in cluster.running.items():
+        if host.metrics is None:
+            yield Finding(
+                "note",
+                f"its metrics could not be read: {host.metrics_error}",
+                name,
+                "check AllowTcpForwarding in its sshd_config, and listen-metrics-urls"
+                " in cluster.settings",
+            )
+    hint = "use a faster disk, or one that no other busy program uses"
+    yield from _slow(cluster, "wal fsync", hint)
+    yield from _slow(cluster, "backend commit", hint)
+    if cluster.running:
+        yield _slowest(cluster, "wal fsync", "backend commit")
+
+
+def peers(cluster: Checkup) -> FindingsAndSummary:
+    """How long messages to the other members take, and how many files (connections) are
+    open."""
+    slow_host = list(network.slow_host(cluster, LIMITS["round trip to its peers"][0]))
+    yield from slow_host
+    # a longer heartbeat does not help against these
+    if not (slow_host or network.bad_links(cluster)):
+        yield from _slow(
+            cluster,
+            "round trip to its peers",
+            "raise heartbeat-interval and election-timeout in cluster.settings, then"
+            " inv deploy",
+        )
+    for name, metrics in cluster.metrics.items():
+        if metrics.open_files > MAX_OPEN_FILES * metrics.most_files > 0:
+            yield Finding(
+                "warning",
+                f"has {metrics.open_files} of {metrics.most_files} files open",
+                name,
+                "check which clients open so many connections; or raise LimitNOFILE in"
+                " cluster.unit, then inv deploy",
+            )
+    if cluster.running:
+        yield _slowest(cluster, "round trip to its peers")
+
+
+def _slow(cluster: Checkup, what: str, hint: str) -> Iterator[Finding]:
+    good, bad = LIMITS[what]
+    for name, metrics in cluster.metrics.items():
+        p99 = metrics.p99.get(what, 0.0)
+        if round(1000 * p99) > 1000 * good:  # as it is shown
+            yield Finding(
+                "warning" if p99 > bad else "note",
+                f"p99 of {what} is {1000 * p99:.0f} ms since its start,"
+                f" {1000 * good:.0f} ms or less is good",
+                name,
+                hint,
+            )
+
+
+def _slowest(cluster: Checkup, *kinds: str) -> str:
+    shown = []
+    for what in kinds:
+        known = [metrics.p99.get(what, 0.0) for metrics in cluster.metrics.values()]
+        if any(known):
+            shown.append(f"p99 of {what} {1000 * max(known):.1f} ms or less")
+    few = f"not known yet: fewer than {ENOUGH} events since the start"
+    return ", ".join(shown) or NotKnownYet(few)
+
+
+def requests(cluster: Checkup) -> FindingsAndSummary:
+    """A client that sends most of the slow requests."""
+    by_address = Counter[str]()
+    for name, host in cluster.hosts.items():
+        of_member = SLOW_REQUESTS.of(host.view)
+        if isinstance(of_member, str):
+            yield NotKnownYet(f"not known of {name}: {of_member}")
+            continue
+        for (address, _), number in of_member.items():
+            by_address[address] += number
+    total = by_address.total()
+    slow = f"{total:,} requests took more than 300 ms in the last hour"
+    for address, number in by_address.items():
+        if total >= MANY_SLOW and number > total / 2:
+            yield Finding(
+                "note",
+                f"{slow}, {number:,} of them from {address}",
+                hint="inv who shows for which keys",
+            )
+    # 3.4 does not log them
+    if {minor(number) for number in cluster.versions.values()} - {"3.4"}:
+        yield slow

@@ -1,0 +1,198 @@
+"""Rules about the members: whether they run, agree and keep up, and are as config.yaml
+says."""
+
+from __future__ import annotations
+
+from etcdops import paths
+from etcdops.formats.etcd import cluster_health, quorum_and_leader, why_unhealthy
+from etcdops.formats.etcd.why_down import changed_unit
+from etcdops.output import count
+from etcdops.remote.cluster import health_gate
+from etcdops.remote.hosts import desired, hand_edits, hand_made, refusals, tls_stage
+from etcdops.remote.hosts.resources import Enabled, diff
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules.rule import (
+    Finding,
+    FindingsAndSummary,
+    Level,
+    findings,
+    first_and_count,
+)
+
+MAX_ELECTIONS = 4  # in a period, as in etcd's own alert
+PERIOD = 900.0  # seconds
+MAX_RESTARTS = 3  # by systemd, since somebody has started etcd
+
+
+def service(cluster: Checkup) -> FindingsAndSummary:
+    """Members that do not run, or are not healthy."""
+    denied = [name for name, host in cluster.hosts.items() if host.denied]
+    views = cluster.views.without([*denied, *cluster.hosts.errors])
+    reasons = why_unhealthy.unhealthy_members(views)
+    yield from findings(reasons, "journalctl -u etcd on the host says why; inv start")
+    for name, host in cluster.hosts.items():
+        if host.denied:
+            yield Finding("error", host.denied.message, name, host.denied.hint)
+        if host.restarts >= MAX_RESTARTS:
+            yield Finding(
+                "warning",
+                "etcd has stopped unexpectedly, and systemd has restarted it"
+                f" {host.restarts} times",
+                name,
+                "journalctl -u etcd on the host says why; inv restart resets this"
+                " number",
+            )
+    if cluster.running:
+        yield f"{count(len(cluster.running), 'member')} healthy"
+
+
+def restart(cluster: Checkup) -> FindingsAndSummary:
+    """Members that would not come back from a restart, as the same member with the same
+    data."""
+    risks = refusals.next_start.of_hosts(cluster.hosts, len(cluster.config.names))
+    yield from findings(risk.refusal for risk in risks)
+    for name, host in cluster.running.items():
+        if host.next_start.running.values and not host.next_start.has_seen_files:
+            yield Finding("note", "the files that etcd has open cannot be seen", name)
+    if seen := sum(host.next_start.has_seen_files for host in cluster.hosts.values()):
+        yield f"{count(seen, 'member')} would come back with the same data"
+
+
+def boot(cluster: Checkup) -> FindingsAndSummary:
+    """Units that systemd does not start when the host does."""
+    for name, fact in cluster.hosts.items():
+        if (fact.is_running or fact.has_data) and fact.unit.enabled != "enabled":
+            yield Finding(
+                "warning",
+                "etcd does not start at boot: its unit is"
+                f" {fact.unit.enabled or 'missing'}",
+                name,
+                "inv start",
+            )
+    if any(fact.has_data for fact in cluster.hosts.values()):
+        yield "etcd starts at boot"
+
+
+def membership(cluster: Checkup) -> FindingsAndSummary:
+    """Different member lists, members that config.yaml does not have, and members that
+    are not voters yet."""
+    config = cluster.config
+    views = cluster.views
+    yield from findings(
+        cluster_health.member_list_differences(views),
+        "inv members; on the host whose list is wrong: systemctl stop etcd",
+    )
+    yield from findings(
+        refusals.member_list.members_differ_from_config(config, cluster.hosts)
+    )
+    yield from findings(cluster_health.unfinished_members(config.names, views))
+    if lists := [view.members for view in views.values() if view.members]:
+        yield (
+            f"{count(len(lists[0]), 'voter')}, according to"
+            f" {count(len(lists), 'member')}"
+        )
+
+
+def one_cluster(cluster: Checkup) -> FindingsAndSummary:
+    """Hosts that have become separate clusters."""
+    yield from findings(refusals.split.separate_clusters(cluster.hosts))
+
+
+def transport(cluster: Checkup) -> FindingsAndSummary:
+    """An unfinished change between plain http and TLS."""
+    for fact in cluster.hosts.values():
+        yield from findings(refusals.tls.peers_use_other_scheme(fact))
+    stages = {name: tls_stage.of_host(fact) for name, fact in cluster.hosts.items()}
+    if unfinished := tls_stage.unfinished_change(stages, cluster.config.cluster.tls):
+        level: Level = "note" if unfinished.waits_for_clients else "warning"
+        yield Finding(level, unfinished.message, hint=unfinished.hint)
+    yield " and ".join(sorted({str(stage) for stage in stages.values() if stage}))
+
+
+def leader(cluster: Checkup) -> FindingsAndSummary:
+    """No leader, several leaders, or too many elections."""
+    way = "inv status"
+    if not quorum_and_leader.has_quorum(cluster.views):
+        way += "; if most members are lost for good: inv recover"
+    yield from findings(cluster_health.without_one_leader(cluster.views), way)
+    for name, metrics in cluster.metrics.items():
+        leaders = metrics.leader_changes
+        periods = max(1.0, metrics.uptime / PERIOD)
+        # The first leader is no change.
+        if metrics.uptime and leaders - 1 >= MAX_ELECTIONS * periods:
+            yield Finding(
+                "warning",
+                f"has seen {leaders} leaders in {metrics.uptime / 60:.0f} min",
+                name,
+                "a slow disk or network; see the rules disk and peers, or raise"
+                " election-timeout in config.yaml",
+            )
+    for name, status in cluster.statuses.items():
+        is_former = cluster_health.has_missed_election(name, cluster.views)
+        if status.is_leader and not is_former:
+            yield f"{name}, in term {status.term}"
+
+
+def lag(cluster: Checkup) -> FindingsAndSummary:
+    yield from findings(
+        cluster_health.lagging_members(cluster.views),
+        "its disk is slow, or it has just started; look again with inv status",
+    )
+    if statuses := cluster.statuses.values():
+        newest = max(status.index for status in statuses)
+        yield f"{max(newest - status.applied for status in statuses)} entries at most"
+
+
+def alarms(cluster: Checkup) -> FindingsAndSummary:
+    for alarm in quorum_and_leader.raised_alarms(cluster.answers):
+        by = f" by {alarm.member}" if alarm.member else ""
+        yield Finding(
+            "error",
+            f"alarm {alarm.kind}, raised{by}",
+            hint=health_gate.ALARM_HINTS.get(alarm.kind, "inv alarms"),
+        )
+    if cluster.statuses:
+        yield "none"
+
+
+def config(cluster: Checkup) -> FindingsAndSummary:
+    """What deploy would change on a host, and changes that need a restart."""
+    if cluster.is_new:
+        return
+    for name, fact in cluster.hosts.items():
+        yield from findings(
+            (changed_unit(path, name) for path in fact.unit.drop_ins), level="warning"
+        )
+    # single settings are notes, below
+    by_hand = [
+        made for made in cluster.by_hand if made.path not in (paths.CONF, paths.UNIT)
+    ]
+    yield from findings(hand_made.reasons(by_hand), level="warning")
+    for name, want in cluster.desired.items():
+        explained = {made.path for made in by_hand if made.reason.host == name}
+        changes = [
+            str(change).replace("; ", ", ")
+            for change in diff(desired.resources(want), want.facts)
+            if change.resource != Enabled() and change.resource.path not in explained
+        ]
+        if changes:
+            yield Finding(
+                "warning",
+                f"differs from config.yaml: {first_and_count(changes)}",
+                name,
+                "inv deploy; inv deploy --dry-run shows all changes",
+            )
+        elif (
+            want.facts.is_running
+            and not explained
+            and (reason := desired.restart_reason(want))
+        ):
+            yield Finding(
+                "warning",
+                f"etcd has not been restarted since a change: {reason}",
+                name,
+                "inv restart",
+            )
+        yield from findings(hand_edits.find(cluster.config, want.facts), level="note")
+    if cluster.desired:
+        yield f"{count(len(cluster.desired), 'host')} as in config.yaml"

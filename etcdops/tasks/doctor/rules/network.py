@@ -1,0 +1,187 @@
+"""What is wrong between the hosts, told from their connections to each other.
+
+A connection has two ends, and every host tries all others. So what several connections
+have in common shows which host, or which way between two, is to blame.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from itertools import chain
+
+from etcdops import paths
+from etcdops.formats.etcd import quorum_and_leader
+from etcdops.remote.firewall import closed_ports
+from etcdops.remote.firewall.host_ports import Connection
+from etcdops.remote.firewall.rules import due_commands
+from etcdops.remote.hosts import refusals
+from etcdops.tasks.doctor.checkup import Checkup, HostCheckup
+from etcdops.tasks.doctor.rules import certificates
+from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
+
+Link = tuple[str, str]  # two members, in the order of their names
+
+
+def bad_links(cluster: Checkup, *states: str) -> list[Link]:
+    """The pairs of hosts between which some connection is blocked or loses packets."""
+    return sorted(
+        {
+            (min(name, other), max(name, other))
+            for name, other, connection in _connections(cluster)
+            if connection.state in (states or ("blocked", "lossy"))
+        }
+    )
+
+
+def lost_packets(cluster: Checkup) -> Iterator[Finding]:
+    """Small packets arrive, and large ones do not: writes of large values time out."""
+    if links := bad_links(cluster, "lossy"):
+        where = ", ".join(f"{one} and {other}" for one, other in links)
+        yield Finding(
+            "error",
+            f"large packets get lost between {where}, although they connect",
+            hint="set the same MTU on the whole way, and let ICMP through every"
+            f" firewall{until_then(cluster, links)}",
+        )
+
+
+def slow_host(cluster: Checkup, limit: float) -> Iterator[Finding]:
+    """The one host that answers every other one only after ``limit`` seconds, while
+    these answer each other sooner."""
+    answers = [
+        # half of the time is for opening the connection
+        (name, other, connection.seconds / 2)
+        for name, other, connection in _connections(cluster)
+        if connection.seconds is not None
+    ]
+    for name in cluster.hosts:
+        own = [seconds for _, target, seconds in answers if target == name]
+        others = [seconds for *ends, seconds in answers if name not in ends]
+        if own and others and min(own) > limit > max(others):
+            yield Finding(
+                "warning",
+                f"answers the other hosts after {1000 * min(own):.0f} ms or more, and"
+                f" these answer each other within {1000 * max(others):.0f} ms",
+                name,
+                "check the network and the load of this host"
+                f"{until_then(cluster, [[name]])}",
+            )
+
+
+def until_then(cluster: Checkup, trouble: Iterable[Iterable[str]]) -> str:
+    """What helps until the network is mended: another leader, if that one has less
+    ``trouble``. Each trouble is the names of the members that have it."""
+    count = Counter(chain.from_iterable(trouble))
+    views = cluster.views
+    leader = quorum_and_leader.find_leader(views)
+    best = min(quorum_and_leader.voters(views), key=count.__getitem__, default=leader)
+    return (
+        f"; until then: inv move-leader {best}" if count[leader] > count[best] else ""
+    )
+
+
+def _connections(cluster: Checkup) -> Iterator[tuple[str, str, Connection]]:
+    """From each host to each other one that answers."""
+    for name, host in cluster.hosts.items():
+        for (other, _), connection in host.connections.items():
+            if other in cluster.hosts:
+                yield name, other, connection
+
+
+def reach(cluster: Checkup) -> FindingsAndSummary:
+    """Ports that another member cannot reach because of a firewall, now or after a
+    boot.
+
+    Whether etcd runs there does not matter.
+    """
+    settings = cluster.config.cluster
+    ports = f"{settings.client_port} and {settings.peer_port}"
+    for name, host in cluster.hosts.items():
+        yield from _blocked(cluster, host)
+        yield from _firewall_rules(cluster, host)
+        yield from _unnamed_sources(cluster, host)
+        if len(cluster.hosts.names) > 1 and all(
+            connection.state == "unseen" for connection in host.connections.values()
+        ):
+            yield Finding(
+                "note",
+                "its connections to the other hosts could not be tested: it does not"
+                " find them by name, or has no bash with /dev/tcp",
+                name,
+                f"test ports {ports} of the others from this host by hand",
+            )
+    yield from lost_packets(cluster)
+    if len(cluster.hosts) > 1:
+        yield f"all hosts reach each other on ports {ports}"
+    elif cluster.hosts and len(cluster.config.members) == 1:
+        yield "there is no other host to reach"
+
+
+def _blocked(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
+    config = cluster.config
+    for (other, port), connection in host.connections.items():
+        # the rule "hosts" reports those that do not answer
+        if connection.state != "blocked" or other not in cluster.hosts:
+            continue
+        ports = cluster.hosts[other].ports
+        if cluster.is_new and closed_ports.lacks_rules(config, other, ports):
+            continue
+        is_peer = port == config.member(other).for_peers.port
+        way = closed_ports.way_to_open(config, ports, (other, port), [host.name])
+        yield Finding(
+            "error" if is_peer else "warning",
+            f"cannot reach {other} on port {port}: {connection.why}",
+            host.name,
+            way.replace("that host", other) + until_then(cluster, bad_links(cluster)),
+        )
+
+
+def _firewall_rules(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
+    """What only the rules show, and no connection from another member."""
+    config = cluster.config
+    name = host.name
+    if host.is_firewall_unread:
+        hint = "on that host: firewall-cmd --list-all-zones"
+        yield Finding("warning", "firewalld does not list its rules", name, hint)
+    if host.firewall is None:
+        return
+    due = due_commands(config, name, host.firewall, host.resolved)
+    if due.add or due.remove:
+        yield Finding(
+            "note" if cluster.is_new else "warning",
+            f"the rules of {host.firewall.name} are not yet as config.yaml says",
+            name,
+            "inv deploy changes them",
+        )
+        if cluster.is_new:
+            return
+    if len(config.members) == 1:
+        closed = closed_ports.find(config, {name: host.ports})
+        yield from findings(port.reason for port in closed)
+    yield from findings(closed_ports.after_boot(config, name, host.ports))
+
+
+def _unnamed_sources(cluster: Checkup, host: HostCheckup) -> Iterator[Finding]:
+    """Addresses from which it connects to other members, and which its certificate will
+    not name: they reject it."""
+    config = cluster.config
+    member = config.member(host.name)
+    if not config.cluster.tls:
+        return
+    own = certificates.read(host.certificates.get(paths.PEER, ""))
+    known = {*config.pki.names_for(member), *(own.sans if own else ())}
+    # etcd also accepts an address for which a DNS name stands
+    for fact in cluster.hosts.values():
+        for dns_name in member.dns_names:
+            known.update(fact.resolved.get(dns_name, ()))
+    sources = {
+        other: source
+        for (other, port), source in host.sources.items()
+        if port == config.member(other).for_peers.port
+    }
+    yield from findings(
+        refusals.tls.connects_from_unnamed_address(
+            host.name, sources, known, "inv deploy"
+        )
+    )

@@ -1,0 +1,117 @@
+"""Rules about the releases of etcd that the members run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from etcdops import paths
+from etcdops.formats.etcd import cluster_health
+from etcdops.formats.etcd.known_bugs import (
+    ENDED,
+    data_loss_bug,
+    known_bugs,
+    lesser_bugs,
+)
+from etcdops.formats.etcd.releases import architecture, minor, parse_version
+from etcdops.formats.etcd.runtime import KubeadmPods
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.resources import Release
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
+
+
+def version(cluster: Checkup) -> FindingsAndSummary:
+    """Members that do not run the installed release, or not all the same, and a
+    downgrade that is not finished."""
+    running = cluster.versions
+    for name, number in running.items():
+        fact = cluster.hosts[name]
+        for changed in refusals.release.changed_since_adopt(fact):
+            yield Finding("warning", changed.message, name, "inv adopt")
+        current = fact.paths.get(paths.CURRENT)
+        if current and current.target != number:
+            way = "inv deploy" if current.target in fact.overwritten else "inv restart"
+            yield Finding(
+                "warning",
+                f"runs etcd {number}, but {current.target} is installed",
+                name,
+                way,
+            )
+    if downgrade := cluster_health.unfinished_downgrade(cluster.views):
+        yield from findings([downgrade], level="warning")
+    elif len(set(running.values())) > 1 and not any(
+        cluster.hosts[name].overwritten for name in running
+    ):
+        shown = ", ".join(f"{name}: {number}" for name, number in running.items())
+        newest = max(running.values(), key=parse_version)
+        yield Finding(
+            "warning",
+            f"the members run different releases ({shown})",
+            hint="to finish an upgrade that was interrupted:"
+            f" inv upgrade --to={newest}; otherwise: inv deploy",
+        )
+    if cluster.is_new:
+        yield f"inv deploy will install {cluster.config.cluster.version}"
+    elif running:
+        yield f"{min(running.values())} is installed and runs"
+
+
+def release(cluster: Checkup) -> FindingsAndSummary:
+    """Known bugs of the releases that run, or of the one in config.yaml if none
+    runs."""
+    wanted = cluster.config.cluster
+    running = set(cluster.versions.values())
+    yield from findings(
+        refusals.release.known_bad_release(cluster.config, cluster.hosts)
+    )
+    for number in sorted(running or {wanted.version}, key=parse_version):
+        bugs = known_bugs(number, wanted.settings)
+        lesser = lesser_bugs(number)
+        if data_loss := data_loss_bug(number):
+            bugs = ()
+            lesser = []
+            if running:
+                way = f"to the newest release of {minor(number)}"
+                yield Finding(
+                    "error",
+                    f"etcd {number} {data_loss}",
+                    hint=f"inv upgrade --to=RELEASE, {way}",
+                )
+        way = "inv upgrade" if running else "inv config cluster.version"
+        if manager := cluster.runtime.manager:
+            way = f"let {manager} run"
+        # one release that has none of them
+        fixes = [bug.fixed_in for bug in (*bugs, *lesser)]
+        fixed_in = max(fixes, key=parse_version, default="")
+        for bug in (*bugs, *lesser):
+            yield Finding(
+                "note" if bug in lesser else "warning",
+                f"etcd {number} {bug.what}",
+                hint=f"{way} {fixed_in}, or newer",
+            )
+        if ended := ENDED.get(minor(number)):
+            yield Finding(
+                "note",
+                ended,
+                hint="inv upgrade --to=RELEASE --plan shows the way to a newer one",
+            )
+    yield from findings(cluster.release_errors)
+    yield from _download_before_restore(cluster)
+    yield "no known problem"
+
+
+def _download_before_restore(cluster: Checkup) -> Iterator[Finding]:
+    """Hosts of kubeadm that have etcd's binaries only in its container."""
+    release = cluster.config.release
+    number = cluster.config.cluster.version
+    for name, fact in cluster.hosts.items():
+        wanted = Release(number, release.sha256_for(architecture(fact.machine)))
+        is_pod = isinstance(fact.runtime, KubeadmPods)
+        if is_pod and wanted.why(fact) and not release.archive:
+            yield Finding(
+                "note",
+                f"a restore would first download etcd {number}",
+                name,
+                "inv adopt copies it out of the container; if that has no etcdutl, save"
+                " the archive here, and name it in release.archive",
+            )

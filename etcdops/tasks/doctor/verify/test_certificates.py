@@ -1,0 +1,219 @@
+"""Which certificates the members serve, which clients they let in, and which keys are
+on the hosts."""
+
+from __future__ import annotations
+
+import re
+import ssl
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
+from testinfra.host import Host
+
+from etcdops.config.settings import Config, Member
+from etcdops.config.types import HostPort
+from etcdops.pki.ca import CA, LeafRequest
+from etcdops.pki.folder import CLIENTS, REVOKED
+from etcdops.pki.read_certificate import (
+    extension,
+    inspect,
+    read_certificate,
+    wrong_dates,
+)
+from etcdops.remote import ssh
+from etcdops.remote.cluster import handshake
+from etcdops.tasks.doctor.checkup import get_by_http
+
+Connect = Callable[..., handshake.Served]
+SSL = "/etc/etcd/ssl"
+# what `find` shows of the folder: mode, owner, name, and what a link leads to
+FILES = {
+    "drwxr-x--- root:etcd",
+    "-rw-r--r-- root:root ca.pem",
+    "-rw-r--r-- root:root peer-ca.pem",
+    "-rw-r--r-- root:root trust.env",
+    "-rw------- etcd:etcd client.pem",
+    "-rw------- etcd:etcd peer.pem",
+    "-rw------- etcd:etcd server.pem",
+    "lrwxrwxrwx root:root client-key.pem client.pem",
+    "lrwxrwxrwx root:root peer-key.pem peer.pem",
+    "lrwxrwxrwx root:root server-key.pem server.pem",
+}
+ROLES = ("server", "peer")
+HEALTH = b"GET /health HTTP/1.0\r\n\r\n"
+
+
+def place(member: Member, role: str) -> HostPort:
+    return member.for_peers if role == "peer" else member.for_clients
+
+
+def own_pair(pki: Path, member: Member, role: str) -> Path:
+    """The certificate and the key with which a port of this role lets us in, without
+    their endings."""
+    return pki / "members" / member.name / "peer" if role == "peer" else pki / "client"
+
+
+def authority(pki: Path, role: str) -> str:
+    """The CA that has signed the certificate of this port."""
+    path = pki / ("peer-ca.pem" if role == "peer" else "ca.pem")
+    # the user's own CA signs for both
+    return (path if path.exists() else pki / "ca.pem").read_text()
+
+
+@pytest.fixture
+def connect(shell: ssh.Host, member: Member, pki: Path, role: str) -> Connect:
+    """Connect to the port of this role with a certificate and its key."""
+
+    def connect(pair: Path, at: HostPort | None = None) -> handshake.Served:
+        return handshake.check_access(
+            shell,
+            at or place(member, role),
+            pair,
+            authority(pki, role),
+            as_peer=role == "peer",
+        )
+
+    return connect
+
+
+@pytest.fixture(scope="session")
+def unknown_client(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A client certificate like the operator's, from a CA that no member trusts."""
+    now = datetime.now(UTC)
+    day = timedelta(days=1)
+    ca = CA.create("etcd client CA", "ecdsa-p256", day, now)
+    pair = ca.issue(LeafRequest("client", "root"), "ecdsa-p256", day, now).pem
+    folder = tmp_path_factory.mktemp("unknown_client")
+    for name in ("client.pem", "client-key.pem"):
+        (folder / name).write_bytes(pair)
+    return folder / "client"
+
+
+def test_folder(host: Host) -> None:
+    listing = host.check_output(f"find {SSL} -printf '%M %u:%g %P %l\n'")
+    expected = set(FILES)
+    # older members do not use it
+    if host.file("/etc/etcd/etcd.conf").contains(f"{SSL}/{REVOKED}"):
+        expected.add(f"-rw-r--r-- root:root {REVOKED}")
+    assert {line.strip() for line in listing.splitlines()} == expected
+
+
+# the peer port only listens at the member's address
+@pytest.mark.parametrize(
+    ("role", "local"), [("server", False), ("server", True), ("peer", False)]
+)
+def test_served_certificate(
+    connect: Connect,
+    config: Config,
+    pki: Path,
+    member: Member,
+    host: Host,
+    role: str,
+    local: bool,
+) -> None:
+    """It is the one on the disk, from the right CA, and for each name and address that
+    clients use."""
+    at = member.on_its_host if local else None
+    # checks chain and address
+    answer = connect(own_pair(pki, member, role), at)
+    assert answer == handshake.Served(answer.certificate)
+    served = read_certificate(answer.certificate.encode())
+    issued = pki / "members" / member.name / f"{role}.pem"
+    assert served == read_certificate(host.file(f"{SSL}/{role}.pem").content)
+    assert served == read_certificate(issued.read_bytes())
+    assert wrong_dates(served, datetime.now(UTC)) == ""
+    assert served.subject.rfc4514_string() == f"CN={member.name}"
+    configured = set(config.pki.names_for(member))
+    names = set(inspect(answer.certificate.encode()).sans)
+    assert {member.name.lower(), "localhost", "127.0.0.1", "::1", *configured} <= names
+    others = {other.address for other in config.members} - configured
+    assert not names & others
+    usages = extension(served, x509.ExtendedKeyUsage)
+    assert set(usages or ()) == {Usage.SERVER_AUTH, Usage.CLIENT_AUTH}
+    constraints = extension(served, x509.BasicConstraints)
+    assert constraints and not constraints.ca
+
+
+def test_operator_gets_in(shell: ssh.Host, member: Member, pki: Path) -> None:
+    answer = handshake.request(
+        shell, member.for_clients, pki / "client", authority(pki, "server"), HEALTH
+    )
+    assert answer.startswith(b"HTTP/1.0 200 ")
+    assert b'"health":"true"' in answer
+
+
+# the latter from a Go before 1.21
+UNKNOWN = {"unknown ca", "bad certificate"}
+NONE = {"certificate required", "bad certificate"}
+
+
+@pytest.mark.parametrize("role", ROLES)
+def test_others_are_refused(
+    connect: Connect, unknown_client: Path, member: Member, pki: Path, role: str
+) -> None:
+    """Who has no certificate, or one of an unknown CA; a client is no peer, and a peer
+    is no client."""
+    assert connect(pki / "none").refusal in NONE
+    assert connect(unknown_client).refusal in UNKNOWN
+    # else one CA that the user brought signs for both
+    if (pki / "peer-ca.pem").exists():
+        other = "server" if role == "peer" else "peer"
+        assert connect(own_pair(pki, member, other)).refusal in UNKNOWN
+
+
+@pytest.mark.parametrize("role", ROLES)
+def test_plain_http_is_refused(shell: ssh.Host, member: Member, role: str) -> None:
+    assert get_by_http(shell, place(member, role).url("http"), "/version") == ""
+
+
+@pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
+@pytest.mark.parametrize("role", ROLES)
+def test_old_tls_is_refused(
+    shell: ssh.Host, member: Member, pki: Path, role: str
+) -> None:
+    context = handshake.client_context(own_pair(pki, member, role))
+    context.set_ciphers("ALL:@SECLEVEL=0")
+    context.minimum_version = ssl.TLSVersion.TLSv1
+    context.maximum_version = ssl.TLSVersion.TLSv1_1
+    answer = handshake.try_connection(shell, place(member, role), context)
+    assert answer.refusal == "protocol version"
+
+
+KEY = re.compile(rb"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.+?-----END \1-----", re.DOTALL)
+
+
+def public(pem: bytes) -> bytes | None:
+    """The public key of a private key, to compare keys; None for one with a password or
+    of an unknown kind."""
+    try:
+        key = serialization.load_pem_private_key(pem, None)
+    except (TypeError, ValueError, UnsupportedAlgorithm):
+        return None
+    return key.public_key().public_bytes(
+        serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
+    )
+
+
+def test_host_holds_its_own_keys_and_no_others(
+    pki: Path, member: Member, host: Host
+) -> None:
+    """No folder of the host has the key of a CA, of the operator or of another member;
+    applications may run there."""
+    places = "/etc /opt /root /home /srv /tmp /var/tmp /usr/local /var/lib/etcd"
+    files = host.check_output(
+        f"find {places} -xdev -type f -size -64k -exec grep -lI 'BEGIN .*PRIVATE KEY'"
+        " {} + 2>/dev/null; true"
+    ).splitlines()
+    assert {f"{SSL}/server.pem", f"{SSL}/peer.pem"} <= set(files)
+    allowed = {pki / "members" / member.name, *(pki / CLIENTS).glob("*")}
+    keys = [path for path in pki.rglob("*-key.pem") if path.parent not in allowed]
+    forbidden = {public(path.read_bytes()) for path in keys} - {None}
+    for path in files:
+        for key in KEY.finditer(host.file(path).content):
+            assert public(key[0]) not in forbidden, path

@@ -1,0 +1,208 @@
+"""What must be true on the host of every member: files, service, ports and sandbox."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+from testinfra.host import Host
+
+from etcdops.config.settings import Config, Member
+from etcdops.config.types import HostPort
+from etcdops.formats.etcd.releases import programs
+from etcdops.remote import ssh
+from etcdops.remote.hosts.facts import different_names
+from etcdops.remote.hosts.script_report import parse_conf
+from etcdops.tasks.doctor.checkup import get_by_http
+
+# the mode and the owner of each, as `stat` shows them
+FILES = {
+    "/etc/etcd": "drwxr-xr-x root:root",
+    "/etc/etcd/etcd.conf": "-rw-r--r-- root:root",
+    "/etc/etcd/identity.json": "-rw-r--r-- root:root",
+    "/etc/systemd/system/etcd.service": "-rw-r--r-- root:root",
+    "/var/lib/etcd": "drwx------ etcd:etcd",
+    "/var/lib/etcd/default.etcd": "drwx------ etcd:etcd",
+    "/var/lib/etcd/default.etcd/member/wal/.": "drwx------ etcd:etcd",
+    "/opt/etcd": "drwxr-xr-x root:root",
+}
+
+
+def process(host: Host) -> str:
+    return str(
+        host.check_output("systemctl show etcd.service --property=MainPID --value")
+    )
+
+
+def mode_and_owner(host: Host, path: str) -> str:
+    return str(host.check_output(f"stat -c '%A %U:%G' {path}"))
+
+
+@pytest.mark.parametrize("path", FILES)
+def test_file(host: Host, path: str) -> None:
+    assert mode_and_owner(host, path) == FILES[path]
+
+
+def test_release(host: Host, config: Config) -> None:
+    version = config.cluster.version
+    assert host.file("/opt/etcd/current").linked_to == f"/opt/etcd/{version}"
+    for program in programs(version):
+        unpacked = f"/opt/etcd/{version}/{program}"
+        assert host.file(f"/usr/local/bin/{program}").linked_to == unpacked
+        assert mode_and_owner(host, unpacked) == "-rwxr-xr-x root:root"
+    assert (
+        host.check_output("readlink /proc/%s/exe", process(host))
+        == f"/opt/etcd/{version}/etcd"
+    )
+    assert f"etcd Version: {version}" in host.check_output(
+        # etcd 3.4 says nothing on aarch64 without this variable
+        "env ETCD_UNSUPPORTED_ARCH=arm64 /usr/local/bin/etcd --version"
+    )
+    assert f"etcdctl version: {version}" in host.check_output(
+        "/usr/local/bin/etcdctl version"
+    )
+
+
+def test_nobody_but_root_can_change_what_runs(host: Host) -> None:
+    managed = "/opt/etcd /etc/etcd /usr/local/bin /etc/systemd/system/etcd.service"
+    assert host.check_output(f"find {managed} -perm /022 ! -type l") == ""
+    assert host.check_output("find /opt/etcd /usr/local/bin ! -user root") == ""
+
+
+def test_nothing_half_written(host: Host) -> None:
+    places = "/etc/etcd /etc/systemd/system /opt/etcd /usr/local/bin /var/lib/etcd"
+    assert host.check_output(f"find {places} -name '*.etcdops-new'") == ""
+    assert (
+        host.check_output("find /var/lib /run /tmp -maxdepth 1 -name '*etcdops.*'")
+        == ""
+    )
+
+
+def test_account_is_for_nothing_else(host: Host) -> None:
+    account = host.user("etcd")
+    assert account.shell in {"/usr/sbin/nologin", "/sbin/nologin", "/bin/false"}
+    assert account.uid < 1000
+    assert account.password in {"!", "!!", "!*", "*"}
+
+
+def test_service(host: Host) -> None:
+    service = host.service("etcd")
+    assert service.is_valid
+    assert service.is_enabled
+    assert service.is_running
+    shown = host.check_output(
+        "systemctl show etcd.service --property=NeedDaemonReload,FragmentPath"
+    )
+    assert set(shown.splitlines()) == {
+        "NeedDaemonReload=no",
+        "FragmentPath=/etc/systemd/system/etcd.service",
+    }
+
+
+def test_process_has_no_rights(host: Host) -> None:
+    """As the kernel reports it, whatever the unit says."""
+    pid = process(host)
+    uid = host.user("etcd").uid
+    status = host.file(f"/proc/{pid}/status").content_string.splitlines()
+    assert {
+        f"Uid:\t{uid}\t{uid}\t{uid}\t{uid}",
+        "CapEff:\t0000000000000000",
+        "CapBnd:\t0000000000000000",
+        "NoNewPrivs:\t1",
+        "Seccomp:\t2",
+    } <= set(status)
+    mounts = host.check_output("cat /proc/%s/mounts", pid).splitlines()
+    options = {line.split()[1]: line.split()[3].split(",") for line in mounts}
+    assert "ro" in options["/"]
+    assert "rw" in options["/var/lib/etcd"]
+
+
+def test_sandbox(host: Host) -> None:
+    said = host.check_output("systemd-analyze security --no-pager etcd.service")
+    match = re.search(r"Overall exposure level for etcd\.service: ([0-9.]+)", said)
+    assert match, said
+    assert float(match[1]) <= 2.5
+
+
+def metrics_urls(config: Config, member: Member) -> list[str]:
+    return config.cluster.settings_of(member)["listen-metrics-urls"].split(",")
+
+
+def test_ports(host: Host, config: Config, member: Member) -> None:
+    """Clients connect at the member's address or on the host, peers only at the
+    address; metrics as in config.yaml."""
+    urls = [
+        *member.client_listeners(["http"]),
+        member.peer_listener("http"),
+        *metrics_urls(config, member),
+    ]
+    # the kernel's word for all addresses
+    wanted = {
+        re.sub(r"^(0\.0\.0\.0|\[::\]):", "*:", str(HostPort.of(url))) for url in urls
+    }
+    ports = {address.rpartition(":")[2] for address in wanted}
+    listing = host.check_output("ss -H -l -t -n").replace("0.0.0.0:", "*:")
+    addresses = {line.split()[3] for line in listing.splitlines()}
+    assert wanted == {
+        address for address in addresses if address.rpartition(":")[2] in ports
+    }
+
+
+def test_figures_are_served_on_the_host(shell: ssh.Host, config: Config) -> None:
+    answer = get_by_http(shell, metrics_urls(config, shell.member)[0], "/metrics")
+    assert "etcd_server_has_leader 1" in answer
+
+
+def test_every_setting_was_taken(host: Host) -> None:
+    """etcd only warns of a variable that it does not know."""
+    invocation = host.check_output(
+        "systemctl show etcd.service --property=InvocationID --value"
+    )
+    said = host.check_output(
+        "journalctl --no-pager --output=cat _SYSTEMD_INVOCATION_ID=%s", invocation
+    )
+    assert "unrecognized environment variable" not in said
+    environment = host.check_output("tr '\\0' '\\n' </proc/%s/environ", process(host))
+    started = dict(
+        line.split("=", 1)
+        for line in environment.splitlines()
+        if line.startswith("ETCD_")
+    )
+    written = parse_conf(host.file("/etc/etcd/etcd.conf").content_string)
+    different = {
+        name for name in different_names(started, written) if name.startswith("ETCD_")
+    }
+    # etcd reads these only at its first start, and both change later.
+    assert different <= {"ETCD_INITIAL_CLUSTER", "ETCD_INITIAL_CLUSTER_STATE"}
+    assert written["ETCD_INITIAL_CLUSTER_STATE"] == "existing"
+
+
+def test_members_are_of_one_cluster(hosts: dict[str, Host], config: Config) -> None:
+    clusters = set()
+    members = set()
+    for name, host in hosts.items():
+        identity = json.loads(host.file("/etc/etcd/identity.json").content_string)
+        assert (identity["cluster"], identity["name"]) == (config.cluster.name, name)
+        clusters.add((identity["cluster_id"], identity["token"]))
+        members.add(identity["member_id"])
+        conf = host.file("/etc/etcd/etcd.conf").content_string
+        assert f'ETCD_INITIAL_CLUSTER_TOKEN="{identity["token"]}"' in conf
+    assert (len(clusters), len(members)) == (1, len(hosts))
+
+
+def test_member_whose_data_is_gone_does_not_start(host: Host) -> None:
+    """Only the unit is read: systemd starts a member that has joined only if it has its
+    write-ahead log, and not during an unfinished restore."""
+    unit = host.check_output("systemctl cat etcd.service").splitlines()
+    member = "/var/lib/etcd/default.etcd/member"
+    has_data = f"AssertPathExistsGlob=|{member}/wal/*.wal"
+    commands = [line for line in unit if line.startswith("ExecStartPre=")]
+    if any(f"ls {member}/wal/*.wal" in line for line in commands):  # with wal_dir
+        has_data = f"AssertPathExists=|{member}/snap"
+    # the drop-in of a member that was adopted repeats them
+    assert [line for line in dict.fromkeys(unit) if line.startswith("Assert")] == [
+        has_data,
+        "AssertPathExists=|!/etc/etcd/identity.json",
+        "AssertPathExists=!/var/lib/etcd/restoring",
+    ]

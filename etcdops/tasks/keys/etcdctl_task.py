@@ -1,0 +1,124 @@
+"""etcdctl and watch: pass a command on to etcdctl on a host, and its output back."""
+
+from __future__ import annotations
+
+import codecs
+import os
+import shlex
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from getpass import getpass
+from typing import BinaryIO
+
+from etcdops.errors import (
+    UsageError,
+)
+from etcdops.output import printable, sign_of_life
+from etcdops.programs import ShellProgram
+from etcdops.remote.cluster.cluster_etcdctl import (
+    LASTING,
+    ONCE,
+    choose_host,
+    run_etcdctl,
+)
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import endless_input
+
+INTERACTIVE = {"-i", "--interactive"}
+# commands of etcdctl that read what their arguments do not have
+READ_STDIN = {"put", "txn", "user", *INTERACTIVE}
+KEEP_ALIVE = ["lease", "keep-alive"]
+DAY = 86400.0  # seconds
+CHUNK = 1 << 16  # bytes
+
+
+def etcdctl(run: Run) -> int:
+    """Run any etcdctl command; its output is passed on as it comes, and its exit code
+    is returned."""
+    if not run.words:
+        raise UsageError("no command for etcdctl", hint="inv etcdctl member list")
+    return _pass_on(run, list(run.words))
+
+
+def watch(run: Run, prefix: str) -> int:
+    """Print each change of the keys that begin with ``prefix``, until Ctrl-C."""
+    words = ["watch", "--prefix", prefix]
+    script = LASTING
+    # etcdctl takes it for a flag, and after -- for a command that it is to run
+    if prefix.startswith("-"):
+        script = LASTING.after(f"export ETCDCTL_WATCH_KEY={shlex.quote(words.pop())}")
+    show = _writer(sys.stdout.buffer)
+    if sys.stdout.isatty():
+        show = _escaping(show)
+    with suppress(KeyboardInterrupt):
+        return _relay(run, words, endless_input(), script, show)
+    return 0
+
+
+def _pass_on(run: Run, words: list[str]) -> int:
+    stdin: bytes | Iterator[bytes] = b""
+    script = ONCE
+    is_lasting = words[0] in ("watch", "lock", "elect") or words[:2] == KEEP_ALIVE
+    if is_lasting and INTERACTIVE.isdisjoint(words):
+        stdin = endless_input()
+        script = LASTING
+    elif READ_STDIN.isdisjoint(words):
+        pass
+    elif not sys.stdin.isatty():
+        stdin = _chunks(sys.stdin.buffer)
+    elif words[:2] == ["user", "passwd"]:
+        # etcdctl has no terminal there, and this one would show what is typed
+        stdin = _new_password(words[2:3])
+        words.append("--interactive=false")
+    return _relay(run, words, stdin, script, _writer(sys.stdout.buffer))
+
+
+def _relay(
+    run: Run,
+    words: list[str],
+    stdin: bytes | Iterator[bytes],
+    script: ShellProgram,
+    show: Callable[[bytes], None],
+) -> int:
+    relay = (show, _writer(sys.stderr.buffer))
+    name = choose_host(run)
+    with sign_of_life.paused():
+        return run_etcdctl(
+            run, name, words, stdin, script=script, relay=relay, timeout=DAY
+        ).rc
+
+
+@sign_of_life.paused()
+def _new_password(user: Sequence[str]) -> bytes:
+    """A line with the password that the user has typed twice."""
+    password = getpass(f"New password of {' '.join(user)}: ")
+    if not password or password != getpass("Again: "):
+        raise UsageError("the passwords differ, or are empty", hint="nothing changed")
+    return f"{password}\n".encode()
+
+
+def _chunks(stream: BinaryIO) -> Iterator[bytes]:
+    """Read without waiting for the end: the writer may wait for an answer first."""
+    while chunk := os.read(stream.fileno(), CHUNK):
+        yield chunk
+
+
+def _writer(stream: BinaryIO) -> Callable[[bytes], None]:
+    def write(chunk: bytes) -> None:
+        stream.write(chunk)
+        stream.flush()
+
+    return write
+
+
+def _escaping(write: Callable[[bytes], None]) -> Callable[[bytes], None]:
+    """``write`` for a terminal, which would obey the control characters in a key."""
+    # a chunk may end in the middle of a character
+    decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace")
+
+    def write_escaped(chunk: bytes) -> None:
+        lines = decoder.decode(chunk).split("\n")
+        write("\n".join(map(printable, lines)).encode())
+
+    return write_escaped

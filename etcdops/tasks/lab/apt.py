@@ -1,0 +1,92 @@
+"""Get packages of other Debian releases, with lists and settings of our own.
+
+The machine's apt stays as it is.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+from etcdops.atomic_file import file_lock
+from etcdops.errors import OpsError
+from etcdops.tasks.lab import debian
+from etcdops.tasks.lab.cache import CACHE
+from etcdops.tasks.lab.process import run
+
+# etcd 3.4.23, 3.5.16, and whatever comes next
+SUITES = ("bookworm", "trixie", "testing")
+DAY = 86400.0
+UPDATE_SECONDS = 120.0
+
+FOLDER = CACHE / "apt"
+_FRESH = "fresh"  # this file is as old as the lists
+
+# Without the hooks and preferences of the machine.
+_CONF = """\
+#clear APT::Update;
+#clear APT::Default-Release;
+APT::Update::List-Cleanup "true";
+Dir::State "{folder}";
+Dir::State::lists "{folder}/lists";
+Dir::State::status "{folder}/status";
+Dir::Cache "{folder}";
+Dir::Cache::pkgcache "pkgcache.bin";
+Dir::Cache::archives "{folder}/archives";
+Dir::Etc::sourcelist "/dev/null";
+Dir::Etc::sourceparts "{folder}/sources";
+Dir::Etc::preferences "/dev/null";
+Dir::Etc::preferencesparts "{folder}/none";
+Acquire::Languages "none";
+Acquire::AllowReleaseInfoChange "true";
+"""
+
+
+def versions(package: str) -> list[str]:
+    """The versions of ``package`` in ``SUITES``.
+
+    ``OpsError`` if no mirror answers or this machine is neither Debian nor Ubuntu.
+    """
+    said = run(["apt-cache", f"--config-file={_conf()}", "madison", package])
+    return [line.split("|")[1].strip() for line in said.splitlines()]
+
+
+def fetch(packages: Iterable[str], folder: Path) -> None:
+    """Download packages (``NAME=VERSION`` or ``NAME/SUITE``) into ``folder``."""
+    try:
+        download = ["apt-get", f"--config-file={_conf()}", "download", *packages]
+        run(["env", f"--chdir={folder}", *download], seconds=300)
+    except OpsError:
+        # the mirror may have newer packages than the lists say
+        (FOLDER / _FRESH).unlink(missing_ok=True)
+        raise
+
+
+def _conf() -> Path:
+    """Write an apt.conf for ``SUITES``, and update the lists once a day."""
+    FOLDER.mkdir(parents=True, exist_ok=True)
+    conf = FOLDER / "apt.conf"
+    fresh = FOLDER / _FRESH
+    with file_lock(
+        FOLDER / "lock",
+        UPDATE_SECONDS,
+        "another run has been updating the lab's package lists",
+    ):
+        if not fresh.exists() or time.time() - fresh.stat().st_mtime > DAY:
+            _update(conf)
+            fresh.touch()
+    return conf
+
+
+def _update(conf: Path) -> None:
+    for name in ("lists/partial", "archives/partial", "sources"):
+        (FOLDER / name).mkdir(parents=True, exist_ok=True)
+    (FOLDER / "status").touch()
+    (FOLDER / "sources" / "lab.list").write_text(debian.sources(SUITES))
+    conf.write_text(_CONF.format(folder=FOLDER))
+    try:
+        run(["apt-get", f"--config-file={conf}", "update"], seconds=UPDATE_SECONDS)
+    except OpsError:
+        if not any((FOLDER / "lists").glob("*_Packages*")):
+            raise  # otherwise the mirror only lacks one of the suites

@@ -1,0 +1,77 @@
+"""Decide which engine runs the lab: the one that has a lab already, else the one that
+the user names, else the first that works."""
+
+from __future__ import annotations
+
+import platform
+import shutil
+
+from etcdops.errors import Refused, UsageError
+from etcdops.tasks.lab.containers import Docker, Podman
+from etcdops.tasks.lab.engine import Engine
+from etcdops.tasks.lab.nspawn import Nspawn
+from etcdops.tasks.lab.process import ENVIRONMENT
+
+# The command that installs Podman, for each package manager
+INSTALL = {
+    "apt-get": "sudo apt-get install podman",
+    "dnf": "sudo dnf install podman",
+    "zypper": "sudo zypper install podman",
+    "pacman": "sudo pacman -S podman",
+    "brew": "brew install podman && podman machine init && podman machine start",
+}
+
+
+def choose_engine(name: str = "") -> Engine:
+    """The engine to use. ``Refused`` if none can run hosts, with the reason of the
+    first."""
+    refusals = []
+    for engine in _candidates(name):
+        try:
+            engine.require_usable()
+        except Refused as refusal:
+            refusals.append(refusal)
+        else:
+            return engine
+    if refusals:
+        raise refusals[0]
+    raise Refused(
+        "the lab needs Podman or Docker, and this machine has neither",
+        kind="no-engine",
+        hint=_how_to_install(),
+    )
+
+
+def _candidates(name: str) -> list[Engine]:
+    in_order: list[Engine] = [Nspawn(), Podman(), Docker()]
+    engines = {engine.name: engine for engine in in_order}
+    if name and name not in engines:
+        raise UsageError(
+            f"the lab has no engine '{name}'", hint=f"there are: {', '.join(engines)}"
+        )
+    present = [engine for engine in in_order if engine.is_present()]
+    in_use = next((engine for engine in present if engine.owner_file.exists()), None)
+    if in_use is None:
+        return [engines[name]] if name else present
+    if name and name != in_use.name:
+        raise Refused(
+            f"there is a lab already, and {in_use.name} runs it",
+            kind="lab-of-other-engine",
+            hint=(
+                f"delete it first: inv lab.down; if {in_use.name} does not work any"
+                f" more, delete {in_use.owner_file}"
+            ),
+        )
+    return [in_use]
+
+
+def _how_to_install() -> str:
+    if (platform.system(), platform.machine()) == ("Darwin", "x86_64"):
+        return (
+            "Podman 6 does not run on a Mac with an Intel processor; install Docker:"
+            " https://docs.docker.com/desktop/"
+        )
+    for manager, command in INSTALL.items():
+        if shutil.which(manager, path=ENVIRONMENT["PATH"]):
+            return command
+    return "install Podman: https://podman.io/docs/installation"

@@ -1,0 +1,200 @@
+"""The tasks lab.*: practice hosts, and a demonstration that leaves a cluster with a
+verified backup."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from etcdops import atomic_file, paths
+from etcdops.atomic_file import NewFile
+from etcdops.config.load import load_config
+from etcdops.errors import Refused
+from etcdops.program_name import remember_config
+from etcdops.recovery.repository.timeline_switch import begin_timeline
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.backup.backup import backup
+from etcdops.tasks.backup.verify_backup import verify
+from etcdops.tasks.deploy import deploy
+from etcdops.tasks.keys import key_tasks
+from etcdops.tasks.lab import archives
+from etcdops.tasks.lab.choose_engine import choose_engine
+from etcdops.tasks.lab.engine import LabHost
+from etcdops.tasks.lab.host_kind import KINDS
+from etcdops.tasks.lab.lab import Lab, config_text
+from etcdops.tasks.status import status as health
+
+CONFIG = paths.LAB / "config.yaml"
+COLUMNS = ("name", "address", "power", "release", "kind")  # of ``LabHost``
+
+
+def open_lab(run: Run, engine: str = "") -> Lab:
+    """The lab of this project, which reports its progress through ``run``.
+
+    ``engine`` is the name of one, or '' for the one that fits this machine.
+    """
+    if paths.LAB.exists() and not os.access(paths.LAB, os.W_OK):
+        raise Refused(
+            f"{paths.LAB} belongs to another user, such as root, who has made this lab",
+            kind="lab-of-other-user",
+            hint=(
+                "run the same command with sudo; or delete that lab: sudo inv lab.down;"
+                f" sudo rm -r {shlex.quote(str(paths.LAB))}"
+            ),
+        )
+    return Lab(paths.LAB, run.ui.line, choose_engine(engine))
+
+
+def up(
+    run: Run, count: int, releases: str, *, plain: bool = False, engine: str = ""
+) -> None:
+    """Start so many hosts, and write a config.yaml for them.
+
+    ``releases``: code names of Debian, separated by commas.
+    """
+    lab = open_lab(run, engine)
+    hosts = _up(run, lab, count, re.findall(r"[^\s,]+", releases), plain=plain)
+    run.ui.result(f"to log in to {hosts[0].name}: {_sudo()}{lab.login}")
+    run.ui.result(f"to use these hosts: {_command('deploy')}")
+    listed = load_config(CONFIG).names
+    for host in hosts:
+        if host.name not in listed:
+            add = _command(f"add-member {host.name} {_member_options(host)}")
+            run.ui.result(f"{host.name} is not in this file; {add}")
+
+
+def _member_options(host: LabHost) -> str:
+    """The options with which add-member reaches this host."""
+    options = f"--address={host.address}"
+    if host.is_forwarded:
+        address, port = host.sshd
+        options += f" --ssh={address}:{port}"
+    return options
+
+
+def _sudo() -> str:
+    """What a command needs before it if the files in lab/ belong to root. sudo passes
+    no ETCDOPS_CONFIG on."""
+    return "sudo " if "SUDO_USER" in os.environ and os.geteuid() == 0 else ""
+
+
+def _command(task: str) -> str:
+    """What runs ``task`` on the cluster of the lab."""
+    return f"{_sudo()}inv -f {shlex.quote(str(CONFIG))} {task}"
+
+
+def _up(
+    run: Run, lab: Lab, count: int, releases: Sequence[str] = (), *, plain: bool = False
+) -> Sequence[LabHost]:
+    run.ui.step(f"Start the lab with {lab.engine.name}")
+    fresh = not lab.status()
+    hosts = lab.up(count, releases, ["plain"] if plain else KINDS)
+    if fresh or not CONFIG.exists():
+        _write_config(run, hosts[:count])
+    # status would end with the errors of an earlier lab, and the demonstration with it
+    if fresh:
+        LastRun.path(load_config(CONFIG)).unlink(missing_ok=True)
+    for host in hosts:
+        run.ui.result("  ".join(_row(host).values()))
+    return hosts
+
+
+def _row(host: LabHost) -> dict[str, str]:
+    return {column: getattr(host, column) for column in COLUMNS}
+
+
+def status(run: Run) -> None:
+    rows = [_row(host) for host in open_lab(run).status()]
+
+    def show() -> None:
+        if rows:
+            run.ui.table(("host", *COLUMNS[1:]), [tuple(row.values()) for row in rows])
+        else:
+            run.ui.result("the lab is down: there are no hosts; inv lab.up")
+
+    run.emit(rows, show)
+
+
+def down(run: Run) -> None:
+    open_lab(run).down()
+    run.ui.result("the hosts are deleted; the image and the folder lab/ stay")
+
+
+def off(run: Run, name: str) -> None:
+    open_lab(run).off(name)
+    run.ui.result(f"{name} is off; inv lab.on {name} starts it again")
+
+
+def on(run: Run, name: str) -> None:
+    open_lab(run).on(name)
+    run.ui.result(f"{name} is on and answers")
+
+
+def cut(run: Run, name: str) -> None:
+    open_lab(run).cut(name)
+    run.ui.result(
+        f"{name} runs without a network; inv lab.heal {name} connects it again"
+    )
+
+
+def heal(run: Run, name: str) -> None:
+    open_lab(run).heal(name)
+    run.ui.result(f"{name} is connected to the network again")
+
+
+def demo(run: Run, engine: str = "") -> None:
+    """Start hosts, deploy a cluster, write and read a key, and make and verify a
+    backup: each with the task that users have for it."""
+    lab = open_lab(run, engine)
+    if owner := lab.other_owner:
+        raise Refused(
+            f"the lab on this machine, and the cluster on it, belong to {owner}",
+            hint=(
+                "run this command there; or delete these hosts with inv lab.down, then"
+                " run it here again"
+            ),
+            kind="lab-of-other-checkout",
+        )
+    _up(run, lab, 3)
+    remember_config(str(CONFIG))  # for the commands that the tasks print
+    cluster = Run(CONFIG, run.ui, command=run.command, task="deploy")
+    with cluster.changing("lab.demo"):
+        if deploy.deploy(cluster):
+            # It replaces the cluster of an earlier lab, which may have left backups.
+            begin_timeline(cluster, "lab.demo")
+        health.status(cluster)
+        cluster.ui.step("Write a key, and read it")
+        key_tasks.put(cluster, "/demo/hello", "world")
+        key_tasks.get_all(cluster, "/demo/")
+        backup(cluster)
+        verify(cluster, "latest", with_drill=True)
+    run.ui.result(
+        f"to try the cluster: {_command('status')}; to delete it: {_sudo()}inv lab.down"
+    )
+
+
+def _write_config(run: Run, hosts: Sequence[LabHost]) -> None:
+    run.ui.step("Get the newest etcd that need not be built")
+    version, archive = archives.newest(run.ui.line)
+    run.ui.line(f"etcd {version}")
+    text = config_text(hosts, version, archive)
+    _replace_config(run, text.encode())
+
+
+def _replace_config(run: Run, content: bytes) -> None:
+    """Write config.yaml. One that somebody has changed is kept beside it."""
+    original = CONFIG.with_name(".config.yaml.original")
+    ours = {content, original.read_bytes()} if original.exists() else {content}
+    if CONFIG.exists() and CONFIG.read_bytes() not in ours:
+        kept = CONFIG.with_name(
+            f"config.yaml.before-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
+        )
+        atomic_file.move(CONFIG, kept)
+        run.ui.warn(
+            f"the new hosts get a new {CONFIG}; the changed one is kept as {kept.name}"
+        )
+    atomic_file.write([NewFile(path, content, 0o644) for path in (CONFIG, original)])

@@ -1,0 +1,220 @@
+"""One host of systemd-nspawn: a Debian that boots with systemd, in a container with
+its own network and disk.
+
+A host is a folder. ``upper`` has every file that differs from the base image, so the
+host keeps its state while it is off. ``root`` is both together, and ``console.log`` the
+output of its console.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import uuid
+from dataclasses import dataclass
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
+
+from etcdops.errors import OpsError
+from etcdops.tasks.lab import host_kind, image, network, overlay
+from etcdops.tasks.lab.cgroup import ControlGroup
+from etcdops.tasks.lab.engine import LabHost, Power
+from etcdops.tasks.lab.process import ENVIRONMENT
+
+HOST_KEY = "etc/ssh/ssh_host_ed25519_key"
+
+# Exit code 133 of nspawn: the host asked for a reboot. This machine may have no
+# machined, D-Bus or systemd.
+_RUN = """
+folder=$1 group=$2 bridge=$3
+boot() {
+    systemd-nspawn --boot --directory="$folder/root" --machine="${folder##*/}" \
+        --network-bridge="$bridge" --register=no --keep-unit --link-journal=no \
+        --resolv-conf=off --timezone=off --console=pipe
+}
+echo 0 > "$group/cgroup.procs" || exit
+(while boot; [ $? = 133 ]; do :; done) < /dev/null >> "$folder/console.log" 2>&1 &
+"""
+
+
+@dataclass(frozen=True)
+class Machine(LabHost):
+    """The host with this number in the folder ``hosts``."""
+
+    hosts: Path
+
+    @property
+    def folder(self) -> Path:
+        return self.hosts / self.name
+
+    @property
+    def known_host(self) -> str:
+        key = (self.folder / f"upper/{HOST_KEY}.pub").read_text()
+        addresses = f"{self.address},{network.address6(self.number)}"
+        return " ".join([addresses, *key.split()[:2]])
+
+    @property
+    def address(self) -> str:
+        return network.address(self.number)
+
+    @property
+    def sshd(self) -> tuple[str, int]:
+        return self.address, 22
+
+    @property
+    def power(self) -> Power:
+        if not self._group.populated():
+            return "off"
+        return "on" if network.cables().get(self.name, True) else "cut"
+
+    @property
+    def release(self) -> str:
+        return self._base.name.partition("-")[0]
+
+    @property
+    def kind(self) -> str:
+        file = self.folder / "kind"
+        # a host of an earlier release
+        return file.read_text() if file.exists() else "plain"
+
+    @property
+    def console_hint(self) -> str:
+        return f"see {self.folder}/console.log"
+
+    def create(self, base: Path, kind: str) -> None:
+        """Make the host from the image ``base``, with its own names, addresses and
+        keys."""
+        new = self.hosts / f".{self.name}"
+        overlay.remove(new)
+        _make_folder(new / "upper")
+        overlay.mount(base, new)
+        root = new / "root"
+        second_address = f"{network.IPV4}.{self.number}"
+        files = {**self._identity(), **host_kind.files(kind, base, second_address)}
+        for name, content in files.items():
+            path = root / name
+            _make_folder(path.parent)
+            # a link in the image may lead to a file of this machine
+            path.unlink(missing_ok=True)
+            if isinstance(content, Path):
+                path.symlink_to(content)
+            else:
+                path.write_text(content)
+                path.chmod(0o600 if name == HOST_KEY else 0o644)
+        (new / "base").write_text(str(base))
+        (new / "kind").write_text(kind)
+        new.rename(self.folder)
+
+    def _identity(self) -> dict[str, str]:
+        network_file = (
+            "[Match]\nName=host0\n\n"
+            f"[Network]\nLinkLocalAddressing=no\nAddress={self.address}/24\n"
+        )
+        # no other host can have this address, so do not wait for the test
+        if network.has_ipv6():
+            network_file += (
+                f"\n[Address]\nAddress={network.address6(self.number)}/64\n"
+                "DuplicateAddressDetection=none\n"
+            )
+        private, public = new_ssh_key(self.name)
+        return {
+            HOST_KEY: private,
+            f"{HOST_KEY}.pub": public,
+            "etc/hostname": f"{self.name}\n",
+            "etc/hosts": (
+                f"127.0.0.1\tlocalhost\n127.0.1.1\t{self.name}\n::1\tlocalhost\n"
+            ),
+            "etc/machine-id": f"{uuid.uuid4().hex}\n",
+            "etc/systemd/network/10-lab.network": network_file,
+        }
+
+    def admit(self, public_key: str) -> None:
+        self._mount()
+        for home in image.ACCOUNTS.values():
+            keys = self.folder / "root" / home / ".ssh/authorized_keys"
+            if public_key not in keys.read_text().splitlines():
+                with keys.open("a") as file:
+                    file.write(f"{public_key}\n")
+
+    def start(self) -> None:
+        if self.power == "cut":
+            self.set_cable(plugged=True)
+        if self._group.populated():
+            return
+        self._mount()
+        self._group.create()
+        subprocess.run(
+            ["sh", "-c", _RUN, "sh", self.folder, self._group.folder, network.BRIDGE],
+            env={**ENVIRONMENT, "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"},
+            # the host must go on when this run or its terminal ends
+            start_new_session=True,
+            timeout=10,
+            check=True,
+        )
+
+    def ready(self) -> bool:
+        if not self._group.populated():
+            console = self.folder / "console.log"
+            raise self._did_not_start(console.read_text(errors="replace"))
+        with contextlib.suppress(OSError):
+            routes = Path(f"/proc/{self._group.init()}/net/route").read_text()
+            # to connect before the host has its address would take a second (ARP)
+            return "host0" in routes and self._sshd_answers()
+        return False
+
+    def power_off(self) -> None:
+        self._group.kill()
+        self._group.remove()
+
+    def set_cable(self, *, plugged: bool) -> None:
+        network.set_cable(self.name, plugged=plugged)
+
+    def remove(self) -> None:
+        self.power_off()
+        overlay.remove(self.folder)
+
+    def _mount(self) -> None:
+        if not self._base.is_dir():
+            raise OpsError(
+                f"its base image {self._base} does not exist any more",
+                host=self.name,
+                hint=(
+                    "delete the hosts and make new ones: inv lab.down, then inv lab.up"
+                ),
+            )
+        overlay.mount(self._base, self.folder)
+
+    @property
+    def _base(self) -> Path:
+        return Path((self.folder / "base").read_text())
+
+    @property
+    def _group(self) -> ControlGroup:
+        return ControlGroup(f"{self.hosts.name}/{self.name}")
+
+
+def new_ssh_key(comment: str) -> tuple[str, str]:
+    """The texts of a private key and its public key.
+
+    ssh-keygen would take longer than all else that makes a host.
+    """
+    key = Ed25519PrivateKey.generate()
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+    public = key.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
+    return private.decode(), f"{public.decode()} {comment}\n"
+
+
+def _make_folder(folder: Path) -> None:
+    """Make a folder, and those above it, that every user can read, whatever our umask
+    is."""
+    if not folder.exists():
+        _make_folder(folder.parent)
+        folder.mkdir()
+        folder.chmod(0o755)

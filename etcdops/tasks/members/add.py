@@ -1,0 +1,214 @@
+"""add-member: `etcdctl member add`, and everything around it.
+
+config.yaml is changed last, so that the same command completes an interrupted one.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+from etcdops.config import edit_config
+from etcdops.config.edit_config import Edit
+from etcdops.config.load import member_from_options
+from etcdops.config.settings import Member
+from etcdops.errors import HostsFailed, Refused, UsageError
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import without_quorum
+from etcdops.remote.cluster import revoke_member
+from etcdops.remote.firewall import ports
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.tasks.members import member_list
+from etcdops.tasks.members.join import Join
+from etcdops.tasks.members.member_list import Survey
+
+
+def add_member(run: Run, name: str, address: str, ssh: str) -> None:
+    """Add a member and make it a voter, or leave the cluster as it was."""
+    member, edit = _new_member(run, name, address, ssh)
+    if run.config.names == [name]:
+        raise UsageError(
+            f"{name} is the only member in {run.config.path}",
+            hint="inv deploy starts a cluster",
+        )
+    all_run = run.with_config(edit.config) if edit else run
+    survey = member_list.look(all_run, member.name)
+    if error := survey.facts.errors.get(member.name):
+        raise HostsFailed([error])
+    new_run, survey = without_later_members(all_run, survey, member.name)
+    join = Join.plan(new_run, member, survey, survey.members, edit)
+    _require_healthy(join)
+    _add(join)
+
+
+def next_name(names: Sequence[str]) -> str:
+    """A name that follows the last of ``names``: etcd04 after etcd03.
+
+    ``UsageError`` if they have no numbers at the end.
+    """
+    numbered = re.fullmatch(r"(.*?)(\d+)", names[-1])
+    if not numbered:
+        raise UsageError(
+            "the new member needs a name", hint="inv add-member NAME ADDRESS"
+        )
+    stem, digits = numbered.groups()
+    following = itertools.count(int(digits) + 1)
+    candidates = (f"{stem}{number:0{len(digits)}d}" for number in following)
+    return next(name for name in candidates if name not in names)
+
+
+def without_later_members(run: Run, survey: Survey, name: str) -> tuple[Run, Survey]:
+    """Leave out the members in config.yaml, other than ``name``, that the cluster does
+    not have yet."""
+
+    def is_listed(member: Member) -> bool:
+        known_by = (member.name, member.for_peers.host)
+        return any(member_list.find_any(survey.members, who) for who in known_by)
+
+    later = [
+        member.name
+        for member in run.config.members
+        if member.name != name and not is_listed(member)
+    ]
+    if later:
+        run.ui.line(f"not added now, and not in the cluster yet: {', '.join(later)}")
+    survey = replace(survey, facts=survey.facts.without(later))
+    return run.only([other for other in run.names if other not in later]), survey
+
+
+def _add(join: Join) -> None:
+    run = join.run
+    name = join.name
+    voters = len(run.names)
+    if join.is_done:
+        run.ui.result(
+            f"nothing to do: {name} is a voter, and {run.config.path.name} has it"
+        )
+        return
+    if voters % 2 == 0:
+        run.ui.warn(
+            "an even number of members survives no more failures than one member less:"
+            " an odd number is better"
+        )
+    loss = join.look_at_old_data()
+    effects = [OnClients.INTERRUPTION]
+    if (
+        carry_out(run, _steps(join), lambda: _ask(join, loss), effects=effects)
+        is not None
+    ):
+        run.ui.result(
+            f"{name} is a voter: {voters} members are healthy, and"
+            f" {run.config.path.name} has it"
+        )
+
+
+def _steps(join: Join) -> list[Step]:
+    replaces_keys = join.has_keys_of_former_member
+    revoking = []
+    if replaces_keys:
+        revoking = revoke_member.steps(join.run, join.name, join.other_hosts)
+    firewall = ports.check_and_plan(join.run, join.survey.facts, join.name)
+    return [
+        firewall.add,
+        *revoking,
+        join.certificates(replaces_keys=replaces_keys),
+        join.download(),
+        *join.steps(f"the cluster is as before, without {join.name}"),
+        firewall.sparing(join.run.config, join.survey.members, None).remove,
+    ]
+
+
+def _ask(join: Join, loss: str) -> None:
+    """Ask before something is lost that a person has made, and say what an earlier run
+    has left. ``loss``: what only the data on its host has."""
+    name = join.name
+    entry = join.entry
+    what = ""
+    if entry.mistake and entry.remove_first:
+        what = (
+            f"Member {entry.remove_first.id:x} {entry.mistake}: remove it, and add"
+            f" {name} correctly"
+        )
+    elif entry.clean_first and join.survey.facts[name].view.has_quorum:
+        what = (
+            f"{name} serves in the cluster from before a restore or recovery: stop it,"
+            " and set its data aside, with all that clients have written there since"
+        )
+    elif loss:
+        what = f"{loss}: set that data aside"
+    elif entry.listed or entry.remove_first:
+        join.run.ui.line(
+            f"an earlier run has begun to add {name}; this run finishes it"
+        )
+    if what:
+        join.run.confirm(what, join.survey.facts)
+
+
+def _new_member(
+    run: Run, name: str, address: str, ssh: str
+) -> tuple[Member, Edit | None]:
+    """The new member, and the edit that adds it to config.yaml; None if it is there
+    already."""
+    if name not in run.config.names:
+        if not address:
+            raise UsageError(
+                f"the address of {name} is missing",
+                hint=f"inv add-member {name} ADDRESS",
+            )
+        if all(member.peer_address for member in run.config.members):
+            raise UsageError(
+                f"the other members have a peer_address, and {name} needs one, too",
+                hint=(
+                    f"write {name} with both addresses into {run.config.path.name},"
+                    f" then: inv add-member {name}"
+                ),
+            )
+        member = member_from_options(run.config.cluster, name, address, ssh)
+        return member, edit_config.add_member(run.config, member)
+    known = run.config.member(name)
+    given = member_from_options(run.config.cluster, name, address or known.address, ssh)
+    is_same_sshd = given.ssh in ("", known.ssh) and given.port in (0, known.port)
+    if given.address != known.address or not is_same_sshd:
+        raise UsageError(
+            f"{name} is in {run.config.path} already, at {known.address}",
+            hint=(
+                "choose another name; or, if its host has a new address: inv"
+                " move-member; if it is lost: inv replace-member"
+            ),
+        )
+    return known, None
+
+
+def _require_healthy(join: Join) -> None:
+    """``Refused`` unless all old members are healthy; a full quota does not matter.
+
+    etcd itself adds no member while one is down. A lost member has to be replaced
+    instead.
+    """
+    own_ids = {
+        listed.id for listed in (join.entry.listed, join.entry.remove_first) if listed
+    }
+
+    def without_new(view: View) -> View:
+        members = tuple(
+            member for member in view.members or () if member.id not in own_ids
+        )
+        return replace(view.without_nospace(), members=members or None)
+
+    views = join.survey.views.without([join.name])
+    old = [name for name in join.run.names if name != join.name]
+    health = check_health(old, views.map(without_new))
+    if not health:
+        lost = without_quorum(views)
+        replacing = [f"if {name} is lost: inv replace-member {name}" for name in lost]
+        ways = ["inv start", *replacing] if lost else ["inv status"]
+        raise Refused(
+            f"a member can only be added to a healthy cluster: {health}",
+            hint=health.hint(*ways),
+            kind="unhealthy",
+        )

@@ -1,0 +1,149 @@
+"""Remove a member from its host, so that it cannot start again.
+
+Its data is kept there, in a folder of its own.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from etcdops import paths, programs
+from etcdops.config.settings import Config
+from etcdops.errors import HostsFailed, cause
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.facts import HostFacts, UnitFact
+from etcdops.remote.runs.run import Run
+
+# identity.json is removed last: as long as it is there, the unit does not start etcd
+# without data.
+MEMBER_FILES = (
+    paths.UNIT,
+    paths.GUARD,
+    paths.CONF,
+    paths.SERVER_KEY,
+    paths.SERVER,
+    paths.PEER_KEY,
+    paths.PEER,
+    paths.CLIENT_KEY,
+    paths.CLIENT,
+    paths.CLIENT_CA,
+    paths.PEER_CA,
+    paths.TRUST,
+    paths.REVOKED,
+    *paths.TIMES_FILES,
+    paths.IDENTITY,
+)
+# Not all of /etc/etcd: on a host that was adopted, other programs may have keys there.
+BY_HAND = (
+    "systemctl disable --now etcd etcdops-backup.timer; rm -f"
+    f" {paths.CONF} {paths.IDENTITY} {paths.SERVER} {paths.PEER} {paths.CLIENT}"
+    f" {paths.CLIENT_CA} {paths.PEER_CA} {paths.REVOKED}"
+)
+
+
+def why_not(config: Config, fact: HostFacts) -> str:
+    """Why the host must not be cleaned, or ''."""
+    if fact.view.waits_for_disk:
+        return "waits for its disk"
+    if fact.is_running and not fact.is_ours:
+        return f"runs an etcd that etcdops did not set up ({fact.executable})"
+    return next(
+        (reason.message for reason in refusals.host.is_other_member(config, fact)), ""
+    )
+
+
+def leftovers(fact: HostFacts) -> str:
+    """What would keep a new member from starting; ``Refused`` if it cannot be moved
+    away."""
+    if fact.data and fact.mounted:
+        raise fact.refused(
+            f"{paths.DATA_DIR} is a mount point, so the data in it cannot be moved"
+            " away",
+            f"mount the disk at {paths.STATE_DIR}; or, if nobody needs the data: stop"
+            " etcd there, and delete it",
+            kind="data-is-mount-point",
+        )
+    if fact.identity:
+        return f"what is left of member {fact.identity.get('name')}"
+    if fact.data:
+        return "the data of an attempt that was interrupted"
+    return "the etcd that runs" if fact.is_running else ""
+
+
+def is_installed(fact: HostFacts) -> bool:
+    return not fact.paths.keys().isdisjoint(MEMBER_FILES)
+
+
+def lines(where: str, fact: HostFacts) -> list[str]:
+    """What ``clean`` changes on the host ``where``."""
+    changes = []
+    if is_installed(fact):
+        changes.append("systemctl disable --now etcd, and the timers beside it")
+        if fact.data:
+            changes.append(f"set {paths.DATA_DIR} aside")
+    for path in (*paths.BACKUP_FILES, *MEMBER_FILES):
+        if path in fact.paths:
+            changes.append(f"remove {path}")
+    return [f"{where}  {change}" for change in changes]
+
+
+def clean(run: Run, name: str, fact: HostFacts) -> None:
+    """Remove scheduled backups and the member, as far as they are there.
+
+    The member has left the cluster, perhaps because its disk is broken. So an error
+    here stops nothing.
+    """
+    try:
+        if not fact.paths.keys().isdisjoint(paths.BACKUP_FILES):
+            run.fleet.on(
+                name,
+                lambda host: host.run(programs.REMOVE_SCHEDULE, *paths.BACKUP_FILES),
+            )
+        if is_installed(fact):
+            remove_member(run, name)
+    except HostsFailed as error:
+        run.ui.warn(
+            f"{cause(error)}; so its etcd may still be installed; when that is mended,"
+            f" run there: {BY_HAND}"
+        )
+
+
+def remove_member(run: Run, name: str) -> None:
+    run.ui.step(f"Stop etcd on {name} for good, and set its data aside")
+    id_ = f"{run.now():%Y%m%dT%H%M%SZ}-{name}"
+    done = run.fleet.on(
+        name,
+        lambda host: host.run(programs.CLEAN_HOST, id_, *MEMBER_FILES),
+    )
+    where = f"its data, if it had any, is in {paths.STATE_DIR}/aside-{id_} there"
+    run.ui.line(done.stdout.strip() or where)
+
+
+def facts_after(fact: HostFacts) -> HostFacts:
+    """The facts that the host will have once the member has been removed."""
+    # These are removed if they are empty.
+    folders = {paths.SSL_DIR, paths.CONF_DIR, paths.LIBRARY, paths.ENABLED_TIMERS}
+    gone = {*MEMBER_FILES, *folders}
+    rest = {path: entry for path, entry in fact.paths.items() if path not in gone}
+    return replace(
+        fact,
+        identity={},
+        conf={},
+        ca_files={},
+        data="",
+        misplaced_data="",
+        log_folder="",
+        paths=rest,
+        unit=UnitFact(),
+        running={},
+        view=View(),
+    )
+
+
+def warn_unreachable(run: Run, name: str) -> None:
+    """Say how to clean a host that did not answer, in case it comes back."""
+    run.ui.warn(
+        f"{name} did not answer, so its etcd is still installed; when the host is back,"
+        f" run there: {BY_HAND}"
+    )

@@ -1,0 +1,482 @@
+"""Add a member to a running cluster: what add-member and replace-member have in common.
+
+The new member joins as a learner, which has no vote until it has copied the data. So
+the cluster is not at risk, and if anything goes wrong before, the learner is removed
+and its host is cleaned.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from urllib.parse import urlsplit
+
+from etcdops import paths
+from etcdops.config.edit_config import Edit
+from etcdops.config.settings import Member
+from etcdops.errors import HostError, HostsFailed, OpsError, cause
+from etcdops.formats.etcd import messages
+from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus
+from etcdops.formats.etcd.known_bugs import known_bugs
+from etcdops.recovery.execution import unique_writes
+from etcdops.remote.cluster import (
+    certificates,
+    health_gate,
+    host_changes,
+    revoke_member,
+)
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.firewall import ports
+from etcdops.remote.hosts import apply, desired, refusals, tls_stage
+from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts
+from etcdops.remote.hosts.resources import Change, Enabled, diff
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, do_all, lines_of
+from etcdops.remote.ssh import Host
+from etcdops.tasks.backup.schedule import schedule
+from etcdops.tasks.members import clean_host, member_list
+from etcdops.tasks.members.join_state import Entry, find_entry, runs_as
+from etcdops.tasks.members.member_list import TEMPORARY, Members, Survey
+
+LONGEST = 6 * 3600.0  # seconds for a learner that makes progress and never catches up
+# If etcd ends, systemd starts it again.
+RESTART_SECONDS = 20  # how long to wait for that
+MAX_STARTS = 3  # and how often
+IN_SYNC = 0.9  # of the leader's entries: etcd does not promote a learner with fewer
+
+
+@dataclass(frozen=True)
+class Join:
+    """The plan by which ``member`` becomes a voter."""
+
+    run: Run  # on the cluster with the new member
+    member: Member
+    survey: Survey
+    entry: Entry
+    token: str
+    edit: Edit | None  # None if config.yaml has the member already
+
+    @classmethod
+    def plan(
+        cls,
+        run: Run,
+        member: Member,
+        survey: Survey,
+        members: Members,
+        edit: Edit | None,
+    ) -> Join:
+        """Decide what to do, without a change; ``Refused`` with every reason at once.
+
+        ``members``: the member list, without a member that is removed before.
+        """
+        name = member.name
+        token = host_changes.find_token(run.config, survey.facts.without([name]))
+        reasons = refusals.for_new_member(
+            run.config, name, survey.facts, {listed.id for listed in members}, token
+        )
+        refusals.refuse([*reasons, *member_list.unfit_pki(run, member, survey.facts)])
+        entry = find_entry(run.config, members, member, survey.facts[name])
+        return cls(run, member, survey, entry, token, edit)
+
+    @property
+    def name(self) -> str:
+        return self.member.name
+
+    @property
+    def others(self) -> list[str]:
+        return self.survey.others(self.name)
+
+    @property
+    def other_hosts(self) -> Facts:
+        return self.survey.facts.without([self.name])
+
+    @property
+    def url(self) -> str:
+        return member_list.peer_url(self.run.config, self.member)
+
+    @property
+    def is_done(self) -> bool:
+        return self.entry.is_voter and not (
+            self.changes()
+            or member_list.initial_cluster_changes(self.run, self.other_hosts)
+            or self.edit
+        )
+
+    @property
+    def has_keys_of_former_member(self) -> bool:
+        """Whether pki.dir has certificates of a member of this name that has left, and
+        that nobody has revoked.
+
+        An interrupted run may also have left some, for this host. The others do not
+        know a member of this name then, and the certificates are good.
+        """
+        if not self.run.config.cluster.tls or self.entry.listed:
+            return False
+        keystore = self.run.keystore
+        leaves = keystore.requests([self.member])
+        items = keystore.update(self.run.now(), leaves, dry_run=True)
+        was_member = any(
+            self.name in dict(fact.initial_members)
+            for fact in self.other_hosts.values()
+        )
+        return (
+            (was_member or any(item.action == "renew" for item in items))
+            and revoke_member.has_keys(self.run, self.name)
+            and revoke_member.can_issue(self.run)
+        )
+
+    def look_at_old_data(self) -> str:
+        """``unique_writes.look``, if its host has data that will be set aside."""
+        is_set_aside = self.entry.clean_first and self.survey.facts[self.name].has_data
+        return unique_writes.look(self.run, self.name) if is_set_aside else ""
+
+    def changes(self) -> Sequence[Change]:
+        """What its host needs before etcd starts.
+
+        A voter only needs its identity file.
+        """
+        fact = self.survey.facts[self.name]
+        if self.entry.is_voter:
+            return self._identity_changes(fact)
+        fact = clean_host.facts_after(fact) if self.entry.clean_first else fact
+        steps = (desired.install, desired.distribute, desired.configure)
+        return diff(desired.resources(self._desired(fact), *steps), fact)
+
+    def _desired(self, fact: HostFacts) -> desired.DesiredHost:
+        wanted = host_changes.desired_states(self.run, {self.name: fact}, self.token)
+        stage = tls_stage.for_new_member(
+            self.other_hosts.values(), self.run.config.cluster.tls
+        )
+        # etcd does not start a new member unless its initial-cluster has the same URLs
+        # as the member list.
+        schemes = {
+            listed.name: urlsplit(listed.peer_urls[0]).scheme
+            for listed in self.survey.members
+            if listed.peer_urls and listed.name != self.name
+        }
+        want = wanted[self.name]
+        return replace(want, joining=True, stage=stage, peer_schemes=schemes)
+
+    def certificates(self, *, replaces_keys: bool) -> Step:
+        """Make its certificates. ``replaces_keys``: those that pki.dir has for this
+        name are moved away before."""
+        return certificates.step(
+            self.run.only([self.name]),
+            self.survey.facts,
+            without=[self.name] if replaces_keys else [],
+        )
+
+    def download(self) -> Step:
+        """Download the release. This may fail, so it comes before any change to the
+        cluster. A dry run raises the errors that show without a download."""
+
+        def fetch() -> None:
+            changes = {self.name: self.changes()}
+            host_changes.fetch_archives(self.run, self.survey.facts, changes)
+
+        if self.run.dry_run:
+            fetch()
+        return Step([], fetch)
+
+    def steps(self, undone: str) -> list[Step]:
+        """Make it a voter.
+
+        ``undone`` describes the cluster if that failed and the new member was removed
+        again.
+        """
+        run = self.run
+        name = self.name
+        joining = self._joining()
+        return [
+            Step(lines_of(joining), lambda: self._do_or_undo(joining, undone)),
+            Step(
+                [],
+                lambda: member_list.wait_until_known(
+                    run, [*self.others, name], self._is_voter, f"{name} is a voter"
+                ),
+            ),
+            *self._scheduled_backups(),
+            *member_list.write_everywhere(
+                run, self.other_hosts, self.edit, f"{name} at {self.member.address}"
+            ),
+        ]
+
+    def _scheduled_backups(self) -> list[Step]:
+        """The timer for backups, if the other hosts have it."""
+        facts = self.other_hosts.values()
+        if not any(paths.BACKUP_SERVICE in fact.paths for fact in facts):
+            return []
+        return [Step([f"{self.name}  {paths.BACKUP_TIMER}"], self._schedule_backups)]
+
+    def _schedule_backups(self) -> None:
+        try:
+            schedule(self.run, {})
+        except OpsError as error:
+            self.run.ui.warn(f"{self.name} makes no scheduled backups yet: {error}")
+
+    def _joining(self) -> list[Step]:
+        """The steps until it is a voter, which can be undone."""
+        run = self.run
+        name = self.name
+        entry = self.entry
+        via = self.others[0]
+        steps = [Step([], self._warn_of_bugs)]
+        if entry.remove_first:
+            steps.append(
+                member_list.removal(run, self.others, entry.remove_first, name)
+            )
+        if entry.clean_first:
+            line = (
+                f"{name}  systemctl disable --now etcd; set aside {entry.clean_first}"
+            )
+            steps.append(Step([line], lambda: clean_host.remove_member(run, name)))
+        steps.append(
+            member_list.change_hosts(
+                run, "Prepare", lambda: {name: self.changes()}, self.survey.facts
+            )
+        )
+        if entry.is_voter:
+            return steps
+        add = f"{via}  etcdctl member add {name} --learner --peer-urls={self.url}"
+        promote = [
+            f"{name}  systemctl enable --now etcd",
+            f"{name}  once it is in sync: {paths.IDENTITY}",
+            f"{via}  once it is in sync: etcdctl member promote",
+        ]
+        lines = promote if entry.listed else [add, *promote]
+        return [*steps, Step(lines, self._start_and_promote)]
+
+    def _do_or_undo(self, joining: Sequence[Step], undone: str) -> None:
+        try:
+            do_all(joining)
+        except BaseException as error:
+            with self.run.interrupts.defer(f"{self.name} was being removed again"):
+                outcome = self._undo(undone)
+            if isinstance(error, OpsError):
+                failure = cause(error)
+                failure.hint = outcome
+                raise failure from None
+            raise
+
+    def _warn_of_bugs(self) -> None:
+        version = self.run.config.cluster.version
+        for bug in known_bugs(version):
+            if bug.when_adding_members:
+                self.run.ui.warn(f"etcd {version} {bug.what}; {bug.fixed_in} does not")
+
+    def _find(self, members: Members) -> ClusterMember | None:
+        """Before its first start, a member has no name in the list, only its URL."""
+        return next(
+            (listed for listed in members if self.url in listed.peer_urls), None
+        )
+
+    def _is_voter(self, members: Members) -> bool:
+        listed = self._find(members)
+        return listed is not None and listed.is_voter
+
+    def _add(self) -> None:
+        if self.entry.listed is None:
+            self.run.ui.step(f"Add {self.name} to the cluster as a learner")
+        words = ("add", self.name, "--learner", f"--peer-urls={self.url}")
+        member_list.change(
+            self.run, self.others, words, self._find, f"does not add {self.name}"
+        )
+
+    def _start_and_promote(self) -> None:
+        """Add and start it, and wait until it is a voter.
+
+        ``HostError`` if it does not start, makes no progress, or cannot be reached by
+        one of the others.
+        """
+        run = self.run
+        name = self.name
+        self._add()
+        run.ui.step(f"Start {name}, and wait until it is in sync")
+        run.fleet.on(name, lambda host: apply.control_etcd(host, "begin", seconds=0))
+        began = advanced = time.monotonic()
+        copied = (0, 0)
+        ends = 0  # how often its etcd has ended
+        with run.ui.transfer("copy to") as progress:
+            while True:
+                learner = self._look_at_learner()
+                now = time.monotonic()
+                if learner.is_in_sync and self._make_voter(learner):
+                    run.ui.line(f"in sync after {now - began:.1f} s, and a voter")
+                    return
+                if not learner.fact.is_running:
+                    ends += 1
+                    self._require_start(RESTART_SECONDS if ends < MAX_STARTS else 1)
+                # It comes further as long as its WAL or its database grows.
+                if learner.applied > copied[0] or learner.size > copied[1]:
+                    copied = (learner.applied, learner.size)
+                    advanced = now
+                if now - advanced > run.timeout or now - began > LONGEST:
+                    self._require_reachable()
+                    self._require_start(1)
+                    raise HostError(
+                        f"is not in sync after {now - began:.0f} s", host=name
+                    )
+                size_of_all = learner.furthest.db_size if learner.furthest else 0
+                progress(name, learner.size, size_of_all)
+                time.sleep(health_gate.POLL)
+
+    def _look_at_learner(self) -> Learner:
+        fact, size = self.run.fleet.on(self.name, _look)
+        views = ask_members(self.run, self.others)
+        statuses = [
+            view.status for view in views.values() if view.has_quorum and view.status
+        ]
+        furthest = max(statuses, key=lambda status: status.index, default=None)
+        return Learner(fact, size, self._find(member_list.listed(views)), furthest)
+
+    def _make_voter(self, learner: Learner) -> bool:
+        """Promote a learner that is in sync; False if etcd finds that it still lags."""
+        assert learner.listed
+        # From now on the unit does not start etcd without data: a voter must never
+        # start empty.
+        identity = self._identity_changes(learner.fact_with_status)
+        host_changes.push(self.run, {self.name: identity})
+        if not learner.listed.learner:
+            return True
+        # A voter that the others cannot reach would go unnoticed until one of them must
+        # send it a snapshot.
+        self._require_reachable()
+        words = ("promote", f"{learner.listed.id:x}")
+        try:
+            member_list.change(
+                self.run,
+                self.others,
+                words,
+                self._is_voter,
+                f"does not promote {self.name}",
+            )
+        except HostError as error:
+            if re.search(f"{messages.IS_NOT_IN_SYNC}|{TEMPORARY}", error.message):
+                return False
+            raise
+        return True
+
+    def _require_reachable(self) -> None:
+        """``HostError`` unless every other member reaches its peer port.
+
+        A firewall that answers as if nobody listened shows only now that etcd runs.
+        """
+        for port in ports.find_closed(self.run, [*self.others, self.name]):
+            if port.is_for_peers and port.reason.host == self.name:
+                raise HostError(port.reason.text, host=self.name)
+
+    def _require_start(self, seconds: int) -> None:
+        """``HostError`` with etcd's own error message if it does not start within
+        ``seconds``."""
+        self.run.fleet.on(
+            self.name, lambda host: apply.control_etcd(host, "start", seconds=seconds)
+        )
+
+    def _identity_changes(self, fact: HostFacts) -> Sequence[Change]:
+        return diff([*desired.identity_file(self._desired(fact)), Enabled()], fact)
+
+    def _undo(self, undone: str) -> str:
+        """Remove it again, unless it is a voter; return what the state is then."""
+        run = self.run
+        name = self.name
+        run.reconnect()  # Ctrl-C has closed every connection
+        run.ui.step(f"Remove {name} again")
+        try:
+            outcome = self._remove() or undone
+        except OpsError as failure:
+            run.ui.warn(str(failure))
+            # else config.yaml does not know its name yet
+            who = self.member.for_peers.host if self.edit else name
+            outcome = (
+                f"{name} is not removed yet: inv remove-member {who}; or, to finish"
+                " adding it: the same command"
+            )
+        run.ui.line(outcome)
+        return outcome
+
+    def _remove(self) -> str:
+        """Remove it from the cluster and from its host; if it is a voter already, say
+        so instead."""
+        run = self.run
+        name = self.name
+        for _ in range(2):
+            views = ask_members(run, self.others)
+            members = member_list.listed(views)
+            if listed := self._find(members):
+                break
+            # `member add` may still take effect after its connection was cut
+            time.sleep(1.0)
+        if not members:  # it may have been promoted
+            message = (
+                "no other member says whether it is a voter already, so its host was"
+                " left as it is"
+            )
+            raise HostError(message, host=name)
+        if listed and listed.is_voter:
+            return (
+                f"{name} is a voter already: run the same command again to finish the"
+                " rest"
+            )
+        if listed:
+            able = [other for other, view in views.items() if view.has_quorum]
+            member_list.removal(run, able, listed, name).do()
+        clean_host.remove_member(run, name)
+        ports.remove_all_rules(run, name).do()
+        rest = run.only([other for other in run.names if other != name])
+        with suppress(HostsFailed):  # the next deploy removes the rules that are left
+            firewall = ports.plan_rules(rest, self.others)
+            firewall.sparing(rest.config, members, listed).remove.do()
+        return ""
+
+
+@dataclass(frozen=True)
+class Learner:
+    """The new member at one moment, as its host and the other members see it."""
+
+    fact: HostFacts
+    size: int  # bytes of data that it has copied
+    listed: ClusterMember | None  # None if no other member answers
+    furthest: EndpointStatus | None  # of the member that has most entries
+
+    @property
+    def applied(self) -> int:
+        return self.fact.view.status.applied if self.fact.view.status else 0
+
+    @property
+    def is_in_sync(self) -> bool:
+        """Whether to try its promotion.
+
+        With authentication on, a learner does not tell its status. If it is not in sync
+        then, etcd refuses the promotion.
+        """
+        if self.fact.unit.active != "active":
+            return False
+        if not (self.listed and self.listed.started):
+            return False
+        if not (self.furthest and self.furthest.leader):
+            return False  # its identity file could not be written
+        if self.fact.view.status is None:
+            return messages.OF_NO_LEARNER in self.fact.view.error
+        newest = self.furthest.index
+        return runs_as(self.fact, self.listed) and self.applied >= IN_SYNC * newest
+
+    @property
+    def fact_with_status(self) -> HostFacts:
+        """The facts with the status that its identity file needs, from the others: the
+        learner may hide its own."""
+        assert self.furthest and self.listed
+        status = replace(self.furthest, member_id=self.listed.id, learner=True)
+        return replace(self.fact, view=replace(self.fact.view, status=status))
+
+
+def _look(host: Host) -> tuple[HostFacts, int]:
+    """The facts, and how many bytes of data the learner has.
+
+    Its WAL does not count: etcd reserves 64 MB for each of its files.
+    """
+    database = f"{paths.DATA_DIR}/member/snap"
+    size = host.run('du -sk -- "$1" 2>/dev/null || true', database).stdout.split()
+    return read_facts(host), int(size[0]) << 10 if size else 0

@@ -1,0 +1,305 @@
+"""move-member: a member's host has a new address, and its data is still there.
+
+Nothing is copied. The peer URL in the member list, the certificates and the
+configuration get the new address. With the old URL in the list, the member would look
+healthy, because it connects to the others; but they cannot reach it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from urllib.parse import urlsplit
+
+from etcdops import programs
+from etcdops.answers import Answers
+from etcdops.config import edit_config
+from etcdops.config.load import member_from_options
+from etcdops.config.settings import Member
+from etcdops.config.types import HostPort
+from etcdops.errors import HostsFailed, Refused
+from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.formats.etcd.quorum_and_leader import quorum
+from etcdops.remote.cluster import certificates, host_changes
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.start_order import start_members
+from etcdops.remote.firewall import ports
+from etcdops.remote.hosts import desired, refusals
+from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts, views_of
+from etcdops.remote.hosts.resources import Change, diff
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out, lines_of
+from etcdops.tasks.members import member_list
+
+UNUSED_PORT = 1  # no etcd listens there
+
+
+@dataclass(frozen=True)
+class Move:
+    """The plan by which the cluster learns the new address of ``member``."""
+
+    run: Run  # on the cluster with the new address
+    member: Member
+    facts: Answers[HostFacts]
+    listed: ClusterMember  # as in the member list, or else as in its own data
+    # The others have no quorum without it. So it must start before the member list can
+    # change.
+    is_needed: bool
+    edit: edit_config.Edit | None
+
+    @property
+    def name(self) -> str:
+        return self.member.name
+
+    @property
+    def fact(self) -> HostFacts:
+        return self.facts[self.name]
+
+    @property
+    def url(self) -> str:
+        return member_list.peer_url(self.run.config, self.member)
+
+    @property
+    def changed_through(self) -> list[str]:
+        """The members through which the member list is changed; itself only if the
+        others cannot do it alone."""
+        others = self.facts.without([self.name])
+        if self.is_needed:
+            running = [name for name, fact in others.items() if fact.is_running]
+            return [*running, self.name]
+        return [name for name, fact in others.items() if fact.view.has_quorum]
+
+    def changes(self) -> Sequence[Change]:
+        wanted = host_changes.desired_states(self.run, self.facts)
+        steps = (desired.distribute, desired.configure)
+        return diff(desired.resources(wanted[self.name], *steps), self.fact)
+
+    @property
+    def systemctl_verb(self) -> str:
+        if not self.fact.is_running:
+            return "start"
+        runs_with_url = (
+            self.fact.running.get("ETCD_INITIAL_ADVERTISE_PEER_URLS") == self.url
+        )
+        return "" if runs_with_url and not self.changes() else "restart"
+
+    def steps(self) -> list[Step]:
+        run = self.run
+        name = self.name
+        verb = self.systemctl_verb
+        via = self.changed_through[0]
+        updates = self.updates(member_list.listed(views_of(self.facts)))
+        update = Step(
+            [
+                f"{via}  etcdctl member update {id_:x} --peer-urls={url}"
+                for id_, url in updates
+            ],
+            self._update_list,
+        )
+        change = member_list.change_hosts(run, "Change", lambda: {name: self.changes()})
+        start = Step([f"{name}  systemctl {verb} etcd"], lambda: self._start(verb))
+        steps = [certificates.step(run.only([name]), self.facts)]
+        if self.is_needed:
+            steps += [change, *([start] if verb else []), update]
+        elif verb:
+            leads = self.fact.view.is_leader
+            handover = member_list.handover(run, name, leads=leads)
+            steps += [update, change, handover, start]
+        else:
+            steps += [update, change]
+        return [
+            *steps,
+            Step([], self._wait_until_known),
+            *member_list.write_everywhere(
+                run,
+                self.facts.without([name]),
+                self.edit,
+                f"{name} at {self.member.address}",
+            ),
+        ]
+
+    def _start(self, verb: str) -> None:
+        self.run.ui.step(f"{verb.capitalize()} {self.name}")
+        start_members(self.run, {self.name: verb}, [self.name])
+
+    def _wait_until_known(self) -> None:
+        member_list.wait_until_known(
+            self.run,
+            [*self.changed_through, self.name],
+            partial(member_list.has_url, self.listed.id, self.url),
+            f"{self.name} is at {self.member.address}",
+        )
+
+    def updates(self, members: member_list.Members) -> list[tuple[int, str]]:
+        """The changes of the member list: ids, each with its new URL.
+
+        etcd gives no URL to two members, not even while two hosts change addresses. So
+        the other one first gets a URL that nobody has, until it is moved itself.
+        """
+        listed = next((it for it in members if it.id == self.listed.id), self.listed)
+        if listed.peer_urls == (self.url,):
+            return []
+        old = HostPort.of(listed.peer_urls[0])
+        unused = old._replace(port=UNUSED_PORT).url(urlsplit(self.url).scheme)
+        others = (member for member in members if member.id != listed.id)
+        return [
+            *((other.id, unused) for other in others if self.url in other.peer_urls),
+            (self.listed.id, self.url),
+        ]
+
+    def _update_list(self) -> None:
+        # without this member, there may have been no quorum to tell the list
+        views = ask_members(self.run, self.changed_through)
+        for id_, url in self.updates(member_list.listed(views)):
+            member_list.set_peer_url(
+                self.run, self.changed_through, id_, url, self.name
+            )
+
+
+def move_member(run: Run, name: str, address: str) -> None:
+    """Change the address of a member in the cluster, in its certificates and in its
+    configuration.
+
+    Without ``address`` it is the one in config.yaml, where the operator may have
+    written the new one already.
+    """
+    known = run.config.member(name)
+    new = member_from_options(run.config.cluster, name, address or known.address)
+    member = known.model_copy(update={"address": new.address})
+    edit = None
+    if member != known:
+        edit = edit_config.replace_member(run.config, name, member)
+    new_run = run.with_config(edit.config) if edit else run
+    _move(_plan(new_run, known, member, edit))
+
+
+def _move(move: Move) -> None:
+    run = move.run
+    where = f"{move.name} is at {move.member.address}"
+    # other hosts may have moved, too, and config.yaml does not know it yet
+    in_place = [
+        name
+        for name, fact in move.facts.items()
+        if all(map(fact.has_address, run.config.member(name).own_addresses))
+    ]
+    firewall = ports.check_and_plan(run, in_place, move.name)
+    members = member_list.listed(views_of(move.facts))
+    firewall = firewall.sparing(run.config, members, move.listed)
+    steps = [firewall.add, *move.steps(), firewall.remove]
+    if not lines_of(steps):
+        run.ui.result(f"nothing to do: {where}, and all members know it")
+        return
+    member_list.warn_of_silent_hosts(run, move.facts)
+    restarts = move.systemctl_verb == "restart"
+    effect = OnClients.RESTARTS if restarts else OnClients.INTERRUPTION
+    if carry_out(run, steps, lambda: _ask(move), effects=[effect]) is not None:
+        run.ui.result(f"{where}, is healthy, and all members know it")
+
+
+def _ask(move: Move) -> None:
+    """Ask before the cluster stops for a moment."""
+    if move.is_needed and move.fact.view.has_quorum and move.systemctl_verb:
+        what = (
+            f"Without {move.name} the others have no quorum: the cluster stops while it"
+            " is restarted"
+        )
+        move.run.confirm(what, move.facts)
+
+
+def _plan(run: Run, old: Member, member: Member, edit: edit_config.Edit | None) -> Move:
+    """Look at every host; ``Refused`` with every reason at once."""
+    name = member.name
+    run.announce_look()
+    facts = run.fleet.try_all(read_facts)
+    if error := facts.errors.get(name):
+        way = f"if its address is another: inv move-member {name} --address=IP"
+        raise HostsFailed(
+            [error],
+            hint=f"SSH must reach {name} at {member.ssh or member.address}; {way}",
+        )
+    host_changes.warn_of_hand_edits(run, {name: facts[name]})
+    reasons = [
+        *refusals.for_moved_member(run.config, old, member, facts),
+        *member_list.unfit_pki(run, member, facts),
+    ]
+    if run.config.cluster.tls:
+        reasons += _rejected_connections(run, old, member, facts)
+    refusals.refuse(reasons)
+    return Move(run, member, facts, *_find_listed(run, old, member, facts), edit)
+
+
+def _rejected_connections(
+    run: Run, old: Member, member: Member, facts: Facts
+) -> Iterator[Refused]:
+    """A host with several addresses may connect to the other members from one that they
+    do not accept.
+
+    The old address is left out: if the host still has it, that is a reason of its own.
+    """
+    others = [other for other in run.config.members if other.name != member.name]
+    script = programs.COMMON.then(
+        'for each; do report "$each" "$(source_to "$each")"; done'
+    )
+    done = run.fleet.on(
+        member.name,
+        lambda host: host.run(script, *(other.for_peers.host for other in others)),
+    )
+    values = Report(done.stdout)
+    sources = {
+        other.name: source
+        for other in others
+        if (source := values[other.for_peers.host])
+    }
+    by_name = {
+        address
+        for fact in facts.values()
+        for dns_name in member.dns_names
+        for address in fact.resolved.get(dns_name, ())
+    }
+    names = {*run.keystore.peer_names(member, run.now()), *by_name, old.address}
+    yield from refusals.tls.connects_from_unnamed_address(
+        member.name, sources, names, "the same command again"
+    )
+
+
+def _find_listed(
+    run: Run, old: Member, member: Member, facts: Facts
+) -> tuple[ClusterMember, bool]:
+    """The member as in the member list, and whether the others have no quorum without
+    it."""
+    name = member.name
+    url = member_list.peer_url(run.config, member)
+    members = member_list.listed(views_of(facts))
+    id_ = int(facts[name].identity["member_id"], 16)
+    old_url = facts[name].conf.get("ETCD_INITIAL_ADVERTISE_PEER_URLS", "")
+    assumed = ClusterMember(id_, name, (old_url,), (), learner=False)
+    listed = next(
+        (entry for entry in members if entry.id == id_), None if members else assumed
+    )
+    if listed is None or listed.learner:
+        raise facts[name].refused(
+            "is still a learner" if listed else "has been removed from the cluster",
+            f"inv remove-member {name}, then inv add-member {name}"
+            f" --address={member.address}",
+            kind="not-a-voter",
+        )
+    address = member.for_peers.host
+    for other in members:
+        # else its host has another address by now, too
+        stays = other.name not in facts or facts[other.name].has_address(address)
+        if other != listed and url in other.peer_urls and stays:
+            taken = f"{address} is the address of member {other.name_or_id}"
+            raise Refused(taken, host=name, hint="inv members", kind="address-taken")
+    voters = sum(not entry.learner for entry in members) or len(run.names)
+    serving = sum(
+        fact.view.has_quorum for other, fact in facts.items() if other != name
+    )
+    is_needed = serving < quorum(voters)
+    if is_needed:
+        refusals.refuse(
+            refusals.data.stays_without_quorum(run.config, facts, name, voters)
+        )
+    return listed, is_needed

@@ -1,0 +1,42 @@
+"""move-leader: `etcdctl move-leader`, which finds the endpoint and the target itself,
+and waits for the result."""
+
+from __future__ import annotations
+
+from etcdops.errors import Refused, Unhealthy
+from etcdops.formats.etcd import quorum_and_leader, why_unhealthy
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.leader import hand_over, successor
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+
+
+def move_leader(run: Run, to: str) -> None:
+    """Make member ``to`` the leader, or else the most up-to-date voter."""
+    if to:
+        run.config.member(to)
+    views = ask_members(run)
+    leader = quorum_and_leader.find_leader(views)
+    if not leader:
+        health = check_health(run.config.names, views)
+        raise Unhealthy(
+            f"the cluster has no leader: {health}", hint="inv status shows every member"
+        )
+    if leader == to:
+        run.ui.result(f"{leader} leads already")
+        return
+    target = to or successor(views, leader)
+    if target not in quorum_and_leader.voters(views):
+        reason = why_unhealthy.why_unhealthy(target, views)
+        why = reason.message if reason else "it is still a learner"
+        raise Refused(
+            f"{target} cannot lead: {why}", hint="inv status", kind="cannot-lead"
+        )
+    change = f"etcdctl move-leader: {target} leads"
+    step = Step.on([leader], change, lambda: hand_over(run, views, target))
+    if (
+        seconds := carry_out(run, [step], effects=[OnClients.INTERRUPTION])
+    ) is not None:
+        run.ui.result(f"{leader} led, {target} leads now; it took {seconds:.2f} s")

@@ -1,0 +1,289 @@
+"""remove-member: `etcdctl member remove`, and everything around it.
+
+The plan follows from what the cluster and the hosts say, and config.yaml is changed
+last. So the same command completes an interrupted one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from etcdops.config import edit_config
+from etcdops.config.load import member_from_options
+from etcdops.config.settings import Config
+from etcdops.errors import Refused, UsageError
+from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.formats.etcd.quorum_and_leader import quorum
+from etcdops.output import count
+from etcdops.recovery.execution import unique_writes
+from etcdops.remote.cluster import host_changes, revoke_member
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.firewall import ports
+from etcdops.remote.hosts.facts import Facts, HostFacts
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.tasks.members import clean_host, member_list
+
+FEW = {
+    2: "two members are left: the cluster stops when either of them is down",
+    1: (
+        "one member is left: the cluster stops when it is down, and its disk has the"
+        " only copy of the data"
+    ),
+}
+
+
+@dataclass(frozen=True)
+class Removal:
+    """The plan by which ``name`` leaves."""
+
+    run: Run  # on the cluster with the member
+    name: str
+    survey: member_list.Survey
+    member: ClusterMember | None  # None if it is not in the member list
+    why_not_clean: str  # why its host is left as it is, or ''
+    edit: edit_config.Edit | None  # None if config.yaml does not have the member
+
+    @property
+    def voters_left(self) -> int:
+        return sum(
+            not member.learner and member != self.member
+            for member in self.survey.members
+        )
+
+    @property
+    def own(self) -> HostFacts | None:
+        """The facts of its host, if that answers."""
+        return self.survey.facts.get(self.name)
+
+    @property
+    def others(self) -> Facts:
+        return self.survey.facts.without([self.name])
+
+    def steps(self) -> list[Step]:
+        run = self.run
+        name = self.name
+        member = self.member
+        steps = []
+        if member:
+            steps += leaving(run, run, self.survey, member, name, self.own)
+        had_certificates = (
+            not member or member.started or revoke_member.has_keys(run, name, self.own)
+        )
+        if had_certificates:
+            steps += revoke_member.steps(run, name, self.others, self.own)
+        if not self.why_not_clean:
+            fact = self.survey.facts[name]
+            lines = clean_host.lines(name, fact)
+            steps.append(Step(lines, lambda: clean_host.clean(run, name, fact)))
+            steps.append(ports.remove_all_rules(run, name))
+        elif name in self.survey.facts.errors:
+            steps.append(Step([], lambda: clean_host.warn_unreachable(run, name)))
+        rest = run.only([other for other in run.names if other != name])
+        firewall = ports.plan_rules(rest, self.others)
+        steps.append(firewall.sparing(rest.config, self.survey.members, member).remove)
+        steps += member_list.write_everywhere(
+            rest, self.others, self.edit, f"without {name}"
+        )
+        return steps
+
+
+def leaving(
+    run: Run,
+    old_run: Run,
+    survey: member_list.Survey,
+    member: ClusterMember,
+    name: str,
+    own: HostFacts | None,
+) -> list[Step]:
+    """A member leaves the cluster. ``old_run``: on the cluster with it; ``own``: the
+    facts of its host, if that answers."""
+    steps = [Step([], lambda: require_still_removable(run, survey, member, name))]
+    if own and own.view.is_leader:
+        steps.append(member_list.handover(old_run, name, leads=True))
+    return [*steps, member_list.removal(run, survey.others(name), member, name)]
+
+
+def remove_member(run: Run, name: str) -> None:
+    """Remove a member from the cluster, from its host if that answers, and from
+    config.yaml.
+
+    A member that config.yaml does not have may also be given by its id or address: it
+    may not have a name yet.
+    """
+    if not name:
+        raise UsageError(
+            "the name of the member is empty", hint=f"members: {', '.join(run.names)}"
+        )
+    members: member_list.Members = ()
+    if name not in run.names:
+        members = member_list.listed(ask_members(run))
+        if not members:
+            run.config.member(name)  # raises: nobody knows more than config.yaml
+    unknown = member_list.find_any(members, name)
+    if unknown and unknown.name in run.names:
+        name = unknown.name
+    if name in run.names:
+        unique_writes.look(run, name)
+        removal = _plan(run, name)
+    elif unknown:
+        removal = _plan_unknown(run, unknown)
+        if not removal.why_not_clean:
+            unique_writes.look(removal.run, removal.name)
+    elif nameless := _nameless(run.config, members):
+        place = f"{nameless.id:x} at {', '.join(nameless.peer_urls)}"
+        raise Refused(
+            f"no member is called {name}, and one has never started and has no name"
+            f" yet: {place}",
+            hint=(
+                f"if that is {name}: inv remove-member {nameless.id:x}, then the same"
+                " command again"
+            ),
+            kind="nameless-member",
+        )
+    elif revoke_member.has_keys(run, name):  # earlier releases did not revoke them
+        removal = Removal(
+            run, name, member_list.look(run, name), None, "is unknown", None
+        )
+    else:
+        run.ui.result(
+            f"nothing to do: {name} is neither in the cluster nor in"
+            f" {run.config.path.name}"
+        )
+        return
+    _remove(run, removal)
+
+
+def _remove(run: Run, removal: Removal) -> None:
+    name = removal.name
+    revoke_member.refuse_older_list(run, removal.others)
+    revoke_member.warn_of_other_copy(run, name, removal.own, removal.others)
+    _warn(run, removal)
+    cluster = run.config.cluster.name
+    question = f"Remove member {name} from cluster {cluster} for good"
+    done = carry_out(
+        run,
+        removal.steps(),
+        lambda: run.confirm(question, removal.survey.facts),
+        effects=[OnClients.INTERRUPTION],
+    )
+    if done is None:
+        return
+    are = "is" if removal.voters_left == 1 else "are"
+    says = f", and {run.config.path.name} is updated" if removal.edit else ""
+    run.ui.result(
+        f"{name} is removed: {count(removal.voters_left, 'member')} {are} left{says}"
+    )
+    revoke_member.warn_of_old_members(run, name, removal.others)
+
+
+def _nameless(config: Config, members: Sequence[ClusterMember]) -> ClusterMember | None:
+    """A member that has never started, and that is none of config.yaml."""
+    known = {member_list.peer_url(config, member) for member in config.members}
+    for member in members:
+        if not member.name and known.isdisjoint(member.peer_urls):
+            return member
+    return None
+
+
+def _plan(run: Run, name: str) -> Removal:
+    config = run.config
+    if len(run.names) == 1:
+        raise Refused(
+            "it is the only member",
+            host=name,
+            hint="inv stop ends the cluster; its data stays",
+            kind="only-member",
+        )
+    survey = member_list.look(run, name)
+    member = member_list.find(config, survey.members, name)
+    if member:
+        require_removable(survey, survey.healthy_ids, member, name)
+    edit = edit_config.remove_member(config, name)
+    return Removal(
+        run, name, survey, member, _why_not_clean(config, survey, name), edit
+    )
+
+
+def _plan_unknown(run: Run, member: ClusterMember) -> Removal:
+    """Plan to remove a member that config.yaml does not have, usually because adding it
+    was interrupted."""
+    config = run.config
+    address = next(iter(member_list.addresses(member)))
+    name = member.name_or_id
+    same = [other.name for other in config.members if other.for_peers.host == address]
+    if not same:
+        new = member_from_options(config.cluster, name, address)
+        run = run.with_members([*config.members, new])
+    survey = member_list.look(run, name)
+    require_removable(survey, survey.healthy_ids, member, name)
+    if same:
+        why_not_clean = f"has the address of {same[0]}"
+    else:
+        why_not_clean = _why_not_clean(config, survey, name)
+        token = host_changes.find_token(config, survey.facts.without([name]))
+        if not why_not_clean and survey.facts[name].token != token:
+            why_not_clean = "has no files of this cluster"
+    return Removal(run, name, survey, member, why_not_clean, None)
+
+
+def _why_not_clean(config: Config, survey: member_list.Survey, name: str) -> str:
+    if error := survey.facts.errors.get(name):
+        return f"does not answer ({error.message})"
+    return clean_host.why_not(config, survey.facts[name])
+
+
+def require_still_removable(
+    run: Run, survey: member_list.Survey, member: ClusterMember, name: str
+) -> None:
+    """``Refused`` if the cluster would stop without ``member`` by now.
+
+    The operator may have been asked for hours, and etcd itself lets a member go while
+    another one hangs.
+    """
+    views = ask_members(run, survey.others(name))
+    require_removable(survey, member_list.healthy_ids(views), member, name)
+
+
+def require_removable(
+    survey: member_list.Survey,
+    healthy_ids: Collection[int],
+    member: ClusterMember,
+    name: str,
+) -> None:
+    """``Refused`` if the cluster would stop without ``member``.
+
+    Only the remaining voters count, so that a dead member can be removed while enough
+    of the others are healthy.
+    """
+    rest = [
+        other for other in survey.members if not other.learner and other.id != member.id
+    ]
+    healthy = sum(other.id in healthy_ids for other in rest)
+    needed = quorum(len(rest))
+    if member.learner or healthy >= needed:
+        return
+    why = (
+        f"only {healthy} of the {count(len(rest), 'voter')} that would be left can"
+        f" commit, and {needed} must: the cluster would stop"
+        if rest
+        else "it is the only voter, and a cluster needs at least one"
+    )
+    raise Refused(
+        f"must not be removed: {why}",
+        host=name,
+        hint="inv status; start the others first",
+        kind="would-lose-quorum",
+    )
+
+
+def _warn(run: Run, removal: Removal) -> None:
+    if removal.edit and removal.voters_left in FEW:
+        run.ui.warn(FEW[removal.voters_left])
+    member_list.warn_of_silent_hosts(run, removal.survey.facts.without([removal.name]))
+    if removal.why_not_clean:
+        run.ui.warn(
+            f"{removal.name} {removal.why_not_clean}, so its host is not changed"
+        )

@@ -1,0 +1,337 @@
+"""replace-member: replace a member whose host, disk or data is lost, in one command.
+
+The old member leaves first, then the new one joins as a learner, with an id and data of
+its own. Why in this order: etcd refuses to add a member while another is down. And a
+member that starts empty with its old id loses writes that the cluster has acknowledged.
+config.yaml is changed last, so that the same command completes an interrupted one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from etcdops.config import edit_config
+from etcdops.config.edit_config import Edit
+from etcdops.config.load import member_from_options
+from etcdops.config.settings import Member
+from etcdops.config.types import HostPort
+from etcdops.errors import HostsFailed, Refused
+from etcdops.formats.etcd import why_unhealthy
+from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.formats.etcd.releases import adds_members_only_if_all_run
+from etcdops.recovery.execution import unique_writes
+from etcdops.remote.cluster import revoke_member
+from etcdops.remote.firewall import ports
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.facts import HostFacts, read_facts
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.tasks.members import add, clean_host, member_list
+from etcdops.tasks.members.join import Join
+from etcdops.tasks.members.join_state import runs_with_quorum
+from etcdops.tasks.members.remove import leaving, require_removable
+
+
+@dataclass(frozen=True)
+class Replacement:
+    """The plan by which a new member takes the place of ``old``."""
+
+    old_run: Run  # on the cluster with the old member
+    old: Member
+    # the old member in the member list; None once it has left
+    listed: ClusterMember | None
+    own: HostFacts | None  # of the old member's host, if that answers
+    join: Join
+
+    @property
+    def is_done(self) -> bool:
+        return self.listed is None and self.join.is_done
+
+    @property
+    def keeps_keys(self) -> bool:
+        """Whether the certificates in pki.dir are those of the new member, or nobody
+        can issue others for it."""
+        join = self.join
+        return self.old.name == join.name and bool(
+            join.entry.listed or not revoke_member.can_issue(join.run)
+        )
+
+    def why_not_clean(self, fact: HostFacts) -> str:
+        """Why the old member's host must not be cleaned, or ''.
+
+        Its address, or its alias in the SSH configuration, may lead to the host of
+        another member by now.
+        """
+        new = self.join.survey.facts[self.join.name]
+        if (fact.boot_id, fact.addresses) == (new.boot_id, new.addresses):
+            return "has an address that leads to the new member's own host"
+        other_ids = {
+            other.id for other in self.join.survey.members if other != self.listed
+        }
+        id_ = str(fact.identity.get("member_id") or "0")
+        if int(id_, 16) in other_ids:
+            return (
+                f"has an address that leads to the host of {id_}, a member of the"
+                " cluster"
+            )
+        return clean_host.why_not(self.join.run.config, fact)
+
+    def steps(self, firewall: ports.RuleChanges = ports.NO_CHANGES) -> list[Step]:
+        old = self.old
+        own = self.own
+        join = self.join
+        run = join.run
+        keeps_keys = self.keeps_keys
+        # the new member has the same name: its keys are made when the old ones are away
+        replaces_keys = not keeps_keys and old.name == join.name
+        steps = [firewall.add]
+        if own and not keeps_keys:
+            # before new ones are made: it says which ones are the old member's
+            steps.append(Step([], lambda: revoke_member.note_other_copies(run, [own])))
+        if not replaces_keys:
+            steps.append(join.certificates(replaces_keys=False))
+        steps.append(join.download())
+        if self.listed:
+            steps += leaving(run, self.old_run, join.survey, self.listed, old.name, own)
+        steps.append(firewall.remove)
+        if not keeps_keys:
+            steps += revoke_member.steps(run, old.name, join.other_hosts, own)
+        if replaces_keys:
+            steps.append(join.certificates(replaces_keys=True))
+        joining = join.steps(
+            f"{old.name} is removed, and {join.name} is not added yet: run the same"
+            " command again to continue"
+        )
+        if join.member.address == old.address:
+            return [*steps, *joining]
+        cleaning = Step(self._cleaned(), self.clean)
+        if own is None:  # perhaps it is back when the new member has joined
+            return [*steps, *joining, cleaning]
+        if not self.why_not_clean(own):
+            steps.append(ports.remove_all_rules(self.old_run, old.name))
+        # an interrupted run finds the old host only while config.yaml has its address
+        return [*steps, cleaning, *joining]
+
+    def _cleaned(self) -> list[str]:
+        """What ``clean`` changes on the old member's host."""
+        where = f"{self.old.name} ({self.old.address})"
+        if self.own is None:
+            return [
+                f"{where}  if it answers by then: systemctl disable --now etcd, and"
+                " remove its files"
+            ]
+        return [] if self.why_not_clean(self.own) else clean_host.lines(where, self.own)
+
+    def clean(self) -> None:
+        """Remove the old member from its host, if that answers by now and is still the
+        old member's."""
+        run = self.old_run
+        name = self.old.name
+        fact = run.fleet.try_all(read_facts, [name]).get(name)
+        if fact is None:
+            clean_host.warn_unreachable(run, f"{name} at {self.old.address}")
+        elif why := self.why_not_clean(fact):
+            run.ui.warn(f"{name} {why}, so its host is not changed")
+        else:
+            clean_host.clean(run, name, fact)
+
+
+def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None:
+    """Replace ``old`` by a new member, by default with the same name and address."""
+    # config.yaml is changed already: only the new member may be missing
+    if old not in run.names and new in run.names:
+        add.add_member(run, new, address, ssh)
+        return
+    known = run.config.member(old)
+    given = member_from_options(
+        run.config.cluster,
+        new or old,
+        address or known.address,
+        ssh,
+    )
+    is_other_host = given.address != known.address
+    if is_other_host and (known.peer_address or len(known.own_addresses) > 1):
+        raise Refused(
+            f"{old} has more addresses than one in {run.config.path.name}, and another"
+            " host has others",
+            host=old,
+            hint=(
+                "write the addresses of the new host there, then: inv replace-member"
+                f" {old}"
+            ),
+            kind="several-addresses",
+        )
+    member = known.model_copy(
+        update={
+            "name": given.name,
+            "address": given.address,
+            "ssh": given.ssh or ("" if is_other_host else known.ssh),
+            "port": given.port or known.port,
+        }
+    )
+    edit = None
+    if member != known:
+        edit = edit_config.replace_member(run.config, old, member)
+    if run.config.names == [old]:
+        raise Refused(
+            "it is the only member: no other has its data",
+            host=old,
+            hint="inv restore latest",
+            kind="only-member",
+        )
+    unique_writes.look(run, old)
+    new_run = run.with_config(edit.config) if edit else run
+    _replace(_plan(new_run, run, known, member, edit))
+
+
+def _plan(
+    run: Run, old_run: Run, old: Member, member: Member, edit: Edit | None
+) -> Replacement:
+    survey = member_list.look(run, member.name)
+    run, survey = add.without_later_members(run, survey, member.name)
+    if error := survey.facts.errors.get(member.name):
+        way = f"to use another host: inv replace-member {old.name} ADDRESS"
+        raise HostsFailed([error], hint=way)
+    fact = survey.facts[member.name]
+    own = old_run.fleet.try_all(read_facts, [old.name]).get(old.name)
+    was = (old.name, member_list.peer_url(run.config, old))
+    will_be = (member.name, member_list.peer_url(run.config, member))
+    moves = any(
+        [
+            *refusals.host.data_in_other_folder(run.config, fact),
+            # it serves only until it stops
+            *refusals.data.data_is_gone(fact, survey.facts),
+            *fact.next_start.lost,
+        ]
+    )
+    listed = find_replaced(survey.members, was, will_be, fact, to_other_folder=moves)
+    if listed:
+        require_removable(survey, survey.healthy_ids, listed, old.name)
+        if own:
+            _warn_if_needless(run, old, own, listed)
+    members = tuple(other for other in survey.members if other != listed)
+    join = Join.plan(run, member, survey, members, edit)
+    if member.address != old.address:
+        join.look_at_old_data()
+    if not join.entry.listed:
+        staying = [other for other in members if other != join.entry.remove_first]
+        refusals.refuse(refusals.member_list.at_unknown_addresses(run.config, staying))
+        _refuse_if_others_are_down(join, staying)
+    return Replacement(old_run, old, listed, own, join)
+
+
+def _warn_if_needless(
+    run: Run, old: Member, fact: HostFacts, listed: ClusterMember
+) -> None:
+    """Say what may be better than to replace ``old``. ``fact``: of its host."""
+    view = fact.view
+    if fact.next_start.lost or view.lacks_data:
+        return
+    if runs_with_quorum(fact, listed):
+        run.ui.warn(
+            f"{old.name} is healthy: it is safer to run inv add-member first, and inv"
+            " remove-member afterwards"
+        )
+    elif fact.has_data and not (fact.is_running or view.needs_new_data):
+        run.ui.warn(
+            f"{old.name} still has its data, and only its etcd does not run: inv start"
+            " may be enough"
+        )
+
+
+def find_replaced(
+    members: Sequence[ClusterMember],
+    old: tuple[str, str],
+    new: tuple[str, str],
+    fact: HostFacts,
+    *,
+    to_other_folder: bool = False,
+) -> ClusterMember | None:
+    """Find the member that a new one replaces; None if it has left. ``old`` and
+    ``new``: name and peer URL.
+
+    If both have the same name, an interrupted replacement may have added the new one
+    already. That is the one at the new URL, unless it has started and ``fact``, the
+    facts of the new host, say that it does not run there, or that it runs with its data
+    in another folder than the new one will have (``to_other_folder``).
+    """
+    old_name, old_url = old
+    new_name, new_url = new
+    is_new_host = new_url == old_url or fact.has_address(HostPort.of(new_url).host)
+    for listed in member_list.named(members, old_name, old_url):
+        if new_name != old_name or new_url not in listed.peer_urls:
+            return listed
+        runs_there = runs_with_quorum(fact, listed) and not to_other_folder
+        if listed.is_voter and is_new_host and not runs_there:
+            return listed
+    return None
+
+
+def _refuse_if_others_are_down(join: Join, members: Sequence[ClusterMember]) -> None:
+    """An old etcd would let the lost member go, and then refuse the new one because
+    another voter is down."""
+    version = join.survey.facts[join.others[0]].running_version
+    if not version or not adds_members_only_if_all_run(version):
+        return
+    for listed in members:
+        if not listed.learner and listed.id not in join.survey.healthy_ids:
+            name = listed.name_or_id
+            address = next(iter(member_list.addresses(listed)))
+            raise Refused(
+                f"etcd {version} accepts no new member while another one is down:"
+                f" {name}",
+                hint=(
+                    "inv start, if the data is there; if it is lost: inv remove-member"
+                    f" {name}, then the same command again, then inv add-member"
+                    f" {name} --address={address}"
+                ),
+                kind="other-member-down",
+            )
+
+
+def _replace(plan: Replacement) -> None:
+    old = plan.old
+    join = plan.join
+    run = join.run
+    if plan.is_done:
+        run.ui.result(
+            f"nothing to do: {join.name} at {join.member.address} is a voter, and"
+            " healthy"
+        )
+        return
+    others = join.survey.views.without([join.name])
+    for reason in why_unhealthy.unhealthy_members(others):
+        run.ui.warn(f"another member is not healthy: {reason}")
+    member_list.warn_of_silent_hosts(run, join.survey.facts)
+    if not plan.keeps_keys:
+        revoke_member.warn_of_other_copy(run, old.name, plan.own, join.other_hosts)
+    elif run.config.cluster.tls and not join.entry.listed:
+        run.ui.warn(
+            f"{old.name} keeps its keys, because the key of the CA is not here;"
+            f" {revoke_member.NEW_CAS}"
+        )
+    new = f"{join.name} at {join.member.address}"
+    cluster = run.config.cluster.name
+    question = (
+        f"Replace member {old.name} of cluster {cluster} by {new}, which gets its data"
+        " from the others"
+    )
+    firewall = ports.check_and_plan(run, join.survey.facts, join.name)
+    firewall = firewall.sparing(run.config, join.survey.members, plan.listed)
+    done = carry_out(
+        run,
+        plan.steps(firewall),
+        lambda: run.confirm(question, join.survey.facts),
+        effects=[OnClients.INTERRUPTION],
+    )
+    if done is None:
+        return
+    healthy = f"{len(join.others) + 1} of {len(run.names)} members are healthy"
+    run.ui.result(f"{new} is a voter in the place of {old.name}: {healthy}")
+    revoke_member.warn_of_old_members(run, old.name, join.other_hosts)
+    if join.member.address != old.address:
+        run.ui.warn(
+            f"clients that use {old.address} need {join.member.address} instead"
+        )

@@ -1,0 +1,165 @@
+"""export-metrics: a timer on each host writes what etcd does not know about itself, for
+node-exporter.
+
+metrics.sh is the program. It finds out by itself how to reach etcd, so that it
+need not follow later changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from etcdops import paths, programs
+from etcdops.config.settings import Config
+from etcdops.config.types import UNQUOTED_PATH
+from etcdops.errors import Refused
+from etcdops.remote.cluster import host_timers
+from etcdops.remote.cluster.host_changes import on_hosts
+from etcdops.remote.cluster.host_timers import HostTimer
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.facts import HostFacts, read_output_and_facts
+from etcdops.remote.hosts.render import render
+from etcdops.remote.hosts.resources import (
+    Directory,
+    File,
+    Resource,
+    Symlink,
+)
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import carry_out
+
+ENABLED = f"{paths.ENABLED_TIMERS}/etcdops-metrics.timer"
+INSTALLED = (paths.METRICS_TIMER, ENABLED, paths.METRICS_SERVICE, paths.METRICS)
+MANAGED = (paths.LIBRARY, paths.ENABLED_TIMERS, *INSTALLED)
+ARGUMENT = "--collector.textfile.directory"
+
+
+@dataclass(frozen=True)
+class HostMetrics(HostFacts):
+    """The facts of a host, with what metrics-state.sh reports.
+
+    ``textfiles``: the folder that node-exporter reads, or ''.
+    """
+
+    textfiles: str
+    exists: bool
+    timer_runs: bool
+
+
+def install(run: Run) -> None:
+    """Install and start the timer on every host.
+
+    A host where it runs as configured is left alone.
+    """
+    hosts = _read_hosts(run)
+    refusals.refuse(
+        reason for host in hosts.values() for reason in not_ready(run.config, host)
+    )
+    timers = {
+        name: HostTimer(
+            host, resources(run.config, name, host.textfiles), host.timer_runs
+        )
+        for name, host in hosts.items()
+    }
+    step = host_timers.install(
+        run,
+        "Export metrics on",
+        "etcdops-metrics",
+        timers,
+        # once now, so that a mistake shows here and not in a journal
+        "systemctl start etcdops-metrics.service",
+    )
+    carry_out(run, [step], effects=())
+    if not run.dry_run:
+        folders = ", ".join(sorted({host.textfiles for host in hosts.values()}))
+        run.ui.result(
+            f"{'done' if step.lines else 'nothing to do'}: each host writes"
+            f" {folders}/etcdops.prom every minute"
+        )
+
+
+def remove(run: Run) -> None:
+    """Stop the timer on every host, and remove all that it needs and has written."""
+    lines = {
+        name: [f"remove {path}" for path in INSTALLED if path in host.paths]
+        for name, host in _read_hosts(run).items()
+        if paths.METRICS_SERVICE in host.paths
+    }
+    step = on_hosts(
+        run,
+        "Remove the metrics from",
+        lines,
+        lambda host: host.run(programs.REMOVE_METRICS),
+    )
+    carry_out(run, [step], effects=())
+    if not run.dry_run:
+        run.ui.result(
+            "done: the hosts export no more metrics" if step.lines else "nothing to do"
+        )
+
+
+def _read_hosts(run: Run) -> dict[str, HostMetrics]:
+    """Look at every host. ``Refused`` if one belongs to another cluster."""
+    state = programs.METRICS_STATE.given(TEXTFILES=run.config.monitoring.textfiles)
+    hosts = run.fleet.all(
+        lambda host: parse(*read_output_and_facts(host, *MANAGED, program=state))
+    )
+    refusals.refuse_other_members(run.config, hosts)
+    return hosts
+
+
+def parse(report: Report, facts: HostFacts) -> HostMetrics:
+    """The lines of metrics-state.sh in the output of all scripts."""
+    return HostMetrics(
+        **vars(facts),
+        textfiles=report.get("textfiles", ""),
+        exists="exists" in report,
+        timer_runs=report.get("timer") == "active",
+    )
+
+
+def not_ready(config: Config, host: HostMetrics) -> Iterator[Refused]:
+    yield from refusals.host.nothing_to_start(config, host)
+    if not host.textfiles:
+        yield host.refused(
+            "node-exporter does not run, or reads no files",
+            f"start it with {ARGUMENT}=FOLDER (on Debian, only install"
+            " prometheus-node-exporter), or set monitoring.textfiles to the folder that"
+            " it reads",
+            kind="no-node-exporter",
+        )
+    elif not UNQUOTED_PATH.fullmatch(host.textfiles):
+        yield host.refused(
+            f"node-exporter reads {host.textfiles!r}, which no unit of ours can name",
+            "start it with a folder of letters, digits, '.', '_' and '-' for"
+            f" {ARGUMENT}",
+            kind="unusable-textfile-folder",
+        )
+    elif not host.exists:
+        yield host.refused(
+            f"{host.textfiles} does not exist",
+            f"create it, and start node-exporter with {ARGUMENT}={host.textfiles}",
+            kind="no-textfile-folder",
+        )
+
+
+def resources(config: Config, member: str, textfiles: str) -> list[Resource]:
+    """The files on the host of ``member`` that write the metrics into the folder
+    ``textfiles``."""
+    cluster = config.cluster.name
+    service = render(
+        "etcdops-metrics.service.j2",
+        cluster=cluster,
+        member=member,
+        textfiles=textfiles,
+    )
+    return [
+        Directory(paths.LIBRARY, 0o755),
+        File(paths.METRICS, programs.METRICS.text.encode(), 0o755),
+        File(paths.METRICS_SERVICE, service),
+        File(paths.METRICS_TIMER, render("etcdops-metrics.timer.j2", cluster=cluster)),
+        Directory(paths.ENABLED_TIMERS, 0o755),
+        Symlink(ENABLED, paths.METRICS_TIMER),
+    ]

@@ -1,0 +1,202 @@
+"""monitoring: writes a folder with the files for Prometheus and Grafana. It asks no
+host."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from pathlib import Path
+
+from etcdops import atomic_file, paths
+from etcdops.atomic_file import NewFile
+from etcdops.config.settings import Config
+from etcdops.config.types import HostPort
+from etcdops.errors import Refused
+from etcdops.formats.etcd.credentials import PROMETHEUS
+from etcdops.pki import renewal
+from etcdops.pki.keystore import Keystore
+from etcdops.pki.read_certificate import inspect
+from etcdops.remote.hosts.render import templates
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.clients import application, certificate
+from etcdops.tasks.clients.application import Application
+
+DEFAULT = "monitoring"  # the folder, beside config.yaml
+EXPORTER_PORT = 9100  # of node-exporter, unless somebody has changed it
+README = "README.md"
+# Prometheus has a certificate as an application has, and no user or role.
+CLIENT = Application(name=PROMETHEUS, prefix="/")
+# the files of that certificate: name here, name in pki.dir, mode
+COPIES = (
+    ("ca.pem", "ca.pem", 0o644),
+    (f"{PROMETHEUS}.pem", "client.pem", 0o644),
+    (f"{PROMETHEUS}-key.pem", "client-key.pem", 0o600),
+)
+RENEWAL_DATE = re.compile(rb"(?<=expr: vector\(time\(\)\) > )\d+")  # in rules.yml
+TEMPLATES = (
+    README,
+    "prometheus.yml",
+    "targets.yml",
+    "exporters.yml",
+    "rules.yml",
+    "rules_test.yml",
+)
+
+
+def write_monitoring(run: Run, folder: str) -> None:
+    """Write the files that are missing or different, with a certificate for Prometheus
+    if the cluster uses TLS."""
+    config = run.config
+    path = Path(folder).absolute() if folder else config.resolve(DEFAULT)
+    copies: list[NewFile] = []
+    renew_from = None
+    if needs_certificate(config):
+        copies, renew_from = _issue(run, path)
+    texts = files(config, renew_from)
+    _refuse_other_folder(path, texts[README])
+    atomic_file.secret_folder(path)
+    with atomic_file.locked(path):
+        new = [NewFile(path / name, data, 0o644) for name, data in texts.items()]
+        changed = atomic_file.outdated([*new, *copies])
+        atomic_file.write(changed)
+    if changed:
+        run.ui.step(f"Write {', '.join(file.path.name for file in changed)}")
+        run.ui.result(f"done: {path / README} says where each file goes")
+    else:
+        run.ui.result(f"nothing to do: {path} is up to date")
+
+
+def renew_certificate(run: Run) -> None:
+    """Renew the certificate in the usual folder, and the date in the alert that reminds
+    of it. The other files stay as they are: people tune their rules."""
+    path = run.config.resolve(DEFAULT)
+    new, renew_from = _issue(run, path)
+    rules = path / "rules.yml"
+    with atomic_file.locked(path):
+        if rules.exists():
+            seconds = b"%d" % renew_from.timestamp()
+            text = RENEWAL_DATE.sub(seconds, rules.read_bytes())
+            new.append(NewFile(rules, text, 0o644))
+        atomic_file.write(atomic_file.outdated(new))
+
+
+def _issue(run: Run, folder: Path) -> tuple[list[NewFile], datetime]:
+    """The files of a good certificate for ``folder``, and when to renew it."""
+    _take_over(folder, run.keystore)
+    certificate.issue(run.keystore, CLIENT, run.now())
+    source = application.folder_of(run.keystore, PROMETHEUS)
+    copies = [
+        NewFile(folder / name, (source / original).read_bytes(), mode)
+        for name, original, mode in COPIES
+    ]
+    return copies, renewal.renew_from(inspect((source / "client.pem").read_bytes()))
+
+
+def _take_over(folder: Path, keystore: Keystore) -> None:
+    """Put a certificate that an older release made only in ``folder`` into pki.dir,
+    too.
+
+    If the key of the CA is elsewhere, there would be no new one.
+    """
+    own = application.folder_of(keystore, PROMETHEUS)
+    if (own / "client.pem").exists() or not keystore.folder.exists():
+        return
+    with atomic_file.locked(keystore.folder):
+        atomic_file.write(
+            [
+                NewFile(own / original, (folder / name).read_bytes(), mode)
+                for name, original, mode in COPIES
+                if (folder / name).exists()
+            ]
+        )
+
+
+def _refuse_other_folder(path: Path, readme: bytes) -> None:
+    """``Refused`` if ``path`` has files, but not those of an earlier run for this
+    cluster.
+
+    Otherwise --dir=/etc/prometheus would replace the configuration there.
+    """
+    if not path.exists():
+        return
+    with atomic_file.file_errors(path, "read"):
+        # a killed run leaves some
+        names = [file.name for file in path.iterdir() if not file.name.startswith(".")]
+    title = readme.partition(b"\n")[0]
+    readme_there = path / README
+    if names and not (
+        readme_there.exists() and readme_there.read_bytes().startswith(title + b"\n")
+    ):
+        raise Refused(
+            f"{path}: has other files, and inv monitoring would replace those with the"
+            " same names",
+            hint="choose a new folder with --dir",
+            kind="folder-not-empty",
+        )
+
+
+def targets(config: Config) -> dict[str, str]:
+    """``HOST:PORT`` of each member: the client port, or one that serves only
+    metrics, also to other hosts."""
+    port = _metrics_port(config)
+    return {
+        member.name: str(HostPort(member.address, port or member.for_clients.port))
+        for member in config.members
+    }
+
+
+def needs_certificate(config: Config) -> bool:
+    return config.cluster.tls and not _metrics_port(config)
+
+
+def _metrics_port(config: Config) -> int:
+    """The port of a URL with plain http that every host listens on at its
+    address; 0 if there is none."""
+    urls = str(config.cluster.settings.get("listen-metrics-urls", ""))
+    match = re.search(r"http://(0\.0\.0\.0|\[::\]|\{address\}):(\d+)", urls)
+    return int(match[2]) if match else 0
+
+
+def files(config: Config, renew_from: datetime | None = None) -> dict[str, bytes]:
+    """All files but the certificate, by their names.
+
+    ``renew_from``: when the certificate is to be renewed.
+    """
+    name = config.cluster.name
+    values = {
+        "cluster": name,
+        "etcd": f'job="etcd", cluster="{name}"',  # selects the series of the members
+        "folder": f"/etc/prometheus/etcd-{name}",
+        "targets": targets(config),
+        "exporters": [
+            str(HostPort(member.address, EXPORTER_PORT)) for member in config.members
+        ],
+        "certificate": needs_certificate(config),
+        "common_name": PROMETHEUS,
+        "runbook_url": config.monitoring.runbook_url,
+        "renew_from": int(renew_from.timestamp()) if renew_from else None,
+    }
+    # Tags with [[ ]], because Prometheus has templates with {{ }} in the same files.
+    jinja = templates().overlay(
+        variable_start_string="[[",
+        variable_end_string="]]",
+        comment_start_string="[#",
+        comment_end_string="#]",
+    )
+    texts = {
+        file: jinja.get_template(f"monitoring/{file}.j2").render(values).encode()
+        for file in TEMPLATES
+    }
+    dashboard = paths.TEMPLATES / "monitoring/dashboard.json"
+    return {**texts, dashboard.name: dashboard.read_bytes()}
+
+
+def expires_soon(config: Config, now: datetime) -> str:
+    """Why the certificate in the usual folder must be renewed; '' if it need not be, or
+    is not used any more."""
+    keystore = Keystore(config.resolve(config.pki.dir), config.pki)
+    copy = config.resolve(f"{DEFAULT}/{PROMETHEUS}.pem")
+    if not (needs_certificate(config) and copy.exists() and keystore.cas()[0].ca):
+        return ""
+    items = certificate.plan(keystore, CLIENT, now)
+    return f"{items[0].path}: {items[0].why}" if items else ""

@@ -1,0 +1,113 @@
+"""Makes a cluster ready for the next disaster, right after a restore or a recovery.
+
+The new cluster has another id, and no WAL leads there from an older backup. So there is
+no point-in-time recovery until it has a backup of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from etcdops import paths
+from etcdops.errors import OpsError, Reason
+from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.repository.timeline_switch import send_records
+from etcdops.recovery.snapshots import create
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.hosts.facts import Facts
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.applications.watch import show_left
+from etcdops.tasks.backup import schedule
+
+# for a run that only completes one which was interrupted
+NOT_DONE = "left to do: inv backup; on new hosts also inv snapshot.schedule"
+NOT_HANDED_OVER = Reason("nobody has looked at the applications", "inv doctor")
+NO_BACKUP = Reason("the new cluster has no backup", "inv backup")
+NO_ARCHIVE = Reason(
+    "the WAL is not archived any more", "inv config backup.continuous.keep 7d"
+)
+NO_SCHEDULE = Reason("not all hosts make backups again", "inv snapshot.schedule")
+
+
+def steps(
+    run: Run,
+    facts: Facts,
+    stored: Catalog,
+    hand_over: Callable[[], Sequence[Reason]],
+) -> list[Step]:
+    """Wait for the applications, store a backup, schedule backups where the cluster had
+    that, and list what is left to the operator. None of it can fail the restore.
+
+    ``facts``: of the hosts before it. ``stored``: the store before it.
+    ``hand_over`` returns what is left to do for the applications.
+    """
+    lacking = [name for name in facts if paths.BACKUP_TIMER not in facts[name].paths]
+    had_schedule = len(lacking) < len(facts)
+    if not any(fact.identity for fact in facts.values()):  # the hosts are new
+        had_schedule = had_schedule or was_scheduled(stored.own_backups)
+    left = list(_left_to_do(run, had_schedule))
+    was_archived = any(timeline.archive for timeline in stored.followed[:1])
+    if was_archived and not run.config.backup.continuous:
+        left.insert(0, NO_ARCHIVE)
+    urgent: list[Reason] = []
+
+    def back_up() -> None:
+        restored = run.without_password()
+        manifest = create.backup_without_pruning(restored, ask_members(restored))
+        run.ui.line(manifest.file)
+        with open_store(run.config) as store:  # it may have been empty until now
+            send_records(run, store)
+
+    def attempt(work: Callable[[], object], missing: Reason) -> None:
+        try:
+            work()
+        except OpsError as error:
+            run.ui.warn(str(error))
+            urgent.append(missing)
+
+    return [
+        Step([], lambda: attempt(lambda: urgent.extend(hand_over()), NOT_HANDED_OVER)),
+        Step(
+            ["here  store a backup of the new cluster"],
+            lambda: attempt(back_up, NO_BACKUP),
+        ),
+        Step.on(
+            lacking if had_schedule else [],
+            "schedule backups again",
+            lambda: attempt(
+                lambda: schedule.schedule(run.without_password(), {}),
+                NO_SCHEDULE,
+            ),
+        ),
+        Step([], lambda: show_left(run, [*urgent, *left])),
+    ]
+
+
+def was_scheduled(backups: Sequence[Manifest]) -> bool:
+    """Whether the hosts made backups by themselves when the newest one was taken.
+
+    Before manifests said it, those that they made had neither digits nor a hash.
+    """
+    newest = next((backup for backup in backups if backup.purpose == "backup"), None)
+    if newest is None:
+        return False
+    return newest.scheduled or (not newest.digits and newest.hash is None)
+
+
+def _left_to_do(run: Run, had_schedule: bool) -> Iterator[Reason]:
+    if run.config.cluster.tls and not any(ca for _, ca in run.keystore.cas()):
+        yield Reason(
+            "the CAs are new, so no client gets in with its old certificate",
+            "inv client.add NAME for each application",
+        )
+    if not had_schedule:
+        yield Reason("the hosts make no backups by themselves", "inv snapshot.schedule")
+    upkeep = LastRun.read(run.config)
+    if not upkeep or not upkeep.next_by:
+        yield Reason(
+            "upkeep has not run by itself on this machine", "inv upkeep.schedule"
+        )

@@ -1,0 +1,174 @@
+"""Takes the applications from the old cluster to the restored one, for restore and
+recover."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from functools import cached_property
+from pathlib import Path
+from typing import Self
+
+from etcdops.errors import Reason, Refused
+from etcdops.formats.etcd_state import snapshots
+from etcdops.recovery.execution.restored_snapshot import rewritten
+from etcdops.recovery.replay.edit import editing
+from etcdops.recovery.replay.sites import Sites
+from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.applications import own_keys, watch
+from etcdops.tasks.applications.known import KeysByName
+from etcdops.tasks.applications.kubernetes import Kubernetes
+from etcdops.tasks.applications.patroni import restore as patroni
+from etcdops.tasks.applications.patroni.postgres import clusters_in
+from etcdops.tasks.clients import application, users_and_roles
+from etcdops.tasks.clients.application import Application
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+
+
+@dataclass(frozen=True)
+class Handover:
+    """``restored``: the applications' keys in the snapshot. ``present``: those in the
+    old cluster, None if it does not tell. ``as_it_is``: do nothing for Patroni."""
+
+    run: Run
+    old: OldCluster
+    snapshot: Snapshot
+    restored: KeysByName
+    as_it_is: bool
+    present: KeysByName | None = None
+
+    @classmethod
+    def plan(
+        cls, run: Run, old: OldCluster, snapshot: Snapshot, *, as_it_is: bool = False
+    ) -> Self:
+        restored = own_keys.in_snapshot(snapshot.path)
+        return cls(run, old, snapshot, restored, as_it_is).after_look_at(old)
+
+    def after_look_at(self, old: OldCluster) -> Self:
+        """With the keys that the cluster has now, if it tells them."""
+        folders = clusters_in(self.restored)
+        reading = own_keys.in_cluster(self.run, *folders) if old.with_quorum else None
+        return replace(self, old=old, present=reading.keys if reading else self.present)
+
+    @cached_property
+    def postgres(self) -> list[patroni.Kept]:
+        return (
+            [] if self.as_it_is else patroni.to_keep(self.present or {}, self.restored)
+        )
+
+    @cached_property
+    def _kubernetes(self) -> Kubernetes | None:
+        known = Kubernetes.after_restore_of(self.restored, self.present or {})
+        # its keys may have any prefix
+        return known or (Kubernetes("", ()) if self.old.is_kubeadm else None)
+
+    @cached_property
+    def _without_user(self) -> list[Application]:
+        """The applications of client.add that the snapshot does not know."""
+        users = snapshots.users_in(self.snapshot.path).users
+        clients = application.read_all(self.run.keystore)
+        return [client for client in clients if client.name.encode() not in users]
+
+    @cached_property
+    def _with_newer_password(self) -> list[Application]:
+        return [
+            client
+            for client in application.read_all(self.run.keystore)
+            if client not in self._without_user
+            and _has_newer_password(self.run, client, self.snapshot)
+        ]
+
+    def reasons_against(self) -> Iterator[Refused]:
+        """Where PostgreSQL could lose commits."""
+        for cluster in clusters_in(self.present or {}).values():
+            if self.as_it_is and cluster.nodes:
+                yield Refused(
+                    f"{cluster} runs, and with its old keys it may promote the"
+                    " wrong node",
+                    hint="leave out --as-it-is, or stop Patroni on all nodes",
+                    kind="patroni-runs",
+                )
+        # it cannot be paused if neither a member nor the snapshot has its keys
+        is_newer = any(client.program == "patroni" for client in self._without_user)
+        if is_newer and self.present is None and not (self.postgres or self.as_it_is):
+            yield Refused(
+                "the snapshot is from before Patroni, and no member tells which node is"
+                " the primary: a replica that lags could be promoted",
+                hint=(
+                    "use a later backup; or stop Patroni on all nodes, restore with"
+                    " --as-it-is, and start Patroni first where the primary was"
+                ),
+                kind="patroni-unknown",
+            )
+
+    @property
+    def lines(self) -> list[str]:
+        """For the plan."""
+        lines = [line for kept in self.postgres for line in kept.lines]
+        if self.as_it_is:
+            lines.append("restore Patroni's old keys: it must be stopped on all nodes")
+        if self._kubernetes:
+            lines.append(f"wait for {self._kubernetes}, which goes back, too")
+        return lines + [
+            f"give {client.name} its present password again"
+            for client in self._with_newer_password
+        ]
+
+    def data(self, work: Path) -> Snapshot:
+        """What is restored: the snapshot, with other keys for Patroni."""
+        snapshot = self.snapshot
+        if not self.postgres:
+            return snapshot
+        with editing(Sites(self.run, work), snapshot) as editor:
+            for folder, values in patroni.keys_by_folder(self.postgres).items():
+                editor.replace(folder, values)
+            editor.drop_history()  # or a watch could still see an old leader
+            return rewritten(snapshot, editor.save(work / "for-patroni.db"))
+
+    def finish(self, *, waits: bool) -> list[Reason]:
+        """In the restored cluster. Returns what is left to do.
+
+        ``waits``: the applications are expected to come; they are not in a copy.
+        """
+        with self.when_restored():
+            return self._finish(self.run.without_password(), None if waits else 0)
+
+    @contextmanager
+    def when_restored(self) -> Iterator[None]:
+        """Say what a failure or Ctrl-C in the block leaves behind."""
+        try:
+            yield
+        except BaseException:
+            if self.postgres:
+                self.run.ui.warn(
+                    "the data is restored, and Patroni may still be paused; inv doctor"
+                    " says what to do"
+                )
+            raise
+
+    def _finish(self, run: Run, seconds: float | None) -> list[Reason]:
+        for client in self._with_newer_password:
+            command = users_and_roles.new_password(client)
+            password = application.password_of(run.keystore, client.name)
+            users_and_roles.change(run, run.names[0], [command], password)
+        to_do = [
+            Reason(f"etcd has no user for {name}", f"inv client.add {name}")
+            for name in (client.name for client in self._without_user)
+        ]
+        if self.postgres:
+            to_do += watch.show(run, patroni.resume(run, self.postgres, seconds))
+        if self._kubernetes:
+            to_do += watch.show(run, self._kubernetes.wait(run, seconds))
+            to_do += self._kubernetes.left_to_do(run, in_pods=self.old.is_kubeadm)
+        return to_do
+
+
+def _has_newer_password(run: Run, client: Application, snapshot: Snapshot) -> bool:
+    file = application.folder_of(run.keystore, client.name) / application.PASSWORD
+    if not client.kind.uses_gateway or not file.exists():
+        return False
+    written = datetime.fromtimestamp(file.stat().st_mtime, UTC)
+    return not snapshot.manifest or written > snapshot.manifest.taken

@@ -1,0 +1,606 @@
+"""recover: quorum is lost for good, and what the survivors hold becomes a new cluster.
+No backup is needed, unless every database is damaged.
+
+A survivor's own data is neither started nor changed. A copy of it is started, which
+gives a snapshot with everything that its write-ahead log holds. The newest of these
+snapshots is then restored on every host that can be reached.
+
+The store, and the WAL of a member whose database is damaged, may lead further than any
+survivor has come. Then that result is restored instead (recover_from_wal.py).
+
+Lost members that come back are not in the new cluster. If a quorum of them does, they
+form the old cluster beside it. Nothing here can prevent that, so the user is told never
+to start them again.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+
+from etcdops import paths, programs
+from etcdops.errors import (
+    HostError,
+    HostsFailed,
+    OpsError,
+    Reason,
+    Refused,
+    Unreachable,
+    raise_local,
+)
+from etcdops.formats.etcd.quorum_and_leader import quorum
+from etcdops.formats.etcd.runtime import OWN, Runtime
+from etcdops.formats.etcd_files import wal
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.output import format_size
+from etcdops.recovery.repository.timeline_switch import begin_timeline
+from etcdops.recovery.snapshots.create import warn_of_v2_keys
+from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots.take_snapshot import save_stopped_member
+from etcdops.recovery.store.fetch_file import fetch_file
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster import certificates, host_changes
+from etcdops.remote.cluster.ask_members import ask_member
+from etcdops.remote.firewall import ports
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.facts import read_facts
+from etcdops.remote.hosts.refusals.settings import exceeds_quota
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out, do_all, lines_of
+from etcdops.remote.ssh import Host
+from etcdops.tasks.restore import (
+    afterwards,
+    hosts_with_old_data,
+    on_host,
+    recover_from_wal,
+    swap_data,
+)
+from etcdops.tasks.restore.handover import Handover
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.restore_refusals import (
+    data_cannot_be_replaced,
+    running_members_not_in_config,
+)
+from etcdops.tasks.restore.swap_data import DataSwap
+
+FOR_PATRONI = "restore Patroni paused, without its leader and nodes, if the data has it"
+
+
+def recover(run: Run) -> None:
+    """Make a new cluster of what the survivors hold, on all hosts that can be
+    reached."""
+    hosts = hosts_with_old_data.read_reachable(run)
+    part = run.only(list(hosts.facts))
+    if hosts.unfinished_swap:
+        if not _end_unfinished(run, part, hosts):
+            return
+        hosts = hosts_with_old_data.read_reachable(run)
+    not_lost = list(quorum_not_lost(run, hosts))
+    if not_lost and hosts.stopped_by_recover:
+        _cancel(run, part, hosts, not_lost[0])
+        return
+    refusals.refuse(_reasons_against(run, part, hosts, not_lost))
+    firewall = ports.for_restore(run, hosts.facts)
+    _show(run, hosts)
+    host_changes.warn_of_hand_edits(part, hosts.facts)
+    with recover_from_wal.open_store_or_spare(part, hosts.recorded_id) as executor:
+        backups = executor.backups
+        recover_from_wal.show_stored(executor, hosts)
+        recovery = Recovery(run, part, hosts, backups)
+        if not hosts.survivors:
+            recovery.read_wals()
+        later = afterwards.steps(part, hosts.facts, executor.stored, recovery.hand_over)
+        steps = [firewall.add, *recovery.steps(), *later, firewall.remove]
+        # the handover asks the applications
+        carry_out(run, steps, recovery.ask, effects=())
+
+
+def _reasons_against(
+    run: Run, part: Run, hosts: OldCluster, not_lost: Sequence[Refused]
+) -> Iterator[Refused]:
+    """What forbids a recovery. The data matters only if the quorum is lost."""
+    if not_lost:
+        yield from not_lost
+    else:
+        statuses = [hosts.facts[name].view.status for name in hosts.survivors]
+        sizes = [status.db_size if status else 0 for status in statuses]
+        yield from no_data_to_recover(hosts)
+        yield from exceeds_quota(run.config, min(sizes, default=0))
+    yield from data_cannot_be_replaced(part, hosts)
+    yield from refusals.tls.restore_changes_scheme(run.config, hosts.facts)
+    yield from refusals.member_list.members_at_other_addresses(run.config, hosts.facts)
+    yield from running_members_not_in_config(run, hosts.facts, "health")
+
+
+def _show(run: Run, hosts: OldCluster) -> None:
+    """Show what is lost and what is left, for the user who has to confirm it."""
+    for error in hosts.facts.errors.values():
+        run.ui.line(f"lost: {error}")
+    if unknown := hosts.given_up(run.config)[len(hosts.facts.errors) :]:
+        run.ui.line(
+            f"not in {run.config.path.name}, and taken for lost: {', '.join(unknown)}"
+        )
+    for name, failure in hosts.damaged.items():
+        run.ui.line(f"{name}: its data is damaged ({failure}), and will be set aside")
+    if hosts.split:
+        run.ui.line(f"{hosts.split}; the data of each is saved")
+        return
+    run.ui.line(
+        f"survivors with data: {', '.join(hosts.survivors) or 'none'}; needed for a"
+        f" quorum: {quorum(len(run.names))}"
+    )
+
+
+@dataclass
+class Recovery:
+    """The plan by which the data of the survivors becomes a new cluster."""
+
+    run: Run
+    part: Run  # on the hosts that can be reached
+    hosts: OldCluster
+    backups: Backups
+    from_wals: Snapshot | None = None  # if there is no survivor
+    began: float = 0.0  # when the user had agreed
+    _handover: Handover = field(init=False)  # when the data is known
+
+    @property
+    def sources(self) -> Sequence[str]:
+        """The survivors whose data may be taken. The WALs of separate clusters cannot
+        be compared."""
+        split = self.hosts.split
+        return sorted(split.largest.names) if split else self.hosts.survivors
+
+    def read_wals(self) -> None:
+        """Without a survivor no WAL changes any more, so the user can see the result
+        before the question."""
+        snapshot = recover_from_wal.without_survivor(self.backups)
+        if not snapshot:
+            raise Refused(
+                "no host that can be reached has data, or a WAL that leads on from a"
+                " backup",
+                hint="inv restore latest",
+                kind="no-data",
+            )
+        refusals.refuse(exceeds_quota(self.run.config, snapshot.info.size))
+        self.run.ui.line(f"{snapshot.name}: {format_size(snapshot.info.size)}")
+        self.from_wals = snapshot
+
+    def ask(self) -> None:
+        run = self.run
+        hosts = self.hosts
+        damaged = [f"the data of {name}" for name in hosts.damaged]
+        lost = [*hosts.given_up(run.config), *damaged]
+        make = f"Give up {', '.join(lost)} and make" if lost else "Make"
+        source = f"the data of {', '.join(self.sources)}"
+        warn_of_v2_keys(run)
+        run.confirm(
+            f"{make} a new cluster {run.config.cluster.name} from"
+            f" {self.from_wals.name if self.from_wals else source}",
+            hosts.facts,
+            answer=run.config.cluster.name,
+        )
+        # pki.dir may be another one by now
+        refusals.refuse(data_cannot_be_replaced(self.part, hosts))
+        self.began = time.monotonic()
+
+    def steps(self) -> list[Step]:
+        new_keys = certificates.for_new_cluster(self.part, self.hosts.facts.values())
+        stopped = [
+            f"{name}  systemctl stop etcd; save its data"
+            for name in self.hosts.survivors
+        ]
+        data = "the newest saved data"
+        if self.hosts.split:
+            data = f"the data of {', '.join(self.sources)}"
+        started = [
+            f"{name}  put {data} in place, set up etcd, and start it"
+            for name in self.part.names
+        ]
+        return [
+            Step(
+                [*stopped, *lines_of(new_keys), f"here  {FOR_PATRONI}", *started],
+                lambda: self._replace_or_restart(new_keys),
+            )
+        ]
+
+    def _replace_or_restart(self, new_keys: Sequence[Step]) -> None:
+        """Start the new cluster; if anything fails before it serves, start etcd on the
+        survivors as it was."""
+        try:
+            swap = self._start_new_cluster(new_keys)
+        except BaseException:
+            with self.run.interrupts.defer(
+                "etcd was being started again on the survivors"
+            ):
+                restart_survivors(self.part, self.hosts)
+            raise
+        swap.commit("recover")
+        seconds = time.monotonic() - self.began
+        self.run.ui.result(f"recovered in {seconds:.1f} s: {swap.result}")
+        hosts_with_old_data.warn_of_given_up(self.run, self.hosts)
+
+    def hand_over(self) -> list[Reason]:
+        return self._handover.finish(waits=True)
+
+    def _newest_data(self) -> Snapshot:
+        """Save what the survivors hold, and what the store and damaged members add."""
+        hosts = self.hosts
+        backups = self.backups
+        if hosts.split:
+            others = [name for name in hosts.survivors if name not in self.sources]
+            for name in others:
+                _save_stopped(self.part, [name], backups)
+            _, kept, _ = _save_stopped(self.part, self.sources, backups)
+            return kept
+        snapshot = self.from_wals
+        if not snapshot:
+            saved, position = save_survivors(self.part, hosts.survivors, backups)
+            snapshot = recover_from_wal.beyond(backups, saved, position, hosts.damaged)
+            if not snapshot:
+                return saved
+        assert snapshot.manifest
+        recover_from_wal.try_to_rescue(backups, snapshot.path, snapshot.manifest)
+        return snapshot
+
+    def _start_new_cluster(self, new_keys: Sequence[Step]) -> DataSwap:
+        run = self.run
+        part = self.part
+        hosts = self.hosts
+        snapshot = self._newest_data()
+        refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
+        do_all(new_keys)
+        old = replace(hosts, facts=part.fleet.all(read_facts))
+        seen = swap_data.newest_revision(run, self.backups.manifests, [])
+        self._handover = Handover.plan(part, hosts, snapshot)
+        data = self._handover.data(self.backups.work)
+        swap = DataSwap.plan(part, old, snapshot, seen, data)
+        swap.prepare()
+        with swap.discard_on_error():
+            # saving and sending may have taken long
+            _refuse_if_any_answers(run, list(hosts.facts.errors))
+            refusals.refuse(running_members_not_in_config(run, hosts.facts, "health"))
+        swap.start_new_cluster()
+        return swap
+
+
+def _refuse_if_any_answers(run: Run, lost: Sequence[str]) -> None:
+    """Try the lost hosts again: saving and sending may have taken long, and with them
+    the old cluster may serve."""
+    answers = run.fleet.try_all(lambda host: host.open(), lost)
+    back = [
+        name
+        for name in answers.names
+        if not isinstance(answers.errors.get(name), Unreachable)
+    ]
+    if back:
+        raise Refused(
+            f"{', '.join(back)} can be reached again, and may have the old data",
+            hint="inv status",
+            kind="lost-host-is-back",
+        )
+
+
+def _end_unfinished(run: Run, part: Run, hosts: OldCluster) -> bool:
+    """End a swap of data that was interrupted. Returns whether there is still something
+    to recover.
+
+    Where etcd has not been allowed to start since, the old data is put back. Elsewhere
+    clients may have written to the new data, so that is kept, and the old data is set
+    aside.
+    """
+    id_ = hosts.unfinished_swap
+    is_blocked = any(restore.blocked_by == id_ for restore in hosts.restores.values())
+    what = (
+        "put back the data that it replaced" if is_blocked else "keep the restored data"
+    )
+    if is_blocked and hosts.may_have_served:
+        what += ", and set aside what was written since"
+    if is_blocked and hosts.with_quorum:
+        raise Refused(
+            f"restore {id_} was interrupted, and {', '.join(hosts.with_quorum)} can"
+            " commit",
+            hint=(
+                "take hosts that are lost for good out of config.yaml, then inv"
+                " restore-undo"
+            ),
+            kind="restore-cut-short",
+        )
+
+    def end() -> None:
+        if is_blocked:
+            part.fleet.all(lambda host: on_host.step(host, "undo", id_))
+        else:
+            _keep_restored_data(run, part, hosts)
+
+    change = f"restore {id_} was interrupted: {what}; then look again"
+    seconds = carry_out(
+        run,
+        [Step.on(hosts.facts, change, end)],
+        lambda: run.confirm(
+            f"Restore {id_} was interrupted: {what}",
+            hosts.facts,
+            answer=run.config.cluster.name,
+        ),
+        effects=(),
+    )
+    return seconds is not None and not hosts.with_quorum
+
+
+def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
+    """Do the last step of the swap that was interrupted."""
+    id_ = hosts.unfinished_swap
+    if hosts.with_quorum:
+        views = swap_data.wait_for_quorum(part, part.names)
+        token = next(iter(hosts.facts.values())).token
+        swap_data.record_joined(part, hosts.facts, views, token)
+    swap_data.set_old_data_aside(part, id_, part.names)
+    if hosts.with_quorum:
+        begin_timeline(part, "recover")
+        run.ui.result(
+            f"recovery {id_} was interrupted in its last step, and is complete now"
+        )
+        run.ui.line(afterwards.NOT_DONE)
+        run.announce(OnClients.START)
+
+
+def _cancel(run: Run, part: Run, hosts: OldCluster, reason: Refused) -> None:
+    """Cancel a recovery that was interrupted and is not needed any more: start the
+    members that it stopped."""
+    run.ui.line(reason.message)
+    stopped = hosts.stopped_by_recover
+    names = ", ".join(stopped)
+
+    def cancel() -> None:
+        if failed := restart_survivors(part, hosts):
+            raise HostsFailed(failed, hint="inv recover again")
+        run.ui.result(
+            "the recovery that was interrupted is cancelled, and etcd starts on"
+            f" {names}: inv status"
+        )
+
+    change = "cancel the recovery that was interrupted; systemctl start etcd"
+    question = (
+        f"Cancel the recovery that was interrupted, and start etcd on {names} with its"
+        " present data"
+    )
+    carry_out(
+        run,
+        [Step.on(stopped, change, cancel)],
+        lambda: run.confirm(question, hosts.facts),
+        effects=(),
+    )
+
+
+def restart_survivors(part: Run, hosts: OldCluster) -> list[OpsError]:
+    """Start etcd where it ran before the recovery, after an error or Ctrl-C.
+
+    Returns what failed.
+    """
+
+    def restart(host: Host) -> bool:
+        # its old data is not back, as the user has been told
+        if ask_member(host, queries="").restore.swapped:
+            return False
+        fact = hosts.facts[host.name]
+        has_run = (
+            fact.is_running
+            or fact.unit.active == "activating"
+            or host.name in hosts.stopped_by_recover
+        )
+        on_host.step(host, "resume" if has_run else "undo", paths.RECOVERY)
+        return True
+
+    part.reconnect()  # Ctrl-C has closed every connection
+    done = part.fleet.try_all(restart)
+    failed = [*done.errors.values()]
+    for error in failed:
+        part.ui.warn(
+            f"{error}; etcd does not start there as long as /var/lib/etcd/restoring"
+            " exists"
+        )
+    if not failed and all(done.values()) and hosts.survivors:
+        part.ui.line(
+            f"{', '.join(hosts.survivors)}: the data is unchanged, and etcd runs again"
+            " where it ran before"
+        )
+    return failed
+
+
+# Sends the files of the write-ahead log in the order of their names, which are numbers,
+# and reports the size of the last one
+READ_WAL = r"""
+find_member
+set -- "$member_wal"/*.wal
+[ -e "$1" ] || { report last 0 >&2 && exit; } # only its database is left
+cd -- "$member_wal" && cat -- *.wal || exit 1
+for file in *.wal; do last=$file; done
+report last "$(stat -c %s -- "$last")" >&2
+"""
+
+
+def quorum_not_lost(run: Run, hosts: OldCluster) -> Iterator[Refused]:
+    """The cluster has its quorum, or will have it once the hosts that have data are
+    started. Separate clusters have none together."""
+    if hosts.split:
+        return
+    if hosts.with_quorum:
+        has = Refused(
+            f"{', '.join(hosts.with_quorum)} can commit: the cluster has its quorum",
+            hint="inv status",
+            kind="has-quorum",
+        )
+        split = list(refusals.data.members_in_different_clusters(hosts.facts))
+        yield from split or [has]
+        return
+    total = refusals.member_list.members_at_start(run.config, hosts.facts)
+    have_moved = refusals.member_list.too_many_have_moved(run.config, hosts.facts)
+    # one without its WAL cannot start, but its database can be saved
+    whole = [
+        name for name in hosts.survivors if not hosts.facts[name].view.has_lost_wal
+    ]
+    if len(whole) < quorum(total) or have_moved:
+        return
+    names = ", ".join(whole)
+    failures = [
+        f"{name} ({why})" for name in whole if (why := hosts.facts[name].view.failure)
+    ]
+    if len(whole) - len(failures) < quorum(total):
+        yield Refused(
+            f"etcd does not start on {', '.join(failures)}, and the data there may be"
+            " good",
+            hint=(
+                "correct the cause, then inv start; or, to give up that data: take"
+                " these members out of config.yaml, then inv recover again"
+            ),
+            kind="data-may-be-good",
+        )
+        return
+    yield Refused(
+        f"{names} have their data, and {quorum(total)} of {total} are a quorum: nothing"
+        " is lost",
+        hint=refusals.member_list.way_to_new_addresses(run.config, hosts.facts)
+        or (
+            "inv start, or on those hosts: systemctl start etcd; if they run and still"
+            " do not serve, the cluster has members that config.yaml lacks, such as one"
+            " that inv add-member was adding: write them into config.yaml, then inv"
+            " recover again"
+        ),
+        kind="nothing-lost",
+    )
+
+
+def no_data_to_recover(hosts: OldCluster) -> Iterator[Refused]:
+    """No host has data, or they have that of different clusters."""
+    tokens = {name: hosts.facts[name].token for name in hosts.survivors}
+    if not tokens and not hosts.damaged:
+        yield Refused(
+            "no host that can be reached has data",
+            hint="inv restore latest",
+            kind="no-data",
+        )
+    elif len(set(tokens.values())) > 1:
+        shown = ", ".join(
+            f"{name}: {token or 'none'}" for name, token in tokens.items()
+        )
+        yield Refused(
+            "some survivors have data from before an earlier restore or recovery"
+            f" (cluster tokens: {shown})",
+            hint=(
+                "keep the data with the newest token; on the other hosts: systemctl"
+                " stop etcd; mv /var/lib/etcd/default.etcd"
+                " /var/lib/etcd/default.etcd.old"
+            ),
+            kind="mixed-tokens",
+        )
+
+
+def save_survivors(
+    run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = OWN
+) -> tuple[Snapshot, wal.Position]:
+    """Stop the survivors ``names`` and save a snapshot of each in the store.
+
+    Returns the newest, and where the WAL of that member ends.
+    """
+    name, snapshot, position = _save_stopped(run, names, backups, runtime)
+    run.ui.line(
+        f"{name} has the newest data; only writes that no survivor has are lost"
+    )
+    return snapshot, position
+
+
+def _save_stopped(
+    run: Run, names: Sequence[str], backups: Backups, runtime: Runtime = OWN
+) -> tuple[str, Snapshot, wal.Position]:
+    """Stop and save members of one cluster. Returns the one that has come furthest,
+    with its snapshot and the end of its WAL."""
+    work = backups.work
+    run.ui.step(f"Stop {', '.join(names)}, and save the data")
+    run.fleet.all(lambda host: on_host.step(host, "halt", paths.RECOVERY), names)
+    wals = run.fleet.try_all(
+        lambda host: _read_wal(host, work / f"{host.name}.wal"), names
+    )
+    raise_local(wals.errors.values())
+    wals.raise_errors()
+    snapshots: dict[str, Snapshot] = {}  # the newest WAL comes first
+    with_short_wal = set()
+
+    def save_host(host: Host) -> tuple[Manifest, bool]:
+        path = work / f"{host.name}.db"
+        cluster = run.config.cluster
+        folder = runtime.programs(cluster.version)
+        return save_stopped_member(host, cluster.name, folder, path, *wals[host.name])
+
+    for name in sorted(names, key=lambda name: wals[name][0].position, reverse=True):
+        saved = run.fleet.try_all(save_host, [name])
+        raise_local(saved.errors.values())
+        if error := saved.errors.get(name):
+            # only this survivor is known to have everything that any survivor has
+            if not snapshots:
+                raise HostsFailed(
+                    [error],
+                    hint=(
+                        f"{name} has the newest data of all survivors: correct the"
+                        f" error; or, to go on without its data, take {name} out of"
+                        " config.yaml, then inv recover again; without any survivor:"
+                        " inv restore latest"
+                    ),
+                )
+            run.ui.warn(str(error))
+            continue
+        manifest, wal_is_short = saved[name]
+        if wal_is_short:
+            with_short_wal.add(name)
+            run.ui.line(
+                f"{name}: its WAL lacks its last entries, but its database has them"
+            )
+        path = work / f"{name}.db"
+        manifest = recover_from_wal.try_to_rescue(backups, path, manifest)
+        snapshots[name] = Snapshot(manifest.name, path, verify_snapshot(path), manifest)
+        position = wals[name][0].position
+        run.ui.line(
+            f"{name}: its WAL ends at term {position.term}, index {position.index}"
+            f" (known as committed: up to index {position.committed}); revision"
+            f" {manifest.revision}"
+        )
+    furthest = newest_survivor(
+        {name: snapshot.info.revision for name, snapshot in snapshots.items()},
+        with_short_wal,
+    )
+    return furthest, snapshots[furthest], wals[furthest][0].position
+
+
+def newest_survivor(
+    revisions: Mapping[str, int], with_short_wal: Collection[str]
+) -> str:
+    """The survivor with the newest data. ``revisions`` has that with the newest WAL
+    first.
+
+    ``with_short_wal``: their databases have entries that their WALs lack. All of a
+    database is committed, so a member with a lower revision lacks committed entries.
+    """
+    by_wal = next(iter(revisions))
+    return max([by_wal, *with_short_wal], key=revisions.__getitem__)
+
+
+def _read_wal(host: Host, path: Path) -> tuple[wal.Wal, int]:
+    """Read the write-ahead log on ``host``: the WAL, and at which byte of its last file
+    it ends.
+
+    It is copied to ``path`` first, as it may have hundreds of MB.
+    """
+    script = partial(host.run, programs.MEMBER.then(READ_WAL))
+    report = fetch_file(host, script, path)
+    with path.open("rb") as stream:
+        log = wal.read(stream)
+    end = log.end - path.stat().st_size + int(report["last"])
+    path.unlink()
+    if end < 0:
+        raise HostError(
+            f"its write-ahead log is damaged {-end} bytes before its last file begins",
+            host=host.name,
+        )
+    return log, end

@@ -1,0 +1,155 @@
+"""What the store and the WAL of damaged members add to a recovery.
+
+The store is one more survivor. But a recovery needs no store, and goes on without it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from etcdops.errors import OpsError, UsageError
+from etcdops.formats.etcd_files.wal import Position
+from etcdops.formats.etcd_state.snapshots import users_in
+from etcdops.output import count
+from etcdops.recovery.execution.executor import Executor
+from etcdops.recovery.execution.restored_snapshot import end_of_wal
+from etcdops.recovery.plan.left_out import writes_left_out
+from etcdops.recovery.plan.planner import Refusal, describe
+from etcdops.recovery.plan.recovery_target import END, command_for
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.snapshots.find import Backups, Snapshot, open_backups
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store import last_backup
+from etcdops.recovery.store.age_keys import AgeKeys
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+
+SPARE = {"dir": ".etcdops/rescues", "s3": None, "sftp": None}
+
+
+@contextmanager
+def open_store_or_spare(run: Run, id_: str) -> Iterator[Executor]:
+    """The store; while that is away, a folder beside config.yaml."""
+    config = run.config
+    with ExitStack() as stack:
+        try:
+            with open_store(config) as store:
+                if why := last_backup.why_gone(config, store.where, store.files()):
+                    raise OpsError(why)
+            executor = Executor.of_store(stack.enter_context(open_backups(run, id_)))
+        except OpsError as error:
+            run.ui.warn(
+                f"going on without the store, which may have later writes: {error};"
+                f" when it is back, this shows them: {command_for(Latest(id_))}"
+                " --dry-run"
+            )
+            spare = {"backup": config.backup.model_copy(update=SPARE)}
+            other = run.with_config(config.model_copy(update=spare))
+            executor = Executor.of_store(stack.enter_context(open_backups(other, id_)))
+        yield executor
+
+
+def show_stored(executor: Executor, hosts: OldCluster) -> None:
+    """Say what the store has, for the user who has to confirm the recovery."""
+    ui = executor.backups.run.ui
+    catalog = executor.stored
+    id_ = hosts.recorded_id
+    if catalog.timeline(id_).bases:
+        stored = describe(catalog.timeline(id_))
+        try:
+            _require_key(executor, catalog.timeline(id_).bases[-1])
+        except UsageError as error:
+            ui.warn(
+                f"writes that only the store has are left out, of timeline {stored}:"
+                f" {error}; {error.hint}"
+            )
+        else:
+            ui.line(f"the store counts as one more survivor: timeline {stored}")
+    for reason in writes_left_out(catalog, id_, END, executor.damage):
+        ui.warn(reason.text)
+
+
+def _require_key(executor: Executor, backup: Manifest) -> None:
+    config = executor.backups.run.config
+    if backup.encrypted:
+        AgeKeys(config.backup.age, config.resolve).identities(backup.name)
+
+
+def try_to_rescue(backups: Backups, path: Path, manifest: Manifest) -> Manifest:
+    try:
+        return backups.add_rescue(path, manifest)
+    except OpsError as error:
+        backups.run.ui.warn(
+            f"the store has no copy of this data: {error}; it stays on its host"
+        )
+        return manifest
+
+
+def without_survivor(backups: Backups) -> Snapshot | None:
+    """The end of all WAL; None if the hosts have none, or no backup leads into it."""
+    executor = Executor.with_hosts(backups)
+    catalog = executor.catalog
+    for timeline in (*catalog.followed, *catalog.timelines.values()):
+        if not all(wal.aside for _, wal in timeline.wals):
+            with suppress(Refusal):
+                return end_of_wal(executor, timeline.id, None)
+            break
+    return None
+
+
+def beyond(
+    backups: Backups, saved: Snapshot, position: Position, damaged: Collection[str]
+) -> Snapshot | None:
+    """The end of all WAL, if that is later than what a survivor has ``saved``. The WAL
+    of that survivor ends at ``position``."""
+    assert saved.manifest
+    ui = backups.run.ui
+    id_ = saved.manifest.cluster_id
+    sources = [f"the WAL of {', '.join(damaged)}"] if damaged else []
+    try:
+        store = Executor.of_store(backups, id_)
+        stored = store.stored.timeline(id_)
+        # As in raft. A leader that was cut off may have more revisions, but they were
+        # never committed.
+        is_overtaken = _archive_end(store, stored) > (position.term, position.index)
+        if is_overtaken or stored.stored_revision > saved.info.revision:
+            sources.append("the store")
+            more = max(stored.stored_revision - saved.info.revision, 0)
+            ui.line(f"the store has {count(more, 'revision')} more than any survivor")
+        if not sources:
+            return None
+        executor = Executor.with_hosts(backups, id_)
+        is_committed = position.committed >= position.index
+        survivor = saved if is_committed or not is_overtaken else None
+        snapshot = end_of_wal(executor, id_, survivor)
+    except OpsError as error:
+        ui.warn(
+            f"{' or '.join(sources) or 'the store'} may have later writes, but"
+            f" {error.message}; to try the store again: {command_for(Latest(id_))}"
+        )
+        return None
+    has_all_stored = is_overtaken and snapshot.info.revision >= stored.stored_revision
+    if not has_all_stored and _progress(snapshot) <= _progress(saved):
+        return None
+    ui.line(f"{' or '.join(sources)} has later writes: {snapshot.name}")
+    return snapshot
+
+
+def _archive_end(executor: Executor, timeline: Timeline) -> tuple[int, int]:
+    """The term and the index of the last entry; zeros if it cannot be read."""
+    if timeline.archive_end:
+        with suppress(OpsError):  # the revisions in the names decide then
+            entries = executor.archive_of(timeline).entries_from(
+                timeline.archive_end.entry
+            )
+            return max(((entry.term, entry.index) for entry in entries), default=(0, 0))
+    return 0, 0
+
+
+def _progress(snapshot: Snapshot) -> tuple[int, int]:
+    """How often keys have changed, and how often users and roles."""
+    return snapshot.info.revision, users_in(snapshot.path).revision

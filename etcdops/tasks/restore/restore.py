@@ -1,0 +1,626 @@
+"""restore: replace the data of the whole cluster by one snapshot, or change nothing;
+restore-undo."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from itertools import chain, filterfalse
+
+from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
+from etcdops.formats.etcd.restore_state import NO_RESTORE
+from etcdops.formats.etcd.runtime import KubeadmPods
+from etcdops.formats.etcd.separate_clusters import parts_of
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.formats.etcd_state.snapshots import users_in
+from etcdops.output import count, format_size
+from etcdops.recovery.execution import unique_writes
+from etcdops.recovery.execution.executor import Executor
+from etcdops.recovery.execution.restored_snapshot import (
+    latest_in_store,
+    snapshot_at,
+    without_wal,
+)
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
+from etcdops.recovery.repository.timeline_switch import (
+    begin_timeline,
+    warn_of_cluster_elsewhere,
+)
+from etcdops.recovery.snapshots import create, find, missing_writes
+from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile
+from etcdops.recovery.store.manifest import by_age, describe_age
+from etcdops.remote.cluster import auth_state, certificates, host_changes
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.firewall import ports
+from etcdops.remote.hosts import connected_clients, desired, refusals
+from etcdops.remote.hosts.facts import read_facts, views_of
+from etcdops.remote.runs import typed_times
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out, host_lines
+from etcdops.tasks.applications.patroni import restore as patroni
+from etcdops.tasks.restore import (
+    afterwards,
+    hosts_with_old_data,
+    on_host,
+    restore_refusals,
+    swap_data,
+)
+from etcdops.tasks.restore.handover import Handover
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.recover import restart_survivors, save_survivors
+from etcdops.tasks.restore.source import OfMember, Source, parse_source
+from etcdops.tasks.restore.swap_data import DataSwap
+
+PUTTING_BACK = (
+    "the old data was being put back and etcd started (if the data is back already: inv"
+    " start)"
+)
+
+SAVE_LAST = "save a last snapshot of the cluster as it is"
+
+
+def restore(
+    run: Run,
+    which: str | None,
+    *,
+    at: str | None,
+    revision: str | None,
+    raw: bool,
+    of_cluster: str,
+    as_it_is: bool = False,
+    timeline: str | None = None,
+) -> None:
+    """Replace all data of the cluster by the ``Source`` that ``which``, ``at`` and
+    ``revision`` name."""
+    source = parse_source(run, which, at, revision, raw, timeline)
+    old = hosts_with_old_data.read(run)
+    if old.with_quorum and not isinstance(source, OfMember):
+        unique_writes.warn(run, old.stopped)
+    _refuse_other_time(old, source)
+    finished = _finish_interrupted(run, old)
+    if finished and run.dry_run:
+        return
+    with ExitStack() as stack:
+        if finished:  # last, so that `latest` means what it meant to the first run
+            stack.callback(begin_timeline, run, "restore")
+        backups = stack.enter_context(find.open_backups(run, old.recorded_id))
+
+        def restore_from(snapshot: Snapshot) -> None:
+            if finished:
+                # Clients may have written to the restored cluster for hours: its data
+                # is not replaced before the user knows of it.
+                _check_is_restored(run, finished, snapshot)
+                run.ui.line(afterwards.NOT_DONE)
+            else:
+                handover = Handover.plan(run, old, snapshot, as_it_is=as_it_is)
+                _replace_data(backups, handover, of_cluster)
+
+        match source:
+            case LocalFile() | Backup():
+                restore_from(without_wal(backups, backups.find(source)))
+            case Latest():
+                restore_from(_latest_backup(backups, source))
+            case OfMember(name):
+                _with_data_of_member(backups, old, name, restore_from)
+            case AtTime() | AtRevision():
+                restore_from(snapshot_at(backups, source))
+
+
+def _with_data_of_member(
+    backups: Backups, old: OldCluster, name: str, then: Callable[[Snapshot], None]
+) -> None:
+    """Save what one member holds, and ``then`` restore that.
+
+    A dry run ends before the snapshot, for which etcd might have to stop.
+    """
+    run = backups.run
+    other = old.restores.get(name, NO_RESTORE).blocked_by
+    # After its data is saved, the member would be allowed to start again.
+    if other not in ("", paths.RECOVERY):
+        raise Refused(
+            f"restore {other} was interrupted here",
+            host=name,
+            hint="inv restore-undo, then run the same command again",
+            kind="restore-cut-short",
+        )
+    replace_data = "then look again; stop etcd, replace its data, and start it"
+    lines = [f"{name}  {change}" for change in _before_saving(run, old, name)]
+    lines += [f"{name}  save its data, and restore that everywhere"]
+    lines += [f"{host}  {replace_data}" for host in run.names]
+    carry_out(
+        run,
+        [
+            Step(
+                lines,
+                lambda: then(without_wal(backups, _data_of_member(backups, old, name))),
+            )
+        ],
+        effects=(),
+    )
+
+
+def _before_saving(run: Run, old: OldCluster, name: str) -> list[str]:
+    """What changes on the host of a pod that does not serve, to read its data."""
+    if name in old.statuses or not old.is_kubeadm:
+        return []
+    return [f"install etcd {run.config.cluster.version}", KubeadmPods.stop]
+
+
+def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
+    """The latest backup and the WAL after it, as the store has them. Warns if a host
+    has later writes."""
+    snapshot = latest_in_store(backups, target)
+    latest = snapshot.manifest
+    newer = [
+        backup
+        for backup in chain(*backups.on_hosts.values())
+        if latest
+        and backup.cluster_id == latest.cluster_id
+        and backup.revision > latest.revision
+    ]
+    if newer:
+        name = max(newer, key=by_age).name
+        backups.run.ui.warn(
+            f"a host has a newer backup than the store; inv restore {name}"
+        )
+    return snapshot
+
+
+def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None:
+    """Refuse, show what is lost, ask, and restore the snapshot on all hosts."""
+    run = backups.run
+    old = handover.old
+    snapshot = handover.snapshot
+    restore_refusals.check(run, old, snapshot, of_cluster)
+    refusals.refuse(handover.reasons_against())
+    firewall = ports.for_restore(run, old.facts)
+    _show(run, old, snapshot)
+    stored = Executor.of_store(backups).stored
+    warn_of_cluster_elsewhere(run, stored)
+    for line in handover.lines:
+        run.ui.line(f"it will {line}")
+    patroni.warn_of_lost_login(run, handover.postgres)
+    restoration = Restoration(backups, old, snapshot, handover)
+    is_copy = of_cluster not in ("", run.config.cluster.name)
+    later = afterwards.steps(
+        run,
+        old.facts,
+        stored,
+        lambda: restoration.handover.finish(waits=not is_copy),
+    )
+    steps = [firewall.add, *restoration.steps(), *later, firewall.remove]
+    # the handover asks the applications
+    carry_out(run, steps, restoration.ask, effects=())
+    if not run.dry_run:
+        patroni.require_resumed(run.without_password(), restoration.handover.postgres)
+
+
+def _refuse_other_time(old: OldCluster, source: Source) -> None:
+    """``UsageError`` if the same command means another time than it did when it was
+    interrupted."""
+    at = source.typed if isinstance(source, AtTime) else ""
+    if old.unfinished_swap and typed_times.AGO.fullmatch(at.strip()):
+        raise UsageError(
+            f"restore {old.unfinished_swap} was interrupted, and --at={at} means a"
+            " later time now than it did then",
+            hint="use the time that was shown then, as in --at=14:31",
+        )
+
+
+@dataclass
+class Restoration:
+    """The plan by which ``snapshot`` replaces all data of the cluster ``old``."""
+
+    backups: Backups
+    old: OldCluster
+    snapshot: Snapshot
+    handover: Handover
+    began: float = 0.0  # when the user had agreed
+
+    def ask(self) -> None:
+        run = self.backups.run
+        old = self.old
+        given_up = old.given_up(run.config)
+        leave_out = f"Give up {', '.join(given_up)}, and replace" if given_up else ""
+        run.confirm(
+            f"{leave_out or 'Replace'} all data of {run.config.cluster.name} by this"
+            " snapshot",
+            old.facts,
+            answer=run.config.cluster.name,
+        )
+        # pki.dir may be another one by now
+        refusals.refuse(restore_refusals.data_cannot_be_replaced(run, old))
+        self.began = time.monotonic()
+
+    def steps(self) -> list[Step]:
+        run = self.backups.run
+        old = self.old
+        steps = []
+        if old.unfinished:
+            undo = list(_undo_changes(old))
+            if old.may_have_served:
+                undo.insert(0, f"here  {SAVE_LAST}")
+            steps.append(Step(undo, lambda: _undo_before_restore(self.backups, old)))
+        if not old.is_kubeadm:  # which issues those of its members itself
+            steps += certificates.for_new_cluster(run, old.facts.values())
+        lines = host_lines({"here": self.handover.lines})
+        lines += _changes(run, old, self.snapshot)
+        return [*steps, Step(lines, self._swap_data)]
+
+    def _swap_data(self) -> None:
+        run = self.backups.run
+        old = self.old
+        if old.unfinished:  # it is undone now
+            old = hosts_with_old_data.read(run)
+        seen = swap_data.newest_revision(
+            run, self.backups.manifests, [] if old.statuses else old.stopped
+        )
+        # the question may have been open for long
+        self.handover = self.handover.after_look_at(old)
+        with patroni.paused(run, self.handover.postgres):
+            data = self.handover.data(self.backups.work)
+            swap = DataSwap.plan(run, old, self.snapshot, seen, data)
+            swap.prepare()
+            with swap.discard_on_error():
+                swap = replace(swap, old=self._save_old_cluster())
+            swap.start_new_cluster()
+        with self.handover.when_restored():
+            swap.commit("restore")
+        seconds = time.monotonic() - self.began
+        run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
+        hosts_with_old_data.warn_of_given_up(run, self.old)
+
+    def _save_old_cluster(self) -> OldCluster:
+        """Sending may have taken long, and somebody may have started etcd since."""
+        run = self.backups.run
+        now = hosts_with_old_data.read(run)
+        refusals.refuse(
+            restore_refusals.running_members_not_in_config(run, now.facts, "status")
+        )
+        save_last_snapshot(self.backups, now)
+        return now
+
+
+def _data_of_member(backups: Backups, old: OldCluster, name: str) -> Snapshot:
+    """A snapshot of what one member holds, which may be more than the others have.
+
+    If it does not serve, etcd is stopped there for that.
+    """
+    run = backups.run
+    if name not in old.statuses:
+        part = run.only([name])
+        only_it = old.facts.without({*run.names} - {name})
+        runtime = only_it[name].runtime
+        if runtime.in_container:  # whose programs end with it
+            wanted = host_changes.desired_states(part, only_it, "")
+            changes = host_changes.changes_for(wanted, desired.release)
+            host_changes.push(part, changes, only_it)
+        try:
+            snapshot, _ = save_survivors(part, [name], backups, runtime)
+            return snapshot
+        finally:
+            restart_survivors(part, OldCluster(only_it))
+    run.ui.step(f"Save the data of {name}")
+    path = backups.work / f"{name}.db"
+    views = views_of(old.facts)
+    manifest = create.snapshot_member(run, views, name, path, quorum=False)
+    return Snapshot(manifest.name, path, verify_snapshot(path), manifest)
+
+
+def undo(run: Run) -> None:
+    """Put the old data back where a restore was interrupted, and start the members that
+    have data."""
+    old = hosts_with_old_data.read(run)
+    if _is_sealed(old):
+        _finish_interrupted(run, old)
+        if not run.dry_run:
+            begin_timeline(run, "restore")
+            run.ui.result(
+                "it cannot be undone any more; to go back, restore the -rescue"
+                " snapshot: inv snapshot.list"
+            )
+        return
+    if not old.unfinished:
+        hint = "inv status"
+        if old.stopped:
+            hint = f"etcd does not run on {', '.join(old.stopped)}: inv start"
+        raise Refused(
+            "no restore was interrupted on any of these hosts",
+            hint=hint,
+            kind="nothing-to-undo",
+        )
+    newer = (
+        "; what was written since then is set aside on each host"
+        if old.may_have_served
+        else ""
+    )
+    what = _what_undo_does(old.unfinished)
+    carry_out(
+        run,
+        [Step(list(_undo_changes(old)), lambda: _undo_and_report(run, old))],
+        lambda: run.confirm(f"{what[0].upper()}{what[1:]}{newer}", old.facts),
+        effects=[OnClients.START],
+    )
+
+
+def _undo_and_report(run: Run, old: OldCluster) -> None:
+    names, trouble = _undo(run, old.unfinished)
+    if trouble:
+        raise trouble
+    done = "the old data is back" if old.unfinished_swap else "etcd runs again"
+    healthy = f"{count(len(names), 'member')} healthy"
+    run.ui.result(
+        f"{done}: {healthy}" if names else "the hosts have no data, as before"
+    )
+
+
+def _undo_before_restore(backups: Backups, old: OldCluster) -> None:
+    """Undo a restore that was interrupted, so that another one can begin."""
+    # clients may have written to it, even if a host is still kept from starting
+    if old.may_have_served:
+        save_last_snapshot(backups, old)
+    _, trouble = _undo(backups.run, old.unfinished)
+    if trouble:
+        backups.run.ui.warn(
+            f"{trouble}; the restore goes on, and the old data stays on each host"
+        )
+
+
+def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
+    """Save a snapshot of each cluster that runs; without a quorum, what its furthest
+    member gives."""
+    run = backups.run
+    parts = parts_of(views_of(old.facts))
+    for part in parts:
+        views = Answers({name: old.facts[name].view for name in part.names})
+        path = backups.work / "last-snapshot.db"
+        what = part if len(parts) > 1 else "the cluster as it is"
+        run.ui.step(f"Take a last snapshot of {what}")
+        try:
+            manifest = create.snapshot_as_it_is(run, views, path)
+            backups.add_rescue(path, manifest)
+        except OpsError as error:
+            # If the members' data differs, nobody can tell which is right: that must
+            # not stop the restore.
+            if create.is_backed_up_whole(views):
+                raise
+            run.ui.warn(
+                f"no last snapshot: {error}; the restore goes on, and the old data"
+                " stays on each host"
+            )
+        finally:
+            # this run may save another snapshot of the same cluster
+            path.unlink(missing_ok=True)
+
+
+def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
+    """Undo restore ``id_`` and start every member that has data: those members, and
+    what keeps them from serving.
+
+    ``HostsFailed`` if a host cannot undo it. The others are started nevertheless: they
+    may be a quorum.
+    """
+    names: list[str] = []
+    trouble = None
+    # Once the data is back, nothing on the hosts says that etcd has to be started.
+    with run.interrupts.defer(PUTTING_BACK):
+        undone = swap_data.put_old_data_back(run, id_)
+        try:
+            facts = run.fleet.all(read_facts, list(undone))
+            names = [name for name, fact in facts.items() if fact.has_data]
+            swap_data.start(run, names)
+        except OpsError as error:
+            trouble = error
+    if undone.errors and trouble:
+        for failure in trouble.reasons or [trouble]:
+            run.ui.warn(str(failure))
+    done = "no host has its old data"
+    if undone:
+        done = f"{', '.join(undone)}: the old data is back, and etcd was started"
+    undone.raise_errors(
+        f"{done}; correct the error, then run inv restore-undo for the rest"
+    )
+    return names, trouble
+
+
+def _finish_interrupted(run: Run, old: OldCluster) -> str:
+    """Finish a restore that was interrupted after it had succeeded. Returns its id, ''
+    if there is none."""
+    if not (_is_sealed(old) or _is_recorded(run, old)):
+        return ""
+    id_ = old.unfinished_swap
+    names = [name for name, restore in old.restores.items() if restore.unfinished]
+    step = Step.on(
+        names,
+        f"set aside the old data that restore {id_} replaced",
+        lambda: swap_data.set_old_data_aside(run, id_, names),
+    )
+    if carry_out(run, [step], effects=[OnClients.START]) is not None:
+        run.ui.result(
+            f"restore {id_} was interrupted in its last step, and is complete now"
+        )
+    return id_
+
+
+def _is_sealed(old: OldCluster) -> bool:
+    """Whether a restore was interrupted after it had succeeded on every host.
+
+    It cannot be undone any more: some hosts may have set their old data aside.
+    """
+    return any(
+        old.unfinished_swap in (*restore.sealed, *restore.set_aside)
+        for restore in old.restores.values()
+    )
+
+
+def _is_recorded(run: Run, old: OldCluster) -> bool:
+    """Whether a restore was interrupted just before that: every member is recorded, so
+    the new cluster has been checked.
+
+    ``Unhealthy`` if it does not serve now: clients may have written to it, and one slow
+    member is no reason to undo it.
+    """
+    id_ = old.unfinished_swap
+    swapped = all(
+        id_ in restore.swapped and not restore.blocked_by
+        for restore in old.restores.values()
+    )
+    if not id_ or not swapped or not all(fact.identity for fact in old.facts.values()):
+        return False
+    _wait(
+        run,
+        "inv status; when every member serves, run this again to complete restore"
+        f" {id_}; or inv restore-undo",
+    )
+    return True
+
+
+def _check_is_restored(run: Run, id_: str, snapshot: Snapshot) -> None:
+    """Check that restore ``id_``, just finished, was of this snapshot, and that its
+    members serve."""
+    if not id_.endswith(snapshot.fingerprint):
+        raise Refused(
+            f"{snapshot.name} is another snapshot, and was not restored",
+            hint=(
+                "to restore it, run the same command again; that also replaces what"
+                " clients have written since"
+            ),
+            kind="other-snapshot",
+        )
+    _wait(
+        run,
+        "inv status; do not run this again: it would restore the snapshot once more and"
+        " lose newer writes",
+    )
+
+
+def _wait(run: Run, hint: str) -> None:
+    try:
+        swap_data.wait_for_quorum(run.without_password(), run.names)
+    except Unhealthy as error:
+        raise Unhealthy(error.message, hint=hint) from None
+
+
+def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
+    """Show what is restored and what is lost, for the user who has to confirm it."""
+    info = snapshot.info
+    manifest = snapshot.manifest
+    head = f"{snapshot.name}: revision {info.revision}, {format_size(info.size)}"
+    if manifest:
+        keys = f", {count(manifest.keys, 'key')}" if manifest.keys is not None else ""
+        age = describe_age(run.now() - manifest.taken)
+        head += f"{keys}, {age}, from {manifest.member}, etcd {manifest.etcd_version}"
+    elif info.raw:
+        head += "; it has no manifest, so its cluster is unknown"
+    else:
+        head += "; it has no manifest: its SHA-256 is right, but its cluster is unknown"
+    if info.raw:
+        head += "; a raw database without a SHA-256, so some damage cannot be found"
+    run.ui.line(head)
+    create.warn_of_v2_keys(run)
+    host_changes.warn_of_hand_edits(run, old.facts)
+    if info.auth_enabled:
+        users = b", ".join(users_in(snapshot.path).users).decode(errors="replace")
+        run.ui.line(
+            "authentication is on in this snapshot: its users come back, with the"
+            f" passwords that it has: {users}"
+        )
+    elif old.statuses and auth_state.seems_on(run):
+        run.ui.warn(
+            "authentication is on now, but off in this snapshot: after the restore"
+            " every client may do everything, until you run inv auth-enable"
+        )
+    if not old.statuses:
+        run.ui.line("no member answers now")
+        if old.damaged and manifest and manifest.cluster_id == old.recorded_id:
+            way = "inv restore --at=TIME" if old.is_kubeadm else "inv recover"
+            run.ui.warn(
+                f"the WALs on {', '.join(old.damaged)} may have later writes than this"
+                f" snapshot; {way} brings them back"
+            )
+        return
+    if old.split:
+        run.ui.line(f"{old.split}; the data of each is saved, and then replaced")
+        return
+    members = {
+        address for member in run.config.members for address in member.own_addresses
+    }
+    clients = connected_clients.read(run.fleet) - members
+    # those on the members' own hosts, such as API servers, cannot be told from etcd
+    connected = "no client on another host"
+    if clients:
+        connected = f"{count(len(clients), 'client host')} connected"
+    newer = old.revision - info.revision
+    lost = ""
+    if newer > 0:
+        lost = f"; {count(newer, 'revision')} newer than the snapshot will be lost"
+    is_of_other = (
+        manifest
+        and manifest.cluster_id
+        and int(manifest.cluster_id, 16) not in old.cluster_ids
+    )
+    # a restore has raised them, so they do not count writes
+    if is_of_other or newer >= on_host.BUMP or _has_gone_back(run):
+        lost = "; everything that is not in this snapshot will be lost"
+    run.ui.line(f"the running cluster: revision {old.revision}, {connected}{lost}")
+
+
+def _has_gone_back(run: Run) -> bool:
+    """Whether old data has come back. The cluster has then used the same revisions
+    again, for other writes than a backup has."""
+    views = ask_members(run, also=missing_writes.PROBES)
+    return missing_writes.find(run, views) is not None
+
+
+def _undo_changes(old: OldCluster) -> Iterator[str]:
+    for name, restore in old.restores.items():
+        if restore.unfinished:
+            yield f"{name}  {_what_undo_does(restore.unfinished)}"
+    if old.unfinished_swap:
+        for name in old.facts:
+            yield f"{name}  systemctl start etcd, if it has data then"
+
+
+def _what_undo_does(id_: str) -> str:
+    if id_ == paths.RECOVERY:  # it was interrupted before it replaced anything
+        return (
+            "cancel the inv recover that was interrupted, and start etcd with its"
+            " present data"
+        )
+    return f"put back the data that restore {id_} replaced"
+
+
+def _changes(run: Run, old: OldCluster, snapshot: Snapshot) -> list[str]:
+    """How the data is swapped, host by host."""
+    swap = DataSwap.plan(run, old, snapshot)
+    lines = [
+        f"{member}  not in the new cluster: its old etcd must never start again"
+        for member in old.given_up(run.config)
+    ]
+    if old.split:
+        for part in old.split.parts:
+            names = " and ".join(sorted(part.names))
+            lines.append(f"here  save a last snapshot of {names}")
+    elif old.statuses:
+        lines.append(f"here  {SAVE_LAST}")
+    for name, changes in swap.changes.items():
+        fact = old.facts[name]
+        aside = "set the old data aside and " if fact.data else ""
+        steps = [
+            *filter(swap_data.precedes_stop, changes),
+            "send the snapshot and restore it beside the old data",
+            *([fact.runtime.stop] if fact.is_running else []),
+            f"{aside}put the restored data in its place",
+            *filterfalse(swap_data.precedes_stop, changes),
+            fact.runtime.start,
+        ]
+        lines += host_lines({name: steps})
+    # The token is among the changes of etcd.conf, and a run makes another one than the
+    # dry run before it.
+    return [line.replace(swap.token, "a new one") for line in lines]

@@ -1,0 +1,205 @@
+"""restore-keys: brings back keys that were deleted or changed, while the cluster
+serves."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from etcdops.errors import OpsError, UsageError
+from etcdops.formats.etcd.key_format import (
+    KeyValue,
+    on_one_line,
+    parse_key,
+    range_end,
+    that_begins_with,
+)
+from etcdops.formats.kubernetes.objects import read_objects
+from etcdops.output import count
+from etcdops.recovery.plan.recovery_target import AtRevision, parse_wanted
+from etcdops.recovery.snapshots.stored import parse_stored
+from etcdops.remote.cluster.key_client import KeyClient
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.keys.past.before_deletion import last_revision_with
+from etcdops.tasks.keys.past.past_keys import (
+    ELSEWHERE,
+    read_backup,
+    read_document,
+    read_history,
+)
+from etcdops.tasks.restore import write_objects
+from etcdops.tasks.restore.next_commands import Commands, key_argument
+from etcdops.tasks.restore.plan_objects import WritePlan, with_present_owners
+from etcdops.tasks.restore.write_keys import KeyDifferences, compare
+from etcdops.tasks.restore.write_objects import Undo
+
+SHOWN = 100  # keys in the plan
+
+
+@dataclass(frozen=True)
+class Selection:
+    """The keys that begin with ``start``, or only the key ``start``; in their new
+    names, ``target`` stands instead."""
+
+    start: bytes
+    target: bytes
+    exact: bool
+    in_hex: bool
+
+    @property
+    def arguments(self) -> str:
+        """As the user types them, without --to."""
+        return key_argument(self.start, self.in_hex) + (
+            " --exact" if self.exact else ""
+        )
+
+    def __str__(self) -> str:
+        """The words behind 'no key' in a message."""
+        if self.exact:
+            return f" {on_one_line(self.start, self.in_hex)}"
+        return that_begins_with(self.start, self.in_hex)
+
+
+def restore_keys(
+    run: Run,
+    prefix: str,
+    which: str | None,
+    *,
+    at: str | None,
+    revision: str | None,
+    to: str | None,
+    exact: bool,
+    overwrite: bool,
+    in_hex: bool,
+    raw: bool = False,
+) -> None:
+    """Write the keys that begin with ``prefix`` as they were in a backup.
+
+    ``at`` and ``revision``: as they were at an earlier point in time. Without a backup
+    ``which``, a revision is read from the running cluster. ``to`` replaces the prefix
+    in the names that are written. A key that exists with another value stays, unless
+    ``overwrite`` is set. ``exact``: only the key ``prefix`` itself.
+    """
+    start = parse_key(prefix, in_hex)
+    stored = None if which is None else parse_stored(which, raw=raw)
+    if to == "":
+        raise UsageError(
+            "--to is empty",
+            hint="to write the keys under their own names, leave it out",
+        )
+    target = parse_key(to, in_hex) if to else start
+    wanted = parse_wanted(run, stored, at, revision)
+    client = KeyClient(run)
+    old = None
+    elsewhere = ELSEWHERE
+    if isinstance(wanted, AtRevision) and not stored:
+        source = f"revision {wanted.revision}"
+        run.ui.step(f"Read the keys at {source}")
+        old = read_history(client, start, wanted.revision)
+    elif which and which.endswith(".json"):
+        if wanted:
+            raise UsageError(
+                f"{which} has the keys of one point in time only",
+                hint="leave out --at and --revision, or name a backup",
+            )
+        source = which
+        old = read_document(Path(which), in_hex)
+        old = {key: entry for key, entry in old.items() if key.startswith(start)}
+    if old is None:
+        source, old, elsewhere = read_backup(
+            run, client.cluster_id(), wanted or stored, start
+        )
+    selection = Selection(start, target, exact, in_hex)
+    run.ui.step("Compare the old keys with the cluster")
+    differences = _look(run, client, selection, source, old, elsewhere)
+    if differences.missing and {which, wanted, to} == {None}:
+        last, newer = _before_deletion(client, start, differences.missing)
+        if newer:
+            source = f"revision {last} (right before they were deleted)"
+            old = newer
+            wanted = AtRevision(last)
+            differences = _look(run, client, selection, source, old, elsewhere)
+        else:
+            run.ui.warn(
+                f"{source} has nothing that was written later, and the cluster no"
+                " longer has these keys in its history; --at=10m takes them from ten"
+                " minutes ago"
+            )
+    if not differences.missing and not differences.changed:
+        run.ui.line(f"if keys are missing, they were deleted before that; {elsewhere}")
+    # under other names, the objects are none that Kubernetes knows
+    objects = read_objects(old.values()) if target == start else {}
+    relations = with_present_owners(client, objects)
+    backup = which or (None if wanted else source)
+    commands = Commands(selection.arguments, backup, wanted, raw, in_hex)
+    undo = Undo(run, client, relations, source, commands, start, "key")
+    plan = undo.plan(differences.wanted(overwrite=overwrite))
+    write_objects.refuse_without_namespace(relations, plan)
+    if differences.changed and not overwrite:
+        undo.warn_of_kept(
+            differences,
+            plan,
+            f"{count(len(differences.changed), 'key')} with another value: kept",
+            f"--overwrite writes that of {source}; inv snapshot.changes KEY names"
+            " later ones",
+        )
+    _restore(undo, plan, in_hex)
+
+
+def _look(
+    run: Run,
+    client: KeyClient,
+    selection: Selection,
+    source: str,
+    old: Mapping[bytes, KeyValue],
+    elsewhere: str,
+) -> KeyDifferences:
+    """Compare the ``old`` keys with the present ones, and say how they differ."""
+    start = selection.start
+    target = selection.target
+    if selection.exact:
+        old = {key: entry for key, entry in old.items() if key == start}
+    if not old:
+        raise OpsError(f"{source} has no key{selection}", hint=elsewhere)
+    renamed = [
+        entry._replace(key=target + key.removeprefix(start))
+        for key, entry in old.items()
+    ]
+    differences = compare(renamed, client.read(target or b"\0", range_end(target)))
+    run.ui.line(f"{source} has {count(len(old), 'key')}: {differences}")
+    return differences
+
+
+def _before_deletion(
+    client: KeyClient, prefix: bytes, missing: Sequence[KeyValue]
+) -> tuple[int, dict[bytes, KeyValue] | None]:
+    """The revision right before the ``missing`` keys were deleted, and the keys at that
+    time; None if the cluster has dropped that history."""
+    names = [key.key for key in missing]
+    begin = max(key.changed for key in missing)
+    revision = last_revision_with(client, names, begin)
+    keys = read_history(client, prefix, revision)
+    # a restore in between may have brought them back
+    return revision, keys if keys and keys.keys() >= {*names} else None
+
+
+def _restore(undo: Undo, plan: WritePlan, in_hex: bool) -> None:
+    run = undo.run
+    coming = plan.entries
+    lines = [
+        f"{on_one_line(key.key, in_hex)} "
+        f" {'another value' if key.changed else 'missing'}"
+        for key in coming[:SHOWN]
+    ]
+    if len(coming) > SHOWN:
+        lines.append(f"... and {len(coming) - SHOWN} more")
+    for line in write_objects.by_kind(undo.old.in_keys(coming)):
+        run.ui.line(line)
+    if written := undo.carry_out(plan, lines):
+        run.ui.result(f"{count(written, 'key')} restored")
+    write_objects.require_none_was_dying(plan.left_out, undo.source)
+    if not coming:
+        if root := undo.old.objects.get(undo.asked_for):
+            write_objects.refuse_without(root, plan)
+        run.ui.result("nothing to do")

@@ -1,0 +1,96 @@
+"""snapshot.list --set-aside, snapshot.drop: the data that restores have replaced and
+set aside on the hosts."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from etcdops.answers import Answers
+from etcdops.errors import UsageError
+from etcdops.output import format_duration, format_size
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.tasks.restore import on_host
+
+# The size, time and name of each folder. Another run may delete it at this moment.
+SCRIPT = """
+for each in /var/lib/etcd/aside-*; do
+    state="$(du -s -k "$each" 2>/dev/null | cut -f1) $(stat -c %Y "$each" 2>/dev/null)"
+    case $state in [0-9]*' '[0-9]*) echo "$state ${each##*/aside-}" ;; esac
+done
+"""
+
+
+def list_(run: Run) -> None:
+    answers = _read(run)
+    now = run.now()
+    rows = [
+        (name, host, now - time, size)
+        for host, folders in answers.items()
+        for name, (size, time) in sorted(folders.items())
+    ]
+
+    def show() -> None:
+        if rows:
+            table = [
+                (name, host, format_duration(age), format_size(size))
+                for name, host, age, size in rows
+            ]
+            run.ui.table(("name", "host", "age", "size"), table)
+        else:
+            run.ui.result("there is no old data on any host")
+
+    document = [
+        {"name": name, "host": host, "size": size, "age_s": int(age.total_seconds())}
+        for name, host, age, size in rows
+    ]
+    run.emit(document, show)
+    answers.raise_errors()
+
+
+def drop(run: Run, name: str) -> None:
+    """Delete the old data ``name`` on every host that has it and answers."""
+    answers = _read(run)
+    hosts = [host for host, folders in answers.items() if name in folders]
+    if not hosts:
+        answers.raise_errors()
+        raise UsageError(
+            f"no host has old data with the name {name}",
+            hint="inv snapshot.list --set-aside",
+        )
+    where = ", ".join(hosts)
+
+    def delete() -> None:
+        run.fleet.all(lambda host: on_host.step(host, "drop", name), hosts)
+        run.ui.result(f"{name} is deleted on {where}")
+        answers.raise_errors()
+
+    carry_out(
+        run,
+        [Step.on(hosts, f"delete /var/lib/etcd/aside-{name}", delete)],
+        lambda: run.confirm(f"Delete the old data {name} on {where} for good"),
+        effects=(),
+    )
+
+
+def newest(run: Run) -> dict[str, datetime]:
+    """The old data on all hosts that answer: its names, and when a host has set it
+    aside last."""
+    times = []
+    for folders in _read(run).values():
+        for name, (_, time) in folders.items():
+            times.append((time, name))
+    return {name: time for time, name in sorted(times)}
+
+
+def _read(run: Run) -> Answers[dict[str, tuple[int, datetime]]]:
+    """The size and time of the old data on each host, by its name."""
+    return run.fleet.try_all(lambda host: parse(host.run(SCRIPT).stdout))
+
+
+def parse(text: str) -> dict[str, tuple[int, datetime]]:
+    folders = {}
+    for line in text.splitlines():
+        kibibytes, seconds, name = line.split(" ", 2)
+        folders[name] = int(kibibytes) << 10, datetime.fromtimestamp(int(seconds), UTC)
+    return folders

@@ -1,0 +1,431 @@
+"""Replace a cluster's data by that of a snapshot, on all hosts or on none: for restore
+and recover.
+
+Everything that takes long or can fail happens while the old cluster runs: the snapshot
+is sent to every host, and restored there beside the old data. Only then is the cluster
+stopped, two directories are renamed on each host, and the new cluster is started. If
+anything fails after that, the old data is put back and the old cluster started.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from functools import partial
+from typing import Self
+
+from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
+from etcdops.formats.etcd.credentials import Denied
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of, without_quorum
+from etcdops.formats.etcd.why_unhealthy import why_unhealthy
+from etcdops.formats.etcd_state.snapshots import users_in
+from etcdops.output import count
+from etcdops.recovery.repository.timeline_switch import begin_timeline
+from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.store.manifest import Manifest, check_restored_data
+from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.start_order import start_members
+from etcdops.remote.hosts import desired, tls_stage
+from etcdops.remote.hosts.facts import Facts
+from etcdops.remote.hosts.resources import (
+    Change,
+    DataFolder,
+    Directory,
+    Release,
+    User,
+    WalFolder,
+    diff,
+)
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+from etcdops.tasks.restore import on_host
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.old_logins import raise_raft_index
+
+
+@dataclass(frozen=True)
+class DataSwap:
+    """The ``old`` cluster, the snapshot that replaces its data, and what else has to
+    change on each host."""
+
+    run: Run
+    old: OldCluster
+    snapshot: Snapshot
+    id: str  # in the name of the restore's folder on every host
+    token: str  # of the new cluster
+    bump: int  # by how much revisions are raised
+    changes: Mapping[str, Sequence[Change]]
+    source: Manifest | None = None  # of the data before any application has changed it
+    last_entry: int = 0  # of that data
+
+    @classmethod
+    def plan(
+        cls,
+        run: Run,
+        old: OldCluster,
+        snapshot: Snapshot,
+        seen: int = 0,
+        data: Snapshot | None = None,
+    ) -> Self:
+        """Decide what to do, with the certificates that are in pki.dir now. Changes
+        nothing.
+
+        ``seen``: the newest revision that clients may have seen although no running
+        member has it. ``data``: what is restored, if that was made of the ``snapshot``.
+        """
+        config = run.config
+        data = data or snapshot
+        info = data.info
+        token = host_changes.new_token(config, old.facts)
+        id_ = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{snapshot.fingerprint}"
+        seen = max(old.revision, seen, info.revision)
+        first = on_host.first_revision(
+            config.cluster.version, seen, run.now().timestamp()
+        )
+        bump = first and first - info.stored_revision
+        new_hosts = {  # as if the members had never started
+            name: replace(
+                fact,
+                identity={},
+                view=View(),
+                unit=replace(fact.unit, active="inactive", pid=0),
+            )
+            for name, fact in old.facts.items()
+        }
+        changes = {}
+        # as for a deploy, but without a new WAL: the restored data brings one
+        for name, want in host_changes.desired_states(run, new_hosts, token).items():
+            stage = tls_stage.after_restore(want.facts, config.cluster.tls)
+            # a container keeps its setup, and only needs the binaries that restore
+            steps = [desired.release] if want.facts.runtime.in_container else []
+            resources = [
+                resource
+                for resource in desired.resources(replace(want, stage=stage), *steps)
+                if not isinstance(resource, WalFolder)
+            ]
+            changes[name] = diff(resources, old.facts[name])
+        return cls(
+            run,
+            old,
+            data,
+            id_,
+            token,
+            bump,
+            changes,
+            snapshot.manifest,
+            snapshot.last_entry,
+        )
+
+    @property
+    def revision(self) -> int:
+        info = self.snapshot.info
+        return info.stored_revision + self.bump if self.bump else info.revision
+
+    @property
+    def result(self) -> str:
+        """What the user has after it."""
+        old_data = (
+            f"; the old data is set aside as {self.id}: inv snapshot.list --set-aside"
+        )
+        had_data = any(fact.data for fact in self.old.facts.values())
+        return (
+            f"{count(len(self.run.names), 'member')} healthy, revision"
+            f" {self.revision}{old_data if had_data else ''}"
+        )
+
+    def prepare(self) -> None:
+        """Do everything that can be done while the old cluster runs.
+
+        If it fails, nothing of it is left.
+        """
+        run = self.run
+        early = {
+            name: [change for change in of_host if precedes_stop(change)]
+            for name, of_host in self.changes.items()
+        }
+        host_changes.push(run, early, self.old.facts)
+        # before the cluster is stopped for it
+        host_changes.test_config(run, self.changes)
+        run.ui.step(
+            f"Send the snapshot to {', '.join(run.names)} and restore it there, beside"
+            " the old data"
+        )
+        with self.discard_on_error(), run.ui.transfer("send to") as progress:
+            run.fleet.all(
+                lambda host: on_host.stage(
+                    host,
+                    self.id,
+                    self.snapshot,
+                    desired.log_folder(host.member, self.old.facts[host.name]),
+                    self._restore_command(host.name),
+                    progress,
+                )
+            )
+            if self._may_have_old_logins():
+                # as with revisions, no cluster counts faster than the microseconds
+                index = int(run.now().timestamp() * 1_000_000)
+                run.fleet.all(lambda host: raise_raft_index(host, self.id, index))
+
+    def _may_have_old_logins(self) -> bool:
+        if users_in(self.snapshot.path).users:
+            return True
+        return bool(self.old.with_quorum) and auth_state.seems_on(self.run)
+
+    def _restore_command(self, name: str) -> list[str]:
+        """The program of etcd that restores the snapshot for this member, and its
+        flags."""
+        cluster = self.run.config.cluster
+        program = "etcdctl" if cluster.version.startswith("3.4.") else "etcdutl"
+        scheme = "https" if cluster.tls else "http"
+        urls = {
+            member.name: member.for_peers.url(scheme)
+            for member in self.run.config.members
+        }
+        members = ",".join(f"{member}={url}" for member, url in urls.items())
+        return [
+            f"{paths.RELEASES}/{cluster.version}/{program}",
+            f"--name={name}",
+            f"--initial-cluster={members}",
+            f"--initial-cluster-token={self.token}",
+            f"--initial-advertise-peer-urls={urls[name]}",
+            *(["--skip-hash-check"] if self.snapshot.info.raw else []),
+            *(
+                [f"--bump-revision={self.bump}", "--mark-compacted"]
+                if self.bump
+                else []
+            ),
+        ]
+
+    @contextmanager
+    def discard_on_error(self) -> Iterator[None]:
+        """Delete what ``prepare`` has staged if something fails meanwhile, or on
+        Ctrl-C."""
+        try:
+            yield
+        except BaseException:
+            with self.run.interrupts.defer("the new files were being deleted again"):
+                self._discard()
+            raise
+
+    def _discard(self) -> None:
+        self.run.reconnect()  # Ctrl-C has closed every connection
+        failed = put_old_data_back(self.run, self.id).errors
+        if failed:
+            self.run.ui.warn(
+                f"/var/lib/etcd/restore-{self.id} may still be on {', '.join(failed)}:"
+                " a copy of the snapshot; the next restore deletes it"
+            )
+        self.run.ui.line("the new files are deleted again; nothing was restored")
+
+    def start_new_cluster(self) -> None:
+        """Stop the old cluster, swap the data, start the new cluster and check it: only
+        meanwhile nobody is served."""
+        run = self.run
+        id_ = self.id
+        late = {
+            name: [change for change in of_host if not precedes_stop(change)]
+            for name, of_host in self.changes.items()
+        }
+        try:
+            self._stop_old_cluster()
+            run.ui.step("Swap the data, and start the new cluster")
+            run.fleet.all(lambda host: on_host.step(host, "swap", id_))
+            host_changes.push(run, late)
+            run.fleet.all(lambda host: on_host.step(host, "release"))
+            restored = run.without_password()
+            views = start(restored, run.names)
+            self._check(restored, views)
+            if self.old.is_kubeadm:
+                self._record_pods(views)
+            else:
+                record_joined(run, self.old.facts, views, self.token)
+        except BaseException as error:
+            with run.interrupts.defer("the old data was being put back"):
+                outcome = self._roll_back()
+            if isinstance(error, HostsFailed):
+                raise HostsFailed(error.reasons, hint=outcome) from None
+            if isinstance(error, Denied):
+                outcome += (
+                    "; if the snapshot has another password: inv stop, then the same"
+                    " command with that one"
+                )
+            if isinstance(error, OpsError):
+                raise OpsError(f"nothing was restored: {error}", hint=outcome) from None
+            raise
+
+    def _record_pods(self, views: Views) -> None:
+        def record(host: Host) -> None:
+            status = statuses_of(views)[host.name]
+            ids = f"{status.cluster_id:x}", f"{status.member_id:x}"
+            on_host.step(host, "record_cluster", *ids, self.token)
+
+        self.run.fleet.all(record)
+
+    def commit(self, task: str) -> None:
+        """Set the old data aside, and record the new timeline. After this the swap
+        cannot be undone."""
+        try:
+            record = partial(
+                begin_timeline, self.run, task, self.source, self.last_entry
+            )
+            set_old_data_aside(self.run, self.id, self.run.names, record)
+        except HostsFailed as error:
+            hint = (
+                "the new cluster serves; run the same command again to set the old data"
+                " aside"
+            )
+            raise HostsFailed(error.reasons, hint=hint) from None
+
+    def _stop_old_cluster(self) -> None:
+        """Stop the leader last.
+
+        Hosts where no etcd runs are kept from starting one, too.
+        """
+        run = self.run
+        running = self.old.running
+        run.ui.step(
+            f"Stop {', '.join(running)}"
+            if running
+            else "No member runs: keep etcd from starting"
+        )
+        leader = running[-1:]
+        for names in ([name for name in run.names if name not in leader], leader):
+            run.fleet.all(lambda host: on_host.step(host, "halt", self.id), names)
+
+    def _check(self, run: Run, views: Views) -> None:
+        """Check that this is a new cluster, healthy, and with the snapshot's content on
+        every member."""
+        statuses = statuses_of(views).values()
+        ids = {status.cluster_id for status in statuses}
+        if ids & self.old.cluster_ids:
+            raise Unhealthy(
+                f"the members still run in the old cluster ({next(iter(ids)):x})"
+            )
+        # an election may still be going on
+        health_gate.wait_healthy(run, look=health_gate.ask_ignoring_alarms)
+        alarms = {alarm.kind for status in statuses for alarm in status.alarms}
+        if alarms:
+            run.ui.warn(
+                f"the alarm {', '.join(sorted(alarms))} came with the snapshot, and"
+                " nobody can write until it is ended: inv alarms"
+            )
+        by_member = run.fleet.all(lambda host: compare_data.ask(host, self.revision))
+        check_restored_data(
+            by_member, self.snapshot.manifest, self.revision, bumped=bool(self.bump)
+        )
+        for name, data in by_member.items():
+            if data.hash is None:
+                run.ui.warn(
+                    f"{name} gave no hash of its data in time; compare the members"
+                    " later: inv check-data"
+                )
+
+    def _roll_back(self) -> str:
+        """Put the old data back and start the old cluster, on the hosts that answer.
+
+        Returns the outcome in words.
+        """
+        run = self.run
+        old = self.old
+        run.reconnect()  # Ctrl-C has closed every connection
+        run.ui.step("Put the old data back")
+        undone = put_old_data_back(run, self.id)
+        slow: Sequence[OpsError] = ()
+        try:
+            start(run, [name for name in old.running if name in undone])
+        except OpsError as error:
+            slow = error.reasons or [error]
+        for failure in (*undone.errors.values(), *slow):
+            run.ui.warn(str(failure))
+        if undone.errors:
+            outcome = (
+                "the old data is not back everywhere: inv restore-undo does it once the"
+                " hosts answer; if this was inv recover: inv recover again"
+            )
+        elif slow:
+            outcome = (
+                "the old data is back, but not every member serves again: inv status"
+            )
+        elif old.cluster_ids:
+            ids = ", ".join(f"{cluster_id:x}" for cluster_id in old.cluster_ids)
+            outcome = f"the old data is back, and the old cluster ({ids}) serves"
+        else:
+            outcome = "the old data is back, and no member runs, as before"
+        run.ui.line(outcome)
+        return outcome
+
+
+def precedes_stop(change: Change) -> bool:
+    """Whether the change is made while the old cluster runs: it does not affect that,
+    and the restore needs it."""
+    return isinstance(change.resource, Release | User | DataFolder | Directory)
+
+
+def newest_revision(
+    run: Run, stored: Iterable[Manifest], stopped: Sequence[str]
+) -> int:
+    """The newest revision that a backup of this cluster or one of the ``stopped``
+    members has."""
+    backups = [
+        backup.revision
+        for backup in stored
+        if backup.cluster == run.config.cluster.name
+    ]
+    return max([0, *backups, *run.fleet.all(on_host.stored_revision, stopped).values()])
+
+
+def record_joined(run: Run, facts: Facts, views: Views, token: str) -> None:
+    """Write identity.json on hosts that had that of another cluster until now."""
+    unrecorded = {name: replace(fact, identity={}) for name, fact in facts.items()}
+    host_changes.record_joined(run, unrecorded, views, token, run.names)
+
+
+def put_old_data_back(run: Run, id_: str) -> Answers[str]:
+    """Undo restore ``id_`` on every host that answers: the hosts where that is done,
+    and what failed on the others.
+
+    It starts no unit, but the kubelet starts its pods again.
+    """
+    return run.fleet.try_all(lambda host: on_host.step(host, "undo", id_))
+
+
+def set_old_data_aside(
+    run: Run,
+    id_: str,
+    names: Sequence[str],
+    when_sealed: Callable[[], None] = lambda: None,
+) -> None:
+    """Finish restore ``id_``: the data that it has replaced is set aside.
+
+    Every host is sealed first: one that had no data keeps no trace of a commit. If it
+    was the only one to commit, the next run must still know that the others are not to
+    be undone. If the run is killed in ``when_sealed``, the next one still finds it.
+    """
+    run.fleet.all(lambda host: on_host.step(host, "seal", id_), names)
+    when_sealed()
+    run.fleet.all(lambda host: on_host.step(host, "commit", id_), names)
+
+
+def start(run: Run, names: Sequence[str]) -> Views:
+    """Start these members, which have data, and wait until every one has a quorum."""
+    start_members(run, dict.fromkeys(names, "start"), names)
+    return wait_for_quorum(run, names)
+
+
+def wait_for_quorum(run: Run, names: Sequence[str]) -> Views:
+    """Wait until each of these members can commit, whatever alarms are raised;
+    ``Unhealthy`` if that takes too long."""
+
+    def missing(views: Views) -> Sequence[Reason]:
+        return [
+            why_unhealthy(name, views) or Reason("no quorum", host=name)
+            for name in without_quorum(views)
+        ]
+
+    return health_gate.wait_until(run, lambda: ask_members(run, names), missing)

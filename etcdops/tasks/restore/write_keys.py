@@ -1,0 +1,159 @@
+"""Compares old keys with the present ones, and writes them unless somebody else changes
+them in the meantime."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from etcdops.errors import HostsFailed, OpsError, extended
+from etcdops.formats.etcd.key_format import KeyValue, request, unchanged_since
+from etcdops.output import count
+from etcdops.remote.cluster.key_client import BATCH, KeyClient
+from etcdops.remote.runs.effects import OldValues
+from etcdops.remote.runs.run import Run
+
+BATCH_SIZE = 512 << 10  # bytes in one transaction; etcd allows 1.5 MiB
+PAUSE = 1.0  # seconds between two stages, in which those who watch see the first
+
+Stage = Sequence[Sequence[KeyValue]]  # groups of keys that belong into one transaction
+
+
+@dataclass(frozen=True)
+class KeyDifferences:
+    """How old keys differ from the present ones.
+
+    Keys that exist only now are not in it. ``missing`` and ``changed`` have the old
+    values, each with the revision that the key has now; 0 for none. ``leased``: how
+    many had a lease, or have another value and a lease now, which would be lost with
+    the old value.
+    """
+
+    missing: Sequence[KeyValue]
+    changed: Sequence[KeyValue]
+    same: int
+    leased: int = 0
+
+    def __str__(self) -> str:
+        parts = {
+            "missing now": len(self.missing),
+            "with another value now": len(self.changed),
+            "the same": self.same,
+            "with a lease: ignored, because only its application can renew it": (
+                self.leased
+            ),
+        }
+        return ", ".join(f"{number} {what}" for what, number in parts.items() if number)
+
+    def wanted(self, *, overwrite: bool) -> list[KeyValue]:
+        return [*self.missing, *(self.changed if overwrite else ())]
+
+
+def compare(old: Collection[KeyValue], present: Iterable[KeyValue]) -> KeyDifferences:
+    """What has happened to the ``old`` keys."""
+    missing = {entry.key: entry for entry in old if not entry.lease}
+    leased = len(old) - len(missing)
+    changed = []
+    same = 0
+    for now in present:
+        before = missing.pop(now.key, None)
+        if before is None:
+            continue
+        if before.value == now.value:
+            same += 1
+        elif now.lease:
+            leased += 1
+        else:
+            changed.append(before._replace(changed=now.changed))
+    return KeyDifferences(
+        [missing[key]._replace(changed=0) for key in sorted(missing)],
+        changed,
+        same,
+        leased,
+    )
+
+
+def confirm(
+    run: Run, wanted: Sequence[KeyValue], plan: Sequence[str], source: str, noun: str
+) -> None:
+    """Ask whether to write these keys. A dry run prints the ``plan`` instead."""
+    run.announce(OldValues(frozenset(entry.key for entry in wanted)))
+    if run.dry_run:
+        for line in plan:
+            run.ui.data(line)
+        return
+    replaced = sum(1 for entry in wanted if entry.changed)
+    also = f", and replaces the value of {replaced} of them" if replaced else ""
+    run.confirm(f"This writes {count(len(wanted), noun)} of {source}{also}")
+    run.record_plan(plan)
+
+
+def write(
+    run: Run,
+    client: KeyClient,
+    stages: Sequence[Stage],
+    needs: Mapping[bytes, set[bytes]],
+    noun: str,
+) -> set[bytes]:
+    """Write one stage after the other. Returns the keys that were missed: somebody else
+    has changed them first, or a key that they need."""
+    total = count(sum(len(group) for stage in stages for group in stage), noun)
+    missed: set[bytes] = set()
+    tried = 0
+    run.interrupts.progress = f"0 of {total} restored"
+    for number, stage in enumerate(stages):
+        time.sleep(PAUSE if number else 0)
+        for batch in batches(stage):
+            try:
+                _write(client, batch, needs, missed)
+            except OpsError as error:
+                way = "" if isinstance(error, HostsFailed) else error.hint
+                hint = f"{way or 'inv status'}; then run the same command again"
+                raise extended(error, run.interrupts.progress, hint=hint) from None
+            tried += len(batch)
+            run.interrupts.progress = f"{tried - len(missed)} of {total} restored"
+    return missed
+
+
+def batches(stage: Stage) -> Iterator[list[KeyValue]]:
+    """The keys for each transaction of etcd. A group is split only if it is too large
+    for one."""
+    batch: list[KeyValue] = []
+    size = 0
+    for group in stage:
+        for number, key in enumerate(group):
+            coming = [key] if number else group
+            is_too_large = size + sum(one.size for one in coming) > BATCH_SIZE
+            if batch and (is_too_large or len(batch) + len(coming) > BATCH):
+                yield batch
+                batch = []
+                size = 0
+            batch.append(key)
+            size += key.size
+    if batch:
+        yield batch
+
+
+def _write(
+    client: KeyClient,
+    batch: Sequence[KeyValue],
+    needs: Mapping[bytes, set[bytes]],
+    missed: set[bytes],
+) -> None:
+    """Write the keys that nobody has changed in the meantime, and add the others to
+    ``missed``."""
+    for key in batch:
+        if not missed.isdisjoint(needs.get(key.key, ())):
+            missed.add(key.key)
+    batch = [key for key in batch if key.key not in missed]
+    requests = [request("put", key.key, key.value) for key in batch]
+    conditions = [unchanged_since(key.changed, key.key) for key in batch]
+    if not batch or client.send_all(requests, conditions):
+        return
+    if len(batch) == 1:
+        missed.add(batch[0].key)
+        return
+    middle = len(batch) // 2
+    _write(client, batch[:middle], needs, missed)
+    _write(client, batch[middle:], needs, missed)

@@ -1,0 +1,47 @@
+"""alarms: what `etcdctl alarm list` says, for the whole cluster."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+
+from etcdops.errors import Unhealthy
+from etcdops.formats.etcd.etcdctl_output import Alarm
+from etcdops.formats.etcd.quorum_and_leader import Views, raised_alarms, statuses_of
+from etcdops.formats.etcd.why_unhealthy import no_member
+from etcdops.remote.cluster import health_gate
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.runs.run import Run
+
+
+def alarms(run: Run) -> None:
+    """Show every alarm of the cluster; ``Unhealthy`` if there is any."""
+    views = ask_members(run)
+    raised = find_alarms(views)
+
+    kinds = sorted({alarm.kind for alarm in raised})
+    rows = [
+        (alarm.kind, alarm.member, health_gate.ALARM_HINTS.get(alarm.kind, ""))
+        for alarm in raised
+    ]
+
+    def show() -> None:
+        if raised:
+            run.ui.table(("alarm", "raised by", "what to do"), rows)
+        else:
+            run.ui.result("no alarm")
+
+    run.emit([asdict(alarm) for alarm in raised], show)
+    if raised:
+        raise Unhealthy(
+            f"{' and '.join(kinds)} raised", hint=health_gate.alarm_hint(kinds)
+        )
+    views.raise_errors()
+
+
+def find_alarms(views: Views) -> list[Alarm]:
+    """The alarms of all members. ``Unhealthy`` if no member says which there are."""
+    if not statuses_of(views):
+        if not views:
+            views.raise_errors()
+        raise no_member("says which alarms are raised", views)
+    return raised_alarms(views)

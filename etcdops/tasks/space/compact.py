@@ -1,0 +1,108 @@
+"""compact: `etcdctl compact` drops old revisions. The space that they took is free only
+after `defrag`."""
+
+from __future__ import annotations
+
+import time
+
+from etcdops.errors import UsageError
+from etcdops.formats.etcd import messages, quorum_and_leader, why_unhealthy
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.hosts.run_etcdctl import GRACE, EtcdctlFailed, run_client
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.ssh import Host
+
+COMPACT_TIMEOUT = 600  # seconds
+# if no database gets smaller for so long, all have dropped the history
+QUIET_SECONDS = 1.0
+# bytes by which a database changes if clients write all the time; etcd drops megabytes
+# in a second
+NOISE = 256 << 10
+
+# etcd refuses to read a revision that has been compacted.
+READ = 'client --command-timeout=10s get --rev="$(($1 - 1))" etcdops'
+# From then on, `inv snapshot.changes` needs a newer record of the revision.
+COMPACT = f"""
+client --command-timeout={COMPACT_TIMEOUT}s compact --physical "$1" || exit
+systemctl start --no-block etcdops-times.service 2>/dev/null || :
+"""
+
+
+def compact(run: Run, keep: int) -> None:
+    """Drop the history before the newest ``keep`` revisions. The current keys stay."""
+    if keep < 0:
+        raise UsageError("--keep is a number of revisions, 0 or more")
+    views = ask_members(run).map(View.without_nospace)
+    voters = quorum_and_leader.voters(views)
+    if not voters:
+        if not views:
+            views.raise_errors()
+        raise why_unhealthy.no_member("can commit", views)
+    name = max(voters, key=lambda name: voters[name].revision)
+    revision = voters[name].revision
+    target = revision - keep
+    if target <= 1 or not _run_unless_compacted(run, name, READ, target):
+        run.ui.result(
+            f"nothing to compact: no history before revision {max(target, 1)}"
+        )
+        if keep:
+            run.ui.line(f"--keep={keep} keeps so many revisions, of {revision}")
+        return
+
+    def drop_history() -> None:
+        # etcd may have done it by itself meanwhile
+        if _run_unless_compacted(run, name, COMPACT, target):
+            _wait_until_dropped(run, list(voters))
+        run.ui.result(f"compacted to revision {target}, of {revision}")
+
+    change = f"etcdctl compact {target}, of {revision}"
+    step = Step.on([name], change, drop_history)
+    carry_out(run, [step], effects=[OnClients.COMPACTION])
+
+
+def _run_unless_compacted(run: Run, name: str, script: str, target: int) -> bool:
+    """Run a script that needs the history before the revision ``target``; False if that
+    is compacted already."""
+
+    def work(host: Host) -> bool:
+        failed = f"did not compact to revision {target}: "
+        try:
+            run_client(
+                host,
+                script,
+                str(target),
+                timeout=COMPACT_TIMEOUT + GRACE,
+                failed=failed,
+            )
+        except EtcdctlFailed as error:
+            if messages.IS_COMPACTED not in error.why:
+                raise
+            return False
+        return True
+
+    return run.fleet.on(name, work)
+
+
+def _wait_until_dropped(run: Run, names: list[str]) -> None:
+    """Wait until all members have dropped the history.
+
+    etcdctl waits only for the member that it has asked. The others do not tell, but
+    their databases get smaller.
+    """
+    last: dict[str, int] | None = None
+    with run.ui.line_after(2, "waiting: the members still delete old revisions"):
+        for _ in range(COMPACT_TIMEOUT):
+            views = ask_members(run, names)
+            used = {
+                name: status.db_in_use
+                for name, status in quorum_and_leader.statuses_of(views).items()
+            }
+            if last is not None and all(
+                used[name] >= last.get(name, 0) - NOISE for name in used
+            ):
+                return
+            last = used
+            time.sleep(QUIET_SECONDS)

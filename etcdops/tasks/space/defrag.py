@@ -1,0 +1,176 @@
+"""defrag: `etcdctl defrag` makes the database files smaller.
+
+While a member rewrites its database, it does not answer: 20 s for a gigabyte. etcdctl
+may give up earlier, and etcd continues. So the members are defragmented one after the
+other, the leader last and after it has handed over its lead.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+
+from etcdops import paths, programs
+from etcdops.errors import Refused
+from etcdops.formats.etcd import messages
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import leader_last, quorum, without_quorum
+from etcdops.formats.etcd.quota_and_defrag import DatabaseSize, quota
+from etcdops.output import format_size
+from etcdops.remote.cluster import health_gate, leader
+from etcdops.remote.cluster.ask_members import ask_member
+from etcdops.remote.hosts.facts import HostFacts, read_facts
+from etcdops.remote.hosts.run_etcdctl import EtcdctlFailed, etcdctl
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.ssh import Host
+
+MAX_SECONDS = 3600.0  # until a member answers again after its defragmentation
+# etcd renames the new database. Before 3.5.37, 3.6.18 and 3.7.5 it does not sync that.
+SYNC_FOLDER = programs.MEMBER.then('find_member; to_disk "$member_data/member/snap"')
+
+
+def defrag(run: Run, member: str, *, force: bool) -> None:
+    """Shrink the database of ``member``, or all databases; without ``force`` only if
+    enough space is unused."""
+    if member:
+        run.config.member(member)
+    sizes = read_databases(run)
+    names = []
+    for name, database in sizes.items():
+        if member not in {"", name}:
+            continue
+        if force or database.is_worth_defragmenting:
+            names.append(name)
+        else:
+            run.ui.line(f"{name}: {database}: too little to defragment")
+    if names:
+        shrink(run, sizes, names)
+    else:
+        run.ui.result("nothing to do; --force defragments anyway")
+
+
+def read_databases(run: Run) -> dict[str, DatabaseSize]:
+    """The size of every database; ``Refused`` if the cluster is not healthy. A full
+    quota does not matter."""
+    facts = run.fleet.try_all(read_facts)
+    views = facts.map(lambda fact: fact.view.without_nospace())
+    health = check_health(run.config.names, views)
+    if not health:
+        lost = without_quorum(views)
+        hint = "inv status"
+        if 0 < len(lost) < quorum(len(views.names)):
+            ways = [
+                f"if {name} is lost: inv replace-member {name}, or inv remove-member"
+                f" {name}, first"
+                for name in lost
+            ]
+            hint = health.hint("inv start", *ways)
+        raise Refused(
+            f"the cluster is not healthy: {health}", hint=hint, kind="unhealthy"
+        )
+    return databases(facts)
+
+
+def databases(facts: Mapping[str, HostFacts]) -> dict[str, DatabaseSize]:
+    """The size of the database of each member that answers, with its quota and the free
+    space on its disk."""
+    by_member = {}
+    for name, fact in facts.items():
+        if status := fact.view.status:
+            by_member[name] = DatabaseSize(
+                status.db_size,
+                status.db_in_use,
+                quota(fact.running.get("ETCD_QUOTA_BACKEND_BYTES", "")),
+                fact.free_space.get(paths.DATA_DIR, 0),
+            )
+    return by_member
+
+
+def shrink(run: Run, sizes: Mapping[str, DatabaseSize], names: Sequence[str]) -> None:
+    """Defragment ``names``, each only while the whole cluster is healthy."""
+    reasons = [
+        Refused(
+            f"{format_size(sizes[name].free)} free on the disk,"
+            f" {format_size(sizes[name].disk_needed)} needed",
+            host=name,
+            kind="no-space",
+        )
+        for name in names
+        if sizes[name].free < sizes[name].disk_needed
+    ]
+    if reasons:
+        raise Refused(
+            "nothing was defragmented",
+            reasons=reasons,
+            hint="free some space there: df /var/lib/etcd",
+            kind="summary",
+        )
+    lines = [f"{name}  etcdctl defrag: {sizes[name]}" for name in in_order(run, names)]
+    carry_out(
+        run,
+        [Step(lines, lambda: _shrink_in_turn(run, names))],
+        effects=[OnClients.INTERRUPTION],
+    )
+
+
+def in_order(run: Run, names: Sequence[str]) -> list[str]:
+    """As they would be defragmented now."""
+    return leader_last(names, run.fleet.all(ask_member, names))
+
+
+def _shrink_in_turn(run: Run, names: Sequence[str]) -> None:
+    if quorum(len(run.names)) == len(run.names):
+        run.ui.warn(
+            "nobody can write while a member is defragmented: there is no quorum"
+            " without it"
+        )
+    views = _wait_healthy(run)
+    for name in run.interrupts.one_by_one(leader_last(names, views), "defragmented"):
+        run.ui.step(f"Defragment {name}")
+        run.ui.result(f"{name}: {_shrink_one(run, name)}")
+
+
+def _wait_healthy(run: Run, seconds: float | None = None) -> Mapping[str, View]:
+    return health_gate.wait_healthy(
+        run, look=health_gate.ask_ignoring_nospace, seconds=seconds
+    )
+
+
+def _shrink_one(run: Run, name: str) -> str:
+    """Defragment one member, and return the sizes before and after."""
+    views = _wait_healthy(run)
+    if views[name].is_leader and len(run.names) > 1:
+        leader.hand_over(run, views)
+        views = _wait_healthy(run)
+    before = views[name].status
+    assert before
+    began = time.monotonic()
+    finished = run.fleet.on(name, lambda host: _defragment(host, before.db_in_use))
+    if not finished:
+        run.ui.warn(
+            f"{name}: etcdctl stopped waiting, but etcd still defragments; this run"
+            " waits until it answers"
+        )
+    after = _wait_healthy(run, MAX_SECONDS)[name].status
+    assert after
+    run.fleet.on(name, lambda host: host.run(SYNC_FOLDER))
+    seconds = time.monotonic() - began
+    return (
+        f"{format_size(before.db_size)} before, {format_size(after.db_size)} now; it"
+        f" took {seconds:.1f} s"
+    )
+
+
+def _defragment(host: Host, used: int) -> bool:
+    """False if etcdctl gave up waiting."""
+    seconds = round(60 + 20 * used / (1 << 30))
+    try:
+        etcdctl(host, "defrag", seconds=seconds, failed="did not defragment: ")
+    except EtcdctlFailed as error:
+        if messages.TIMED_OUT not in error.why:
+            raise
+        return False
+    return True

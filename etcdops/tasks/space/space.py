@@ -1,0 +1,140 @@
+"""space: the way out of a full quota.
+
+The alarm ends in one order only: backup, compact, defragment, check the sizes, disarm.
+If it is ended first, the next write raises it again. And if the keys themselves fill
+the database, none of this makes it smaller.
+"""
+
+from __future__ import annotations
+
+from etcdops.errors import HostError, Refused, Unhealthy
+from etcdops.formats.etcd.etcdctl_output import CORRUPT, Alarm
+from etcdops.formats.etcd.quota_and_defrag import (
+    NEARLY_FULL,
+    DatabaseSize,
+    filled_by_keys,
+    too_full,
+)
+from etcdops.output import format_size
+from etcdops.remote.cluster import health_gate
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.hosts.run_etcdctl import etcdctl, run_client
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.ssh import Host
+from etcdops.tasks.backup.backup import backup
+from etcdops.tasks.space.alarms import find_alarms
+from etcdops.tasks.space.compact import compact
+from etcdops.tasks.space.defrag import in_order, read_databases, shrink
+
+# etcdctl cannot end a single kind of alarm, so do nothing if another kind is raised.
+DISARM = r"""
+if ! listed=$(client --command-timeout=10s alarm list 2>&1); then
+    echo "$listed" | tail -n 1 >&2
+    exit 1
+fi
+case $listed in *CORRUPT*) echo 'CORRUPT is raised, too' >&2; exit 1 ;; esac
+client --command-timeout=10s alarm disarm
+"""
+
+STILL_FULL = "there is still not enough space"
+
+
+def space(run: Run, *, ask: bool = False) -> None:
+    """Show the sizes of the databases. If the quota is nearly full, make space, and end
+    the alarm if there is one. ``ask``: ask first, if clients can still write.
+
+    ``Unhealthy`` if there is still not enough space; the alarm stays then.
+    """
+    databases, raised = _look(run)
+    share = max((database.share for database in databases.values()), default=0)
+    if share <= NEARLY_FULL and not raised:
+        run.ui.result(f"{100 * share:.0f} % of the quota is used; nothing to do")
+        return
+    if ask and not raised:
+        run.confirm(
+            f"{100 * share:.0f} % of the quota is used. To free up space, this makes a"
+            " backup and deletes all old revisions; the present values stay"
+        )
+    names = list(databases)
+    first = names[0]
+    steps = [
+        Step(["here  inv backup"], lambda: backup(run, any_timeline=True)),
+        Step(
+            [f"{first}  etcdctl compact to the newest revision"], lambda: _compact(run)
+        ),
+        Step(
+            [f"{name}  etcdctl defrag" for name in in_order(run, names)],
+            lambda: shrink(run, read_databases(run), names),
+        ),
+        Step(
+            [f"{first}  etcdctl alarm disarm, if there is enough space then"],
+            lambda: _end_alarm(run),
+        ),
+    ]
+    carry_out(run, steps, effects=[OnClients.INTERRUPTION])
+
+
+def _compact(run: Run) -> None:
+    run.ui.step("Drop the history")
+    compact(run, 0)
+
+
+def _end_alarm(run: Run) -> None:
+    """End the alarm if there is one, and test that every member accepts writes."""
+    databases, raised = _look(run)
+    if full := too_full(databases):
+        stays = ", so the alarm NOSPACE stays" if raised else ""
+        sizes = "; ".join(f"{name} {text}" for name, text in full.items())
+        raise Unhealthy(
+            f"{STILL_FULL}{stays}: {sizes}",
+            hint=(
+                "inv snapshot.sizes latest shows which keys take it; delete some, then"
+                " inv space again: docs/upkeep.md#space"
+            ),
+        )
+    if raised:
+        run.ui.step("End the alarm")
+        run.fleet.on(run.names[0], _disarm_nospace)
+    # Without space, a lease is refused like a write. It leaves no key behind.
+    run.fleet.all(lambda host: etcdctl(host, "lease", "grant", "10"))
+    health_gate.wait_healthy(run)
+    databases, _ = _look(run)
+    if warning := filled_by_keys(databases):
+        run.ui.warn(warning)
+    run.ui.result("there is enough space again, and every member accepts writes")
+
+
+def _look(run: Run) -> tuple[dict[str, DatabaseSize], list[Alarm]]:
+    """Show the databases and the alarms; ``Refused`` if anything but the quota is
+    wrong."""
+    raised = find_alarms(ask_members(run))
+    if any(alarm.kind == CORRUPT for alarm in raised):
+        raise Refused(
+            "the alarm CORRUPT is raised: the members have different data",
+            hint="inv check-data",
+            kind="corrupt-alarm",
+        )
+    databases = read_databases(run)
+    kinds = {alarm.member: alarm.kind for alarm in raised}
+    rows = []
+    for name, database in databases.items():
+        sizes = (database.size, database.used, database.quota, database.free)
+        shown = [format_size(size) if size else "none" for size in sizes]
+        rows.append((name, *shown, kinds.get(name, "")))
+    run.ui.table(("member", "db", "in use", "quota", "free on disk", "alarm"), rows)
+    return databases, raised
+
+
+def _disarm_nospace(host: Host) -> None:
+    """End the alarm NOSPACE through one member.
+
+    If there is still no space, the next write raises it again.
+    """
+    if CORRUPT in run_client(host, DISARM, failed="the alarm was not ended: "):
+        raise HostError(
+            "the alarm CORRUPT was raised at the same moment, and was ended together"
+            " with NOSPACE",
+            hint=health_gate.ALARM_HINTS[CORRUPT],
+        )

@@ -1,0 +1,56 @@
+"""check-data: whether all members hold the same data."""
+
+from __future__ import annotations
+
+from etcdops.errors import Unhealthy
+from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.remote.cluster import compare_data
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.cluster.compare_data import MemberData, compare
+from etcdops.remote.runs.run import Run
+
+
+def check_data(run: Run) -> None:
+    """Show whether all members hold the same data; ``Unhealthy`` names those that do
+    not."""
+    # separate clusters have the same data up to the revision at which they have parted
+    if split := find_split(ask_members(run)):
+        raise Unhealthy(str(split), hint=split.reason.hint)
+    revision, answers = compare_data.collect(run)
+    result = compare(answers, revision)
+    rows = []
+    cells = []
+    for name in answers.names:
+        data = answers.get(name, MemberData())
+        agrees = None if name in result.silent else name in result.good
+        error = "no answer" if agrees is None else ""
+        if name in answers.errors:
+            error = answers.errors[name].message
+        rows.append(
+            {
+                "member": name,
+                "agrees": agrees,
+                "hash": data.hash,
+                "keys": data.keys,
+                "compact_revision": data.compact_revision,
+                "error": error,
+            }
+        )
+        numbers = (revision, data.keys, data.hash)
+        shown = ["" if number is None else str(number) for number in numbers]
+        same = {True: "yes", False: "NO", None: "?"}[agrees]
+        cells.append((name, *shown, same, error))
+    columns = ("member", "revision", "keys", "hash", "same as majority", "why not")
+    document = {
+        "revision": revision,
+        "same": not result.reason,
+        "minority": list(result.bad),
+        "members": rows,
+    }
+    run.emit(document, lambda: run.ui.table(columns, cells))
+    if result.bad:
+        raise Unhealthy(result.reason, hint=compare_data.DIFFERS_HINT)
+    answers.raise_errors()
+    if result.reason:
+        raise Unhealthy(result.reason, hint="inv status")
+    run.ui.line("all members have the same data")

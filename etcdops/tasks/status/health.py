@@ -1,0 +1,71 @@
+"""health: whether each member can commit, as `etcdctl endpoint health` says."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from etcdops.errors import Reason, Unhealthy, join_reasons
+from etcdops.formats.etcd import runtime
+from etcdops.formats.etcd.cluster_health import member_list_differences
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.formats.etcd.why_unhealthy import why_unhealthy
+from etcdops.remote.cluster import health_gate
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.hosts import task_table
+from etcdops.remote.runs.run import Run
+
+YES_NO = {True: "yes", False: "no"}
+
+
+def health(run: Run) -> None:
+    """Show whether each member has a quorum, in one cluster."""
+    views = ask_members(run, queries="health members")
+    if any(member_list_differences(views)):
+        views = ask_members(run)
+    split = find_split(views)
+    rows = []
+    cells = []
+    reasons = [split.reason] if split else []
+    for member in run.config.members:
+        view = views.get(member.name, View())
+        error = view.error
+        if split and view.status:
+            error = f"in one of {len(split.parts)} separate clusters"
+        elif not view.healthy and (reason := why_unhealthy(member.name, views)):
+            reason = with_fitting_advice(reason, views)
+            reasons.append(reason)
+            error = reason.text
+        healthy = bool(view.healthy) and not split
+        rows.append(
+            {
+                "member": member.name,
+                "endpoint": member.address,
+                "healthy": healthy,
+                "took_ms": view.took,
+                "error": error,
+            }
+        )
+        took = f"{view.took:.1f} ms" if healthy else ""
+        cells.append((member.name, member.address, YES_NO[healthy], took, error))
+    columns = ("member", "endpoint", "healthy", "took", "why not")
+    run.emit(rows, lambda: run.ui.table(columns, cells))
+    raise_errors(views, reasons)
+
+
+def with_fitting_advice(reason: Reason, views: Views) -> Reason:
+    """Without the tasks that are refused where another tool runs the members."""
+    manager = max((view.manager for view in views.values()), default="")
+    kind = runtime.parse({"MANAGER": manager})
+    return replace(reason, hint=task_table.fitting_advice(reason.hint, kind))
+
+
+def raise_errors(views: Views, reasons: Sequence[Reason]) -> None:
+    """End with exit code 4 if a host did not answer, 5 if the cluster is not
+    healthy."""
+    views.raise_errors()
+    if reasons:
+        kinds = {kind for view in views.values() for kind in view.alarm_kinds}
+        raise Unhealthy(join_reasons(reasons), hint=health_gate.alarm_hint(kinds))

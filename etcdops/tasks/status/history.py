@@ -1,0 +1,253 @@
+"""history: what the records of runs say, as a table or one run in full."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from itertools import groupby
+from pathlib import Path
+
+from etcdops.errors import UsageError
+from etcdops.remote.runs.record import Event, folder_of
+from etcdops.remote.runs.run import Run
+
+TIME = "%Y-%m-%dT%H:%M:%SZ"
+
+
+@dataclass(frozen=True)
+class PastRun:
+    """What a record says about its run, as `history --json` prints it.
+
+    ``exit`` is None if the run has no end.
+    """
+
+    run: str
+    task: str
+    command: str
+    who: str
+    cluster: str
+    began: str  # such as 2026-11-28T16:04:50Z
+    seconds: float
+    exit: int | None
+    state: str  # ended, running, or cut short
+
+
+def past_runs(folder: Path) -> list[PastRun]:
+    """Every run that has a record, the newest first."""
+    paths = sorted(folder.glob("*.jsonl"), reverse=True)
+    return [past for path in paths if (past := past_run(path))]
+
+
+def past_run(path: Path) -> PastRun | None:
+    """Read the first and the last line of a record; None if the file is not a
+    record."""
+    try:
+        with path.open("rb") as file:
+            lines = file.readlines()
+            is_running = _is_locked(file.fileno())
+        first = next(_events(lines[:1]), {})
+        last = next(_events(reversed(lines)), {})
+        code = last.get("code")  # only the end of a run has one
+        state = "running" if is_running else "cut short"
+        texts = ("task", "command", "who", "cluster")
+        return PastRun(
+            run=path.stem,
+            **{key: str(first.get(key) or "?") for key in texts},
+            began=datetime.fromtimestamp(first["at"], UTC).strftime(TIME),
+            seconds=float(last.get("s", 0)),
+            exit=code,
+            state=state if code is None else "ended",
+        )
+    except (OSError, LookupError, TypeError, ValueError):
+        return None
+
+
+def events(path: Path) -> list[Event]:
+    """All events of a record, without a last line that a killed run has written in
+    part."""
+    with path.open("rb") as file:
+        return list(_events(file))
+
+
+def _events(lines: Iterable[bytes]) -> Iterator[Event]:
+    for line in lines:
+        with contextlib.suppress(ValueError):
+            event = json.loads(line)
+            if event and isinstance(event, dict):
+                yield event
+
+
+def _is_locked(handle: int) -> bool:
+    try:
+        fcntl.flock(handle, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def history(
+    run: Run, which: str, limit: int, since: datetime | None = None, *, calls: bool
+) -> None:
+    """Show a table of the newest runs, or of all ``since`` a time; or one run:
+    ``latest``, or any part of an id that no other run has."""
+    folder = folder_of(run.path)
+    runs = past_runs(folder)
+    if which:
+        _show_run(run, folder, _find(runs, which), calls=calls)
+        return
+    if since:
+        runs = [past for past in runs if past.began >= since.strftime(TIME)]
+    shown = runs if since or limit <= 0 else runs[:limit]
+    run.emit([vars(past) for past in shown], lambda: _show_table(run, folder, shown))
+    older = len(runs) - len(shown)
+    if older and not run.json:
+        run.ui.warn(f"older runs that are not shown: {older}; --limit=0 shows all")
+
+
+def _find(runs: list[PastRun], which: str) -> PastRun:
+    if which == "latest" and runs:
+        return runs[0]
+    matches = [past for past in runs if which in past.run]
+    if not matches:
+        hint = "inv history lists them"
+        if which.startswith("/"):
+            hint = f"inv snapshot.changes {which} shows what happened to a key"
+        raise UsageError(f"there is no record of a run {which}", hint=hint)
+    if len(matches) > 1:
+        ids = ", ".join(past.run for past in matches[:5])
+        raise UsageError(f"{which} matches {ids}", hint="give more of the id")
+    return matches[0]
+
+
+def _show_table(run: Run, folder: Path, runs: list[PastRun]) -> None:
+    if not runs:
+        run.ui.result(f"there is no record of any run in {folder}")
+        return
+    columns = ("run", "began (UTC)", "who", "took", "end", "command")
+    rows = []
+    for past in runs:
+        if past.seconds < 120:
+            took = f"{past.seconds:.1f} s"
+        else:
+            took = f"{past.seconds / 60:.0f} min"
+        end = {"ended": str(past.exit), "running": "runs"}.get(past.state, past.state)
+        rows.append((past.run, _time(past), past.who, took, end, past.command))
+    run.ui.table(columns, rows)
+    run.ui.line("inv snapshot.changes shows who has written or deleted keys")
+
+
+def _time(past: PastRun) -> str:
+    return past.began.replace("T", " ").rstrip("Z")
+
+
+def _show_run(run: Run, folder: Path, past: PastRun, *, calls: bool) -> None:
+    recorded = events(folder / f"{past.run}.jsonl")
+    for event in recorded:
+        event.pop("refused", None)  # for tests: what --json prints is a promise
+
+    def show() -> None:
+        run.ui.result(
+            f"{past.command}, by {past.who} on {past.cluster}, {_time(past)} UTC"
+        )
+        for line in describe(recorded, calls=calls):
+            run.ui.result(line)
+        if past.state == "running":
+            run.ui.result("it still runs")
+        elif past.state == "cut short":
+            run.ui.result(
+                "cut short here: its process was killed; run the same command again"
+            )
+
+    run.emit({**vars(past), "events": recorded}, show)
+
+
+def describe(events: Iterable[Event], *, calls: bool) -> Iterator[str]:
+    """The events as text.
+
+    Successful calls of the same script on several hosts are one line, unless ``calls``.
+    """
+
+    def script(event: Event) -> str | None:
+        """The script of a successful call that may share its line with others."""
+        if calls or event.get("rc") != 0:
+            return None
+        return str(event.get("what"))
+
+    for what, group in groupby(_joined_calls(events), script):
+        same = list(group)
+        if what is not None:
+            yield _timed(same[0], _describe_calls(what, same))
+            continue
+        for event in same:
+            for line in _describe(event):
+                yield _timed(event, line)
+
+
+def _timed(event: Event, line: str) -> str:
+    return f"{event.get('s', 0):>8.1f} s  {line}"
+
+
+def _joined_calls(events: Iterable[Event]) -> Iterator[Event]:
+    """The events, where beginning and end of a remote call are one event.
+
+    It stands where the call ended. Those without an end come last.
+    """
+    begun: dict[int, Event] = {}
+    for event in events:
+        kind = event.get("event")
+        number = event.get("n", 0)
+        if kind == "call":
+            begun[number] = event
+        elif kind == "done":
+            yield event | begun.pop(number, {})
+        else:
+            yield event
+    yield from begun.values()
+
+
+def _describe_calls(what: str, calls: Sequence[Event]) -> str:
+    hosts = sorted({str(call.get("host")) for call in calls})
+    times = f", {len(calls)} times" if len(calls) > len(hosts) else ""
+    took = max(call.get("took", 0.0) for call in calls)
+    return f"{', '.join(hosts)}  {what}  {took:.2f} s{times}"
+
+
+def _describe_call(event: Event) -> str:
+    host = event.get("host")
+    script = event.get("what")
+    words = event.get("args", "")
+    call = f"{host}  {script} {words}".rstrip()
+    if "took" not in event:
+        return f"{call}, and it is not known whether this finished"
+    rc = event.get("rc")
+    end = "no end" if rc is None else f"exit {rc}"
+    why = f": {event['error']}" if event.get("error") else ""
+    return f"{call}  {end} after {event['took']:.2f} s{why}"
+
+
+def _describe(event: Event) -> list[str]:
+    match event.get("event"):
+        case "call" | "done":
+            return [_describe_call(event)]
+        case "locked":
+            hosts = ", ".join(event.get("hosts", ())) or "no host"
+            line = f"lock held on {hosts}"
+            for name, why in event.get("away", {}).items():
+                line += f"; not on {name}: {why}"
+            return [line]
+        case "saw":
+            return [f"saw {event.get('host')} as {event.get('digest')}"]
+        case "decided":
+            lines = event.get("lines") or ["nothing to do"]
+            return [f"decided: {line}" for line in lines]
+        case "said":
+            return str(event.get("text")).splitlines()
+        case "end":
+            calls = event.get("calls")
+            end = f"ended with {event.get('code')}, after {calls} remote calls"
+            return [*event.get("error", ()), end]
+    return []

@@ -1,0 +1,145 @@
+"""logs: what etcd has written to the journals of its hosts or to the log of its pod,
+in the order of time."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from operator import itemgetter
+
+from etcdops import programs
+from etcdops.errors import HostError, UsageError
+from etcdops.output import sign_of_life
+from etcdops.remote.hosts import task_table
+from etcdops.remote.hosts.facts import read_runtime
+from etcdops.remote.runs import typed_times
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host, by_line, endless_input
+
+# In UTC, so that the lines of all hosts are in one order. With `exec`, while_connected
+# ends journalctl itself, and not only a shell around it.
+JOURNAL = programs.JOURNAL.then("""
+unit=$1
+shift
+journal() {
+    exec journalctl --unit="$unit" --utc --output=short-iso \\
+        --no-hostname --no-pager --quiet "$@"
+}
+""")
+# The newest come first, so that it need not read more than it prints.
+NEWEST = JOURNAL.then('journal --reverse "--since=$1" | grep -v -e "$2" | head -n "$3"')
+FOLLOW = JOURNAL.then('while_connected journal --follow "$@"')
+POD = programs.JOURNAL.then(
+    "has_pod_log || give_up 'the kubelet has no log of etcd in /var/log/pods'"
+)
+NEWEST_OF_POD = POD.then(
+    'pod_log | pod_lines_since "$2" | grep -av -e "$3" | tail -n "$4" | tac'
+)
+FOLLOW_POD = POD.then("""
+case $2 in
+--since=*) pod_log | pod_lines_since "${2#*=}" && lines=0 ;;
+*) lines=${2#*=} ;;
+esac
+while_connected follow_pod_log "$lines"
+""")
+USUAL = '"level":"[id]'  # info and debug
+NOTHING = "^$"
+ALL = 1_000_000  # lines
+SECONDS = len("2026-12-22T05:17:38")
+DAY = 86400.0  # seconds
+
+
+def logs(
+    run: Run,
+    members: Sequence[str],
+    lines: int,
+    since: str,
+    *,
+    errors: bool,
+    follow: bool,
+) -> None:
+    """Show the newest ``lines`` of each of these members, or all since a time; without
+    ``members``, of all.
+
+    ``errors``: only warnings and errors. ``follow``: go on with new lines until Ctrl-C.
+    """
+    if lines < 1:
+        raise UsageError("--lines must be at least 1")
+    names = members or run.names
+    begin = "@0"
+    if since:
+        time = typed_times.parse_by_hosts(run, since, "--since", names)
+        begin = f"@{time.timestamp():.0f}"
+    if follow:
+        which = f"--since={begin}" if since else f"--lines={lines}"
+        with suppress(KeyboardInterrupt), sign_of_life.paused():
+            run.fleet.all(partial(_follow, run, which, errors), names)
+        return
+    left_out = USUAL if errors else NOTHING
+    most = ALL if since else lines
+
+    def newest(host: Host) -> str:
+        unit = _unit(host)
+        program = NEWEST if unit else NEWEST_OF_POD
+        return host.run(program, unit, begin, left_out, str(most)).stdout
+
+    answers = run.fleet.try_all(newest, names)
+    entries = []
+    for name, text in answers.items():
+        # not splitlines: it also splits at characters that a field may have
+        for line in map(as_in_journal, reversed(re.findall(".+", text))):
+            entries.append((line[:SECONDS], readable(line, name)))
+    for _, text in sorted(entries, key=itemgetter(0)):
+        run.ui.data(text)
+    answers.raise_errors()
+
+
+def _unit(host: Host) -> str:
+    """The unit whose journal has the log; '' for a pod. If there is no way to the log,
+    only this host fails."""
+    runtime = read_runtime(host)
+    if not task_table.works("logs", runtime):
+        raise HostError(f"etcd runs in a container, and {runtime.manager} has its log")
+    return runtime.unit
+
+
+def _follow(run: Run, which: str, errors: bool, host: Host) -> None:
+    def show(line: str) -> None:
+        if not (errors and re.search(USUAL, line)):
+            run.ui.data(readable(as_in_journal(line), host.name))
+
+    relay = by_line(show), None  # for standard output, and for standard error
+    unit = _unit(host)
+    program = FOLLOW if unit else FOLLOW_POD
+    host.run(program, unit, which, stdin=endless_input(), relay=relay, timeout=DAY)
+
+
+def as_in_journal(line: str) -> str:
+    """A line of a pod's log as the journal would have it: in UTC. Others stay."""
+    if parts := re.fullmatch(r"(\S+) std(?:out|err) [FP] (.*)", line):
+        with suppress(ValueError):
+            time = datetime.fromisoformat(parts[1]).astimezone(UTC)
+            return f"{time.isoformat()} etcd: {parts[2]}"
+    return line
+
+
+def readable(line: str, name: str) -> str:
+    """A line of the journal of the member ``name``, with etcd's JSON as words:
+    '2026-12-22T05:17:38Z  etcd01  warn  slow fdatasync  took=1.2s'."""
+    _, _, text = line.partition(" ")  # without the time
+    with suppress(ValueError, KeyError, TypeError, AttributeError):
+        _, _, said = text.partition(": ")  # without the name of the program
+        fields = json.loads(said)
+        level = fields.pop("level")
+        message = fields.pop("msg")
+        details = [
+            f"{field}={value}"
+            for field, value in fields.items()
+            if field not in ("ts", "caller", "stacktrace")
+        ]
+        text = "  ".join([level, message, " ".join(details)]).rstrip()
+    return f"{line[:SECONDS]}Z  {name}  {text}"

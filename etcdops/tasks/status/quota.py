@@ -1,0 +1,62 @@
+"""Whether the database of each member leaves room for the next write, now and after a
+restart. etcd itself says that only when it has refused one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from etcdops.errors import Reason
+from etcdops.formats.etcd.etcdctl_output import NOSPACE
+from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of
+from etcdops.formats.etcd.quota_and_defrag import FULL, NEARLY_FULL, quota
+from etcdops.output import format_size
+from etcdops.remote.hosts.effective_settings import EffectiveSettings
+from etcdops.remote.hosts.next_start import NEXT_START
+
+FREE_UP_SPACE = "inv space frees space, or says that the keys themselves fill it"
+
+
+def too_full(views: Views) -> Iterator[Reason]:
+    for name, now, later in _shares(views):
+        if now > FULL:
+            when = "the next write is" if now >= 1 else "writes are soon"
+            yield Reason(f"{_takes(now)}, so {when} refused", FREE_UP_SPACE, name)
+        elif later >= 1:
+            size = format_size(statuses_of(views)[name].db_size)
+            yield Reason(
+                "after a restart it would refuse all writes: the quota on its host is"
+                f" below the {size} of its database",
+                "raise quota-backend-bytes in cluster.settings, then inv deploy",
+                name,
+            )
+
+
+def nearly_full(views: Views) -> Iterator[Reason]:
+    for name, now, _ in _shares(views):
+        if NEARLY_FULL < now <= FULL:
+            yield Reason(_takes(now), FREE_UP_SPACE, name)
+
+
+def _takes(share: float) -> str:
+    return f"its database takes {100 * share:.0f} % of the quota"
+
+
+def _shares(views: Views) -> Iterator[tuple[str, float, float]]:
+    """Each member with the share of its quota that it takes now, and after a restart.
+
+    None if the alarm is raised, which says it already.
+    """
+    for name, status in statuses_of(views).items():
+        if NOSPACE not in views[name].alarm_kinds:
+            start = NEXT_START.of(views[name])
+            size = status.db_size
+            yield name, _share(size, start.running), _share(size, start.settings)
+
+
+def _share(size: int, settings: EffectiveSettings) -> float:
+    """0 if there is no quota, or it is not known."""
+    with suppress(ValueError, ZeroDivisionError):
+        if settings.values:
+            return size / quota(settings.get("quota-backend-bytes"))
+    return 0.0

@@ -1,0 +1,23 @@
+"""The requests that took etcd more than 300 ms, as slow-requests.sh reports them
+from its log."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from etcdops import programs
+from etcdops.remote.hosts.probe import Probe
+from etcdops.remote.hosts.script_report import Report
+
+SlowRequests = Counter[tuple[str, str]]  # how many, by the client's address and folder
+
+
+def parse(report: Report) -> SlowRequests | str:
+    """The requests, or why the log does not tell them."""
+    requests: SlowRequests = Counter()
+    for address, number, folder in report.of_kind("slow"):
+        requests[address, folder] += int(number)
+    return report.get("slow_unseen") or requests
+
+
+SLOW_REQUESTS = Probe(parse, programs.SLOW_REQUESTS)

@@ -1,0 +1,100 @@
+"""ssh: log in to the host of a member, as the tasks do, or run a command there."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+from collections.abc import Callable, Mapping
+from typing import Any, NoReturn
+
+from etcdops.config.settings import Config, Member
+from etcdops.errors import UsageError
+from etcdops.output import sign_of_life
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh.openssh import Address, member_address, split_address
+
+# what ~/.ssh/config says of a host
+Lookup = Callable[[str], Mapping[str, Any]]
+
+
+def log_in(run: Run) -> int:
+    """The first word names the member, or ``all``; the others are a command for its
+    host.
+
+    Returns the exit code of the command.
+    """
+    if not run.words:
+        raise UsageError("no member", hint=f"such as inv ssh {run.names[0]}")
+    name, *command = run.words
+    if command[:1] == ["--"]:
+        del command[0]
+    means_all = name in ("all", "--all") and name not in run.names
+    if not means_all:
+        _become_ssh(run, name, command)
+    return _run_everywhere(run, " ".join(command))
+
+
+def _become_ssh(run: Run, name: str, command: list[str]) -> NoReturn:
+    member = run.config.member(run.config.name_of(name))
+    if not shutil.which("ssh"):
+        raise UsageError("there is no program ssh here", hint="install openssh-client")
+    # it needs Fabric, which is slow to import
+    from etcdops.remote.ssh.ssh_config import UserConfig
+
+    argv = ssh_command(run.config, member, UserConfig().lookup)
+    with sign_of_life.paused():
+        os.execvp("ssh", [*argv, *command])  # noqa: S606 - as a user would
+
+
+def _run_everywhere(run: Run, command: str) -> int:
+    """Run a command on all hosts as root, and print what each says.
+
+    Returns the first exit code that is not 0.
+    """
+    if not command:
+        raise UsageError("no command for all hosts", hint="such as inv ssh all df -h")
+    answers = run.fleet.try_all(lambda host: host.run(command, check=False))
+    exit_code = 0
+    for name, done in answers.items():
+        for line in done.stdout.splitlines() + done.stderr.splitlines():
+            run.ui.data(f"{name}  {line}")
+        if done.rc:
+            run.ui.warn(f"{name}: the command ended with {done.rc}")
+            exit_code = exit_code or done.rc
+    answers.raise_errors()
+    return exit_code
+
+
+def ssh_command(config: Config, member: Member, lookup: Lookup) -> list[str]:
+    """The command that logs in to the host of ``member``; what config.yaml does not
+    set comes from ~/.ssh/config."""
+    ssh = config.ssh
+    target = member_address(member, ssh)
+    command = _with_options(config, target, lookup)
+    if ssh.gateway.lower() == "none":
+        command.append("-oProxyJump=none")
+    elif ssh.gateway:
+        # ProxyJump would not use the user, the key and the known hosts of config.yaml.
+        gateway = split_address(ssh.gateway)
+        jump = _with_options(config, gateway, lookup)
+        jump.append(gateway.host)
+        escaped = shlex.join(jump).replace("%", "%%")
+        command.append(f"-oProxyCommand={escaped} -W '[%h]:%p'")
+    return [*command, target.host]
+
+
+def _with_options(config: Config, address: Address, lookup: Lookup) -> list[str]:
+    """``ssh`` with what config.yaml says, but without the host."""
+    ssh = config.ssh
+    key = f'"{config.resolve(ssh.key)}"' if ssh.key else ""
+    user = address.user or lookup(address.host).get("user") or ssh.user
+    options = {
+        "IdentityFile": key,
+        "Port": address.port,
+        "StrictHostKeyChecking": ssh.host_keys.replace("strict", "yes"),
+        "User": user,
+        "UserKnownHostsFile": f'"{config.resolve(ssh.known_hosts)}"',
+    }
+    flags = [f"-o{name}={value}" for name, value in options.items() if value]
+    return ["ssh", *flags]

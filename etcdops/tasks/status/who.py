@@ -1,0 +1,243 @@
+"""who: which client writes so much, and who had to wait.
+
+The WAL of one member has every write, with the name of its client and the member that
+took it. It is summed up on the host of that member. Only the journal of the member that
+took a request says that it was slow, and that names only the client's address.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from operator import attrgetter
+from typing import Any
+
+from etcdops import paths, programs
+from etcdops.answers import Answers
+from etcdops.config.settings import Config
+from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.key_format import (
+    on_one_line,
+    parse_key,
+    that_begins_with,
+    to_text,
+)
+from etcdops.formats.etcd.why_unhealthy import no_member
+from etcdops.output import format_size
+from etcdops.recovery.store import revision_times
+from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs import typed_times
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Host
+from etcdops.tasks.keys.past.writers import (
+    Writer,
+    followers_first,
+    kind_of,
+    member_names,
+)
+from etcdops.tasks.status import slow_requests
+
+TIMEOUT = 1800  # seconds to sum up a WAL, where others need the processor
+FOLDERS = 3  # that are shown for each client
+
+
+@dataclass
+class Client:
+    """What the WAL of a member, or the journals, say of one client.
+
+    ``name`` is that of its certificate or its user; or its address, if it is known only
+    because it had to wait.
+    """
+
+    kind: str  # as of a Writer, or ``address``
+    name: str
+    writes: int = 0
+    size: int = 0  # bytes in the WAL
+    slow: int = 0  # requests that took more than 300 ms
+    members: Counter[str] = field(default_factory=Counter)  # that took its requests
+    folders: Counter[bytes] = field(default_factory=Counter)
+
+    def count(self, number: int, member: str, folder: bytes) -> None:
+        if member:  # else it is unknown
+            self.members[member] += number
+        self.folders[folder] += number
+
+
+def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
+    """Show who has written the keys that begin with ``prefix`` since a time, and who
+    had to wait."""
+    start = parse_key(prefix, in_hex)
+    views = ask_members(run)
+    wanted = typed_times.parse_time(since, run.now(), "--since")
+    reader, report = _sum_wal(run, views, wanted, start)
+    typed_times.say_taken(run, wanted, "--since")
+    reached = report["since"]
+    members = member_names(views)
+    slow = _slow_requests(run, wanted, start)
+    clients = [*writing(report, run.config, members), *waiting(slow)]
+    clients.sort(key=attrgetter("writes", "slow"), reverse=True)
+    document = {
+        "member": reader,
+        "since": reached or None,
+        "clients": [_fields(client, in_hex) for client in clients],
+    }
+
+    def show() -> None:
+        run.ui.line(_how_far(reader, reached, wanted))
+        if not clients:
+            # not what was asked for, if the WAL begins later
+            begin = typed_times.show(datetime.fromisoformat(reached)) if reached else ""
+            where = f"since {begin}" if begin else f"in the WAL of {reader}"
+            key = f"a key{that_begins_with(start, in_hex)}"
+            run.ui.data(f"nobody has written {key} {where}")
+            return
+        columns = ("client", "writes", "size", "slow", "through", "mostly below")
+        rows = [_row(client, run.config, in_hex) for client in clients]
+        run.ui.table(columns, rows)
+
+    run.emit(document, show)
+    if not run.json:
+        run.ui.line("if etcd is slow, inv doctor looks at its disks and its network")
+
+
+def _sum_wal(
+    run: Run, views: Answers[View], since: datetime, prefix: bytes
+) -> tuple[str, Report]:
+    """The first member whose WAL can be read, and what who-writes.sh reports
+    there."""
+    time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
+    program = paths.script("who-writes.awk").read_bytes()
+
+    def sum_log(host: Host) -> Report:
+        status = views[host.name].status
+        assert status, "only members that have told their status are asked"
+        words = str(status.cluster_id), time, prefix.hex()
+        report = Report(
+            host.run(programs.WHO_WRITES, *words, stdin=program, timeout=TIMEOUT).stdout
+        )
+        if missing := report.get("missing"):
+            raise HostError(f"its WAL has no entry {missing}", host=host.name)
+        return report
+
+    errors: list[OpsError] = []
+    for name in followers_first(views):
+        run.ui.step(f"Read the WAL of {name}")
+        answers = run.fleet.try_all(sum_log, [name])
+        if answers:
+            return name, answers[name]
+        errors += answers.errors.values()
+    if errors:
+        raise HostsFailed(errors)
+    raise no_member("has a leader", views)
+
+
+def _slow_requests(
+    run: Run, since: datetime, prefix: bytes
+) -> dict[str, slow_requests.SlowRequests]:
+    """By the member that took them."""
+    # A script cannot have a NUL, and no key in the journal has one.
+    text = prefix.replace(b"\0", b"\xff").decode(errors="replace")
+    script = programs.SLOW_REQUESTS.given(
+        SLOW_SINCE=f"@{since.timestamp():.0f}", SLOW_PREFIX=text
+    )
+    answers = run.fleet.try_all(lambda host: host.run(script, timeout=TIMEOUT))
+    known = {}
+    for name, done in answers.items():
+        requests = slow_requests.parse(Report(done.stdout))
+        if isinstance(requests, str):
+            run.ui.line(f"the slow requests of {name} are not known: {requests}")
+        else:
+            known[name] = requests
+    return known
+
+
+def writing(
+    report: Report, config: Config, members: Mapping[int, str]
+) -> Iterable[Client]:
+    """The clients that have written, in a report of who-writes.sh.
+
+    ``members``: the names, as ``member_names`` gives them.
+    """
+    clients: dict[str, Client] = {}
+    for name_in_hex, member_id, folder_in_hex, writes, size in report.of_kind(
+        "written"
+    ):
+        name = bytes.fromhex(name_in_hex).decode(errors="replace")
+        member = members.get(int(member_id), "")
+        folder = bytes.fromhex(folder_in_hex)
+        client = clients.setdefault(name, Client(kind_of(name, config), name))
+        client.writes += int(writes)
+        client.size += int(size)
+        client.count(int(writes), member, folder)
+    return clients.values()
+
+
+def waiting(requests: Mapping[str, slow_requests.SlowRequests]) -> Iterable[Client]:
+    """The addresses whose requests were slow.
+
+    ``requests`` are by the member that took them.
+    """
+    clients: dict[str, Client] = {}
+    for member, of_member in requests.items():
+        for (address, folder), number in of_member.items():
+            client = clients.setdefault(address, Client("address", address))
+            client.slow += number
+            client.count(number, member, folder.encode())
+    return clients.values()
+
+
+def _how_far(reader: str, reached: str, wanted: datetime) -> str:
+    if not reached:
+        return (
+            f"all that the WAL of {reader} has; its host has not recorded yet when that"
+            " was; inv deploy lets it do so, for a container inv snapshot.schedule"
+        )
+    begin = datetime.fromisoformat(reached)
+    shown = f"since {typed_times.show(begin)}"
+    if begin - wanted > revision_times.MAX_GAP:
+        return f"{shown}: the WAL of {reader} or its newest gigabyte begins there"
+    return shown
+
+
+def _row(client: Client, config: Config, in_hex: bool) -> tuple[str, ...]:
+    folders = []
+    for folder, number in client.folders.most_common(FOLDERS):
+        name = on_one_line(folder, in_hex) or "keys without a folder"
+        folders.append(f"{name} ({number:,})")
+    members = [name for name, _ in client.members.most_common()]
+    return (
+        _name(client, config),
+        f"{client.writes:,}" if client.writes else "",
+        format_size(client.size) if client.size else "",
+        f"{client.slow:,}" if client.slow else "",
+        ", ".join(members),
+        ", ".join(folders),
+    )
+
+
+def _name(client: Client, config: Config) -> str:
+    if client.kind != "address":
+        return str(Writer(client.kind, client.name, ""))
+    for member in config.members:
+        if member.address == client.name:
+            return f"{client.name} ({member.name})"
+    return client.name
+
+
+def _fields(client: Client, in_hex: bool) -> dict[str, Any]:
+    return {
+        "client": client.name,
+        "kind": client.kind,
+        "writes": client.writes,
+        "size": client.size,
+        "slow": client.slow,
+        "members": client.members,
+        "prefixes": [
+            {"prefix": to_text(folder, in_hex), "count": number}
+            for folder, number in client.folders.most_common()
+        ],
+    }

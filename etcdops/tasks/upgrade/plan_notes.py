@@ -1,0 +1,53 @@
+"""What --plan says of each step of an upgrade or downgrade: what happens, what changes
+in the settings, and the way back."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from etcdops.config.settings import Config
+from etcdops.formats.etcd.known_bugs import known_bugs
+from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.upgrade_path import VersionStep
+from etcdops.tasks.upgrade.other_release import config_for, translate_settings
+
+
+def documents(config: Config, path: Sequence[VersionStep]) -> list[dict[str, Any]]:
+    """Each step for --json. Its notes are on the settings that the step before it
+    leaves."""
+    hops = []
+    for step in path:
+        hops.append(
+            {
+                "from": step.start,
+                "to": step.end,
+                "way_back": step.how_to_return,
+                "notes": [*_notes(config, step)],
+            }
+        )
+        config = config_for(config, step.end)
+    return hops
+
+
+def lines(hops: Sequence[dict[str, Any]]) -> Iterator[str]:
+    """The ``documents`` for people."""
+    for hop in hops:
+        yield f"{hop['from']} -> {hop['to']}"
+        for note in hop["notes"]:
+            yield f"    {note}"
+
+
+def _notes(config: Config, step: VersionStep) -> Iterator[str]:
+    yield "a backup first; then one member at a time, the leader last"
+    if step.needs_new_wal:
+        yield (
+            "before that, each member with an old WAL restarts once with its old"
+            " release, to begin a new one"
+        )
+    if step.is_downgrade and step.changes_minor:
+        yield f"etcdctl downgrade enable {minor(step.end)}"
+    yield from translate_settings(config, step.end).lines
+    for bug in known_bugs(step.end, config.cluster.settings):
+        yield f"{step.end} {bug.what}; {bug.fixed_in} does not"
+    yield f"way to return once all members run it: {step.how_to_return}"

@@ -1,0 +1,186 @@
+"""What an upgrade has to know of each member's raft log, read by raft-snapshot.sh
+on the host.
+
+A newer etcd cannot always read the log entries of an older one. A raft snapshot, which
+etcd writes at its next start, makes the entries before it unnecessary.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from etcdops import programs
+from etcdops.answers import Answers
+from etcdops.errors import Reason, Refused
+from etcdops.remote.cluster import health_gate
+from etcdops.remote.cluster.rolling_restart import one_by_one, restart_member
+from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, within
+from etcdops.remote.ssh import Host
+
+# seconds; the hosts tell ages, and a slow one may have been asked that much later
+ASKED_WITHIN = 60
+VERSION_TIMEOUT = 30.0  # seconds; the leader compares the members' versions every 4 s
+
+
+@dataclass(frozen=True)
+class RaftLog:
+    started: int  # how many seconds ago the process was started
+    # how many seconds ago the newest snapshot was written, at most; None for none
+    snapshot: int | None
+    removed: tuple[str, ...]  # ids (hexadecimal) of members that were removed
+    cluster_version: str  # as in the member's journal, '' if that does not have it
+    unknown_settings: str  # environment variables that this release does not know
+
+
+def read(host: Host) -> RaftLog:
+    return parse(host.run_with_credentials(programs.RAFT_LOG, "look").stdout)
+
+
+def parse(text: str) -> RaftLog:
+    values = Report(text)
+    return RaftLog(
+        started=int(values["started"]),
+        snapshot=int(values["snapshot"]) if values.get("snapshot") else None,
+        removed=tuple(values.get("removed", "").split()),
+        cluster_version=values.get("cluster", ""),
+        unknown_settings=values.get("unknown", "").strip(),
+    )
+
+
+def without_new_snapshot(logs: Mapping[str, RaftLog]) -> list[str]:
+    """The members whose WAL may have entries from before all members were started with
+    their release.
+
+    Their clocks may differ, so ages are compared and not times.
+    """
+    last_start = min(log.started for log in logs.values()) - ASKED_WITHIN
+    return [
+        name
+        for name, log in logs.items()
+        if log.snapshot is None or log.snapshot >= last_start
+    ]
+
+
+def after_new_snapshots(run: Run, names: Sequence[str], steps: Sequence[Step]) -> Step:
+    """``new_snapshots`` for these members, and then the ``steps`` that restart them."""
+    change = "systemctl restart etcd  (to begin a new WAL, if it has an old one)"
+    lines = [f"{name}  {change}" for name in names]
+    step = within(new_snapshots(run, names), steps)
+    return Step([*lines, *step.lines], step.do)
+
+
+@contextlib.contextmanager
+def new_snapshots(run: Run, restarted: Collection[str]) -> Iterator[None]:
+    """Restart each member that needs a new snapshot, with the release that it has.
+
+    Until its next restart, such a member writes a snapshot after each entry. So only
+    members that are ``restarted`` within the block take part. If the block fails, the
+    operator is told to restart the others.
+    """
+    changed: list[str] = []
+    try:
+        names = [
+            name
+            for name in without_new_snapshot(run.fleet.all(read))
+            if name in restarted
+        ]
+        for name, rest in one_by_one(run, names):
+
+            def prepare(name: str = name) -> None:
+                changed.append(name)
+                run.fleet.on(
+                    name, lambda host: host.run(programs.RAFT_SNAPSHOT, "begin")
+                )
+
+            run.ui.step(
+                f"Restart {name} with its old release, so that it begins a new WAL"
+            )
+            restart_member(run, name, rest, prepare)
+            run.fleet.on(
+                name, lambda host: host.run_with_credentials(programs.RAFT_LOG, "wait")
+            )
+        yield
+    except BaseException:
+        if changed:
+            run.ui.warn(
+                f"{', '.join(changed)} may be slow until the next restart, because etcd"
+                " writes a raft snapshot after each entry: run the same command again"
+                " soon, or inv restart"
+            )
+        raise
+
+
+def members_noted_as_removed(run: Run, ids: Collection[int]) -> list[Refused]:
+    """Data that says that a current member was removed: etcd 3.6 believes it, and that
+    member ends for good."""
+    current = {f"{id_:016x}" for id_ in ids}
+    return [
+        Refused(
+            f"its data lists {', '.join(wrong)} as removed, but they are members: etcd"
+            " 3.6 would stop them for good",
+            host=name,
+            hint=(
+                "stop all writers; inv backup, then inv restore latest, which writes"
+                " the data anew"
+            ),
+            kind="noted-as-removed",
+        )
+        for name, log in run.fleet.all(read).items()
+        if (wrong := sorted(current.intersection(log.removed)))
+    ]
+
+
+# etcdutl can do this since 3.5.18. It reads the newest raft snapshot, and since 3.5.32
+# also the log entries after it.
+CHECK_V2 = "etcdutl check v2store --data-dir=/var/lib/etcd/default.etcd"
+
+
+def members_with_v2_data(run: Run) -> list[Refused]:
+    """Members with data from etcd's old API v2 (enable-v2), with which etcd 3.6 does
+    not start."""
+    answers = run.fleet.all(lambda host: host.run(CHECK_V2, check=False))
+    return [
+        Refused(
+            "it has data of the old API v2 (enable-v2), and etcd 3.6 does not start"
+            " with that",
+            host=name,
+            hint=(
+                "copy what you need of it; then stop all writers; inv backup; inv"
+                " restore latest, which leaves it out"
+            ),
+            kind="v2-data",
+        )
+        for name, done in answers.items()
+        if done.rc != 0 and "detected custom" in done.stderr
+    ]
+
+
+def wait_for_cluster_version(run: Run, version: str) -> None:
+    """Wait until the members say that the cluster has this version.
+
+    With log-level warn a member does not say it.
+    """
+
+    def missing(logs: Answers[RaftLog]) -> Sequence[Reason]:
+        return [
+            Reason(f"cluster version is still {log.cluster_version or '?'}", host=name)
+            for name, log in logs.items()
+            if log.cluster_version != version
+        ]
+
+    def none_differs(logs: Answers[RaftLog]) -> bool:
+        return not logs.errors and all(
+            log.cluster_version in {"", version} for log in logs.values()
+        )
+
+    health_gate.wait_until(
+        run,
+        lambda: run.fleet.try_all(read),
+        missing,
+        seconds=VERSION_TIMEOUT,
+        enough=none_differs,
+    )

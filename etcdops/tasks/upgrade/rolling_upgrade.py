@@ -1,0 +1,368 @@
+"""One step of an upgrade or downgrade: restart every member with the next release, one
+after the other.
+
+Everything that can be checked is checked before the first member stops. If a member
+does not come back, it gets its old release again, and the run ends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property, partial
+
+from etcdops.config.settings import Config
+from etcdops.errors import HostError, Refused
+from etcdops.formats.etcd import quorum_and_leader
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.upgrade_path import VersionStep
+from etcdops.recovery.snapshots import create
+from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
+from etcdops.remote.cluster.ask_members import ask_member, ask_members
+from etcdops.remote.cluster.host_changes import Changes
+from etcdops.remote.cluster.rolling_restart import (
+    Rollback,
+    in_turn,
+    restart_and_wait,
+    restart_member,
+)
+from etcdops.remote.hosts import apply, desired, refusals
+from etcdops.remote.hosts.facts import Facts, read_facts, views_of
+from etcdops.remote.hosts.resources import Change
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, host_lines
+from etcdops.tasks.deploy.start_stop_restart import require_running
+from etcdops.tasks.upgrade import downgrade_state, raft_log
+from etcdops.tasks.upgrade.other_release import (
+    changes_for_release,
+    config_for,
+    facts_with_release,
+    write_version,
+)
+
+
+@dataclass(frozen=True)
+class RollingUpgrade:
+    """The plan for one ``step`` of an upgrade or downgrade.
+
+    ``config`` and ``facts``: config.yaml and the hosts as the step before leaves them.
+    """
+
+    run: Run
+    step: VersionStep
+    config: Config
+    facts: Facts
+
+    @property
+    def new(self) -> Run:
+        """The run with the configuration for the new release."""
+        return self.run.with_config(config_for(self.config, self.step.end))
+
+    @property
+    def old(self) -> Run:
+        """The run with the configuration for the old release."""
+        config = config_for(self.config, self.step.start)
+        # The digest in config.yaml is that of the new release.
+        release = config.release.model_copy(update={"sha256": ""})
+        return self.run.with_config(config.model_copy(update={"release": release}))
+
+    @cached_property
+    def failed(self) -> list[str]:
+        """The member that an interrupted run has left down with the new release.
+
+        A full quota does not count as down. If two members are down, neither is
+        touched.
+        """
+        down = [
+            fact
+            for fact in self.facts.values()
+            if not fact.view.without_nospace().healthy
+        ]
+        has_failed = len(down) == 1 and down[0].installed_version == self.step.end
+        return [down[0].name] if has_failed else []
+
+    @cached_property
+    def before(self) -> Facts:
+        """The hosts once the ``failed`` member has its old release again."""
+        if not self.failed:
+            return self.facts
+        put_back = facts_with_release(self.old, self.facts)
+        return {**self.facts, **{name: put_back[name] for name in self.failed}}
+
+    @cached_property
+    def changes(self) -> Changes:
+        return changes_for_release(self.new, self.before)
+
+    @cached_property
+    def releases(self) -> Changes:
+        """The changes that every host gets before the first restart."""
+        return {
+            name: host_changes.of_release(changes)
+            for name, changes in self.changes.items()
+        }
+
+    @cached_property
+    def due(self) -> list[str]:
+        """The members to restart, the leader last."""
+        names = [
+            name
+            for name, fact in self.before.items()
+            if self.changes[name] or fact.running_version != self.step.end
+        ]
+        return quorum_and_leader.leader_last(names, views_of(self.facts))
+
+    def following(self, step: VersionStep) -> RollingUpgrade:
+        """The plan for the ``step`` after this one."""
+        facts = facts_with_release(self.new, self.before)
+        return RollingUpgrade(self.run, step, self.new.config, facts)
+
+    def steps(self) -> list[Step]:
+        """Bring every member to the new release, and write it to config.yaml."""
+        run = self.run
+        step = self.step
+        done = f"changed to {step.end}"
+        restarts = [in_turn(run, self.due, self._steps_of_member, done)]
+        has_begun = any(map(self._has_new_minor, self.before))
+        if step.is_downgrade and step.changes_minor and not has_begun:
+            restarts.insert(0, downgrade_state.enable(run, step))
+        if step.needs_new_wal:
+            restarts = [raft_log.after_new_snapshots(run, self.due, restarts)]
+        put_back = f"is down with {step.end}, and first returns to {step.start}"
+        return [
+            Step([], lambda: run.ui.step(f"etcd {step}")),
+            Step.on(self.failed, put_back, self._restore_failed),
+            Step([], self._require_ready),
+            Step(host_lines(self.releases), self._install),
+            Step([], self._require_safe),
+            Step(["here  inv backup"], self._back_up),
+            *restarts,
+            Step([], self._check_cluster),
+            write_version(run, self.config.cluster.version, step.end),
+        ]
+
+    def check_start(self) -> None:
+        """For a dry run: refuse as the run would, unless it repairs a member first."""
+        if not self.failed:
+            self._require_ready()
+            self._require_safe()
+
+    def check_release(self) -> None:
+        """For a dry run: the release can be had, and accepts its settings where it is
+        installed already."""
+        host_changes.fetch_archives(self.new, self.facts, self.releases)
+        testable = {
+            name: changes
+            for name, changes in self.changes.items()
+            if not self.releases[name]
+        }
+        host_changes.test_config(self.new, testable)
+
+    def _steps_of_member(self, name: str, rest: Sequence[str]) -> list[Step]:
+        sent = self.releases[name]
+        late = [change for change in self.changes[name] if change not in sent]
+        lines = [*late, f"systemctl restart etcd  (etcd {self.step})"]
+        return [
+            Step(host_lines({name: lines}), lambda: self._restart(name, late, rest))
+        ]
+
+    def _has_new_minor(self, name: str) -> bool:
+        return minor(self.before[name].installed_version) != minor(self.step.start)
+
+    def _restore_failed(self) -> None:
+        (name,) = self.failed
+        step = self.step
+        self.run.ui.step(f"{name} is down with {step.end}: return it to {step.start}")
+        self._put_back(name)
+
+    def _require_ready(self) -> None:
+        """The cluster must be healthy, and the hosts need space for the release."""
+        run = self.run
+        facts = run.fleet.all(read_facts)
+        mixed = len({minor(fact.installed_version) for fact in facts.values()}) > 1
+        # `inv start` would refuse
+        if mixed or self.config.cluster.version != self.step.start:
+            require_running(run, facts, self.step.start)
+        health = check_health(run.config.names, ask_members(run))
+        if not health:
+            raise Refused(
+                f"the cluster is not healthy: {health}",
+                hint=health.hint("inv start", "inv status"),
+                kind="unhealthy",
+            )
+        has_no_space = partial(refusals.host.not_enough_space, self.new.config)
+        refusals.refuse_hosts(facts, has_no_space)
+
+    def _install(self) -> None:
+        """Put the new release beside the old one, and let it test its settings."""
+        host_changes.push(self.new, self.releases, self.facts)
+        host_changes.test_config(self.new, self.changes)
+
+    def _require_safe(self) -> None:
+        refusals.refuse(self._other_changes(self.run.fleet.all(read_facts)))
+        self._require_possible(health_gate.wait_healthy(self.run), self.due)
+
+    def _back_up(self) -> None:
+        run = self.run
+        backup = create.backup_without_pruning(run, health_gate.wait_healthy(run))
+        run.ui.line(f"backup from before the change: {backup.file}")
+
+    def _other_changes(self, facts: Facts) -> Iterator[Refused]:
+        """A restart must not bring anything else: it could not be taken back together
+        with the release."""
+        if any(fact.running_version == self.step.end for fact in facts.values()):
+            # The step has begun already, and a setting may have been corrected so that
+            # it can go on.
+            return
+        for name, want in host_changes.desired_states(self.old, facts).items():
+            why = desired.restart_reason(want) if facts[name].is_running else ""
+            # A run changes snapshot-count itself, for new raft snapshots.
+            if why and why != "snapshot-count":
+                message = f"a restart would change more than the release: {why}"
+                yield Refused(
+                    message,
+                    host=name,
+                    hint="run inv deploy first",
+                    kind="other-changes",
+                )
+
+    def _require_possible(self, views: Views, due: Sequence[str]) -> None:
+        """``Refused`` if a member, or the cluster, could not be used with the new
+        release."""
+        run = self.run
+        step = self.step
+        if due and (
+            unsafe := quorum_and_leader.quorum_lost_without(
+                run.config.names, views, due[0]
+            )
+        ):
+            hint = (
+                "with two members: add a third one first (inv add-member), and remove"
+                " it afterwards"
+            )
+            raise Refused(unsafe, host=due[0], hint=hint, kind="would-lose-quorum")
+        if step.is_downgrade or not step.changes_minor:
+            return
+        if minor(step.start) == "3.4" and auth_state.is_on(run):
+            raise Refused(
+                "authentication is on, and 3.4 and 3.5 cannot read each other's WAL"
+                " entries about it, so the members cannot be upgraded one by one",
+                hint=(
+                    "stop all writers; inv backup; set cluster.version in config.yaml;"
+                    " inv restore latest"
+                ),
+                kind="auth-blocks-upgrade",
+            )
+        if minor(step.end) == "3.6":
+            refusals.refuse(raft_log.members_with_v2_data(run))
+        if minor(step.end) in {"3.6", "3.7"}:
+            ids = {
+                status.member_id for status in quorum_and_leader.voters(views).values()
+            }
+            refusals.refuse(raft_log.members_noted_as_removed(run, ids))
+
+    def _restart(
+        self, name: str, changes: Sequence[Change], rest: Sequence[str]
+    ) -> None:
+        """Restart one member with the new release, or with the old one if it does not
+        come back."""
+        step = self.step
+        start = step.start
+        end = step.end
+        # while another member has the old minor, the cluster keeps its version
+        is_last = all(map(self._has_new_minor, rest))
+        if step.changes_minor and is_last:
+            self.run.ui.line(
+                f"{name} is the last member; way to return after it:"
+                f" {step.how_to_return}"
+            )
+        self.run.ui.step(f"Restart {name} ({step})")
+        rollback = Rollback(
+            new=f"etcd {end}",
+            old=f"etcd {start}",
+            serves_new=lambda: self._can_commit(name, end),
+            undo=lambda: self._put_back(name),
+            verify=lambda: self._verify(name),
+            keep_new=lambda: self._why_not_back(name) if is_last else "",
+            cancel_hint=(
+                f"or cancel the downgrade: inv upgrade --to={start}"
+                if step.is_downgrade
+                else ""
+            ),
+        )
+        restart_member(
+            self.new,
+            name,
+            rest,
+            lambda: host_changes.push(self.new, {name: changes}),
+            rollback,
+        )
+
+    def _can_commit(self, name: str, version: str) -> bool:
+        """Whether the member runs this release and has a quorum."""
+        view = ask_members(self.run, [name]).get(name, View())
+        return view.can_commit and bool(view.status and view.status.version == version)
+
+    def _verify(self, name: str) -> None:
+        host = self.run.fleet[name]
+        status = ask_member(host).status
+        if status is None:
+            raise HostError("it does not report its version")
+        if status.version != self.step.end:
+            raise HostError(f"it runs etcd {status.version}, not {self.step.end}")
+        if unknown := raft_log.read(host).unknown_settings:
+            raise HostError(f"it does not know the setting {unknown}")
+
+    def _why_not_back(self, name: str) -> str:
+        """Why the last member must not get the old release again, or ''.
+
+        Once all members have the new release, the leader raises the version of the
+        cluster, and the old release does not start in it any more ("invalid
+        downgrade"). To be certain, ask the others while ``name`` is stopped.
+        """
+        run = self.run
+        step = self.step
+        if (
+            step.is_downgrade
+            or not step.changes_minor
+            or self._can_commit(name, step.start)
+        ):
+            return ""
+        others = [other for other in run.names if other != name]
+        run.ui.step(f"Stop {name}, and ask the others for the cluster version")
+        stopped = run.fleet.try_all(
+            lambda host: apply.control_etcd(host, "stop", seconds=run.timeout), [name]
+        )
+        logs = run.fleet.try_all(raft_log.read, others)
+        all_old = all(log.cluster_version == minor(step.start) for log in logs.values())
+        if others and all_old and not logs.errors and not stopped.errors:
+            return ""
+        run.fleet.try_all(
+            lambda host: apply.control_etcd(host, "start", seconds=run.timeout), [name]
+        )
+        return f"the cluster version is {minor(step.end)}, or may be"
+
+    def _put_back(self, name: str) -> None:
+        """Give one member its old release and configuration."""
+        run = self.old
+        facts = run.fleet.all(read_facts)
+        changes = {name: changes_for_release(run, facts)[name]}
+        host_changes.push(run, changes, facts)
+        # if it can, it was not restarted yet
+        if not self._can_commit(name, self.step.start):
+            restart_and_wait(run, name)
+
+    def _check_cluster(self) -> None:
+        """Wait until all members are healthy, have the same data, and agree on the
+        version of the cluster."""
+        run = self.run
+        step = self.step
+        compare_data.check_same(
+            run, health_gate.wait_healthy(self.new, settle=health_gate.SETTLE)
+        )
+        if step.changes_minor:
+            raft_log.wait_for_cluster_version(run, minor(step.end))
+        if step.is_downgrade:
+            downgrade_state.wait_until_finished(run)

@@ -1,0 +1,278 @@
+"""upgrade and downgrade: change the release of all members, one minor after the
+other."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from itertools import accumulate
+
+from pydantic import TypeAdapter, ValidationError
+
+from etcdops import paths
+from etcdops.config.settings import Config
+from etcdops.config.types import Version
+from etcdops.errors import OpsError, Refused, UsageError, WrongRuntime
+from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
+from etcdops.formats.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
+from etcdops.output import count
+from etcdops.remote.cluster import (
+    compare_data,
+    health_gate,
+    host_changes,
+    without_hosts,
+)
+from etcdops.remote.cluster.canary import running_canary
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.facts import Facts, read_facts, views_of
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out, lines_of, within
+from etcdops.tasks.deploy.start_stop_restart import require_running
+from etcdops.tasks.upgrade import downgrade_state, plan_notes
+from etcdops.tasks.upgrade.other_release import (
+    edit_version,
+    write_version,
+)
+from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
+
+NEWER = f"as in --to={NEWEST[SUPPORTED_MINORS[-1]]}"
+OLDER = f"as in --to={NEWEST[SUPPORTED_MINORS[-2]]}"
+
+
+def upgrade(run: Run, to: str, *, plan: bool) -> None:
+    """Upgrade every member to release ``to``, '' for the next one; with ``plan`` only
+    show how."""
+    if to in ("latest", "newest"):
+        raise UsageError(
+            f"'{to}' is no version: inv upgrade alone takes the newest patch release",
+            hint=_newer(run),
+        )
+    to = to or _next_release(run)
+    target = _version(to, NEWER if to else _newer(run))
+    facts = _look(run)
+    running = sorted(
+        (fact.installed_version for fact in facts.values()), key=parse_version
+    )
+    oldest = running[0]
+    newest = running[-1]
+    # with a release in between, an upgrade that was interrupted could not be finished
+    if oldest != newest and parse_version(target) < parse_version(newest):
+        raise Refused(
+            f"some members run {newest} already",
+            hint=f"inv upgrade --to={newest}, or inv downgrade",
+            kind="newer-release-runs",
+        )
+    _change(run, facts, target, upgrade_path(oldest, target), plan=plan)
+
+
+def downgrade(run: Run, to: str, *, plan: bool) -> None:
+    """Downgrade every member to release ``to``, as far as etcd supports it; with
+    ``plan`` only show how."""
+    if to in ("previous", "last"):
+        raise UsageError(f"'{to}' is no version", hint=_release_before(run))
+    target = _version(to, OLDER if to else _release_before(run))
+    facts = _look(run)
+    start = max((fact.installed_version for fact in facts.values()), key=parse_version)
+    _change(run, facts, target, downgrade_path(start, target), plan=plan)
+
+
+def _next_release(run: Run) -> str:
+    """The release of config.yaml if a member has an older one, else the newest patch
+    release; '' if all have that."""
+    try:
+        wanted = run.config.cluster.version
+        newest = NEWEST[minor(wanted)]
+        facts = run.fleet.try_all(read_facts).values()
+        installed = [fact.installed_version or wanted for fact in facts]
+        oldest = min(installed, key=parse_version, default=wanted)
+        reasons = {
+            newest: f"the newest release of {minor(wanted)}",
+            wanted: f"which {run.path.name} asks for",
+        }
+        for release in (wanted, newest):
+            if parse_version(release) > parse_version(oldest):
+                run.ui.line(f"to {release}, {reasons[release]}")
+                return release
+    except WrongRuntime:
+        raise
+    except (OpsError, KeyError):
+        pass
+    return ""
+
+
+def _newer(run: Run) -> str:
+    """The commands for the newest release of this minor, and of the next one."""
+    with suppress(OpsError):
+        version = run.config.cluster.version
+        at = SUPPORTED_MINORS.index(minor(version))
+        lines = SUPPORTED_MINORS[at : at + 2]
+        releases = [NEWEST[line] for line in lines if NEWEST[line] != version]
+        flag = " --dry-run" if run.dry_run else ""
+        ways = [f"inv upgrade {release}{flag}" for release in releases]
+        if ways:
+            return f"{' or '.join(ways)}; --plan shows what changes"
+    return NEWER
+
+
+def _release_before(run: Run) -> str:
+    """How to name the release that the hosts had before this one; an example if nobody
+    knows."""
+    with suppress(OpsError):
+        facts = run.fleet.all(read_facts).values()
+        newest = max((fact.installed_version for fact in facts), key=parse_version)
+        older = [
+            release
+            for fact in facts
+            for release in fact.releases
+            if parse_version(release) < parse_version(newest)
+        ]
+        if older:
+            before = max(older, key=parse_version)
+            return f"the hosts had {before} before: inv downgrade {before}"
+    return OLDER
+
+
+def _version(text: str, example: str) -> str:
+    if not text:
+        raise UsageError("--to is missing", hint=example)
+    try:
+        version: str = TypeAdapter(Version).validate_python(text)
+    except ValidationError as error:
+        reason = error.errors()[0]["msg"].removeprefix("Value error, ")
+        # it names the newest release of a version such as 3.6
+        hint = "" if "such as" in reason else example
+        raise UsageError(f"--to={text}: {reason}", hint=hint) from None
+    return version
+
+
+def _look(run: Run) -> Facts:
+    """Look at every host; ``Refused`` with every reason against a change of the
+    release."""
+    run.announce_look()
+    facts = run.fleet.try_all(read_facts)
+    without_hosts.require_others(run, facts)
+    refusals.refuse(refusals.for_upgrade(run.config, facts))
+    refusals.refuse(
+        fact.refused(
+            f"{paths.CURRENT} is missing", "run inv deploy first", kind="not-deployed"
+        )
+        for fact in facts.values()
+        if not fact.installed_version
+    )
+    if not any(fact.has_data for fact in facts.values()):
+        raise Refused(
+            "there is no cluster here yet",
+            hint="inv deploy creates one",
+            kind="no-cluster",
+        )
+    host_changes.warn_of_hand_edits(run, facts)
+    return facts
+
+
+def _change(
+    run: Run, facts: Facts, target: str, path: Sequence[VersionStep], *, plan: bool
+) -> None:
+    """Go the ``path`` to the release ``target``; with ``plan`` only describe it."""
+    _require_usable_releases(run.config, facts, path)
+    hops = plan_notes.documents(run.config, path)
+    views = views_of(facts)
+    cancelled = downgrade_state.in_the_way(views, target)
+    steps = [downgrade_state.cancel(run, views, cancelled)] if cancelled else []
+    if plan:
+        lines = lines_of(steps)
+        document = {"hops": hops, "plan": lines} if lines else {"hops": hops}
+        text = "\n".join([*lines, *plan_notes.lines(hops)])
+        run.emit(document, text or "nothing to do")
+        return
+    checks = []
+    if path:
+        steps += _steps_of_path(run, facts, path)
+    else:
+        checks = _finish_interrupted(run, facts, target)
+    if run.dry_run and not run.json:
+        for line in plan_notes.lines(hops):
+            run.ui.result(line)
+    steps = [*checks, within(running_canary(run), steps)]
+    seconds = carry_out(
+        run, steps, effects=[OnClients.RESTARTS], document={"hops": hops}
+    )
+    if seconds is None:
+        return
+    what = f"nothing to do: {target} runs"
+    if path:
+        releases = [path[0].start, *(step.end for step in path)]
+        what = f"etcd {' -> '.join(releases)}"
+    elif cancelled:
+        what = f"the downgrade to {cancelled} is cancelled: {target} runs"
+    run.emit(
+        {"hops": hops, "seconds": round(seconds, 1), "canary": run.canary_report},
+        f"{what} on {count(len(run.names), 'member')}, in {seconds:.1f} s",
+    )
+
+
+def _steps_of_path(run: Run, facts: Facts, path: Sequence[VersionStep]) -> list[Step]:
+    """All that is done on the way. A dry run also checks what it can of that."""
+    first = RollingUpgrade(run, path[0], run.config, facts)
+    upgrades = [*accumulate(path[1:], RollingUpgrade.following, initial=first)]
+    if run.dry_run:
+        for rolling in upgrades:
+            rolling.check_release()
+        first.check_start()
+    later = [
+        within(_refusal_as_failure(rolling.step), rolling.steps())
+        for rolling in upgrades[1:]
+    ]
+    return [*first.steps(), *later]
+
+
+@contextmanager
+def _refusal_as_failure(step: VersionStep) -> Iterator[None]:
+    """A refusal says that nothing was changed, which is not so after the first step."""
+    try:
+        yield
+    except Refused as error:
+        why = "; ".join(map(str, error.reasons or [error]))
+        raise OpsError(
+            f"all members run {step.start} now, and the next step was refused: {why}",
+            hint=error.hint,
+        ) from None
+
+
+def _finish_interrupted(run: Run, facts: Facts, target: str) -> list[Step]:
+    """A run may have restarted the last member, and ended before it checked the
+    cluster."""
+    require_running(run, facts, target)
+
+    def check() -> None:
+        views = health_gate.wait_healthy(run, settle=health_gate.SETTLE)
+        compare_data.check_same(run, views)
+
+    return [Step([], check), write_version(run, run.config.cluster.version, target)]
+
+
+def _require_usable_releases(
+    config: Config, facts: Facts, path: Sequence[VersionStep]
+) -> None:
+    """``Refused`` if a release on the way has no archive, does not have the settings,
+    or does not suit a member."""
+    release = config.release
+    others = ", ".join(step.end for step in path if step.end != config.cluster.version)
+    is_one = release.archive and "{version}" not in release.archive
+    if others and (is_one or release.sha256):
+        raise Refused(
+            f"release in {config.path.name} names one archive, but {others} is needed",
+            hint=(
+                "write {version} into release.archive in place of the version number,"
+                " and remove release.sha256 (the published SHA-256 is checked anyway);"
+                " or upgrade one step at a time"
+            ),
+            kind="one-archive",
+        )
+    for step in path:
+        # not written yet: it raises now if it cannot be written later
+        edit_version(config, step.end)
+        refusals.refuse_hosts(
+            facts, partial(refusals.host.http_is_unreliable, step.end)
+        )

@@ -1,0 +1,475 @@
+"""The jobs of upkeep, in their order: when each is due, and how it is done.
+
+The functions ``*_due`` say why a job is due, and '' if it is not. An ``OpsError`` says
+why one that may be due must wait for somebody.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import chain, pairwise
+
+from etcdops.config.settings import Config, KeepSection
+from etcdops.errors import Refused, Unhealthy, join_reasons
+from etcdops.formats.etcd.quorum_and_leader import cluster_id_of, is_corrupt
+from etcdops.formats.etcd.quota_and_defrag import NEARLY_FULL, too_full
+from etcdops.output import count, format_duration
+from etcdops.pki.read_certificate import inspect
+from etcdops.pki.renewal import renew_from
+from etcdops.recovery.plan.member_wal import WALS
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.repository.expire import retention_here
+from etcdops.recovery.repository.listing import UnsentRecords, read_catalog
+from etcdops.recovery.repository.look_at_store import health_of, list_store
+from etcdops.recovery.repository.retention import kept_by_rule
+from etcdops.recovery.repository.scrub import scrub
+from etcdops.recovery.repository.store_health import FOLLOW, patience
+from etcdops.recovery.repository.timeline_switch import send_records
+from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
+from etcdops.recovery.snapshots.missing_writes import RECORD, backups_to_keep
+from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.recovery.store.age_keys import IDENTITY
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
+from etcdops.remote.hosts import desired, hand_made, task_table
+from etcdops.remote.hosts.resources import diff
+from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.archiver.follow import archive_once
+from etcdops.tasks.backup.backup import backup as back_up
+from etcdops.tasks.backup.collect import collect
+from etcdops.tasks.backup.prune import prune
+from etcdops.tasks.backup.verify_backup import verify
+from etcdops.tasks.clients import certificate
+from etcdops.tasks.deploy import deploy
+from etcdops.tasks.doctor import checkup
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules.rule import first_and_count
+from etcdops.tasks.monitoring.prometheus_files import expires_soon, renew_certificate
+from etcdops.tasks.restore import set_aside
+from etcdops.tasks.space.defrag import databases, defrag
+from etcdops.tasks.space.space import STILL_FULL, space
+from etcdops.tasks.upkeep.schedule import Units, needs_archiver
+
+# until space is made again, if the keys themselves fill the quota
+DAY = timedelta(days=1)
+# Why a job is due that every run does. It is reported only if it fails.
+ROUTINE = "read and check the stored files"
+WEEK = timedelta(days=7)  # until somebody is reminded again
+
+
+@dataclass(frozen=True)
+class UpkeepState(Checkup):
+    """``backups``: those of the timelines that are or were chosen, in the store and on
+    the hosts, newest first."""
+
+    backups: Sequence[Manifest] = ()
+    # of each host
+    on_hosts: Mapping[str, Sequence[Manifest]] = field(default_factory=dict)
+    # that restores have set aside, by name
+    old_data: Mapping[str, datetime] = field(default_factory=dict)
+    # when each job was last done
+    done: Mapping[str, datetime] = field(default_factory=dict)
+
+    @property
+    def cluster_id(self) -> str:
+        return cluster_id_of(self.views)
+
+    @property
+    def timeline(self) -> Timeline | None:
+        """The one that is backed up; None if the store was not read."""
+        return self.store_health.timeline if self.store_health else None
+
+    @property
+    def waits_for_choice(self) -> bool:
+        """Whether the operator has to choose a timeline before anything is stored."""
+        return self.store_health is not None and self.timeline is None
+
+    def was_done(self, job: str, within: timedelta) -> bool:
+        """A date far in the future does not count: the clocks were wrong then."""
+        return job in self.done and abs(self.now - self.done[job]) < within
+
+
+def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
+    """Look at everything.
+
+    Without ``backups_on_hosts``, only those in the store count.
+    """
+    cluster = checkup.collect(run, SCHEDULE, WALS, RECORD)
+    state = UpkeepState(
+        **vars(checkup.with_store(run, cluster)),
+        old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},
+        done=cluster.last_upkeep.done if cluster.last_upkeep else {},
+    )
+    if not state.store_health:
+        return state
+    manifests = manifests_by_host(run) if backups_on_hosts else {}
+    # By name, because two members may have made a backup in the same second. One of
+    # them is enough.
+    followed = state.store_health.catalog.followed
+    ids = {timeline.id for timeline in filter(None, [state.timeline])}
+    by_name = {
+        backup.name: backup
+        for backup in chain(*manifests.values())
+        if backup.cluster == run.config.cluster.name and backup.cluster_id in ids
+    }
+    by_name |= {backup.name: backup for one in followed for backup in one.bases}
+    by_name |= {
+        name: backup
+        for name, backup in state.stored.items()
+        if backup.purpose == "backup" and backup.cluster_id in ids
+    }
+    own = sorted(by_name.values(), key=by_age, reverse=True)
+    return replace(state, backups=own, on_hosts=manifests)
+
+
+def timeline_due(state: UpkeepState) -> str:
+    if state.stored and UnsentRecords.of(state.config):
+        return "the store has no record of the timeline yet"
+    _require_choice(state)
+    return ""
+
+
+def _require_choice(state: UpkeepState) -> None:
+    if reasons := state.store_health and list(state.store_health.timeline_reasons()):
+        raise Unhealthy(join_reasons(reasons))
+
+
+def _send_records(run: Run, state: UpkeepState) -> None:
+    with open_store(run.config) as store:
+        send_records(run, store)
+    _require_choice(state)
+
+
+def certificates_due(state: UpkeepState) -> str:
+    """Those of the members and of the operator, in pki.dir or on a host."""
+    if state.is_managed:
+        return ""
+    if state.pki_error:
+        raise state.pki_error
+    items = [
+        f"{item.path}: {item.why}"
+        for item in state.pki_items
+        if item.action not in {"keep", "make"}
+    ]
+    # it sends the files itself, and may wait for clients for weeks
+    if rotation := state.ca_rotation:
+        if items:
+            raise Refused(
+                f"{first_and_count(items)}; not finished: {rotation}",
+                hint=rotation.hint,
+                kind="rotation-under-way",
+            )
+        return ""
+    older = [
+        f"{name} has other files than {state.config.pki.dir}"
+        for name, want in state.desired.items()
+        if want.pki and want.facts.identity and _is_outdated(want, state.now)
+    ]
+    return first_and_count(items or older)
+
+
+def _is_outdated(want: desired.DesiredHost, now: datetime) -> bool:
+    changes = diff(desired.distribute(want), want.facts)
+    return bool(hand_made.sparing(changes, hand_made.in_changes(want, changes, now)))
+
+
+def by_hand_due(state: UpkeepState) -> str:
+    """Never: only a person can decide about files that somebody has changed."""
+    if reasons := hand_made.reasons(state.by_hand):
+        raise Unhealthy(f"left as it is: {join_reasons(reasons)}")
+    return ""
+
+
+def expiring_due(state: UpkeepState) -> str:
+    """What no job can renew: a CA, or a certificate if the key of the CA is elsewhere.
+    Once a week is enough."""
+    if not state.config.cluster.tls or state.was_done("expiring", within=WEEK):
+        return ""
+    # `certificates` has failed, and said why
+    if any(item.action == "renew" for item in state.pki_items):
+        return ""
+    expiring = []
+    for name, host in state.hosts.items():
+        for path, pem in {**host.certificates, **host.ca_files}.items():
+            info = inspect(pem.encode())
+            if state.now >= renew_from(info):
+                expiring.append(f"{name}: {path} ends on {info.not_after:%Y-%m-%d}")
+    return first_and_count(expiring)
+
+
+def clients_due(state: UpkeepState) -> str:
+    items = chain(*state.client_items.values())
+    return first_and_count([f"{item.path}: {item.why}" for item in items])
+
+
+def prometheus_due(state: UpkeepState) -> str:
+    return "" if state.pki_error else expires_soon(state.config, state.now)
+
+
+def space_due(state: UpkeepState) -> str:
+    """Whether the quota is full or soon will be, and not only because of free pages,
+    which `defrag` gives back.
+
+    ``Unhealthy`` if the last try has shown that the keys themselves fill it, and since
+    then nothing was freed, and the quota was not raised.
+    """
+    was_tried = state.was_done("space", within=DAY)
+    sizes = databases(state.hosts)
+    kinds = {kind for host in state.hosts.values() for kind in host.view.alarm_kinds}
+    if kinds:
+        last = state.last_upkeep
+        left = last.failed.get("space", "") if last else ""
+        keys_fill_it = STILL_FULL in left and too_full(sizes) and not defrag_due(state)
+        if was_tried and keys_fill_it:
+            raise Unhealthy(left.removeprefix("error: "))
+        return f"the alarm {' and '.join(sorted(kinds))} is raised"
+    if was_tried:
+        return ""
+    return first_and_count(
+        [
+            f"{name} uses {100 * size.used / size.quota:.0f} % of its quota"
+            for name, size in sizes.items()
+            if size.quota and size.used > NEARLY_FULL * size.quota
+        ]
+    )
+
+
+def defrag_due(state: UpkeepState) -> str:
+    sizes = databases(state.hosts)
+    return first_and_count(
+        [
+            f"{name}: {size}"
+            for name, size in sizes.items()
+            if size.is_worth_defragmenting
+        ]
+    )
+
+
+def collect_due(state: UpkeepState) -> str:
+    missing = to_collect(state)
+    if not missing:
+        return ""
+    _, newest = missing[0]
+    return f"{count(len(missing), 'backup')} on the hosts, the newest {newest.name}"
+
+
+def to_collect(state: UpkeepState) -> list[tuple[str, Manifest]]:
+    """The backups that ``backup.keep`` would keep in the store, each with its host; the
+    newest if nothing is set."""
+    keep = state.config.backup.keep
+    if not keep.deletes:
+        keep = KeepSection(last=1)
+    wanted = {*kept_by_rule(state.backups, keep, state.now)}
+    wanted |= {backup.name for backup in backups_to_keep(state.config, state.backups)}
+    return [
+        (name, backup)
+        for backup in state.backups
+        if backup.name in wanted and backup.name not in state.stored
+        for name, manifests in state.on_hosts.items()
+        if backup in manifests
+    ]
+
+
+def backup_due(state: UpkeepState) -> str:
+    """The run that is the nearest to that time makes it: the next one might be hours
+    late."""
+    if state.store_error:
+        raise state.store_error
+    if state.waits_for_choice:
+        return ""
+    if state.store_health and (why := state.store_health.why_backup_is_due):
+        return why
+    settings = state.config.upkeep
+    past = [backup for backup in state.backups if not is_ahead(backup, state.now)]
+    if state.timeline:
+        past = [backup for backup in past if backup.cluster_id == state.timeline.id]
+    if not past:
+        return "there is none yet"
+    age = state.now - past[0].taken
+    limit = settings.backup - min(settings.every, settings.backup) / 2
+    return f"the newest is {format_duration(age)} old" if age > limit else ""
+
+
+def archiving_due(state: UpkeepState) -> str:
+    """Also beside backup --follow, which may hang or stop at any time."""
+    settings = state.config.backup.continuous
+    timeline = state.timeline
+    if not settings or not timeline or not state.store_health:
+        return ""
+    applied = max((status.applied for status in state.statuses.values()), default=0)
+    is_behind = not timeline.archive_end or timeline.archive_end.entry < applied
+    if is_behind or any(state.store_health.archive_reasons(settings, timeline)):
+        return "the newest part of the WAL is to be archived"
+    return ""
+
+
+def archiver_due(state: UpkeepState) -> str:
+    """An archiver that is killed cannot say so itself. Where none is installed and none
+    has run, upkeep alone may archive the WAL."""
+    config = state.config
+    settings = config.backup.continuous
+    archive = state.timeline.archive if state.timeline else ()
+    if not settings or not archive or not needs_archiver(config):
+        return ""
+    times = sorted({file.end.time for file in archive})[-4:]
+    longest = settings.every + timedelta(seconds=3)
+    has_run = len(times) == 4 and all(b - a <= longest for a, b in pairwise(times))
+    age = state.now - times[-1]
+    if (has_run or Units.of(config).archiver.exists()) and age > patience(settings):
+        last = LastTry.read(config)
+        raise Unhealthy(
+            "backup --follow does not archive the WAL: the WAL archive ends"
+            f" {format_duration(age)} ago",
+            hint=f"{last.reason}; {FOLLOW}" if last and last.error else FOLLOW,
+        )
+    return ""
+
+
+def scrub_due(state: UpkeepState) -> str:
+    health = state.store_health
+    if health and health.damage.files:
+        return "files of the store were damaged"
+    return ROUTINE if health and health.catalog.own_backups else ""
+
+
+def _scrub(run: Run, state: UpkeepState) -> None:
+    """If the newest writes cannot be restored any more, it makes a backup at once."""
+    with open_store(run.config) as store:
+        scrub(run, store, read_catalog(run, store, [state.cluster_id]))
+    health = health_of(run, list_store(run.config), state.answers)
+    if health.why_backup_is_due and health.timeline:
+        back_up(run)
+        health = health_of(run, list_store(run.config), state.answers)
+    if reasons := list(health.damage_reasons()):
+        raise Unhealthy(join_reasons(reasons))
+
+
+def store_due(state: UpkeepState) -> str:
+    """Only a person can correct a key, or accept that old files are gone."""
+    if state.store_health and (reasons := [*state.store_health.settings_reasons()]):
+        raise Unhealthy(join_reasons(reasons))
+    return ""
+
+
+def prune_due(state: UpkeepState) -> str:
+    """Never under the alarm CORRUPT: an old backup may be the last good one."""
+    health = state.store_health
+    if not health or state.waits_for_choice or is_corrupt(state.answers):
+        return ""
+    keep = state.config.backup.keep
+    retention = retention_here(state.config, health.catalog, keep, state.now)
+    return first_and_count([backup.name for backup in retention.expired_backups])
+
+
+def drill_due(state: UpkeepState, job: str) -> str:
+    """``job``: drill; or drill-key, which only reminds somebody, where the secret key
+    is elsewhere on purpose."""
+    age = state.config.backup.age
+    lacks_key = bool(age and not age.identity)
+    if lacks_key != (job == "drill-key") or state.waits_for_choice:
+        return ""
+    last = state.done.get(job)
+    if last is None:
+        return "it is the first one by upkeep on this machine"
+    drilled_for = state.last_upkeep and state.last_upkeep.drilled_for
+    if drilled_for not in (None, recipients_of(state.config)):
+        return "backup.age.recipients has changed since the last one"
+    since = state.now - last
+    if abs(since) <= state.config.upkeep.drill:
+        return ""
+    if last > state.now:
+        return "the last one is dated in the future"
+    return f"the last one was {format_duration(since)} ago"
+
+
+def recipients_of(config: Config) -> list[str]:
+    return sorted(config.backup.age.recipients) if config.backup.age else []
+
+
+def old_names(state: UpkeepState) -> list[str]:
+    """The data that restores have set aside, and that config.yaml does not want any
+    more."""
+    limit = state.config.upkeep.delete_old_data
+    now = min(state.now, datetime.now(UTC))  # the clocks of the hosts may jump ahead
+    return [
+        name for name, time in state.old_data.items() if limit and now - time > limit
+    ]
+
+
+@dataclass(frozen=True)
+class Job:
+    """``due`` says why it is due, '' if it is not.
+
+    ``left``: what somebody has to do after it.
+    """
+
+    name: str
+    due: Callable[[UpkeepState], str]
+    do: Callable[[Run, UpkeepState], object]
+    left: str = ""
+
+
+def _renew_certificates(run: Run, state: UpkeepState) -> None:
+    """A host that is down for weeks must not keep the others from new certificates.
+
+    It gets its own when it is back.
+    """
+    for host in state.hosts.values():
+        task_table.require("distribute", host.runtime, host.name)
+    deploy.change_files(run, desired.distribute, unattended=True)
+
+
+def _delete_old_data(run: Run, state: UpkeepState) -> None:
+    for name in old_names(state):
+        set_aside.drop(replace(run, yes=True), name)
+
+
+RENEW_YOURSELF = (
+    "a CA, or what it must sign elsewhere, ends soon: inv doctor names it;"
+    " docs/upkeep.md#jobs"
+)
+COPY_CLIENTS = "copy the new files to the applications' hosts"
+COPY_PROMETHEUS = (
+    "copy all files of monitoring/ to the host of Prometheus, and reload it"
+)
+
+JOBS = (
+    Job("timeline", timeline_due, _send_records),
+    Job("collect", collect_due, lambda run, state: collect(run, to_collect(state))),
+    Job("certificates", certificates_due, _renew_certificates),
+    Job("by-hand", by_hand_due, lambda run, state: None),
+    Job("expiring", expiring_due, lambda run, state: None, RENEW_YOURSELF),
+    Job(
+        "clients", clients_due, lambda run, state: certificate.renew(run), COPY_CLIENTS
+    ),
+    Job(
+        "prometheus",
+        prometheus_due,
+        lambda run, state: renew_certificate(run),
+        COPY_PROMETHEUS,
+    ),
+    Job("space", space_due, lambda run, state: space(run)),
+    Job("defrag", defrag_due, lambda run, state: defrag(run, "", force=False)),
+    Job("backup", backup_due, lambda run, state: back_up(run)),
+    Job("follower", archiver_due, lambda run, state: None),
+    Job("log", archiving_due, lambda run, state: archive_once(run)),
+    Job("scrub", scrub_due, _scrub),
+    Job("store", store_due, lambda run, state: None),
+    Job("prune", prune_due, lambda run, state: prune(run, state.cluster_id)),
+    Job(
+        "drill",
+        partial(drill_due, job="drill"),
+        lambda run, state: verify(run, "latest", state.cluster_id, with_drill=True),
+    ),
+    Job(
+        "drill-key",
+        partial(drill_due, job="drill-key"),
+        lambda run, state: None,
+        f"the secret key of age is not here; {IDENTITY}",
+    ),
+    Job("old-data", lambda state: first_and_count(old_names(state)), _delete_old_data),
+)

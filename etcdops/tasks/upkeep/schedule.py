@@ -1,0 +1,302 @@
+"""upkeep.schedule, upkeep.unschedule: a systemd timer on the control machine, for root
+or for the user who calls it; and a service that archives the WAL."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import shlex
+import subprocess
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from etcdops import atomic_file, paths
+from etcdops.atomic_file import NewFile
+from etcdops.config.settings import Config
+from etcdops.errors import Locked, OpsError
+from etcdops.output import format_duration
+from etcdops.recovery.repository.store_health import patience
+from etcdops.remote.hosts.backup_units import calendar, due_offset
+from etcdops.remote.hosts.render import render
+from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.service_environment import service_environment
+from etcdops.remote.runs.steps import Step, carry_out
+
+NOTHING = "nothing to do"
+SYSTEMD = Path("/run/systemd/system")  # exists where it runs
+FIRST_TRY = 120  # seconds to wait for the service, which may make a backup first
+WITHOUT_TERMINAL = "docs/upkeep.md#without-a-terminal"
+
+
+@dataclass(frozen=True)
+class Units:
+    """The unit files of a cluster, and the ``options`` with which systemctl finds
+    them."""
+
+    service: Path
+    timer: Path
+    archiver: Path
+    options: Sequence[str]
+
+    @classmethod
+    def of(cls, config: Config) -> Units:
+        """Root's are for the whole machine.
+
+        Another config.yaml for a cluster of the same name has units of its own.
+        """
+        is_root = os.geteuid() == 0
+        home = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
+        folder = Path(paths.UNITS) if is_root else home / "systemd/user"
+        digest = hashlib.sha256(os.fsencode(config.path)).hexdigest()[:8]
+        name = f"{config.cluster.name}-{digest}"
+        return cls(
+            folder / f"etcdops-upkeep-{name}.service",
+            folder / f"etcdops-upkeep-{name}.timer",
+            folder / f"etcdops-log-{name}.service",
+            () if is_root else ("--user",),
+        )
+
+    def systemctl(self, *words: str, check: bool = True) -> str:
+        """What systemctl prints. ``OpsError`` if it fails."""
+        argv = ["systemctl", *self.options, *words]
+        done = subprocess.run(argv, capture_output=True, text=True, check=False)
+        if check and done.returncode != 0:
+            hint = (
+                "log in as this user by ssh or at the console, not by su; or run it as"
+                " root"
+                if self.options
+                else ""
+            )
+            raise OpsError(f"{shlex.join(argv)}: {done.stderr.strip()}", hint=hint)
+        return done.stdout.strip()
+
+    def starting(
+        self, unit: Path, wanted: Sequence[NewFile], *, works: bool = True
+    ) -> list[Step]:
+        """The step that writes these files and starts ``unit`` anew, unless it is
+        active with them and ``works``."""
+        files = atomic_file.outdated(wanted)
+        lines = [f"here  {file.path}" for file in files]
+        state = self.systemctl("show", "--property=ActiveState", unit.name)
+        if state != "ActiveState=active":
+            lines.append(f"here  start {unit.name}")
+        elif not works:
+            lines.append(f"here  restart {unit.name}, which is not seen to store")
+        return [Step(lines, lambda: self._install(unit, files))] if lines else []
+
+    def removing(self, unit: Path, *others: Path) -> list[Step]:
+        """The step that stops ``unit``, and deletes its file and the ``others``."""
+        files = [path for path in (unit, *others) if path.exists()]
+        lines = [f"here  delete {path}" for path in files]
+        return [Step(lines, lambda: self._remove(unit, files))] if files else []
+
+    def _install(self, unit: Path, files: Sequence[NewFile]) -> None:
+        atomic_file.private_folder(unit.parent)
+        with atomic_file.locked(unit.parent):
+            atomic_file.write(files)
+        self.systemctl("daemon-reload")
+        self.systemctl("enable", unit.name)
+        self.systemctl("restart", unit.name)
+
+    def _remove(self, unit: Path, files: Sequence[Path]) -> None:
+        self.systemctl("disable", "--now", unit.name)
+        # systemd notes when a timer elapsed last
+        self.systemctl("clean", "--what=state", unit.name, check=False)
+        for path in files:
+            atomic_file.remove(path)
+        self.systemctl("daemon-reload")
+        self.systemctl("reset-failed", unit.with_suffix(".service").name, check=False)
+
+    def journal(self, unit: Path) -> str:
+        """The command that shows what ``unit`` has printed."""
+        return shlex.join(["journalctl", *self.options, "-u", unit.name])
+
+
+def schedule(run: Run) -> None:
+    """Install and start the units, or print the line for cron on a machine without
+    systemd."""
+    config = run.config
+    program = [str(paths.program()), "-f", str(config.path)]
+    command = [*program, "upkeep"]
+    follow = [*program, "backup", "--follow"]
+    if not config.backup.keep.deletes:
+        run.ui.warn(
+            "backup.keep is not set, so no backup is ever deleted, and the store will"
+            " fill up"
+        )
+    if not SYSTEMD.is_dir():
+        run.ui.warn(
+            "this machine has no systemd; this line does the same in cron (crontab -e):"
+        )
+        run.ui.data(cron_line(config, command), keep_line_breaks=True)
+        if needs_archiver(config):
+            run.ui.warn(f"this has to run all the time, too: {shlex.join(follow)}")
+        return
+    units = Units.of(config)
+    steps = units.starting(units.timer, unit_files(config, command, units))
+    is_started = False
+    if needs_archiver(config):
+        file = archiver_file(config, follow, units)
+        start = units.starting(units.archiver, [file], works=_stores(config))
+        is_started = bool(start)
+        steps += start
+    else:
+        steps += units.removing(units.archiver)
+    if carry_out(run, steps, effects=()) is None:
+        return
+    started = datetime.now(UTC) if is_started else None
+    _warn_of_lingering(run, units)
+    every = format_duration(config.upkeep.every)
+    run.ui.result(
+        f"{'done' if steps else NOTHING}: upkeep runs every {every}; what it says:"
+        f" {units.journal(units.service)}"
+    )
+    _try_without_terminal(run, program, units)
+    if needs_archiver(config):
+        _report_archiver(run, units, started)
+
+
+def unschedule(run: Run) -> None:
+    """Stop the units and delete their files. An upkeep that is under way comes to its
+    end."""
+    units = Units.of(run.config)
+    steps = units.removing(units.timer, units.service) + units.removing(units.archiver)
+    if carry_out(run, steps, effects=()) is not None:
+        run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING)
+
+
+def needs_archiver(config: Config) -> bool:
+    """Whether the WAL is to be archived more often than upkeep does it."""
+    settings = config.backup.continuous
+    return settings is not None and settings.every < config.upkeep.every
+
+
+def unit_files(config: Config, command: Sequence[str], units: Units) -> list[NewFile]:
+    every = config.upkeep.every
+    cluster = config.cluster.name
+    service = render(
+        "etcdops-upkeep.service.j2",
+        cluster=cluster,
+        command=_for_systemd(command),
+        locked=Locked.exit_code,
+    )
+    timer = render(
+        "etcdops-upkeep.timer.j2",
+        cluster=cluster,
+        interval=format_duration(every),
+        calendar=_calendar(config),
+        delay=int(every.total_seconds() / 10),
+    )
+    return [NewFile(units.service, service, 0o644), NewFile(units.timer, timer, 0o644)]
+
+
+def archiver_file(config: Config, command: Sequence[str], units: Units) -> NewFile:
+    service = render(
+        "etcdops-log.service.j2",
+        cluster=config.cluster.name,
+        command=_for_systemd(command),
+    )
+    return NewFile(units.archiver, service, 0o644)
+
+
+def _for_systemd(command: Sequence[str]) -> str:
+    """systemd reads the quotes and escapes of JSON."""
+    words = " ".join(json.dumps(word, ensure_ascii=False) for word in command)
+    return words.replace("%", "%%").replace("$", "$$")
+
+
+def cron_line(config: Config, command: Sequence[str]) -> str:
+    """The lines of a crontab for the same times, but in its time zone.
+
+    There, an unescaped % ends the command.
+    """
+    text = f"{shlex.join(command)} >/dev/null".replace("%", r"\%")
+    lines = []
+    for entry in _calendar(config):
+        if match := re.fullmatch(r"(?:(\w+) )?\*-\*-\* (\S+):(\S+):00 UTC", entry):
+            day, hours, minute = match.groups("*")
+            lines.append(f"{minute} {hours} * * {day} {text}")
+    return "\n".join(lines)
+
+
+def _calendar(config: Config) -> list[str]:
+    return calendar(
+        config.upkeep.every, due_offset(config.cluster.name, config.upkeep.every)
+    )
+
+
+def _warn_of_lingering(run: Run, units: Units) -> None:
+    """Without lingering, systemd ends the timers of a user who has logged out."""
+    if not units.options:
+        return
+    user = str(os.getuid())
+    done = subprocess.run(
+        ["loginctl", "show-user", user, "--property=Linger"],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if "yes" not in done.stdout:
+        run.ui.warn(
+            "lingering is off, so the timer runs only while you are logged in; to turn"
+            f" it on: sudo loginctl enable-linger {user}"
+        )
+
+
+def _stores(config: Config) -> bool:
+    """Whether backup --follow has just archived the WAL from this machine."""
+    last = LastTry.read(config)
+    settings = config.backup.continuous
+    return bool(last and settings and not last.error and last.age <= patience(settings))
+
+
+def _report_archiver(run: Run, units: Units, started: datetime | None) -> None:
+    """If the service was ``started`` in this run, only a try after that counts."""
+    journal = f"what it says: {units.journal(units.archiver)}"
+    for _ in range(FIRST_TRY):
+        last = LastTry.read(run.config)
+        if last and (not started or started < last.ended <= datetime.now(UTC)):
+            break
+        run.interrupts.stop_if_interrupted()
+        time.sleep(1)
+    else:
+        run.ui.warn(f"the service has stored nothing in {FIRST_TRY} s; {journal}")
+        return
+    if last.error:
+        raise OpsError(
+            f"the service runs, but does not archive the WAL: {last.error}",
+            hint=f"it goes on trying; {WITHOUT_TERMINAL}",
+        )
+    run.ui.result(f"a service archives the WAL; {journal}")
+
+
+def _try_without_terminal(run: Run, program: Sequence[str], units: Units) -> None:
+    """Look at the cluster and the store as the timer will: with the PATH and the other
+    variables of its service, and nobody can type a password."""
+    run.ui.step("Try it without a terminal, with --dry-run")
+    account = {
+        name: os.environ[name] for name in ("HOME", "USER") if name in os.environ
+    }
+    environment = account | service_environment(units.service.name)
+    environment.pop("SSH_AUTH_SOCK", None)  # an agent ends when its user logs out
+    for task in (["upkeep", "--dry-run"], ["snapshot.list"]):
+        done = subprocess.run(
+            [*program, *task],
+            capture_output=True,
+            text=True,
+            check=False,
+            stdin=subprocess.DEVNULL,
+            env=environment,
+        )
+        run.interrupts.stop_if_interrupted()  # Ctrl-C has ended that run, too
+        if done.returncode != 0:
+            raise OpsError(
+                f"the timer is there, but its runs fail now: {done.stderr.strip()}",
+                hint=WITHOUT_TERMINAL,
+            )

@@ -1,0 +1,275 @@
+"""upkeep: look at the cluster, do what is due and nothing else, and report it."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, redirect_stdout, suppress
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime, timedelta
+
+from etcdops.config.notify_url import with_real_url
+from etcdops.errors import (
+    Locked,
+    LockLost,
+    OpsError,
+    Reason,
+    Refused,
+    Unhealthy,
+    exit_code,
+    join_reasons,
+)
+from etcdops.formats.etcd.cluster_health import check_health
+from etcdops.output import error_lines
+from etcdops.recovery.plan.catalog import with_hosts
+from etcdops.recovery.plan.recovery_window import describe_begin, how_far_back
+from etcdops.recovery.repository.metric import record_recovery_point
+from etcdops.recovery.snapshots import missing_writes, schedule_status
+from etcdops.recovery.snapshots.missing_writes import known_loss
+from etcdops.recovery.snapshots.record_metrics import exporting, record
+from etcdops.remote.hosts import refusals
+from etcdops.remote.runs.notify import notify, title
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.status.status import backup_line
+from etcdops.tasks.upkeep.due_jobs import (
+    JOBS,
+    ROUTINE,
+    Job,
+    UpkeepState,
+    read_state,
+    recipients_of,
+)
+
+PATIENCE = 300.0  # seconds to wait for another run that has the lock
+POLL = 5.0  # seconds
+
+
+@dataclass(frozen=True)
+class JobResult:
+    """What became of a job that was due.
+
+    ``result``: done or failed. ``left``: what somebody has to do, or why.
+    """
+
+    job: str
+    why: str
+    result: str
+    left: str
+    exit_code: int = 0
+
+
+def upkeep(run: Run) -> None:
+    """Do every job that is due.
+
+    One that fails does not stop the others; the exit code is that of the first.
+    """
+    if run.dry_run:
+        state = read_state(run)
+        _plan(run, state)
+        state.hosts.raise_errors()
+        with_real_url(run.config)  # so upkeep.schedule learns if its timer lacks it
+        return
+    try:
+        _wait_for_lock(run)
+    except Refused:
+        raise  # another run is at work, and the next upkeep does what is due
+    except OpsError as error:
+        # such as a missing password for etcd, which nobody would see in a journal
+        notify(run, "fail", f"{title(run)}\n{error}")
+        raise
+    with _recorded(run) as results:
+        state = read_state(run)
+        _plan(run, state)
+        # Each job is asked again in its turn: one before it may have made it due, or
+        # needless.
+        for job in JOBS:
+            if result := _do_if_due(run, job, state):
+                results.append(result)
+                state = read_state(run, backups_on_hosts=False)
+        _report(run, state, results)
+
+
+def _plan(run: Run, state: UpkeepState) -> None:
+    """Print or record the jobs that are due now. One of them may make another due."""
+    if state.is_new:
+        raise Unhealthy(
+            "there is no cluster on these hosts",
+            hint="inv restore latest brings back a lost one; inv deploy makes a new"
+            " one",
+        )
+    for split in refusals.split.separate_clusters(state.hosts):
+        raise Unhealthy(split.message, hint=split.hint)
+    lines = []
+    for job in JOBS:
+        try:
+            why = job.due(state)
+        except OpsError as error:
+            why = f"cannot be done: {Reason(str(error), error.hint).text}"
+        except OSError as error:  # as in ``_do_if_due``
+            why = f"cannot be done: {error}"
+        if why not in ("", ROUTINE):
+            lines.append(f"{job.name}  {why}")
+    run.record_plan(lines)
+
+
+def _wait_for_lock(run: Run) -> None:
+    """``Locked`` if another run still has the lock when the time is up."""
+    until = time.monotonic() + PATIENCE
+    while True:
+        try:
+            run.connect()
+            return
+        except Locked as error:
+            if time.monotonic() > until:
+                raise
+            run.ui.line(f"waiting: {error.message}")
+            run.close()
+            time.sleep(POLL)
+
+
+@contextmanager
+def _recorded(run: Run) -> Iterator[list[JobResult]]:
+    """Write the record of the run at its end, and tell others how it goes.
+
+    The block adds its results to the list.
+    """
+    began = datetime.now(UTC)
+    results = list[JobResult]()
+    notify(run, "start")
+    try:
+        yield results
+    except BaseException as error:
+        _end_record(run, began, results, error)
+        raise
+    _end_record(run, began, results, None)
+
+
+def _end_record(
+    run: Run,
+    began: datetime,
+    results: Sequence[JobResult],
+    error: BaseException | None,
+) -> None:
+    said = (str(error) or "interrupted") if error else ""
+    # A try at making space counts: it has defragmented every member, even if the keys
+    # themselves fill the quota. If it was not due, there was no try.
+    done = [
+        result.job
+        for result in results
+        if result.result == "done" or (result.job == "space" and result.why)
+    ]
+    last = LastRun.read(run.config)
+    now = datetime.now(UTC)
+    next_by = None
+    if not sys.stdin.isatty():
+        every = run.config.upkeep.every
+        next_by = now + every + max(every / 4, timedelta(hours=1))
+    drilled_for = last.drilled_for if last else None
+    if drilled_for is None or {"drill", "drill-key"} & {*done}:
+        drilled_for = recipients_of(run.config)
+    ended = LastRun(
+        began=began,
+        ended=now,
+        exit_code=exit_code(error),
+        error=said,
+        failed={result.job: result.left for result in results if result.exit_code},
+        # by the clocks of the hosts, as ``UpkeepState.now``: ours may be wrong
+        done={**(last.done if last else {}), **dict.fromkeys(done, run.now())},
+        drilled_for=drilled_for,
+        next_by=next_by,
+    )
+    try:
+        ended.write(run.config)
+    except OpsError as unwritten:
+        run.ui.warn(f"{unwritten}; so inv status does not know of this run")
+    lines = [
+        f"{result.job} {result.result}: {result.left or result.why}"
+        for result in results
+    ]
+    text = "\n".join([title(run), *lines, said or "all is well"])
+    notify(run, "fail" if error else "success", text)
+    # a member that misses it goes on telling Prometheus of the run before
+    with suppress(OpsError):
+        record(run, "upkeep", now, len(ended.failed), ended.next_by)
+
+
+def _do_if_due(run: Run, job: Job, state: UpkeepState) -> JobResult | None:
+    """What became of the job; None if it is not due. What it prints is progress here,
+    not the result."""
+    as_json = run.json
+    run.json = False
+    why = ""
+    try:
+        why = job.due(state)
+        if not why:
+            return None
+        run.ui.step(f"{job.name}: {why}")
+        with redirect_stdout(sys.stderr):
+            job.do(run, state)
+        if why == ROUTINE:
+            return None
+        code = Unhealthy.exit_code if job.left else 0  # so that somebody hears of it
+        return JobResult(job.name, why, "done", job.left, code)
+    except LockLost:
+        raise
+    except (OpsError, OSError) as caught:
+        # OSError: a file of this machine belongs to root, or its disk is full
+        error = caught if isinstance(caught, OpsError) else OpsError(str(caught))
+        run.ui.error(error)
+        # 3 would say that nothing was changed, but other jobs may have been done.
+        code = Unhealthy.exit_code if isinstance(error, Refused) else error.exit_code
+        return JobResult(job.name, why, "failed", "; ".join(error_lines(error)), code)
+    finally:
+        run.json = as_json
+
+
+def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
+    """Print the results, and raise what somebody has to look at."""
+    views = state.answers
+    # a full quota counts, and a host that does not answer
+    health = check_health(run.config.names, views)
+    stored = [backup for backup in state.backups if backup.name in state.stored]
+    back_to = None
+    if store := state.store_health:
+        loss = known_loss(run.config)
+        catalog = with_hosts(store.catalog, views, [], loss, state.now)
+        back_to = how_far_back(catalog, views, store.damage)
+        record_recovery_point(run, store.recovery_time, exporting(views))
+    document = {
+        "cluster": run.config.cluster.name,
+        "healthy": bool(health),
+        "back_to": back_to and back_to.isoformat(),
+        "jobs": [asdict(result) for result in results],
+    }
+
+    def show() -> None:
+        if schedule := schedule_status.summarize(views):
+            run.ui.line(backup_line(schedule))
+        run.ui.line(describe_begin(back_to))
+        if results:
+            run.ui.table(
+                ("job", "result", "why, or what is left to you"),
+                [
+                    (result.job, result.result, result.left or result.why)
+                    for result in results
+                ],
+            )
+        elif health:
+            run.ui.result("nothing to do")
+
+    run.emit(document, show)
+    if not health:
+        raise Unhealthy(f"the cluster is not healthy: {health}", hint="inv status")
+    if missing := missing_writes.find(run, views, stored):
+        raise Unhealthy(missing.reason.message, hint=missing.reason.hint)
+    if risks := refusals.next_start.of_hosts(state.hosts):
+        raise Unhealthy(join_reasons(risk.reason for risk in risks))
+    if left := [result for result in results if result.exit_code]:
+        error = OpsError(
+            f"left to you: {', '.join(result.job for result in left)}",
+            hint="the table says what",
+        )
+        error.exit_code = left[0].exit_code
+        raise error

@@ -1,0 +1,475 @@
+"""Who we are to etcd: where the password comes from, how it reaches etcdctl on a host,
+what etcd's refusals mean."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from etcdops import programs
+from etcdops.config.load import parse_config
+from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.formats.etcd import credentials
+from etcdops.formats.etcd.credentials import (
+    PASSWORD,
+    ROOT,
+    Credentials,
+    Denied,
+    get_credentials,
+)
+from etcdops.pki.folder import PkiFolder
+from etcdops.recovery.snapshots import temporary_certificates
+from etcdops.remote.cluster import auth_state
+from etcdops.remote.cluster.ask_members import ask_member
+from etcdops.remote.runs.steps import lines_of
+from etcdops.remote.ssh import Completed, Fleet
+from etcdops.tasks.clients import auth
+from etcdops.tasks.clients.application import Application
+from etcdops.tasks.restore import restore_refusals
+from tests.unit import build, snapshots
+from tests.unit.shell import functions_of
+from tests.unit.snapshots import info
+
+pytestmark = pytest.mark.linux
+
+SECRET = 'a "b" \\ $HOME `id`'
+
+
+@pytest.fixture(autouse=True)
+def no_password(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv(PASSWORD, raising=False)
+
+
+def test_without_a_user_there_is_no_prompt() -> None:
+    def ask(prompt: str) -> str:
+        raise AssertionError(prompt)
+
+    assert get_credentials("", ask) == Credentials()
+
+
+def test_password_from_the_environment_else_from_a_prompt(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    prompts = []
+
+    def ask(prompt: str) -> str:
+        prompts.append(prompt)
+        return "typed"
+
+    assert get_credentials("ops", ask) == Credentials("ops", "typed")
+    monkeypatch.setenv(PASSWORD, SECRET)
+    assert get_credentials("ops", ask) == Credentials("ops", SECRET)
+    assert prompts == ["[etcd] password for ops: "]
+    assert SECRET not in repr(get_credentials("ops", ask))
+
+
+def test_password_from_a_windows_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(PASSWORD, f"\ufeff{SECRET}\r")
+    assert get_credentials("ops", None).password == SECRET
+
+
+@pytest.mark.parametrize("password", ["", "two\nlines", "\r"])
+def test_missing_password_is_refused(
+    password: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(PASSWORD, password)
+    with pytest.raises(UsageError) as caught:
+        get_credentials("ops", None)
+    assert PASSWORD in caught.value.hint
+    assert password == "" or password not in str(caught.value)
+
+
+def test_a_new_password_is_typed_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    who = Credentials("ops", "typed")
+    credentials.confirm_password(who, lambda prompt: "typed")
+    credentials.confirm_password(Credentials(), lambda prompt: "anything")
+    with pytest.raises(UsageError, match="the two passwords for ops differ"):
+        credentials.confirm_password(who, lambda prompt: "mistyped")
+    monkeypatch.setenv(PASSWORD, "typed")
+    credentials.confirm_password(who, lambda prompt: "not asked")
+
+
+@pytest.mark.parametrize(
+    "who", [Credentials(), Credentials("ops", SECRET)], ids=["certificate", "password"]
+)
+@pytest.mark.parametrize("chunks", [False, True])
+def test_user_and_password_reach_etcdctl_in_its_environment_and_the_rest_of_stdin(
+    tmp_path: Path, who: Credentials, chunks: bool
+) -> None:
+    fake = tmp_path / "etcdctl"
+    fake.write_text(
+        '#!/bin/sh\nprintf "[%s]" "$@" "${ETCDCTL_USER-none}"'
+        ' "${ETCDCTL_PASSWORD-none}"; exec /bin/cat\n'
+    )
+    fake.chmod(0o755)
+    given = who.prepend_to(iter([b"the ", b"value"]) if chunks else b"the value")
+    stdin = given if isinstance(given, bytes) else b"".join(given)
+    done = subprocess.run(
+        ["/bin/sh", "-c", f"{programs.CLIENT.text}\nclient put /a"],
+        env={"PATH": str(tmp_path)},
+        input=stdin,
+        capture_output=True,
+    )
+    user, password = (who.user, who.password) if who.user else ("none", "none")
+    assert done.stdout.decode().endswith(f"[put][/a][{user}][{password}]the value")
+    assert SECRET not in done.stdout.decode().partition("[put]")[0]
+
+
+def test_without_user_and_stdin_nothing_is_sent() -> None:
+    """An empty standard input says the same as two empty lines, and costs no packet."""
+    assert Credentials().prepend_to(b"") == b""
+
+
+@pytest.mark.parametrize("complaint", credentials.DENIALS)
+def test_denied_login_is_explained(complaint: str) -> None:
+    denied = Credentials("ops", SECRET).denial(f"etcdserver: {complaint}")
+    assert isinstance(denied, Denied)
+    assert denied.exit_code == 1
+    assert denied.hint
+    assert SECRET not in str(denied)
+
+
+def test_other_errors_are_no_denied_login() -> None:
+    assert Credentials().denial("context deadline exceeded") is None
+    assert (
+        Credentials().denial(
+            "etcd does not start: open /var/lib/etcd/default.etcd: permission denied"
+        )
+        is None
+    )
+
+
+class Member:
+    """A host whose etcd has said ``complaint`` to the question for its health."""
+
+    def __init__(self, complaint: str) -> None:
+        self.credentials = Credentials("ops", SECRET)
+        health = [
+            {
+                "endpoint": "http://127.0.0.1:2379",
+                "health": False,
+                "error": f"etcdserver: {complaint}",
+            }
+        ]
+        self.said = f"answer\thealth\t{base64.b64encode(json.dumps(health).encode()).decode()}\n"
+
+    def run_with_credentials(self, script: str, **_: Any) -> Completed:
+        return Completed(0, self.said, "", 0.0)
+
+
+def test_member_that_denies_the_login_is_not_called_unhealthy() -> None:
+    with pytest.raises(Denied, match="etcd does not accept the password of ops"):
+        ask_member(
+            cast(Any, Member("authentication failed, invalid user ID or password"))
+        )
+    assert not ask_member(cast(Any, Member("no leader"))).healthy
+
+
+def test_denied_login_ends_the_run_for_all_hosts() -> None:
+    def work(host: object) -> None:
+        raise Denied("not let in", hint="try again")
+
+    config = build.config()
+    with (
+        Fleet(config.members, config.ssh, Path, ask=None) as fleet,
+        pytest.raises(Denied) as caught,
+    ):
+        fleet.try_all(work)
+    assert str(caught.value) == "not let in"
+
+
+# What auth-enable does
+
+
+def words(who: Credentials, *users: str) -> list[str]:
+    run: Any = SimpleNamespace(names=["etcd01"], credentials=who)
+    lines = lines_of(auth._steps(run, users))
+    return [line.removeprefix("etcd01  ") for line in lines]
+
+
+GRANT = "etcdctl user grant-role root root"
+RESCUE = "etcdctl user add etcdops-rescue"
+# From here on they are the same every time.
+ENABLE = [
+    GRANT.replace("role root", "role etcdops-rescue"),
+    "etcdctl auth enable",
+    "etcdctl user delete etcdops-rescue",
+]
+OPS_GRANT = GRANT.replace("role root", "role ops")
+OPS = Credentials("ops", "given")
+
+
+@pytest.mark.parametrize(
+    ("who", "users", "expected"),
+    [
+        (Credentials(), [], ["etcdctl user add root", RESCUE, GRANT, *ENABLE]),
+        (Credentials(), ["root", "app"], [RESCUE, GRANT, *ENABLE]),
+        (
+            Credentials(ROOT, "given"),
+            [],
+            ["etcdctl user add root", RESCUE, GRANT, *ENABLE],
+        ),
+        (
+            Credentials(ROOT, "given"),
+            ["root"],
+            ["etcdctl user passwd root", RESCUE, GRANT, *ENABLE],
+        ),
+        (
+            OPS,
+            [],
+            [
+                "etcdctl user add root",
+                "etcdctl user add ops",
+                RESCUE,
+                GRANT,
+                OPS_GRANT,
+                *ENABLE,
+            ],
+        ),
+        (
+            Credentials(),
+            ["root", auth.RESCUE_USER],
+            [RESCUE.replace("add", "passwd"), GRANT, *ENABLE],
+        ),
+        (
+            OPS,
+            ["root", "ops"],
+            ["etcdctl user passwd ops", RESCUE, GRANT, OPS_GRANT, *ENABLE],
+        ),
+    ],
+)
+def test_what_is_done_and_in_which_order(
+    who: Credentials, users: list[str], expected: list[str]
+) -> None:
+    assert words(who, *users) == expected
+
+
+def test_the_given_password_is_set_and_stands_in_no_argument() -> None:
+    commands = auth.user_commands(
+        Credentials(ROOT, "given"), Credentials(auth.RESCUE_USER, "spare"), []
+    )
+    assert [*filter(None, commands.values())] == [b"given\n", b"spare\n"]
+    assert "given" not in " ".join(word for command in commands for word in command)
+
+
+class Etcd:
+    """One that knows users, and lets in by password alone."""
+
+    def __init__(self) -> None:
+        self.credentials, self.users, self.on = (
+            Credentials(),
+            {ROOT: "nobody knows"},
+            False,
+        )
+
+    def run_with_credentials(
+        self,
+        script: str,
+        *words: str,
+        stdin: bytes = b"",
+        check: bool = True,
+        user: Credentials | None = None,
+        **_: Any,
+    ) -> Completed:
+        stdin = (user or self.credentials).prepend_to(stdin)
+        return self.run(script, *words, stdin=stdin, check=check)
+
+    def run(
+        self, script: str, *words: str, stdin: bytes = b"", check: bool = True
+    ) -> Completed:
+        user, password, *rest = stdin.decode().split("\n") if stdin else ("", "")
+        if self.on and (not user or self.users.get(user) != password):
+            if check:
+                raise HostError("not let in", host="etcd01")
+            return Completed(1, "", "etcdserver: permission denied", 0.0)
+        if script.endswith(auth.TURN_OFF):
+            self.on = False
+            self.users.pop(auth.RESCUE_USER, None)
+            return Completed(0, "", "", 0.0)
+        if words[0] == "auth":
+            self.on = words[1] == "enable"
+        elif words[1] in {"add", "passwd"}:
+            self.users[words[2]] = rest[0]
+        elif words[1] == "delete":
+            self.users.pop(words[2], None)
+        return Completed(
+            0, "\n".join(self.users) if words[1] == "list" else "", "", 0.0
+        )
+
+
+class Hosts(dict[str, Etcd]):
+    """A fleet of one."""
+
+    def all(self, work: Callable[[Any], Any]) -> dict[str, Any]:
+        return {name: work(host) for name, host in self.items()}
+
+
+TEXT = (
+    "cluster: {name: c, version: 3.6.16}\nmembers: [{name: etcd01, address:"
+    " 192.0.2.1}]\n"
+)
+
+
+def one(etcd: Etcd, folder: Path) -> Any:
+    """A run on a cluster of one, with this folder for its configuration."""
+    return SimpleNamespace(
+        names=["etcd01"],
+        credentials=Credentials(),
+        dry_run=False,
+        fleet=Hosts(etcd01=etcd),
+        config=parse_config(TEXT, folder / "config.yaml"),
+        keystore=PkiFolder(folder / "pki"),
+        record_plan=lambda lines, document: None,
+        announce=lambda *effects: None,
+        confirm=lambda words: None,
+        reconnect=lambda: None,
+        interrupts=SimpleNamespace(defer=lambda activity: nullcontext()),
+        ui=SimpleNamespace(step=lambda words: None),
+    )
+
+
+def permit(
+    monkeypatch: pytest.MonkeyPatch, etcd: Etcd, *applications: Application
+) -> None:
+    """auth-enable finds a healthy cluster with these ``applications``, and nothing
+    against it."""
+    used = auth.auth_refusals.InUse(applications=applications)
+    monkeypatch.setattr(auth, "_look", lambda run: {})
+    monkeypatch.setattr(
+        auth_state,
+        "read_states",
+        lambda run: {"etcd01": auth_state.AuthState(etcd.on, True, ROOT)},
+    )
+    monkeypatch.setattr(auth.auth_refusals, "tasks_cut_off", lambda *known: [])
+    monkeypatch.setattr(auth.auth_refusals, "look", lambda run, facts: used)
+    monkeypatch.setattr(
+        auth.users_and_roles,
+        "read",
+        lambda run: (
+            "etcd01",
+            auth.users_and_roles.Access(users=dict.fromkeys(etcd.users, ())),
+        ),
+    )
+
+
+def test_a_run_that_is_killed_before_its_proof_leaves_a_way_in(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The password is there before the user is, for nobody but ourselves, and until it
+    is needed no more."""
+    etcd = Etcd()
+    run = one(etcd, tmp_path)
+    kept = tmp_path / "pki" / auth.RESCUE_USER
+    permit(monkeypatch, etcd)
+    with monkeypatch.context() as patch, pytest.raises(SystemExit):
+        # as with a kill: it does nothing more
+        patch.setattr(auth, "_turn_off_again", lambda *known: sys.exit(9))
+        auth.auth_enable(run)
+    assert etcd.on
+    assert kept.stat().st_mode & 0o777 == 0o600
+    assert kept.read_text().strip() == etcd.users[auth.RESCUE_USER]
+    planned: list[str] = []
+    with monkeypatch.context() as patch:
+        patch.setattr(run, "dry_run", True)
+        patch.setattr(run, "record_plan", lambda lines, _: planned.extend(lines))
+        auth.auth_enable(run)
+    assert planned == [
+        "etcd01  etcdctl auth disable, because an earlier run was interrupted"
+    ]
+    assert etcd.on
+    with pytest.raises(
+        OpsError,
+        match="an earlier run that was interrupted had turned authentication on: ",
+    ) as caught:
+        auth.auth_enable(run)
+    assert caught.value.hint == "authentication is off, as before"
+    assert (etcd.on, set(etcd.users), kept.exists()) == (False, {ROOT}, False)
+
+
+@pytest.mark.parametrize("killed", [False, True])
+def test_there_is_a_way_back_where_root_has_a_password_that_nobody_knows(
+    killed: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    etcd = Etcd()
+    if killed:
+        etcd.users[auth.RESCUE_USER] = "lost"
+    run = one(etcd, tmp_path)
+    permit(monkeypatch, etcd)
+    with pytest.raises(OpsError) as caught:
+        auth.auth_enable(run)
+    assert caught.value.hint == "authentication is off, as before"
+    assert (etcd.on, etcd.users) == (False, {ROOT: "nobody knows"})
+
+
+def test_applications_that_need_a_password_are_named_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    patroni = Application(name="db", prefix="/service/", program="patroni")
+    shop = Application(name="shop", prefix="/shop/")
+    etcd, said = Etcd(), []
+    run = one(etcd, tmp_path)
+    run.ui.warn = said.append
+    run.dry_run = True
+    run.record_plan = lambda lines, document: said.extend(lines)
+    permit(monkeypatch, etcd, patroni, shop)
+    monkeypatch.setattr(
+        auth.auth_refusals, "programs_cut_off", lambda *known, own_users: []
+    )
+    auth.auth_enable(run)
+    warning, *lines = said
+    assert (
+        warning == "db must log in with a password from then on; it is in"
+        f" {tmp_path}/pki/clients/db/password"
+    )
+    assert all(line.startswith("etcd01  etcdctl ") for line in lines)
+
+
+# Snapshots
+
+
+@pytest.mark.parametrize(
+    ("tls", "user", "refused"),
+    [(True, "", False), (False, "root", False), (False, "", True)],
+)
+def test_a_snapshot_with_authentication(tls: bool, user: str, refused: bool) -> None:
+    snapshot = info("large")
+    assert snapshot.auth_enabled
+    config = build.config(tls=tls).model_copy(
+        update={"auth": build.config().auth.model_copy(update={"user": user})}
+    )
+    messages = [
+        reason.message
+        for reason in restore_refusals.snapshot_does_not_fit(
+            config, snapshot, snapshots.manifest(cluster="etcd-cluster"), ""
+        )
+    ]
+    assert any("authentication is on" in message for message in messages) is refused
+
+
+def test_certificates_of_a_throw_away_etcd(tmp_path: Path) -> None:
+    """Two lines, which temporary-etcd.sh makes files of."""
+    body = (
+        f'programs=x seconds=1\n{functions_of(programs.DRILL)}\necho "$ca" | base64'
+        ' -d; echo "$pair" | base64 -d\n'
+    )
+    done = subprocess.run(
+        ["/bin/sh", "-c", body],
+        input=temporary_certificates.certificates(),
+        capture_output=True,
+        env={"PATH": os.defpath},
+    )
+    pem = done.stdout.decode()
+    assert (pem.count("BEGIN CERTIFICATE"), pem.count("PRIVATE KEY-----\n")) == (2, 2)
+    assert (
+        temporary_certificates.certificates() != temporary_certificates.certificates()
+    )

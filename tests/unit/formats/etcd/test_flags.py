@@ -1,0 +1,386 @@
+"""The table of settings is what real releases have, and a misspelt one is a mistake of
+config.yaml."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops.config.load import ConfigError, parse_config
+from etcdops.config.settings import MANAGED_SETTINGS
+from etcdops.formats.etcd import flag_values, flags, releases
+from etcdops.formats.etcd.default_settings import default_settings
+from etcdops.formats.etcd.flag_values import DURATIONS, wrong_value
+from etcdops.formats.etcd.releases import SUPPORTED_MINORS
+from etcdops.formats.etcd.translate_settings import translate_flags
+from tests.unit.golden import GOLDEN
+
+# Flags that `etcd --help` leaves out: etcdmain/config.go of 3.4.23 and 3.5.14 has them,
+# and test-config.sh accepts them with these releases.
+NOT_IN_HELP = {
+    "3.4": {"enable-grpc-gateway", "experimental-enable-lease-checkpoint-persist"},
+    "3.5": {"experimental-snapshot-catchup-entries"},
+}
+RECORDED = sorted(path.stem for path in (GOLDEN / "etcd").glob("*.flags"))
+
+RETENTION = "auto-compaction-retention"
+
+DEFAULT = "CompactHashCheck=true,InitialCorruptCheck=true"
+# settings, the release that comes: its settings, reasons
+CASES: dict[str, tuple[dict[str, Any], str, dict[str, Any], list[str]]] = {
+    "nothing": ({}, "3.7.3", {}, []),
+    "the same everywhere": (
+        {"heartbeat-interval": 200},
+        "3.7.3",
+        {"heartbeat-interval": 200},
+        [],
+    ),
+    "no experiment any more": (
+        {"experimental-compaction-batch-limit": 500},
+        "3.6.16",
+        {"compaction-batch-limit": 500},
+        [],
+    ),
+    "an experiment again": (
+        {"compaction-batch-limit": 500},
+        "3.5.30",
+        {"experimental-compaction-batch-limit": 500},
+        [],
+    ),
+    "3.4's freelist": (
+        {"experimental-backend-bbolt-freelist-type": "map"},
+        "3.5.30",
+        {"backend-bbolt-freelist-type": "map"},
+        [],
+    ),
+    "a switch becomes a gate, beside ours": (
+        {"experimental-initial-corrupt-check": False},
+        "3.6.16",
+        {"feature-gates": "CompactHashCheck=true,InitialCorruptCheck=false"},
+        [],
+    ),
+    "two switches": (
+        {
+            "experimental-enable-lease-checkpoint": True,
+            "experimental-compact-hash-check-enabled": False,
+        },
+        "3.6.16",
+        {
+            "feature-gates": (
+                "CompactHashCheck=false,InitialCorruptCheck=true,LeaseCheckpoint=true"
+            )
+        },
+        [],
+    ),
+    "a switch and gates": (
+        {
+            "feature-gates": "LeaseCheckpoint=true",
+            "experimental-stop-grpc-service-on-defrag": True,
+        },
+        "3.7.3",
+        {"feature-gates": "LeaseCheckpoint=true,StopGRPCServiceOnDefrag=true"},
+        [],
+    ),
+    "gates become switches": (
+        {"feature-gates": DEFAULT},
+        "3.5.30",
+        {
+            "experimental-compact-hash-check-enabled": True,
+            "experimental-initial-corrupt-check": True,
+        },
+        [],
+    ),
+    "a gate without a switch": (
+        {"feature-gates": "SetMemberLocalAddr=true"},
+        "3.5.30",
+        {"feature-gates": "SetMemberLocalAddr=true"},
+        [
+            "etcd 3.5.30 has no setting that replaces cluster.settings.feature-gates:"
+            " SetMemberLocalAddr=true"
+        ],
+    ),
+    "v2, switched off": ({"enable-v2": False}, "3.6.16", {}, []),
+    "v2": (
+        {"enable-v2": True},
+        "3.6.16",
+        {"enable-v2": True},
+        ["etcd 3.6.16 has no setting that replaces cluster.settings.enable-v2: true"],
+    ),
+    "v2 on 3.5": ({"enable-v2": True}, "3.5.30", {"enable-v2": True}, []),
+    "3.4's log": (
+        {"logger": "capnslog", "debug": True},
+        "3.5.30",
+        {"log-level": "debug"},
+        [],
+    ),
+    "what only 3.6 has": (
+        {"max-learners": 2},
+        "3.5.30",
+        {"max-learners": 2},
+        ["etcd 3.5.30 has no setting that replaces cluster.settings.max-learners: 2"],
+    ),
+    "newer than what was asked": (
+        {"brand-new": 2, "experimental-compaction-batch-limit": 500},
+        "3.7.99",
+        {"brand-new": 2, "compaction-batch-limit": 500},
+        [],
+    ),
+}
+
+
+@pytest.mark.parametrize("minor", SUPPORTED_MINORS)
+def test_the_table_is_what_was_recorded(minor: str) -> None:
+    """A flag that one release of a minor has counts for all of them: each host checks
+    with its own."""
+    recorded = {
+        flag
+        for version in RECORDED
+        if version.startswith(f"{minor}.")
+        for flag in (GOLDEN / "etcd" / f"{version}.flags").read_text().split()
+    }
+    flags_of_minor = recorded | NOT_IN_HELP.get(minor, set())
+    assert flags.known(f"{minor}.0") == {
+        flag for flag in flags_of_minor if not MANAGED_SETTINGS.fullmatch(flag)
+    }
+
+
+@pytest.mark.parametrize("version", RECORDED)
+def test_our_own_settings_are_known(version: str) -> None:
+    assert set(default_settings(version)) <= flags.known(version)
+
+
+@pytest.mark.parametrize(
+    "version", ["3.4.24", "3.5.36", "3.6.17", "3.7.4", "3.8.0", "4.0.0"]
+)
+def test_newer_releases_may_have_unknown_flags(version: str) -> None:
+    assert flags.known(version) == frozenset()
+
+
+@pytest.mark.parametrize(
+    ("version", "setting", "says"),
+    [
+        (
+            "3.6.14",
+            "heartbeat-intervall",
+            "etcd 3.6.14 has no such setting; did you mean 'heartbeat-interval'?",
+        ),
+        (
+            "v3.7.3",
+            "snapshot-cout",
+            "etcd 3.7.3 has no such setting; did you mean 'snapshot-count'?",
+        ),
+        ("3.7.3", "enable-v2", "etcd 3.7.3 has no such setting; "),
+        (
+            "3.5.30",
+            "zzz",
+            "etcd 3.5.30 has no such setting; etcd --help lists all settings",
+        ),
+        ("3.6.99", "heartbeat-intervall", ""),
+        ("3.6.14", "heartbeat-interval", ""),
+        ("3.4.23", "enable-v2", ""),
+        ("3.4.23", "initial-election-tick-advance", ""),
+        ("3.7.3", "initial-election-tick-advance", ""),
+        ("3.5.16", "experimental-snapshot-catchup-entries", ""),
+        ("3.6.16", "experimental-snapshot-catchup-entries", ""),
+        (
+            "3.7.3",
+            "experimental-snapshot-catchup-entries",
+            "etcd 3.7.3 has no such setting; did you mean",
+        ),
+        (
+            "3.7.3",
+            "initial-cluster-state",
+            "is not allowed here, because etcdops controls it; remove it",
+        ),
+    ],
+)
+def test_a_setting_that_the_release_does_not_have(
+    version: str, setting: str, says: str
+) -> None:
+    text = (
+        f"cluster:\n  name: test\n  version: {version}\n  settings:\n    {setting}: 1\n"
+        "members:\n  - {name: m1, address: 192.0.2.1}\n"
+    )
+    if not says:
+        assert setting in parse_config(text, Path("c.yaml")).cluster.settings
+        return
+    with pytest.raises(ConfigError) as caught:
+        parse_config(text, Path("c.yaml"))
+    assert str(caught.value).startswith(f"c.yaml:5: cluster.settings.{setting}: {says}")
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "1h",
+        "168h",
+        "1h30m",
+        "1.5h",
+        ".5s",
+        "1.h",
+        "90m0s",
+        "-1h",
+        "+5m",
+        "0",
+        "300us",
+        "300µs",
+        "1000000h",
+        "",
+    ],
+)
+def test_times_that_etcd_reads(value: str) -> None:
+    assert (
+        wrong_value(RETENTION, value)
+        == wrong_value("grpc-keepalive-timeout", value)
+        == ""
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "said"),
+    [
+        (
+            RETENTION,
+            "7d",
+            (
+                "etcd cannot read the time '7d': write it with h, m, s or ms, such as"
+                " 168h"
+            ),
+        ),
+        (
+            RETENTION,
+            "1d12h",
+            (
+                "etcd cannot read the time '1d12h': write it with h, m, s or ms, such"
+                " as 168h"
+            ),
+        ),
+        (RETENTION, "1 h", "etcd cannot read the time '1 h': "),
+        (RETENTION, "1H", "etcd cannot read the time '1H': "),
+        (RETENTION, "-5", "etcd cannot read the time '-5': "),
+        (RETENTION, 1.5, "etcd cannot read the time '1.5': "),
+        ("grpc-keepalive-timeout", 20, "etcd cannot read the time '20': "),
+        (
+            "experimental-corrupt-check-time",
+            "1d",
+            "etcd cannot read the time '1d': ",
+        ),
+        (RETENTION, 10, ""),
+        (RETENTION, "1000", ""),
+        ("heartbeat-interval", 100, ""),  # milliseconds
+        ("cors", "7d", ""),
+        ("quota-backend-bytes", "8TB", "write a whole number, not '8TB'"),
+        ("quota-backend-bytes", "8GiB", ""),
+        ("quota-backend-bytes", 8e9, "write a whole number"),
+        ("quota-backend-bytes", "8,589,934,592", "write a whole number"),
+        ("quota-backend-bytes", 8589934592, ""),
+        ("quota-backend-bytes", "0x200000000", ""),
+        ("heartbeat-interval", "200us", "write a whole number, not '200us'"),
+        ("heartbeat-interval", "200ms", ""),
+        ("max-txn-ops", "many", "write a whole number, not 'many'"),
+        ("pre-vote", True, ""),
+        ("auth-token", "simple", ""),
+        (
+            "auth-token",
+            "jwt,pub-key=/etc/jwt.pub,priv-key=/etc/jwt.key,sign-method=ES256,ttl=10m",
+            "",
+        ),
+        ("auth-token", "jwt", "write simple, or jwt with its options: "),
+        (
+            "auth-token",
+            "jwt,sign-method=RS255",
+            "write simple, or jwt with its options: ",
+        ),
+        (
+            "auth-token",
+            "JWT,sign-method=RS256",
+            "write simple, or jwt with its options: ",
+        ),
+    ],
+)
+def test_values_that_etcd_refuses(name: str, value: object, said: str) -> None:
+    advice = wrong_value(name, value)
+    assert advice.startswith(said)
+    assert bool(advice) == bool(said)
+
+
+def test_every_flag_that_takes_a_time_is_known() -> None:
+    names = {
+        name
+        for minor in releases.SUPPORTED_MINORS
+        for name in flags.known(f"{minor}.0")
+    }
+    ends = ("-interval", "-time", "-timeout", "-duration", "-retention")
+    numbers = {"election-timeout", "heartbeat-interval"}  # of milliseconds
+    assert {name for name in names if name.endswith(ends)} - numbers == set(
+        filter(DURATIONS.fullmatch, names)
+    )
+
+
+def test_the_mistake_is_reported_with_its_line() -> None:
+    text = (
+        "cluster:\n  name: prod\n  version: 3.5.16\n  settings:"
+        " {auto-compaction-retention: 7d}\nmembers:\n  - {name: m1, address:"
+        " 192.0.2.1}\n"
+    )
+    with pytest.raises(ConfigError) as caught:
+        parse_config(text, Path("c.yaml"))
+    assert (
+        str(caught.value)
+        == f"c.yaml:4: cluster.settings.{RETENTION}: etcd cannot read the time '7d':"
+        " write it with h, m, s or ms, such as 168h"
+    )
+
+
+@pytest.mark.parametrize(
+    ("settings", "version", "wanted", "reasons"), CASES.values(), ids=CASES.keys()
+)
+def test_translate(
+    settings: dict[str, Any], version: str, wanted: dict[str, Any], reasons: list[str]
+) -> None:
+    translated = translate_flags(settings, version)
+    assert list(translated.reasons) == reasons
+    assert translated.settings == wanted
+    replaced = dict(
+        pair
+        for name, value in settings.items()
+        for pair in translated.replaced.get(name, ((name, value),))
+    )
+    assert replaced == wanted
+
+
+def test_translation_is_described() -> None:
+    settings = {
+        "experimental-initial-corrupt-check": False,
+        "enable-v2": False,
+        "heartbeat-interval": 200,
+    }
+    assert translate_flags(settings, "3.6.16").lines == [
+        (
+            "cluster.settings.experimental-initial-corrupt-check becomes feature-gates:"
+            " CompactHashCheck=true,InitialCorruptCheck=false"
+        ),
+        "cluster.settings.enable-v2 is removed",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("name", "written", "number"),
+    [
+        ("quota-backend-bytes", "8GiB", 8 << 30),
+        ("quota-backend-bytes", "8 GB", 8 << 30),
+        ("max-request-bytes", "1536k", 1536 << 10),
+        ("election-timeout", "2s", 2000),
+        ("heartbeat-interval", "200ms", 200),
+        ("quota-backend-bytes", 8, 8),
+        # etcd reads these units itself
+        ("auto-compaction-retention", "10h", "10h"),
+        ("name", "1g", "1g"),
+    ],
+)
+def test_a_size_or_a_time_may_have_a_unit(
+    name: str, written: object, number: object
+) -> None:
+    assert flag_values.with_unit(name, written) == number

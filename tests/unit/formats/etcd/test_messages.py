@@ -1,0 +1,250 @@
+"""What is made of etcd's last words."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from etcdops.formats.etcd.messages import (
+    explain_failure,
+    explain_journal,
+    find_hint,
+    is_damage,
+)
+
+
+def log(level: str, msg: str, **more: str) -> str:
+    return json.dumps(
+        {
+            "level": level,
+            "ts": "2026-08-20T12:00:00.000Z",
+            "caller": "etcdmain/etcd.go:1",
+            "msg": msg,
+            **more,
+        }
+    )
+
+
+NAME = 'couldn\'t find local name "etcd09" in the initial cluster configuration'
+BUSY = "listen tcp 192.0.2.11:2380: bind: address already in use"
+
+# The last lines of real releases, in short: 3.4 has lines that are no JSON, to 3.5 and
+# later a wrong flag is a warning.
+EXPLAINED = {
+    "nothing said": ("", ""),
+    "fatal": (
+        "\n".join(
+            (
+                log("info", "closing etcd server"),
+                log("warn", "failed to start etcd", error=NAME),
+                log(
+                    "fatal", "discovery failed", error=NAME, stacktrace="main.main\n\tx"
+                ),
+            )
+        ),
+        f"discovery failed: {NAME}",
+    ),
+    "error before the fatal one": (
+        log("error", "creating listener failed", error=BUSY)
+        + "\n"
+        + log("fatal", "discovery failed", error=BUSY),
+        f"discovery failed: {BUSY}",
+    ),
+    "panic": (
+        log("panic", "tocommit(40) is out of range"),
+        "tocommit(40) is out of range",
+    ),
+    "wrong value of a setting": (
+        "\n".join(
+            (
+                log("info", "Running: "),
+                log(
+                    "warn",
+                    "failed to verify flags",
+                    error='invalid value "abc" for ETCD_HEARTBEAT_INTERVAL: parse error',
+                ),
+            )
+        ),
+        (
+            'failed to verify flags: invalid value "abc" for ETCD_HEARTBEAT_INTERVAL:'
+            " parse error"
+        ),
+    ),
+    "wrong value of a setting, 3.4": (
+        (
+            "2026-08-20 12:00:00.1 I | pkg/flags: recognized and used environment"
+            " variable ETCD_NAME=etcd01\n2026-08-20 12:00:00.2 E | etcdmain: error"
+            ' verifying flags, invalid value "abc" for ETCD_PRE_VOTE\n'
+        ),
+        (
+            "2026-08-20 12:00:00.2 E | etcdmain: error verifying flags, invalid value"
+            ' "abc" for ETCD_PRE_VOTE'
+        ),
+    ),
+    "cannot reach its peers": (
+        log("warn", "prober failed", error="dial tcp: connection refused"),
+        "prober failed: dial tcp: connection refused",
+    ),
+    "a setting that stands twice": (
+        log(
+            "fatal",
+            "conflicting environment variable is shadowed by corresponding flag",
+            **{"environment-variable": "ETCD_NAME"},
+        ),
+        (
+            "conflicting environment variable is shadowed by corresponding flag:"
+            " ETCD_NAME"
+        ),
+    ),
+    "panic of a job": (
+        log(
+            "panic",
+            "execute job failed",
+            panic="detected disallowed v2 WAL for stage --v2-deprecation=write-only",
+        ),
+        (
+            "execute job failed: detected disallowed v2 WAL for stage"
+            " --v2-deprecation=write-only"
+        ),
+    ),
+    "only informative": (log("info", "ready to serve client requests"), ""),
+    "an error that is no reason": (
+        log("info", "failed to detect default host", error="no default route"),
+        "",
+    ),
+    "the last of what is no JSON": ("first\n  last  \n", "last"),
+    "what tells something, of what is no JSON": (
+        "exec format error\ngoodbye\n",
+        "exec format error",
+    ),
+    "JSON that is no object": ('3\n"x"\n[1]\nfailed\n', "failed"),
+}
+
+
+@pytest.mark.parametrize(("output", "reason"), EXPLAINED.values(), ids=EXPLAINED.keys())
+def test_explain_failure(output: str, reason: str) -> None:
+    assert explain_failure(output) == reason
+
+
+def test_an_older_error_does_not_explain_a_start_that_failed_before_etcd() -> None:
+    journal = (
+        "Starting etcd.service...",
+        "Started etcd.service",
+        log("error", "stopped serving", error="use of closed network connection"),
+        "Starting etcd.service...",
+        "etcd.service: Control process exited, code=exited, status=1/FAILURE",
+    )
+    assert "before etcd" in explain_journal("\n".join(journal))
+
+
+WAYS: dict[str, tuple[str, str]] = {
+    "a part of the log is lost": (
+        (
+            "tocommit(81) is out of range [lastIndex(3)]. Was the raft log corrupted,"
+            " truncated, or lost?"
+        ),
+        "inv replace-member etcd02, because this member has lost a part of its WAL",
+    ),
+    "damaged database": (
+        "failed to open database: invalid database",
+        "its data is damaged: inv replace-member etcd02",
+    ),
+    "other members in config.yaml": (
+        "PeerURLs: no match found for existing member (8e9e05c52164694d, [x])",
+        "config.yaml does not have the same members as the cluster: inv members lists"
+        " those",
+    ),
+    "wiped": (
+        "member 8e9e05c52164694d has already been bootstrapped",
+        "inv replace-member etcd02",
+    ),
+    "other data": (
+        "checkInitialHashKV failed: etcd02 found data inconsistency with peers",
+        "inv check-data",
+    ),
+    "data of the API v2": (
+        (
+            "execute job failed: detected disallowed v2 WAL for stage"
+            " --v2-deprecation=write-only"
+        ),
+        "copy what you need of it",
+    ),
+    "full disk": (
+        "failed to commit tx: write db: no space left on device",
+        "free some space",
+    ),
+    "older release": (
+        "invalid downgrade; server version is lower than determined cluster version",
+        "set cluster.version back to that",
+    ),
+    "other members": (
+        "error validating peerURLs: member count is unequal",
+        "inv members",
+    ),
+    "a wrong setting": (
+        "failed to verify flags: --election-timeout[10ms] should be",
+        "cluster.settings in config.yaml",
+    ),
+    "a certificate is gone": (
+        "open /etc/etcd/ssl/peer.pem: no such file or directory",
+        "inv deploy puts it back",
+    ),
+    "a panic that we do not know": (
+        "panic: no such thing",
+        "if its data is damaged: inv replace-member etcd02",
+    ),
+    "anything else": (
+        "listen tcp 192.0.2.1:2380: bind: address already in use",
+        "",
+    ),
+}
+
+
+@pytest.mark.parametrize(("why", "words"), WAYS.values(), ids=WAYS.keys())
+def test_find_hint(why: str, words: str) -> None:
+    hint = find_hint(why, "etcd02")
+    assert words in hint
+    assert bool(words) == bool(hint)
+
+
+@pytest.mark.parametrize(
+    ("why", "damaged"),
+    [
+        ("failed to open database: invalid database", True),
+        (
+            (
+                "failed to recover v3 backend from snapshot: failed to find database"
+                " snapshot file (snap: snapshot file doesn't exist)"
+            ),
+            True,
+        ),
+        ("panic: cannot use none as id", True),  # the log has lost its beginning
+        ("fatal error: fault", True),  # the database is shorter than it was
+        (
+            (
+                "panic: assertion failed: Page expected to be: 3, but self identifies"
+                " as 131789229705902562"
+            ),
+            True,
+        ),
+        ("failed to open WAL: walpb: crc mismatch", True),
+        (
+            (
+                "failed to open database: open"
+                " /var/lib/etcd/default.etcd/member/snap/db: permission denied"
+            ),
+            False,
+        ),
+        ('invalid value "9" for ETCD_X: parse error: value out of range', False),
+        ("write wal: no space left on device", False),
+        ("failed to open database: checksum error", True),
+        ("discovery failed: proto: Record: illegal tag 0 (wire type 7)", True),
+        # from 3.7 on, sometimes with this kind of space
+        ("discovery failed: proto:\xa0cannot parse invalid wire-format data", True),
+        # it can be read, and only lacks its end
+        ("tocommit(81) is out of range [lastIndex(3)]", False),
+    ],
+)
+def test_damage(why: str, damaged: bool) -> None:
+    assert is_damage(why) is damaged

@@ -1,0 +1,79 @@
+"""What etcd-status.sh reports while systemd starts a failed etcd again."""
+
+from __future__ import annotations
+
+import subprocess
+from dataclasses import replace
+
+import pytest
+
+from etcdops import programs
+from etcdops.formats.etcd import messages
+from etcdops.remote.hosts.facts import parse_answers
+from etcdops.remote.hosts.script_report import Report
+
+pytestmark = pytest.mark.linux
+
+NEVER = 1000
+# etcd is ready after $READY pauses of the script, and its process ends after $LIFE
+# pauses. The pauses take no time.
+HOST = """
+QUERIES= WAIT=1 pauses=0
+sleep() { pauses=$((pauses + 1)); }
+systemctl() {
+    [ $pauses -lt $READY ] && echo ActiveState=activating || echo ActiveState=active
+    echo "NRestarts=$RESTARTS"
+    echo "MainPID=$((pauses < LIFE ? $$ : 0))"
+    echo "ExecMainStartTimestampMonotonic=$((100 - AGE))000000"
+}
+journalctl() { printf '%s\n' 'Starting etcd' 'panic: invalid database' 'Starting etcd'; }
+"""
+
+
+def look(folder, life=NEVER, ready=NEVER, restarts=10, age=0):
+    """What is known about the member, and how often the script has paused."""
+    (folder / "uptime").write_text("100.00 0\n")
+    script = programs.SERVICE_STATUS.text.replace("/proc/uptime", "uptime")
+    values = f"LIFE={life} READY={ready} RESTARTS={restarts} AGE={age}"
+    output = subprocess.check_output(
+        ["sh", "-c", f"{values}{HOST}{script}\necho $pauses >pauses"],
+        cwd=folder,
+        env={"PATH": "/usr/bin:/bin"},
+        text=True,
+        timeout=60,
+    )
+    view = parse_answers(Report(output))
+    return view, int((folder / "pauses").read_text())
+
+
+@pytest.mark.parametrize("life", [0, 3])
+def test_a_try_that_fails_shows_the_damage(tmp_path, life):
+    view, pauses = look(tmp_path, life)
+    assert view.is_damaged
+    assert pauses == life
+
+
+def test_a_process_that_stays_is_not_damaged(tmp_path):
+    """Somebody may have repaired the data since the last error."""
+    view, pauses = look(tmp_path)
+    assert not view.is_damaged
+    assert pauses == 40
+
+
+@pytest.mark.parametrize(("ready", "hangs"), [(0, True), (3, False)])
+def test_a_member_hangs_only_if_it_was_ready_for_the_query(tmp_path, ready, hangs):
+    view, pauses = look(tmp_path, ready=ready)
+    assert replace(view, error=messages.TIMED_OUT).hangs == hangs
+    assert not view.is_damaged
+    assert pauses == ready
+
+
+@pytest.mark.parametrize(
+    "service",
+    [{"restarts": 0}, {"age": 10}, {"ready": 0}],
+    ids=["first start", "waits for the others", "is ready"],
+)
+def test_nothing_else_is_waited_for(tmp_path, service):
+    view, pauses = look(tmp_path, **service)
+    assert not view.is_damaged
+    assert pauses == 0

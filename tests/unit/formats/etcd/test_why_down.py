@@ -1,0 +1,368 @@
+"""Why etcd does not serve on a host, and what helps."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import re
+import socket
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops import programs
+from etcdops.formats.etcd.messages import is_damage
+from etcdops.formats.etcd.why_down import ServiceFacts, find_cause, parse
+from etcdops.remote.hosts.script_report import Report
+from tests.unit.fake_host import FakeHosts
+
+pytestmark = pytest.mark.linux
+
+DROP_IN = "/etc/systemd/system/etcd.service.d/override.conf"
+FORBIDDEN = "Failed at step EXEC spawning /usr/local/bin/etcd: Operation not permitted"
+SHADOWED = "environment variable is shadowed by corresponding command-line flag"
+
+CAUSES: dict[str, tuple[dict[str, Any], str]] = {
+    "stopped": ({}, "etcd does not run; inv start"),
+    "new": ({"is_new": True}, "nothing is deployed here; inv deploy"),
+    "an assertion has failed": (
+        {"assertion": "AssertPathExists=/mnt/disk"},
+        "etcd does not run, because an assertion of its unit failed at its last start"
+        " (AssertPathExists=/mnt/disk); once that is met: inv start",
+    ),
+    "SELinux keeps systemd from the link to the log": (
+        {
+            "assertion": "its guard",
+            "denial": 'avc:  denied  { read } for  pid=1 comm="systemd" name="wal"'
+            " tcontext=system_u:object_r:default_t:s0 tclass=lnk_file permissive=0",
+        },
+        "etcd does not start: SELinux has denied systemd 'read' on wal, which has the"
+        " label system_u:object_r:default_t:s0; inv deploy writes a unit in which"
+        " systemd follows no link",
+    ),
+    "a file is gone": (
+        {"missing": ("/etc/etcd/etcd.conf",)},
+        "etcd does not run, and /etc/etcd/etcd.conf is missing; inv deploy",
+    ),
+    "etcdctl is gone": (
+        {"missing": ("/usr/local/bin/etcdctl",), "runs": True},
+        "etcd runs, but /usr/local/bin/etcdctl is missing; inv deploy",
+    ),
+    "hangs": (
+        {"runs": True, "active": "active"},
+        "etcd runs, but does not answer; inv start restarts it",
+    ),
+    "too many connections": (
+        {"runs": True, "active": "active", "files": "905 of 1024"},
+        "etcd runs, but does not answer: it has 905 of 1024 files open, and takes no"
+        " more connections; inv start restarts it; if clients need so many, raise"
+        " LimitNOFILE in cluster.unit",
+    ),
+    "waits for its peers": (
+        {"runs": True, "active": "activating", "failure": "prober failed"},
+        "etcd has started, and is not ready yet; its last message: prober failed;"
+        " inv start",
+    ),
+    "tries again with damaged data": (
+        {"runs": True, "active": "activating", "failure": "crc mismatch"},
+        "etcd has started, and is not ready yet; its last message: crc mismatch; its"
+        " data is damaged: inv replace-member etcd02",
+    ),
+    "full disk": (
+        {"free_bytes": 47_000_000, "failure": "no space left on device"},
+        "etcd does not run, and /var/lib/etcd has only 44.8 MiB left; free some space,"
+        " then inv start",
+    ),
+    "full disk, with old files of the log": (
+        {"free_bytes": 0, "has_old_wal": True},
+        "etcd does not run, and /var/lib/etcd has only 0 B left; inv start deletes old"
+        " files of its WAL, which etcd does not need",
+    ),
+    "read-only disk": (
+        {"read_only": True},
+        "etcd does not run, and /var/lib/etcd is read-only; on the host: mount -o"
+        " remount,rw $(findmnt -n -o TARGET -T /var/lib/etcd); then inv start; if its"
+        " disk has failed, use another host: inv replace-member etcd02 ADDRESS",
+    ),
+    "disk hangs": (
+        {"runs": True, "active": "active", "waits_for_disk": True},
+        "etcd waits for its disk, which hangs, is frozen or is far too slow; a restart"
+        " does not help: repair the disk, or use another host: inv replace-member"
+        " etcd02 ADDRESS",
+    ),
+    "disk has failed, so that the data seems to be gone": (
+        {"disk_error": True, "lost_data": True},
+        "its disk has failed; on the host, journalctl -k shows the errors of the disk;"
+        " repair or change it, then inv start; or use another host: inv replace-member"
+        " etcd02 ADDRESS",
+    ),
+    "log is gone": (
+        {"lost_log": True},
+        "the files of its write-ahead log are gone, so etcd must not start; inv"
+        " replace-member etcd02",
+    ),
+    "noexec": (
+        {"cannot_execute": True, "missing": ("the program of etcd 3.6.16",)},
+        "etcd cannot start, because /opt/etcd is mounted with noexec; take that out of"
+        " /etc/fstab; on the host: mount -o remount,exec $(findmnt -n -o TARGET -T"
+        " /opt/etcd); then inv start",
+    ),
+    "security software": (
+        {"failure": FORBIDDEN},
+        f"etcd does not start: {FORBIDDEN}; security software on the host forbids it;"
+        " for fapolicyd, after each upgrade: fapolicyd-cli --file add /opt/etcd/ &&"
+        " fapolicyd-cli --update; for SELinux: restorecon -R /opt/etcd; for AppArmor,"
+        " journalctl -k names the profile; then inv start",
+    ),
+    "files of root": (
+        {"foreign_file": "/var/lib/etcd/default.etcd/member/snap/db"},
+        "etcd does not run, and /var/lib/etcd/default.etcd/member/snap/db is not its"
+        " file; inv start gives it back to etcd",
+    ),
+    "files of root, and another error": (
+        {"foreign_file": "/var/lib/etcd/x", "failure": "unknown name"},
+        "etcd does not start: unknown name; inv start",
+    ),
+    "its port is taken by a service": (
+        {"port": "2380", "port_owner": "other.service"},
+        "port 2380, which etcd needs, is taken by other.service; on the host: systemctl"
+        " stop other.service; then inv start",
+    ),
+    "its port is taken by a program": (
+        {"port": "2380", "port_owner": "nc (pid 12)"},
+        "port 2380, which etcd needs, is taken by nc (pid 12); on the host: kill 12;"
+        " then inv start",
+    ),
+    "a drop-in has a flag": (
+        {"failure": SHADOWED, "drop_ins": (DROP_IN,), "result": "exit-code"},
+        f"etcd does not start: {SHADOWED}; {DROP_IN} changes its unit; on the host: mv"
+        f" {DROP_IN} {DROP_IN}.off && systemctl daemon-reload; then inv start",
+    ),
+    "a drop-in has a limit": (
+        {"failure": "limit is too low", "drop_ins": (DROP_IN,), "result": "exit-code"},
+        f"etcd does not start: limit is too low; {DROP_IN} changes its unit; on the"
+        f" host: mv {DROP_IN} {DROP_IN}.off && systemctl daemon-reload; then inv start",
+    ),
+    "killed": (
+        {"result": "signal", "exit_status": "9", "failure": "prober failed"},
+        "etcd was killed, probably because the host has too little memory; on the host:"
+        " journalctl -k -g 'out of memory'; then inv start",
+    ),
+    "crashed": (
+        {"result": "core-dump", "exit_status": "11"},
+        "etcd was ended by signal 11; on the host: journalctl -u etcd -e; then inv"
+        " start",
+    ),
+}
+
+
+@pytest.mark.parametrize(("known", "text"), CAUSES.values(), ids=CAUSES.keys())
+def test_cause(known: dict[str, Any], text: str) -> None:
+    reason = find_cause(ServiceFacts(**known), "etcd02")
+    assert (reason.text, reason.host) == (text, "etcd02")
+
+
+FAILED = '{"level":"panic","msg":"failed to open database","error":"invalid database"}'
+WHY = "failed to open database: invalid database"
+PARTED = '{"level":"info","msg":"failed to detect","error":"no default route"}'
+ENDED = [
+    "etcd.service: Main process exited, code=exited, status=2/INVALIDARGUMENT",
+    "etcd.service: Failed with result 'exit-code'.",
+    "Failed to start etcd.service - etcd.",
+]
+STARTING, STARTED = "Starting etcd.service - etcd...", "Started etcd.service - etcd."
+TRACE = ["goroutine 1 [running]:", "main.main()", "\t/go/main.go:1 +0x1"]
+
+
+@pytest.mark.parametrize(
+    ("state", "result", "journal", "failure"),
+    [
+        ("activating", "exit-code", [STARTING, FAILED, *TRACE, *ENDED], WHY),
+        ("activating", "exit-code", [STARTING, FAILED, *ENDED, STARTING], WHY),
+        ("activating", "exit-code", [STARTING, FAILED, *ENDED, STARTING, STARTED], ""),
+        ("activating", "exit-code", [STARTING, STARTED, FAILED, *ENDED], WHY),
+        ("inactive", "exit-code", [STARTING, FAILED, *ENDED], WHY),
+        ("inactive", "success", [STARTING, FAILED, *ENDED], ""),
+        ("activating", "signal", [STARTING, PARTED], ""),
+    ],
+    ids=[
+        "it fails again and again",
+        "the next try has begun",
+        "it has served since",
+        "it was up",
+        "it was stopped after that",
+        "it was stopped later",
+        "it says nothing that matters",
+    ],
+)
+def test_last_failure(
+    tmp_path: Path, state: str, result: str, journal: list[str], failure: str
+) -> None:
+    shown = [f"ActiveState={state}", f"Result={result}", "MainPID=0"]
+    for program, output in {"systemctl": shown, "journalctl": journal}.items():
+        lines = ("#!/bin/sh", "cat <<'END'", *output, "END", "")
+        (tmp_path / program).write_text("\n".join(lines))
+        (tmp_path / program).chmod(0o755)
+    env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "QUERIES": "", "WAIT": "1"}
+    argv = ["sh", "-c", programs.SERVICE_STATUS.text]
+    done = subprocess.run(
+        argv, capture_output=True, text=True, env=env, timeout=60, check=True
+    )
+    service = parse(Report(done.stdout).rows)
+    assert service and service.failure == failure
+
+
+@pytest.mark.parametrize("is_main", [True, False])
+def test_only_the_main_process_of_a_unit_stands_for_it(
+    tmp_path: Path, is_main: bool
+) -> None:
+    """A program that somebody runs in a session may belong to ssh.service."""
+    cgroup = tmp_path / "cgroup"
+    cgroup.write_text("0::/system.slice/ssh.service\n")
+    own = os.getpid()
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        fakes = {
+            "systemctl": f"""case $2 in
+                ssh.service) echo {own if is_main else 1} ;;
+                *) echo ActiveState=failed Result=exit-code ;; esac""",
+            "journalctl": f"echo 'listen tcp :{port}: bind: address already in use'",
+        }
+        for program, text in fakes.items():
+            (tmp_path / program).write_text(f"#!/bin/sh\n{text}\n")
+            (tmp_path / program).chmod(0o755)
+        script = programs.SERVICE_STATUS.text.replace("/proc/$each/cgroup", str(cgroup))
+        env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "QUERIES": "", "WAIT": "1"}
+        done = subprocess.run(
+            ["sh", "-c", script], capture_output=True, text=True, env=env, timeout=60
+        )
+    service = parse(Report(done.stdout).rows)
+    name = Path(f"/proc/{own}/comm").read_text().strip()
+    assert service and service.port == str(port)
+    assert service.port_owner == ("ssh.service" if is_main else f"{name} (pid {own})")
+
+
+def test_an_adopted_etcd_has_a_unit_of_its_own(tmp_path: Path) -> None:
+    record = tmp_path / "adopted.conf"
+    record.write_text("UNIT=my-etcd.service\n")
+    systemctl = tmp_path / "systemctl"
+    systemctl.write_text('#!/bin/sh\necho "ActiveState=$2"\n')
+    systemctl.chmod(0o755)
+    drop_in = tmp_path / "my-etcd.service.d/flags.conf"
+    drop_in.parent.mkdir()
+    drop_in.touch()
+    script = programs.SERVICE_STATUS.text.replace("/etc/etcd/adopted.conf", str(record))
+    script = script.replace("/etc/systemd/system", str(tmp_path))
+    env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "QUERIES": "", "WAIT": "1"}
+    done = subprocess.run(
+        ["sh", "-c", script], capture_output=True, text=True, env=env, timeout=60
+    )
+    service = parse(Report(done.stdout).rows)
+    assert service and service.active == "my-etcd.service"
+    assert service.drop_ins == ()  # nobody is told to remove it
+
+
+def test_facts_that_are_numbers() -> None:
+    journal = json.dumps({"level": "fatal", "msg": "no"})
+    encoded = base64.b64encode(journal.encode()).decode()
+    facts = {
+        "room": "11500 4096",
+        "Result": "signal",
+        "ExecMainStatus": "9",
+        "runs": "yes",
+        "files": "905 of 1024",
+        "port": "2380 nc (pid 12)",
+        "journal": encoded,
+    }
+    service = parse([["service", *fact] for fact in facts.items()])
+    assert service
+    assert (service.free_bytes, service.runs) == (47_104_000, True)
+    assert (service.result, service.exit_status) == ("signal", "9")
+    assert service.files == "905 of 1024"
+    assert (service.port, service.port_owner) == ("2380", "nc (pid 12)")
+    assert service.failure == "no"
+    assert parse([["answer", "health", ""]]) is None
+
+
+def reported(state: str, journal: str = "") -> ServiceFacts | None:
+    """What etcd-status.sh reports if systemd and the journal say this.
+
+    ``state`` is printed by the shell, which may open 100 files.
+    """
+    program = f"""
+    ulimit -n 100
+    systemctl() {{ printf '%s\n' {state}; }}
+    journalctl() {{ printf %s "$JOURNAL"; }}
+    QUERIES= WAIT=1
+    {programs.SERVICE_STATUS.text}
+    """
+    done = subprocess.run(
+        ["sh", "-c", program],
+        env={"PATH": "/usr/bin:/bin", "JOURNAL": journal},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=True,
+    )
+    return parse(Report(done.stdout).rows)
+
+
+def test_a_process_that_can_hardly_open_more_files() -> None:
+    service = reported("ActiveState=active Result=success MainPID=$$")
+    assert service and service.runs
+    assert re.fullmatch("[0-9]+ of 100", service.files)
+
+
+def test_registers_are_no_reason() -> None:
+    """Go prints them after all else when a signal has ended it."""
+    state = "ActiveState=failed Result=exit-code ExecMainStatus=2 MainPID=0"
+    trace = "created by main in goroutine 7\nrax    0xca\nrflags 0x286\ngs     0x0\n"
+    service = reported(state, "Starting etcd\n" + trace)
+    assert service
+    assert (service.exit_status, service.failure) == ("2", "")
+
+
+def test_what_systemd_ignores_does_not_hide_damaged_data() -> None:
+    state = "ActiveState=failed Result=exit-code ExecMainStatus=2 MainPID=0"
+    journal = (
+        "Starting etcd\n"
+        "panic: assertion failed: Page expected to be: 67, but self identifies as 0\n"
+        "etcd.service: Failed to kill control group /system.slice/etcd.service,"
+        " ignoring: Input/output error\n"
+    )
+    service = reported(state, journal)
+    assert service
+    assert is_damage(service.failure)
+
+
+@pytest.mark.parametrize(
+    ("time", "program", "permissive", "is_named"),
+    [
+        (1767225600, "(etcd)", 0, True),
+        (1767222000, "(etcd)", 0, False),
+        (1767225600, "httpd", 0, False),
+        (1767225600, "etcd", 1, False),
+    ],
+    ids=["at its last start", "an hour before", "of another program", "only logged"],
+)
+def test_a_denial_in_the_audit_log(
+    fake_hosts: FakeHosts, time: int, program: str, permissive: int, is_named: bool
+) -> None:
+    denial = (
+        f"type=AVC msg=audit({time}.123:45): avc:  denied  {{ execute }} for  pid=7"
+        f' comm="{program}" name="etcd" tclass=file permissive={permissive}'
+    )
+    host = fake_hosts["etcd01"]
+    host.put("/var/log/audit/audit.log", f"{denial}\n")
+    host.program(
+        "systemctl",
+        "case $* in *AssertTimestamp*) echo Thu 2026-01-01 00:00:00 UTC ;;"
+        " *) echo ActiveState=failed Result=exit-code MainPID=0 ;; esac",
+    )
+    asking = programs.SERVICE_STATUS.given(QUERIES="", WAIT=1)
+    service = parse(Report(fake_hosts.run().fleet["etcd01"].run(asking).stdout).rows)
+    assert service
+    assert service.denial == (denial if is_named else "")

@@ -1,0 +1,156 @@
+"""A log leads to what real releases held after random requests, and what releases
+treat differently is left to etcd."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import DamagedData
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.protobuf import message
+from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
+from etcdops.formats.etcd_state import keys
+from etcdops.formats.etcd_state import snapshots as states
+from etcdops.formats.etcd_state.state import DISARM, RAISE, State
+from etcdops.formats.etcd_state.users import Doubt
+from etcdops.recovery.replay.by_python import PythonReplayer
+from etcdops.recovery.replay.recording import Logged
+from tests.unit import snapshots
+from tests.unit.states import VERSIONS, content, put, repeated, state_in, whole
+
+
+@pytest.fixture
+def state(tmp_path: Path):
+    with states.empty_state(tmp_path) as empty:
+        yield empty
+
+
+def send(state: State, kind: str, *fields: tuple[int, int | bytes]) -> int:
+    """How many keys a request changes."""
+    return len(state.apply(Request(kind, "", 0, message(*fields))))
+
+
+@pytest.mark.parametrize("has_backup", [True, False])
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_log_leads_to_what_etcd_holds(version, has_backup, tmp_path):
+    base = put(f"{version}.middle.db", tmp_path) if has_backup else None
+    end = put(f"{version}.end.db", tmp_path)
+    with (
+        repeated(content(f"{version}.wal"), base, tmp_path) as state,
+        state_in(end) as expected,
+    ):
+        assert whole(state) == whole(expected)
+        assert states.has_keys_of(state, end)
+
+
+@pytest.mark.parametrize("size", [0, 1000])
+def test_it_does_not_matter_how_many_keys_wait(size, tmp_path, monkeypatch):
+    monkeypatch.setattr(keys, "MOST_WAITING", size)
+    with repeated(content(f"{VERSIONS[-1]}.wal"), None, tmp_path) as state:
+        assert states.has_keys_of(state, put(f"{VERSIONS[-1]}.end.db", tmp_path))
+
+
+def test_releases_are_covered():
+    assert [version[:3] for version in VERSIONS] == ["3.4", "3.5", "3.6", "3.7"]
+
+
+@pytest.mark.parametrize("name", snapshots.NAMES)
+def test_the_keys_of_a_revision_in_the_history(name, tmp_path):
+    source = snapshots.put(tmp_path / "source.db", snapshots.content(name))
+    info = verify_snapshot(source)
+    revisions = range(info.compact_revision or 1, info.revision + 1)
+    for revision in revisions[:: max(1, len(revisions) // 4)]:
+        last = {c.key: c for c in read_changes(source) if c.changed <= revision}
+        with states.empty_state(tmp_path) as state:
+            states.load(state, source, revision)
+            loaded = set(state.keys.with_prefix(b""))
+        assert loaded == {change for change in last.values() if change.version}
+
+
+@pytest.mark.parametrize("fault", ["missing", "added", "value", "stale", "deleted"])
+def test_any_other_key_is_noticed(fault, tmp_path):
+    source = snapshots.put(tmp_path / "source.db", snapshots.content("3.6.16"))
+    # revision 35 has changed pod-30, and 36 has deleted pod-29
+    loaded = {"stale": 34, "deleted": 35}.get(fault, 36)
+    with states.empty_state(tmp_path) as state:
+        states.load(state, source, loaded)
+        assert states.has_keys_of(state, source)
+        state.revision = 35 if fault == "stale" else 36
+        changed = state.keys.get(b"/registry/pods/default/pod-30")
+        if fault == "missing":
+            state.keys.delete(b"/after", 36)
+        elif fault == "added":
+            state.keys.put(KeyValue(b"/new", b"", 36), 36, 1)
+        elif fault == "value":
+            other = KeyValue(changed.key, b"other", 35, 0, changed.version)
+            state.keys.put(other, changed.created, 0)
+        assert not states.has_keys_of(state, source)
+
+
+@pytest.mark.parametrize("kind", [1, 2])
+def test_a_request_while_an_alarm_is_on(state, kind):
+    send(state, "put", (1, b"a"))
+    send(state, "alarm", (1, RAISE), (2, 5), (3, kind))
+    with pytest.raises(Doubt, match="alarm"):
+        send(state, "delete", (1, b"a"))
+    send(state, "alarm", (1, DISARM), (2, 5), (3, kind))
+    assert send(state, "delete", (1, b"a")) == 1
+
+
+PUT = message((1, b"a"))
+UNKNOWN = message((50, 1))
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        pytest.param(message((4, PUT + UNKNOWN)), id="in a put"),
+        pytest.param(message((4, PUT)) + UNKNOWN, id="beside a put"),
+        pytest.param(message((4, PUT), (100, UNKNOWN)), id="in the header"),
+        pytest.param(message((6, message((2, message((5, PUT)))))), id="operation"),
+        pytest.param(message((6, message((2, message((4, UNKNOWN)))))), id="nested"),
+        pytest.param(message((8, UNKNOWN)), id="in a grant"),
+        pytest.param(message((8, b"")) + UNKNOWN, id="beside a grant"),
+    ],
+)
+def test_an_unknown_field_is_not_passed_over(state, entry):
+    logged = Logged(entry, parse_request(WalEntry(1, 1, entry)))
+    with pytest.raises(Doubt, match="unknown"):
+        PythonReplayer(state).apply([logged])
+
+
+def test_as_many_levels_of_transactions_as_etcd_allows(state):
+    step = message((2, message((1, b"a"))))
+    for _ in range(126):
+        step = message((4, message((2, step))))
+    assert send(state, "txn", (2, step)) == 1
+
+
+@pytest.mark.parametrize(
+    ("relation", "target", "holds"), [(9, 0, True), (0, 9, True), (1, 9, False)]
+)
+def test_a_condition_with_an_unknown_number(state, relation, target, holds):
+    condition = message((1, relation), (2, target), (3, b"a"), (4, 5))
+    step = message((2, message((1, b"a"))))
+    assert send(state, "txn", (1, condition), (2, step)) == holds
+
+
+def test_a_request_that_cannot_be_read(state):
+    with pytest.raises(DamagedData, match="a txn after revision 1 cannot be read"):
+        send(state, "txn", (2, message((4, b"\xff"))))
+
+
+def test_a_key_of_a_snapshot_that_cannot_be_read(state, tmp_path):
+    damaged = snapshots.content("3.6.16").replace(b"\x0a\x06/after", b"\xff" * 8)
+    source = snapshots.put(tmp_path / "source.db", damaged)
+    with pytest.raises(DamagedData, match=r"source\.db: is damaged"):
+        states.load(state, source, 36)
+
+
+def test_a_request_of_a_newer_etcd_is_not_passed_over(state):
+    with pytest.raises(Doubt, match="unknown kind 77"):
+        send(state, "77")

@@ -1,0 +1,138 @@
+"""What snapshot.changes makes of the deletions of Kubernetes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.change_groups import Group
+from etcdops.tasks.keys.past.changes import (
+    describe,
+    find_mistake,
+    largest_changes,
+    ways_back,
+)
+from etcdops.tasks.keys.past.seen_changes import KeyFilter, sort_out
+from tests.unit import registry
+from tests.unit.registry import gone, made_up, one_by_one
+
+ALL_KEYS = KeyFilter(b"")
+
+
+def rows(
+    changes: Iterable[KeyValue], after: int = 0, keys: KeyFilter = ALL_KEYS
+) -> list[Group]:
+    return largest_changes(*sort_out(changes, keys, after), keys.prefix, after)
+
+
+def lines(groups: Iterable[Group]) -> list[str]:
+    return [describe(group, in_hex=False) for group in groups]
+
+
+def commands(groups: list[Group]) -> list[str]:
+    return list(ways_back(find_mistake(groups), ""))
+
+
+def until(revision: int) -> list[KeyValue]:
+    return [change for change in registry.changes() if change.changed <= revision]
+
+
+def test_a_deletion_is_one_line_and_the_way_back_leads_before_its_request() -> None:
+    shown = rows(until(registry.AFTER_THREE_DELETIONS), after=522)
+    assert sorted(lines(shown)) == [
+        "deleted Deployment blog/web: 1 Pod, 1 ReplicaSet",
+        (
+            "deleted Namespace shop: 4 ConfigMaps, 1 Deployment, 1 RoleBinding, 1"
+            " Secret, 1 Service, 1 ServiceAccount and 7 more"
+        ),
+        "deleted Widget blog/till: 1 Secret, 2 ConfigMaps",
+    ]
+    assert commands(shown) == [
+        "inv restore-keys --namespace=shop --revision=522",
+        "inv restore-keys --namespace=blog --object=deployments/web --revision=591",
+        "inv restore-keys --namespace=blog --object=widgets.example.com/till --revision=598",
+        "inv restore --revision=522",
+    ]
+
+
+def test_a_definition_takes_its_objects_and_theirs_along() -> None:
+    shown = rows(until(842), after=828)
+    assert lines(shown) == [
+        "deleted CustomResourceDefinition widgets.example.com: 1 APIService, 2 Secrets,"
+        " 2 Widgets, 5 ConfigMaps"
+    ]
+    assert commands(shown)[0].endswith("=crd/widgets.example.com --revision=828")
+
+
+def test_what_was_restored_is_not_offered_again() -> None:
+    shown = rows(registry.changes(), after=522)
+    deleted = [line for line in lines(shown) if line.startswith("deleted")]
+    assert len(deleted) == 5
+    assert all(line.endswith("(restored since)") for line in deleted)
+    assert find_mistake(shown) is None
+
+
+def test_noise_is_shown_only_if_asked_for() -> None:
+    def has_leases(keys: KeyFilter) -> bool:
+        return "/registry/leases/" in " ".join(lines(rows(until(590), 522, keys)))
+
+    assert not has_leases(ALL_KEYS)
+    assert has_leases(KeyFilter(b"", with_noise=True))
+    assert has_leases(KeyFilter(b"/registry/leases/"))
+
+
+def test_a_prefix_finds_the_whole_deletion() -> None:
+    shown = rows(until(609), 522, KeyFilter(b"/registry/secrets/shop/"))
+    assert commands(shown)[0] == "inv restore-keys --namespace=shop --revision=522"
+
+
+def test_no_revision_is_named_if_the_request_was_compacted() -> None:
+    later = [change for change in until(590) if change.changed > 530]
+    compacted = sorted(registry.keys_at(530).values(), key=lambda entry: entry.changed)
+    shown = rows([*compacted, *later], after=530)
+    assert commands(shown) == ["inv restore-keys --namespace=shop"]
+
+
+def test_many_deletions_in_a_row_are_one() -> None:
+    for folder, words in (
+        ("configmaps/shop", "--namespace=shop"),
+        ("clusterroles", "/registry/clusterroles/"),
+    ):
+        paths = [f"{folder}/{number}" for number in range(30)]
+        shown = rows(one_by_one(*map(made_up, paths), *map(gone, paths)), after=30)
+        assert [group.count for group in shown] == [30]
+        assert commands(shown)[0] == f"inv restore-keys {words} --revision=30"
+
+
+def test_etcdctl_deletes_keys_and_not_objects() -> None:
+    paths = [f"configmaps/{name}/a" for name in ("blog", "shop")]
+    at_once = [gone(path)._replace(changed=3) for path in paths]
+    shown = rows([*one_by_one(*map(made_up, paths)), *at_once], after=2)
+    assert lines(shown) == ["deleted 2 keys below /registry/configmaps/"]
+
+
+def test_a_volume_goes_with_its_claim() -> None:
+    before = until(590)
+    volume = gone("persistentvolumes/shop")._replace(changed=591)
+    (deletion,) = rows([*before, volume], after=522)
+    assert str(deletion.objects[-1]) == "PersistentVolume shop"
+
+
+def test_each_deletion_of_a_row_has_a_command_and_data_comes_first() -> None:
+    paths = ["secrets/a/long-ago", "statefulsets/a/db", "clusterroles/r", "secrets/b/s"]
+    early = one_by_one(*map(made_up, paths), gone(paths[0]))
+    row = [gone(path)._replace(changed=at) for at, path in enumerate(paths[1:], 500)]
+    assert commands(rows([*early, *row], after=4)) == [
+        "inv restore-keys --namespace=b --object=secrets/s --revision=501",
+        "inv restore-keys --namespace=a --object=statefulsets/db --revision=499",
+        "inv restore-keys --object=clusterroles/r --revision=500",
+        "inv restore --revision=499",
+    ]
+
+
+def test_no_change_of_an_object_is_taken_for_the_mistake() -> None:
+    def mistake(entry: KeyValue) -> Group | None:
+        return find_mistake(rows(one_by_one(entry, entry._replace(version=2))))
+
+    assert not mistake(made_up("deployments/a/web"))
+    assert mistake(KeyValue(b"/registry/shop/address", b"10.0.0.1", 0))

@@ -1,0 +1,148 @@
+"""What is read of an object, and what `get` and `snapshot.sizes` make of it."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from etcdops.errors import UsageError
+from etcdops.formats.kubernetes.keys import place_of
+from etcdops.formats.kubernetes.objects import count_of_kind, describe, read_object
+from etcdops.formats.kubernetes.target import parse_target
+from etcdops.tasks.backup.sizes import sizes
+from etcdops.tasks.keys.key_tasks import show_all, show_value
+from tests.unit import registry, snapshots
+from tests.unit.fleet import Answering, run_of
+
+POD = b"/registry/pods/shop/db-0"
+
+
+@pytest.mark.parametrize(
+    ("key", "place"),
+    [
+        ("/registry/namespaces/shop", ("namespaces", "", "shop")),
+        ("/registry/minions/a.example.com", ("nodes", "", "a.example.com")),
+        ("/registry/services/specs/shop/web", ("services", "shop", "web")),
+        ("/registry/example.com/widgets/shop/w", ("widgets.example.com", "shop", "w")),
+        ("/registry/health", None),
+        ("/school/pods/shop/web", None),
+    ],
+)
+def test_the_place_in_a_key(key: str, place: object) -> None:
+    assert place_of(key.encode()) == place
+
+
+@pytest.mark.parametrize(
+    ("path", "revision", "text"),
+    [
+        ("pods/shop/db-0", 522, "Pod shop/db-0, uid UID, owned by StatefulSet db"),
+        ("example.com/widgets/shop/till", 522, "Widget shop/till, uid UID"),
+        ("secrets/shop/till-key", 522, "Secret shop/till-key, encrypted at rest"),
+        ("namespaces/shop", 522, "Namespace shop, uid UID"),
+        ("namespaces/shop", 523, "Namespace shop, uid UID, being deleted (DAY UTC)"),
+    ],
+)
+def test_real_objects(path: str, revision: int, text: str) -> None:
+    entry = registry.keys_at(revision)[f"/registry/{path}".encode()]
+    said = describe(read_object(entry.key, entry.value))
+    assert (
+        re.sub(r"2026-12-26 [\d:]+", "DAY", re.sub(r"\S{8}-\S{26}\w", "UID", said))
+        == text
+    )
+
+
+@given(
+    st.sampled_from([b"", b"k8s\0", b"k8s\0\x12\x09\x0a\x07", b'{"metadata":']),
+    st.binary(),
+)
+def test_no_value_is_an_error(start: bytes, rest: bytes) -> None:
+    one = read_object(POD, start + rest)
+    assert one is None or describe(one)
+
+
+@pytest.mark.parametrize("value", [b"1", b"[]", b'{"metadata": []}', b"[" * 100_000])
+def test_other_values_are_no_objects(value: bytes) -> None:
+    assert read_object(POD, value) is None
+
+
+def test_plurals() -> None:
+    kinds = ["Pod", "Ingress", "NetworkPolicy", "Gateway", "Endpoints"]
+    plurals = ["Pods", "Ingresses", "NetworkPolicies", "Gateways", "Endpoints"]
+    assert [count_of_kind(2, kind)[2:] for kind in kinds] == plurals
+
+
+@pytest.mark.parametrize(
+    "typed", ["deploy/web", "Deployment/web", "deployments/web", "deployment.apps/web"]
+)
+def test_the_names_of_a_kind(typed: str) -> None:
+    objects = registry.relations(registry.keys_at(522).values()).objects.values()
+    assert str(parse_target("shop", typed).choose(objects)) == "Deployment shop/web"
+
+
+def test_the_name_that_kubectl_prints_for_a_role() -> None:
+    objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
+    assert parse_target("a", "role.rbac.authorization.k8s.io/b").choose(objects)
+    assert not parse_target("a", "role.iam.example.com/b").choose(objects)
+
+
+def test_a_short_group_of_a_custom_kind_is_not_built_in() -> None:
+    objects = registry.relations([registry.made_up("roles/a/b")]).objects.values()
+    assert not parse_target("a", "role.iam/b").choose(objects)
+
+
+def test_a_kind_of_two_groups_needs_its_group() -> None:
+    paths = ("a.io/gateways/shop/web", "b.io/gateways/shop/web")
+    objects = registry.relations(map(registry.made_up, paths)).objects.values()
+    with pytest.raises(UsageError, match="more than one") as raised:
+        parse_target("shop", "gateways/web").choose(objects)
+    assert "--object=gateways.b.io/web" in raised.value.hint
+    assert parse_target("shop", "gateways.b.io/web").choose(objects)
+
+
+@pytest.mark.parametrize(
+    ("namespace", "object_"), [("", None), (None, ""), (None, "web"), ("a", "a/b/c")]
+)
+def test_wrong_targets(namespace: str | None, object_: str | None) -> None:
+    with pytest.raises(UsageError):
+        parse_target(namespace, object_)
+
+
+def test_a_pipe_gets_the_bytes_and_a_terminal_what_it_is(
+    capsysbinary: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    run = run_of(Answering({}))
+    entry = registry.keys_at(522)[POD]
+    show_value(run, POD.decode(), entry.value, {}, in_hex=False)
+    said = capsysbinary.readouterr()
+    assert said.out == entry.value
+    assert b"Pod shop/db-0" in said.err
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    show_value(run, POD.decode(), entry.value, {}, in_hex=False)
+    assert capsysbinary.readouterr().out.startswith(b"Pod shop/db-0, uid ")
+    show_all(run, [entry], in_hex=False)
+    assert capsysbinary.readouterr().out.startswith(POD + b" = Pod shop/db-0, uid ")
+
+
+def test_sizes_by_namespace_and_by_kind(tmp_path: Path, capsys: Any) -> None:
+    run = run_of(Answering({}))
+    run.config, run.json = snapshots.config(tmp_path), True
+    path = str(snapshots.put(tmp_path / "a.db", registry.content()))
+
+    def counted(by: str, prefix: str = "") -> dict[str, int]:
+        sizes(run, path, prefix, by=by)
+        rows = json.loads(capsys.readouterr().out)["sizes"]
+        return {row[by]: row["keys"] for row in rows}
+
+    by_kind = counted("kind")
+    assert (by_kind["nodes"], by_kind["widgets.example.com"]) == (1, 2)
+    assert counted("namespace", "/registry/deployments/") == {"shop": 1, "blog": 1}
+    assert sum(counted("namespace").values()) == sum(by_kind.values())
+    with pytest.raises(UsageError, match="namespace or kind"):
+        counted("pod")

@@ -1,0 +1,92 @@
+"""Which backup is the latest if clocks may have been wrong."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.errors import Refused
+from etcdops.recovery.plan.left_out import backups_passed_over
+from etcdops.recovery.plan.planner import plan
+from etcdops.recovery.repository.listing import read_catalog
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store.manifest import Manifest, by_age
+from etcdops.remote.runs.run import Run
+from tests.unit.build import config
+from tests.unit.snapshots import manifest
+from tests.unit.stored_log import catalog
+
+
+def dated(what: str) -> list[Manifest]:
+    """Manifests of backups, each given as ``id/revision/age``, with the age in hours;
+    the newest first."""
+    made = [backup.split("/") for backup in what.split()]
+    manifests = [
+        manifest(age=timedelta(hours=float(age)), cluster_id=id_, revision=int(rev))
+        for id_, rev, age in made
+    ]
+    return sorted(manifests, key=by_age, reverse=True)
+
+
+# The backups; and as expected, the revision, or 0 if unknown.
+LATEST = {
+    "the newest": ("a/10/3 a/20/2 a/30/1", 30),
+    "our clock is behind all dates": ("a/10/-1 a/20/-2 a/30/-3", 30),
+    "our clock is behind the newest": ("a/10/3 a/20/2 a/30/-3", 30),
+    "one is from the future, but has a lower revision": (
+        "a/10/-99 a/20/2 a/30/1",
+        30,
+    ),
+    "the newest was dated too early": ("a/10/3 a/20/2 a/30/9", 0),
+    "an old one was dated too late, but not later than now": (
+        "a/10/1 a/20/3 a/30/2",
+        0,
+    ),
+    "two at once": ("a/10/3 a/31/1.05 a/30/1", 31),
+    "two at once, and our clock is behind": ("a/10/3 a/31/-2.95 a/30/-3", 31),
+    "without writes in between": ("a/30/3 a/30/2 a/30/1", 30),
+}
+
+
+@pytest.mark.parametrize(("own", "revision"), LATEST.values(), ids=LATEST.keys())
+def test_latest(own: str, revision: int) -> None:
+    if revision:
+        assert plan(catalog([], dated(own)), Latest()).end.revision == revision
+        return
+    with pytest.raises(Refused, match="unknown which backup is the latest: ") as caught:
+        plan(catalog([], dated(own)), Latest())
+    assert "name the backup that you want" in caught.value.hint
+
+
+def test_both_backups_are_named() -> None:
+    early, late = dated("a/30/9 a/20/2")[::-1]
+    words = (
+        f"{late.name} is dated later than {early.name}, but has a lower revision, so a"
+        " clock was wrong"
+    )
+    with pytest.raises(Refused, match=words):
+        plan(catalog([], [late, early]), Latest())
+
+
+@pytest.mark.parametrize("hours", [0, 2])
+def test_a_backup_is_from_the_future_only_by_the_clocks_of_the_hosts(
+    hours: int,
+) -> None:
+    """This machine is two hours behind, and knows it once a host has answered."""
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    run._clock.compare("etcd01", 3600 * hours)
+    there = datetime.now(UTC) + timedelta(hours=2)
+    backup = manifest(cluster=run.config.cluster.name, taken=there)
+    store = SimpleNamespace(
+        where="backups",
+        damaged=[],
+        archived={},
+        manifests=lambda: [backup],
+        files=lambda folder: {},
+    )
+    warnings = list(backups_passed_over(read_catalog(run, store), backup))
+    assert len(warnings) == (not hours)

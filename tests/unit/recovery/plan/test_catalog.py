@@ -1,0 +1,250 @@
+"""Which source has a moment, and how far back they reach together."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.errors import Refused
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd_files.wal import Beginning
+from etcdops.recovery.plan.catalog import with_hosts
+from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage
+from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS, MemberWal, WalFile
+from etcdops.recovery.plan.planner import backup_after, plan
+from etcdops.recovery.plan.recovery_target import (
+    AtPoint,
+    AtRevision,
+    AtTime,
+    RecoveryPoint,
+)
+from etcdops.recovery.plan.recovery_window import how_far_back
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.snapshots.missing_writes import Reached
+from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.recovery.store.manifest import Manifest
+from tests.unit.probes import answer_lines, asked
+from tests.unit.recovery.plan.situations import ARCHIVE, BACKUPS, ago
+from tests.unit.snapshots import manifest
+from tests.unit.stored_log import ID, base, catalog, file, record
+
+RAISED = 1_800_000_000_000_000
+
+
+def hour(number: float) -> datetime:
+    return datetime(2026, 12, 20, tzinfo=UTC) + timedelta(hours=number)
+
+
+def line(number: float, revision: int) -> str:
+    return f"{hour(number):%Y-%m-%dT%H:%M:%SZ} {revision}"
+
+
+def log(since: int, history: int | None = None, until: int = 0, id_: int = 0xA):
+    """Complete since this hour; set aside at ``until``."""
+    return MemberWal(
+        aside="aside-1" if until else "",
+        folder="",
+        files=(WalFile(3, 70, hour(until or 23)),),
+        beginning=Beginning(id_),
+        since=hour(since),
+        until=hour(until) if until else FOREVER,
+        history_since=history and hour(history),
+        recorded_since=hour(1),
+    )
+
+
+def view(*logs: MemberWal, runs=0xA, revision=900, scheduled=(), times=()) -> View:
+    """A host whose member ``runs`` in the cluster with this id, or not for 0."""
+    taken = " ".join(f"{hour(number):%Y%m%d%H%M%S}" for number in scheduled)
+    report = answer_lines(schedule=f"now=0\nsince=0\ntaken={taken}\n") if taken else ""
+    status = SimpleNamespace(cluster_id=runs, revision=revision) if runs else None
+    member = View(healthy=bool(runs), status=status, probed={WALS: logs, TIMES: times})
+    return asked(member, SCHEDULE, report=report)
+
+
+def backup(taken: float, since: float = 0, id_="a", revision=7, **more) -> Manifest:
+    times = (line(since or taken, revision),)
+    return manifest(
+        taken=hour(taken), times=times, cluster_id=id_, revision=revision, **more
+    )
+
+
+def look(views, backups, loss=None, records=()):
+    """The running cluster, a, has replaced any other at 10:00."""
+    if not records and any(one.cluster_id == "b" for one in backups):
+        records = [record("a", "restore", hour(10), parent="b")]
+    return with_hosts(catalog([], backups, records), views, [], loss, hour(12))
+
+
+EMPTY = replace(
+    log(2),
+    files=(WalFile(0, 0, hour(23)),),
+    beginning=Beginning(0xA, has_first_entry=True, is_empty=True),
+    recorded_since=hour(2),
+)
+CASES = {
+    "only the history": ([view(log(2, 10))], [], 10),
+    "of any member": ([view(log(2, 12)), view(log(2, 10)), view()], [], 10),
+    "but not of one that is down": ([view(log(2, 10), runs=0)], [], None),
+    "the log leads on from a backup": ([view(log(2, 10))], [backup(3)], 3),
+    "also if no member runs": ([view(log(2, 10), runs=0)], [backup(3)], 3),
+    "which a member has made": ([view(log(2, 10), scheduled=(1, 4, 6))], [], 4),
+    "not from one before it begins": ([view(log(4, 10))], [backup(3)], 10),
+    "nor from a rescue": ([view(log(2, 10))], [backup(3, purpose="rescue")], 10),
+    "the log of a new cluster": ([view(EMPTY)], [], 2),
+    "a backup has a longer history": ([view(log(2, 10))], [backup(3, 1)], 1),
+    "one after the other": ([view(log(10, 10))], [backup(6, 2), backup(10, 5)], 2),
+    "there is a gap": ([view(log(10, 10))], [backup(6, 2), backup(10, 7)], 7),
+    "from before a restore": (
+        [view(log(10, 10), log(2, until=10, id_=0xB))],
+        [backup(3, id_="b")],
+        3,
+    ),
+    "whose old data was dropped": ([view(log(10, 10))], [backup(3, id_="b")], 10),
+    "no host answers": ([], [backup(6, 2)], None),
+    "nobody records times": (
+        [view(replace(log(2), recorded_since=None))],
+        [backup(6)],
+        None,
+    ),
+    "not across the time since a member went down": (
+        [
+            view(log(20, 21)),
+            view(replace(log(2), files=(WalFile(3, 70, hour(5)),)), runs=0),
+        ],
+        [backup(3)],
+        21,
+    ),
+}
+
+
+@pytest.mark.parametrize(("views", "backups", "expected"), CASES.values(), ids=CASES)
+def test_how_far_back(views, backups, expected):
+    views = dict(enumerate(views))
+    begin = how_far_back(look(views, backups), views)
+    assert begin == (expected and hour(expected))
+
+
+def test_what_has_lost_writes_is_left_out():
+    loss = Reached(0xA, 60, "", behind_since=hour(8), fell_to=20)
+    before, lost, later = [
+        backup(taken, revision=revision)
+        for taken, revision in ((3, 10), (5, 60), (9, 70))
+    ]
+    views = {"a": view(log(2, 10), log(2, until=7))}
+    (timeline,) = look(views, [before, lost, later], loss).followed
+    assert timeline.backups == [before, later]
+    assert [one.aside for _, one in timeline.wals] == [""]
+    # it may have had other writes than those that the cluster has gone on with
+    assert backup_after(Coverage(timeline, NO_DAMAGE), 5) == later
+    assert how_far_back(look(views, [lost], loss), views) == hour(10)
+
+
+def after_a_restore():
+    """At 10:00, and a host that was off has the old data."""
+    records = [("b", "\n".join(line(9 + n / 60, 500 + n) for n in range(59)))]
+    views = {
+        "a": view(
+            log(10), log(2, until=10, id_=0xB), revision=RAISED + 9, times=records
+        ),
+        "b": view(log(2, id_=0xB), runs=0),
+    }
+    backups = [backup(3, id_="b", revision=40), backup(10.01, revision=RAISED)]
+    return look(views, backups)
+
+
+@pytest.mark.parametrize(
+    ("wanted", "id_", "revision"),
+    [
+        (AtRevision(41), "b", 41),
+        (AtRevision(560), "b", 560),  # only the log has it
+        (AtRevision(RAISED + 3), "a", RAISED + 3),
+        (AtTime(hour(9.5)), "b", 530),
+        (AtTime(hour(9.99)), "b", 558),
+        (AtTime(hour(10.02)), "a", RAISED),
+    ],
+)
+def test_the_history_that_has_a_moment(wanted, id_, revision):
+    made = plan(after_a_restore(), wanted)
+    assert (made.timeline.id, made.end.revision) == (id_, revision)
+
+
+def test_a_revision_that_is_still_to_come():
+    with pytest.raises(Refused, match=r"to 2026-12-2\d .*\)$"):
+        plan(after_a_restore(), AtRevision(2 * RAISED))
+
+
+def test_a_cluster_that_was_built_anew_has_its_own_low_revisions():
+    def timeline_of(revision, *causes):
+        records = [record("a", cause, hour(10), parent="b") for cause in causes]
+        backups = [backup(3, id_="b", revision=40)]
+        seen = look({"a": view(revision=9)}, backups, records=records)
+        return plan(seen, AtRevision(revision)).timeline.id
+
+    assert timeline_of(5, "deploy", "backup") == "a"
+    assert timeline_of(30, "deploy", "backup") == timeline_of(30, "deploy") == "b"
+    with pytest.raises(Refused, match="which timeline is meant") as why:
+        timeline_of(5, "deploy")
+    assert [target.timeline for target in why.value.alternatives] == ["b", "a"]
+
+
+def test_the_first_backup_after_a_revision():
+    """Or a later one that still has it in its history."""
+    first, second, rescue = backups = [
+        backup(1, revision=100),
+        backup(2, revision=200),
+        backup(3, revision=300, compact_revision=150, purpose="rescue"),
+    ]
+    timeline = Timeline("a", backups, wals=[("a", log(0))])
+    after = [
+        backup_after(Coverage(timeline, NO_DAMAGE), number)
+        for number in (100, 101, 150, 200, 301)
+    ]
+    assert after == [first, second, rescue, second, None]
+
+
+def test_a_replay_begins_with_nothing_from_after_the_moment():
+    """Somebody may have added a user between two backups with the same revision."""
+    old, early, late, _, _ = backups = [
+        backup(1, revision=5),
+        backup(2, revision=7),
+        backup(4, revision=7),
+        backup(5, revision=7, purpose="rescue"),
+        backup(6, revision=8),
+    ]
+    timeline = Timeline("a", backups, wals=[("a", log(0))])
+    points = [RecoveryPoint(7, time) for time in (None, hour(1.5), hour(4))]
+    bases = [plan(catalog(), AtPoint(timeline, point)).base for point in points]
+    assert bases == [early, old, late]
+
+
+@pytest.mark.parametrize(("hours", "revision"), [(5.1, 50), (5, 40)])
+def test_of_later_bundles_a_replaced_timeline_has_only_that_of_its_last_hour(
+    hours, revision
+):
+    files = [*ARCHIVE, file(41, 50, hours, kind="tar"), file(51, 60, 2, kind="tar")]
+    store = catalog(files, BACKUPS, [record("c2", "recover", ago(5.5), parent=ID)])
+    assert store.followed[-1].stored_revision == revision
+
+
+def test_a_timeline_that_ran_beside_the_chosen_one_does_not_take_its_past():
+    times = [f"{ago(hours).isoformat()} 3" for hours in (8.5, 6, 2, 1)]
+    beside = base(3, 1, cluster_id="c2", times=times)
+    records = [record("c2", "deploy", ago(8.5)), record("c2", "backup", ago(1))]
+    store = catalog(ARCHIVE, [*BACKUPS, beside], records)
+    ids = [plan(store, AtTime(ago(hours))).timeline.id for hours in (8, 6, 2)]
+    assert ids == [ID, ID, "c2"]
+
+
+@pytest.mark.parametrize(
+    ("marks", "later"),
+    [([], base(35, 1)), ([file(41, 40, 6, kind="stop", size=0)], base(45, 1))],
+)
+def test_the_archive_is_never_mixed_with_what_came_after_a_rollback(marks, later):
+    store = catalog([*ARCHIVE, *marks], [*BACKUPS, later])
+    assert store.timeline(ID).backups == [*BACKUPS]
+    seen = with_hosts(store, {"a": view(runs=0xC1)}, [], None, ago(0)).timeline(ID)
+    assert (seen.backups, seen.archive) == ([*BACKUPS, later], [])

@@ -1,0 +1,95 @@
+"""How far the WAL leads from a backup."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
+from etcdops.recovery.plan.recovery_target import END
+from etcdops.recovery.plan.timeline import Timeline
+from tests.unit.recovery.plan.situations import (
+    ARCHIVE,
+    BACKUPS,
+    NEW,
+    OLD,
+    TO_20,
+    TO_30,
+    TO_40,
+    damaged,
+    gap_after,
+    wal_from,
+)
+from tests.unit.stored_log import ID, base, file
+
+
+def coverage(files=ARCHIVE, damage=NO_DAMAGE, wals=()) -> Coverage:
+    return Coverage(Timeline(ID, BACKUPS, files, wals), damage)
+
+
+ENDS = {
+    "all of it": (OLD, NO_DAMAGE, 40),
+    "one entry is missing": (base(9, 10), NO_DAMAGE, 9),
+    "the backup is newer": (base(41, 5), NO_DAMAGE, 41),
+    "it does not tell its entry": (base(None, 8, revision=15), NO_DAMAGE, 15),
+    "to a damaged segment": (OLD, damaged(TO_30), 20),
+    "from within that": (base(25, 7.5), damaged(TO_30), 25),
+    "from after that": (NEW, damaged(TO_30), 40),
+    "to a gap": (OLD, gap_after(15, 8.5), 15),
+    "right after the backup": (OLD, gap_after(10, 9), 10),
+    "before the backup": (NEW, gap_after(29, 7.5), 40),
+    "of another timeline": (OLD, gap_after(15, 8.5, "c2"), 40),
+}
+
+
+@pytest.mark.parametrize(("backup", "damage", "revision"), ENDS.values(), ids=ENDS)
+def test_the_end_from_a_backup(backup, damage, revision):
+    assert coverage(damage=damage).end_from(backup).revision == revision
+
+
+def test_a_quiet_segment_moves_the_time_on():
+    quiet = file(31, 30, 2)
+    assert coverage([quiet]).end_from(NEW) == quiet.end
+
+
+def test_a_later_backup_counts_even_if_the_archive_has_more_entries():
+    """After a rollback these entries would be of the writes that were lost."""
+    assert coverage().end_from(base(35, 1, revision=45)).entry == 35
+
+
+WAYS = {
+    "in the archive": (40, OLD, (), NO_DAMAGE, True),
+    "beyond it": (41, OLD, (), NO_DAMAGE, False),
+    "to wherever it ends": (END, OLD, (), NO_DAMAGE, True),
+    "a host goes on": (50, OLD, wal_from(41), NO_DAMAGE, True),
+    "but too late": (50, OLD, wal_from(42), NO_DAMAGE, False),
+    "only the snapshot knows": (50, base(None, 9), wal_from(42), NO_DAMAGE, True),
+    "up to a gap": (45, OLD, wal_from(41), gap_after(45, 5), True),
+    "and no further": (46, OLD, wal_from(41), gap_after(45, 5), False),
+    "an earlier gap": (40, NEW, (), gap_after(15, 8), True),
+    "from the empty cluster": (5, None, wal_from(0), NO_DAMAGE, True),
+    "whose first file is gone": (5, None, wal_from(2), NO_DAMAGE, False),
+    "or damaged": (5, None, wal_from(0), gap_after(0, 10), False),
+}
+
+
+@pytest.mark.parametrize("case", WAYS.values(), ids=WAYS)
+def test_whether_the_wal_leads_to_a_revision(case):
+    revision, backup, wals, damage, expected = case
+    assert coverage(ARCHIVE, damage, wals).leads_to(revision, backup) == expected
+
+
+def test_whether_there_is_wal_of_the_time_of_a_backup():
+    for one in (coverage([TO_40]), coverage([], wals=wal_from(30, 7))):
+        assert [one.has_wal_at(backup) for backup in BACKUPS] == [False, True]
+
+
+def test_a_replay_gets_the_usable_segments_after_its_base():
+    assert coverage().segments_after(NEW) == [TO_40]
+    assert coverage(damage=damaged(TO_30)).segments_after(OLD) == [TO_20, TO_40]
+    assert coverage([file(1, 1, 9)]).segments_after(None) == [file(1, 1, 9)]
+
+
+def test_damage_adds_up():
+    damage = Damage({"a": "bad"}) | gap_after(5, 1) | Damage({"b": "worse"})
+    assert damage.reasons == ["bad", "worse", "a gap"]
+    assert damage.without(["a"]).reasons == ["worse", "a gap"]

@@ -1,0 +1,97 @@
+"""What a restore says of the stored writes and backups that it does not use."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.recovery.plan.coverage import NO_DAMAGE
+from etcdops.recovery.plan.left_out import backups_passed_over, writes_left_out
+from etcdops.recovery.plan.planner import OTHERS
+from etcdops.recovery.plan.recovery_target import END
+from tests.unit.recovery.plan.situations import (
+    ARCHIVE,
+    BACKUPS,
+    NEW,
+    TO_40,
+    ago,
+    damaged,
+)
+from tests.unit.stored_log import ID, THERE, at, base, catalog, file, record
+
+LATEST = "to restore them: inv restore latest"
+RESTORE = record("c2", "restore", ago(5), parent=ID)
+FIRST, LAST = base(RAISED, 5, cluster_id="c2"), base(RAISED + 7, 1, cluster_id="c2")
+
+
+def left_out(store, id_, revision, damage=NO_DAMAGE) -> list[str]:
+    reasons = writes_left_out(store, id_, revision, damage)
+    return [one.text.removeprefix("this leaves out ") for one in reasons]
+
+
+def test_later_writes_are_counted():
+    store = catalog(ARCHIVE, BACKUPS)
+    assert left_out(store, ID, 39) == [f"1 stored write after revision 39; {LATEST}"]
+    assert left_out(store, ID, 40) == []
+
+
+@pytest.mark.parametrize(
+    ("files", "way"),
+    [([TO_40], "the furthest is: inv restore --revision=30"), (BACKUPS, OTHERS)],
+)
+def test_only_a_command_that_works_is_named(files, way):
+    (text,) = left_out(catalog(ARCHIVE, BACKUPS), ID, 10, damaged(*files))
+    assert text.endswith(f"; not all of them can be restored; {way}")
+
+
+def test_going_back_before_a_restore_leaves_out_all_that_came_after_it():
+    store = catalog(ARCHIVE, [*BACKUPS, FIRST, LAST], [RESTORE])
+    assert left_out(store, ID, 40) == [f"7 stored writes of timeline c2; {LATEST}"]
+    assert left_out(store, "c2", END) == []
+
+
+def test_also_if_retention_has_left_only_one_backup_of_that():
+    store = catalog(ARCHIVE, [*BACKUPS, LAST], [RESTORE])
+    assert left_out(store, ID, 40) == [f"all stored writes of timeline c2; {LATEST}"]
+
+
+@pytest.mark.parametrize("kind", ["gz", "tar"])
+def test_writes_of_old_hosts_that_came_back(kind):
+    store = catalog([*ARCHIVE, file(41, 43, 2, kind=kind)], [NEW, FIRST], [RESTORE])
+    assert left_out(store, "c2", END) == [
+        f"3 stored writes of timeline c1; {LATEST} --timeline=c1"
+    ]
+
+
+@pytest.mark.parametrize("backups", [[], [base(1, 1, cluster_id="c2")]])
+def test_a_cluster_that_nobody_chose_has_none_of_the_stored_writes(backups):
+    store = catalog(ARCHIVE, [NEW, *backups], [record("c2", "deploy", ago(2))])
+    assert left_out(store, "c2", 1) == [f"39 stored writes of timeline c1; {LATEST}"]
+    assert left_out(store, ID, 40) == []
+
+
+def test_a_snapshot_of_unknown_origin_may_lack_any_write():
+    (text,) = left_out(catalog(ARCHIVE, BACKUPS), "unknown", 50)
+    assert text.startswith(
+        "this may lack writes of timeline c1 (stored up to revision 40"
+    )
+    assert text.endswith(LATEST)
+    assert left_out(catalog([], [base(1, 1)]), "unknown", 50) == []
+
+
+@pytest.mark.parametrize(
+    ("backup", "words"),
+    [
+        (base(50, 1, cluster_id="c2", members=at(THERE)), "is newer, but of another"),
+        (base(50, 1, purpose="rescue"), f"has later writes than {NEW.name}"),
+        (base(35, 1), "is newer, but the cluster had lost writes before it"),
+        (base(50, -1), "is dated in the future; check that"),
+    ],
+)
+def test_why_a_newer_backup_is_not_the_latest(backup, words):
+    others = [
+        base(50, 1, cluster="test"),
+        base(30, 2, purpose="rescue", cluster_id="c3"),
+    ]
+    (text,) = backups_passed_over(catalog(ARCHIVE, [backup, *others, *BACKUPS]), NEW)
+    assert text.startswith(f"{backup.name} {words}")

@@ -1,0 +1,402 @@
+"""Examples of plans, and the words of each refusal."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage
+from etcdops.recovery.plan.planner import (
+    OTHERS,
+    Plan,
+    Refusal,
+    backup_after,
+    chosen_timeline,
+    describe,
+    plan,
+)
+from etcdops.recovery.plan.recovery_target import (
+    END,
+    AtPoint,
+    AtRevision,
+    AtTime,
+    ChangesSince,
+    EndOfWal,
+    RecoveryPoint,
+)
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store.manifest import CLOCK_SKEW
+from etcdops.remote.runs.typed_times import show
+from tests.unit.recovery.plan.situations import (
+    ARCHIVE,
+    BACKUPS,
+    NEW,
+    OLD,
+    TO_20,
+    TO_30,
+    TO_40,
+    ago,
+    damaged,
+    gap_after,
+    on_hosts,
+    running_at,
+    wal_from,
+)
+from tests.unit.stored_log import ID, base, catalog, file, record
+
+SAFE_AGAIN = "while the cluster runs, inv backup makes it safe again"
+
+
+def refusal(store, target, damage=NO_DAMAGE) -> Refusal:
+    with pytest.raises(Refusal) as caught:
+        plan(store, target, damage)
+    for alternative in caught.value.alternatives:
+        plan(store, alternative, damage)
+    return caught.value
+
+
+def words(why: Refusal) -> tuple[str, str, str]:
+    return why.kind, why.message, why.hint
+
+
+class TestLatest:
+    def test_it_replays_the_archive_from_the_newest_backup(self):
+        store = catalog(ARCHIVE, BACKUPS)
+        end = RecoveryPoint(40, ago(6), 40, is_end=True)
+        assert plan(store, Latest()) == Plan(store.timeline(ID), end, NEW, [TO_40])
+
+    def test_or_from_an_older_one_if_that_is_damaged(self):
+        made = plan(catalog(ARCHIVE, BACKUPS), Latest(), damaged(NEW))
+        assert (made.base, made.segments, made.end.revision) == (OLD, [*ARCHIVE], 40)
+
+    @pytest.mark.parametrize("newest", [base(50, 1), base(None, 1, revision=50)])
+    def test_a_backup_after_the_archive_is_used_as_it_is(self, newest):
+        store = catalog(ARCHIVE, [OLD, newest])
+        made = plan(store, Latest())
+        assert (made.base, made.replays, made.end.time) == (newest, False, ago(1))
+        assert "lacks 10 later" in refusal(store, Latest(), damaged(newest)).message
+
+    def test_an_older_backup_with_the_same_keys_will_do(self):
+        newest = base(32, 1, revision=30)
+        assert plan(catalog([], [NEW, newest]), Latest(), damaged(newest)).base == NEW
+
+    def test_it_never_stops_silently_at_a_gap(self):
+        why = refusal(catalog([TO_20, TO_40], [OLD]), Latest())
+        assert words(why) == (
+            "stored-log-broken",
+            f"the store leads only to revision 20 ({show(ago(8))}), which lacks 20 later"
+            " writes of keys: a segment of the WAL archive is missing",
+            f"{SAFE_AGAIN}; to restore what there is: inv restore --revision=20",
+        )
+        assert why.alternatives == [AtRevision(20)]
+
+    def test_nor_before_entries_that_change_no_key(self):
+        users = replace(TO_40, end=replace(TO_40.end, revision=30))
+        why = refusal(catalog([users], [NEW]), Latest(), damaged(users))
+        assert why.alternatives == [AtRevision(30)]
+
+    def test_a_damaged_segment_without_entries_costs_nothing(self):
+        quiet = file(41, 40, 1)
+        made = plan(catalog([TO_40, quiet], [NEW]), Latest(), damaged(quiet))
+        assert made.end.time == ago(6)
+
+    def test_all_backups_are_damaged(self):
+        why = refusal(catalog(ARCHIVE, BACKUPS), Latest(), damaged(OLD, NEW))
+        hint = f"{SAFE_AGAIN}; {OTHERS}"
+        assert words(why) == ("stored-log-broken", "damage 1; damage 2", hint)
+
+    def test_the_name_of_an_unreadable_manifest_tells_what_is_missing(self):
+        def store(backup):
+            unreadable = ["a record: is bad", f"{backup.document}: is bad"]
+            return catalog(ARCHIVE, BACKUPS, unreadable=unreadable)
+
+        assert "lacks 1 later write " in refusal(store(base(41, 7)), Latest()).message
+        assert plan(store(base(40, 6)), Latest()).end.revision == 40
+        # These may be of another timeline.
+        assert plan(store(base(41, 8)), Latest()).end.revision == 40
+        assert plan(store(base(41, 7)), Latest(ID)).end.revision == 40
+
+    def test_dates_may_contradict_revisions_only_as_far_as_clocks_differ(self):
+        close = base(20, 0, taken=NEW.taken + CLOCK_SKEW)
+        assert plan(catalog([], [NEW, close]), Latest()).base == NEW
+        late = base(20, 6)
+        assert words(refusal(catalog([], [NEW, late]), Latest())) == (
+            "latest-unknown",
+            f"it is unknown which backup is the latest: {late.name} is dated later than"
+            f" {NEW.name}, but has a lower revision, so a clock was wrong",
+            "check the clock of the control machine; or name the backup that you want instead"
+            " of latest: inv snapshot.list",
+        )
+
+    @pytest.mark.parametrize(
+        ("backups", "more", "hint"),
+        [
+            ([], "", "inv backup makes one"),
+            ([base(5, 1, purpose="rescue")], " on timeline c1", OTHERS),
+            (
+                [base(5, 1, cluster="test"), base(5, 1, cluster="dev")],
+                ", only of dev, test",
+                "if one of these is this cluster: inv config cluster.name NAME",
+            ),
+        ],
+    )
+    def test_there_is_no_backup(self, backups, more, hint):
+        why = refusal(catalog([], backups), Latest())
+        assert words(why) == (
+            "no-backup",
+            f"store: has no backup of 'prod'{more}",
+            hint,
+        )
+
+
+def forked(revision: int, *backups, entry: int = 0, **listed):
+    """Timeline c2 has begun five hours ago with this revision of c1."""
+    fork = record(
+        "c2", "restore", ago(5), parent=ID, fork_revision=revision, fork_entry=entry
+    )
+    return catalog(ARCHIVE, [*BACKUPS, *backups], [fork], **listed)
+
+
+class TestAfterARestore:
+    def test_until_its_first_backup_latest_is_the_fork(self):
+        made = plan(forked(25), Latest())
+        assert (made.base, made.end) == (OLD, RecoveryPoint(25, ago(5)))
+
+    def test_if_the_store_does_not_reach_the_fork_it_names_what_there_is(self):
+        why = refusal(forked(45, base(None, 5.5, revision=42)), Latest())
+        assert "lacks 3 later writes" in why.message
+        assert why.alternatives == [AtRevision(42, timeline=ID)]
+        assert refusal(forked(5), Latest()).alternatives == ()
+
+    def test_the_rescue_of_a_restore_is_not_what_it_began_with(self):
+        assert (
+            plan(
+                forked(30, base(35, 5.5, revision=30, purpose="rescue")), Latest()
+            ).base
+            == NEW
+        )
+
+    def test_a_backup_at_the_fork_needs_no_replay(self):
+        store = forked(30)
+        end = RecoveryPoint(30, ago(5))
+        assert plan(store, Latest()) == Plan(
+            store.timeline(ID), end, NEW, replays=False
+        )
+        assert plan(store, Latest(), damaged(NEW)).base == OLD
+
+    def test_unless_users_have_changed_after_that_backup(self):
+        assert not plan(forked(30, entry=NEW.entry), Latest()).replays
+        made = plan(forked(30, entry=NEW.entry + 1), Latest())
+        assert (made.base, made.replays, made.end.entry) == (NEW, True, NEW.entry + 1)
+
+    def test_but_not_one_of_old_hosts_that_came_back(self):
+        assert plan(forked(40, base(40, 1)), Latest()).base == NEW
+
+    def test_the_fork_does_not_stand_in_for_a_damaged_backup(self):
+        own = base(RAISED, 4, cluster_id="c2")
+        assert plan(forked(25, own), Latest()).base == own
+        assert refusal(forked(25, own), Latest(), damaged(own)).message == "damage 1"
+        assert words(refusal(forked(25, unreadable=["bad"]), Latest())) == (
+            "no-backup",
+            "store: has no backup of 'prod' that can be used: bad",
+            f"put a good copy in its place; {OTHERS}",
+        )
+
+    def test_a_time_is_on_the_timeline_that_was_chosen_then(self):
+        store = forked(25, base(RAISED, 5, cluster_id="c2"))
+        assert plan(store, AtTime(ago(6))).end.revision == 40
+        assert plan(store, AtTime(ago(5))).end.revision == RAISED
+        why = refusal(store, AtTime(ago(20)))
+        assert why.alternatives == [AtRevision(10, timeline=ID)]
+
+    def test_later_files_of_the_old_timeline_count_only_if_it_is_named(self):
+        store = forked(25, base(50, 1), base(RAISED, 4, cluster_id="c2"))
+        assert refusal(store, AtRevision(50)).kind == "log-does-not-reach"
+        for target in (Latest(ID), AtRevision(50, timeline=ID)):
+            assert plan(store, target).base == base(50, 1)
+
+    def test_an_unknown_timeline(self):
+        assert words(refusal(forked(25), Latest("c3"))) == (
+            "no-such-timeline",
+            "prod has no timeline 'c3'",
+            "its timelines: c1, c2",
+        )
+        assert refusal(catalog(), Latest("c3")).hint == "its timelines: none"
+
+
+class TestRevisionsAndTimes:
+    @pytest.mark.parametrize(
+        ("revision", "first", "segments", "later"),
+        [(10, OLD, ARCHIVE, OLD), (29, OLD, ARCHIVE, NEW), (40, NEW, [TO_40], None)],
+    )
+    def test_from_the_backup_before_to_the_one_after(
+        self, revision, first, segments, later
+    ):
+        store = catalog(ARCHIVE, BACKUPS)
+        end = RecoveryPoint(revision)
+        expected = Plan(store.timeline(ID), end, first, [*segments], later=later)
+        assert plan(store, AtRevision(revision)) == expected
+
+    def test_a_damaged_backup_is_not_needed_to_compare_with(self):
+        made = plan(catalog(ARCHIVE, BACKUPS), AtRevision(25), damaged(NEW))
+        assert (made.base, made.later) == (OLD, None)
+
+    @pytest.mark.parametrize(("hours", "revision"), [(9, 10), (7.99, 20), (7.98, 30)])
+    def test_both_ends_of_the_window_are_in_it(self, hours, revision):
+        store = catalog([TO_20, file(21, 30, 7.98)], [OLD])
+        assert plan(store, AtTime(ago(hours))).end.revision == revision
+
+    @pytest.mark.parametrize("files", [[], [TO_20]])
+    def test_a_backup_may_have_writes_from_after_its_time(self, files):
+        last = base(30, 7, times=[f"{ago(7.01).isoformat()} 28"], compact_revision=1)
+        assert plan(catalog(files, [OLD, last]), AtTime(ago(7))).end.revision == 28
+
+    @pytest.mark.parametrize("target", [AtRevision(1), AtTime(ago(7.01))])
+    @pytest.mark.parametrize("compacted", [None, 1])
+    def test_without_wal_the_history_of_a_backup_has_the_keys(self, target, compacted):
+        times = [f"{ago(7.02).isoformat()} 1"]
+        backup = base(30, 7, compact_revision=compacted, times=times)
+        made = plan(catalog([], [backup]), target)
+        assert (made.timeline.id, made.end.revision, made.later) == (ID, 1, backup)
+        assert made.no_wal.kind == "no-earlier-backup"
+
+    def test_or_that_of_a_running_member(self):
+        store = on_hosts(catalog([], BACKUPS), running=running_at(50))
+        made = plan(store, AtRevision(45))
+        assert (made.later, made.no_wal.kind) == (None, "log-does-not-reach")
+
+    def test_a_backup_from_before_a_rollback_is_not_compared_with(self):
+        timeline = Timeline(ID, BACKUPS, rolled_back=NEW.taken)
+        assert backup_after(Coverage(timeline, NO_DAMAGE), 5) == NEW
+
+    def test_the_wal_of_a_new_cluster_needs_no_backup(self):
+        store = on_hosts(catalog([], BACKUPS), wals=wal_from(0))
+        made = plan(store, AtRevision(5))
+        assert (made.base, made.no_wal, made.later) == (None, None, OLD)
+        why = refusal(store, AtRevision(5), gap_after(3, 10))
+        assert (
+            why.message
+            == "no WAL leads from the beginning of the cluster to revision 5: a gap"
+        )
+
+    def test_a_revision_in_a_gap(self):
+        why = refusal(catalog(ARCHIVE, BACKUPS), AtRevision(25), damaged(TO_30, TO_40))
+        assert words(why) == (
+            "log-does-not-reach",
+            f"no WAL leads from {OLD.name} to revision 25: damage 1; damage 2",
+            f"{OTHERS}; the nearest in the store: --revision=20 and --revision=30",
+        )
+
+    def test_a_revision_before_all_backups(self):
+        assert words(refusal(catalog(ARCHIVE, BACKUPS), AtRevision(5))) == (
+            "no-earlier-backup",
+            "no usable backup is from before revision 5, and no WAL goes back to the"
+            " beginning of the cluster: no host has that WAL",
+            f"{OTHERS}; the nearest in the store: --revision=10",
+        )
+
+    def test_a_revision_after_all_backups(self):
+        why = refusal(catalog([], BACKUPS), AtRevision(31))
+        assert (why.kind, why.alternatives) == (
+            "revision-not-in-history",
+            [AtRevision(30)],
+        )
+
+    def test_a_silent_host_is_not_said_to_have_nothing(self):
+        store = replace(catalog(), silent=["a", "b"])
+        maybe = "the WAL may be on a, b, which did not answer"
+        assert words(refusal(store, AtRevision(5))) == (
+            "no-later-backup",
+            f"store: has no backup of 'prod', and {maybe}",
+            "inv status",
+        )
+        timeline = Timeline(ID)
+        for target in (
+            AtPoint(timeline, RecoveryPoint(5)),
+            ChangesSince(timeline, 1, 5, 5),
+            EndOfWal(timeline),
+        ):
+            assert refusal(store, target).message.endswith(maybe)
+
+
+def in_doubt(*files):
+    """A store without records, in which c2 has run beside c1 for an hour."""
+    other = [base(15, 8, cluster_id="c2"), base(25, 7, cluster_id="c2")]
+    return catalog([*ARCHIVE, *files], [*BACKUPS, *other])
+
+
+class TestInDoubt:
+    def test_both_timelines_are_named(self):
+        assert words(refusal(in_doubt(), AtRevision(25))) == (
+            "timeline-unknown",
+            "it is unknown which timeline is meant: c2 (stored up to revision 25 at"
+            f" {show(ago(7))}) or c1 (stored up to revision 40 at {show(ago(6))})",
+            "choose one: inv restore --revision=25 --timeline=c2; or inv restore"
+            " --revision=25 --timeline=c1",
+        )
+
+    @pytest.mark.parametrize("target", [AtRevision(40), AtTime(ago(9)), AtTime(ago(6))])
+    def test_what_only_one_of_them_spans_is_not_in_doubt(self, target):
+        assert plan(in_doubt(), target).timeline.id == ID
+
+    @pytest.mark.parametrize("target", [AtRevision(20), AtTime(ago(8))])
+    def test_a_missing_file_does_not_choose_the_other_timeline(self, target):
+        why = refusal(in_doubt(), target)
+        assert why.alternatives == [replace(target, timeline=ID)]
+
+    def test_only_commands_that_work_are_named(self):
+        store = in_doubt()
+        assert refusal(store, Latest(), damaged(TO_40)).alternatives == [Latest("c2")]
+        assert refusal(store, Latest(), damaged(*store.own_backups)).hint == OTHERS
+
+    def test_backups_without_an_id(self):
+        store = catalog([], [base(5, 9, cluster_id=""), NEW])
+        assert refusal(store, Latest()).alternatives == [Latest(ID)]
+
+    def test_a_cluster_that_nobody_chose_is_used_only_if_it_is_named(self):
+        store = on_hosts(catalog([], BACKUPS), "c2", running=running_at(90))
+        why = refusal(store, AtRevision(80))
+        assert why.message.endswith(" or c2 (without a backup)")
+        assert why.alternatives == [AtRevision(80, timeline="c2")]
+
+    def test_a_timeline_is_described_by_its_last_write(self):
+        timeline = Timeline(ID, [base(None, 1, revision=50)], ARCHIVE)
+        assert describe(timeline) == f"c1 (stored up to revision 50 at {show(ago(1))})"
+
+
+class TestOtherTargets:
+    @pytest.mark.parametrize(
+        ("after", "files", "first"),
+        [(29, ARCHIVE, OLD), (30, ARCHIVE, NEW), (5, ARCHIVE, OLD), (15, [TO_40], NEW)],
+    )
+    def test_changes_are_read_from_as_early_as_needed_and_possible(
+        self, after, files, first
+    ):
+        made = plan(
+            catalog(), ChangesSince(Timeline(ID, BACKUPS, files), after, 35, 40)
+        )
+        assert (made.base, made.end) == (first, RecoveryPoint(40))
+
+    @pytest.mark.parametrize(("files", "before"), [([TO_40], 30), ([], END)])
+    def test_but_not_from_a_backup_that_adds_none(self, files, before):
+        target = ChangesSince(Timeline(ID, BACKUPS, files), 5, before, END)
+        assert "is from before its end, " in refusal(catalog(), target).message
+
+    def test_the_end_of_the_wal(self):
+        target = EndOfWal(Timeline(ID, BACKUPS, ARCHIVE))
+        made = plan(catalog(), target)
+        assert (made.base, made.end) == (NEW, RecoveryPoint(END))
+        assert plan(catalog(), target, damaged(NEW)).base == OLD
+
+
+@pytest.mark.parametrize("target", [Latest(), AtRevision(35)])
+def test_a_refusal_names_at_most_three_damaged_files(target):
+    why = refusal(catalog(ARCHIVE, BACKUPS), target, damaged(NEW, *ARCHIVE))
+    assert why.message.endswith(": damage 1; damage 2; damage 3")
+
+
+def test_an_empty_store_has_a_timeline_without_an_id():
+    assert chosen_timeline(catalog()) == Timeline("")

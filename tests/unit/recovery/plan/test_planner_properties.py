@@ -1,0 +1,181 @@
+"""What holds for every plan, whatever has happened to the cluster and its store."""
+
+from __future__ import annotations
+
+import sys
+from datetime import timedelta
+
+from hypothesis import assume, given
+from hypothesis import strategies as st
+
+from etcdops.config.settings import KeepSection
+from etcdops.recovery.plan.coverage import NO_DAMAGE
+from etcdops.recovery.plan.left_out import writes_left_out
+from etcdops.recovery.plan.planner import Plan, Refusal, plan
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
+from etcdops.recovery.plan.recovery_window import stored_window
+from etcdops.recovery.repository.retention import retention_of
+from etcdops.recovery.snapshots.stored import Latest
+from tests.unit.recovery.plan.model import STEP, World, worlds
+from tests.unit.stored_log import THERE
+
+
+def targets(world: World) -> list:
+    """`latest`, and some times and revisions of every cluster."""
+    times = [AtTime(file.end.time) for file in world.segments[::2]]
+    revisions = [AtRevision(one.revision) for one in world.clusters.values()]
+    return [Latest(), *times, *revisions]
+
+
+def results(world: World, wanted: list, **folder) -> list[Plan | Refusal]:
+    catalog = world.catalog(**folder)
+    made = []
+    for target in wanted:
+        try:
+            made.append(plan(catalog, target, world.damage))
+        except Refusal as refusal:
+            made.append(refusal)
+    return made
+
+
+def choices(world: World, wanted: list, **folder) -> list:
+    return [
+        (one.timeline.id, one.base, one.end) if isinstance(one, Plan) else one.kind
+        for one in results(world, wanted, **folder)
+    ]
+
+
+@given(worlds)
+def test_a_plan_gives_the_keys_that_the_cluster_had(world):
+    for one in results(world, targets(world)):
+        if isinstance(one, Plan):
+            expected = world.clusters[one.timeline.id].keys_at(one.end.revision)
+            assert world.replay(one) == expected
+
+
+@given(worlds)
+def test_latest_goes_as_far_as_any_backup_leads_and_reports_the_rest(world):
+    (latest,) = results(world, [Latest()])
+    id_ = world.chosen.id
+    stored = max(
+        [backup.revision for backup in world.backups if backup.cluster_id == id_]
+        + [file.end.revision for file in world.segments if file.cluster_id == id_]
+    )
+    furthest = max(world.reachable(), default=None)
+    if furthest == stored:
+        assert (latest.timeline.id, latest.end.revision) == (id_, stored)
+    elif furthest:
+        assert [one.revision for one in latest.alternatives] == [furthest]
+        assert f"lacks {stored - furthest} later write" in latest.message
+        reasons = writes_left_out(world.catalog(), id_, furthest, world.damage)
+        assert any(f"out {stored - furthest} stored" in one.text for one in reasons)
+    else:
+        assert latest.kind == "stored-log-broken"
+
+
+@given(worlds)
+def test_the_folder_does_not_matter(world):
+    wanted = targets(world)
+    assert choices(world, wanted) == choices(world, wanted, address=THERE)
+
+
+def stores_more(world: World) -> list:
+    """Returns targets that only the new files have."""
+    world.archive(1)
+    world.back_up(0)
+    world.archive(1)
+    return [AtTime(world.now), AtRevision(world.running.revision)]
+
+
+def is_without_effect(world: World) -> bool:
+    before = [*world.segments], [*world.backups]
+    wanted = [*targets(world), *stores_more(world)]
+    after = choices(world, wanted)
+    world.segments, world.backups = before
+    return after == choices(world, wanted)
+
+
+@given(worlds)
+def test_later_files_of_a_replaced_timeline_change_no_plan(world):
+    old = world.chosen
+    world.restore(0)
+    world.running = old
+    assert is_without_effect(world)
+
+
+@given(worlds)
+def test_a_timeline_that_nobody_chose_changes_no_plan(world):
+    wanted = targets(world)
+    before = choices(world, wanted)
+    world.deploy(0)
+    assert choices(world, wanted) == before
+    assert is_without_effect(world)
+
+
+@given(worlds)
+def test_each_time_that_status_shows_has_a_plan_and_the_last_is_latest(world):
+    window = stored_window(world.catalog(), world.damage)
+    times = [AtTime(time) for a, z in window for time in (a, a + (z - a) / 2, z)]
+    *shown, latest = results(world, [*times, Latest()])
+    assert all(isinstance(one, Plan) and not one.no_wal for one in shown), shown
+    if shown and isinstance(latest, Plan) and latest.end.time == window[-1][1]:
+        assert world.replay(shown[-1]) == world.replay(latest)
+
+
+@given(worlds)
+def test_every_target_in_a_refusal_has_a_plan(world):
+    for one in results(world, [*targets(world), AtTime(world.now + STEP)]):
+        for target in getattr(one, "alternatives", ()):
+            assert world.replay(plan(world.catalog(), target, world.damage)) is not None
+
+
+@given(worlds, st.randoms(use_true_random=True))
+def test_the_order_of_the_listing_does_not_matter(world, chance):
+    wanted = targets(world)
+    before = choices(world, wanted)
+    for files in (world.backups, world.segments, world.records):
+        chance.shuffle(files)
+    assert choices(world, wanted) == before
+
+
+def test_the_work_grows_about_as_the_store_does():
+    def calls(backups: int) -> int:
+        world = World()
+        for _ in range(backups):
+            world.archive(1)
+            world.back_up(0)
+        wanted = [Latest(), AtTime(world.now - backups * STEP), AtRevision(backups)]
+        counted = []
+        sys.setprofile(lambda *_: counted.append(None))
+        try:
+            assert all(isinstance(one, Plan) for one in results(world, wanted))
+            keep = KeepSection(last=1)
+            retention_of(world.catalog(), NO_DAMAGE, keep, STEP * backups, world.now)
+        finally:
+            sys.setprofile(None)
+        return len(counted)
+
+    assert calls(400) < 5 * calls(100)
+
+
+@given(worlds, st.none() | st.integers(1, 20))
+def test_retention_takes_nothing_from_latest_or_from_the_time_that_is_kept(
+    world, steps
+):
+    """Without a time to keep, as on a machine that lacks the setting, all counts."""
+    world.damaged.clear()
+    keep = steps and steps * STEP
+    since = world.now - (keep or timedelta(days=2))
+    window = stored_window(world.catalog())
+    times = [time for span in window for time in span if time >= since]
+    wanted = [Latest(), *map(AtTime, times)]
+    before = results(world, wanted)
+    assume(isinstance(before[0], Plan))
+    keys = [*map(world.replay, before)]
+    rule = KeepSection(last=1)
+    retention = retention_of(world.catalog(), NO_DAMAGE, rule, keep, world.now)
+    for backup in retention.expired_backups:
+        world.backups.remove(backup)
+    for file in retention.expired_segments:
+        world.segments.remove(file)
+    assert [*map(world.replay, results(world, wanted))] == keys

@@ -1,0 +1,302 @@
+"""Which revision a time or a number stands for, and what is refused."""
+
+from __future__ import annotations
+
+import time
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, parse_wanted
+from etcdops.recovery.store.revision_times import (
+    completed,
+    recorded,
+    recorded_by_members,
+    time_of,
+)
+from etcdops.remote.runs.run import Run
+from tests.unit.fleet import Answering
+from tests.unit.snapshots import manifest
+
+NOW = datetime(2026, 12, 20, 13, 45, tzinfo=UTC)  # 14:45 in Berlin
+
+
+@pytest.fixture(autouse=True)
+def berlin(monkeypatch):
+    monkeypatch.setenv("TZ", "Europe/Berlin")
+    time.tzset()
+    yield
+    monkeypatch.undo()
+    time.tzset()
+
+
+@pytest.mark.parametrize(
+    ("at", "revision", "message"),
+    [
+        ("14:31", "5", "exclude each other"),
+        ("", None, "is a time, not ''"),  # of a script that has set no time
+        (None, "", "is the number of a revision"),
+        ("half past two", None, "is a time, not 'half past two'"),
+        ("14", None, "is a time"),
+        ("25:00", None, "is a time"),
+        ("14:31 Nowhere/Here", None, "is a time"),
+        ("14:31 ../../etc/passwd", None, "is a time"),
+        ("2026-12-20 15:00", None, "is in the future"),
+        ("2026-10-25 02:30", None, "the clocks were changed"),
+        ("2026-03-29 02:30", None, "the clocks were changed"),
+        ("999999d", None, "is a time"),
+        (None, "0", "is the number of a revision"),
+        (None, "-5", "is the number of a revision"),
+        (None, "latest", "is the number of a revision"),
+    ],
+)
+def test_no_time_and_no_revision(at, revision, message, monkeypatch):
+    run = Run(Path("config.yaml"), _fleet=Answering({}))
+    monkeypatch.setattr(run, "now", lambda: NOW)
+    with pytest.raises(UsageError, match=message):
+        parse_wanted(run, None, at, revision)
+
+
+def moments(times: str, **more):
+    """What a backup of 14:00 UTC records: ``times`` are MINUTE/REVISION."""
+    lines = [f"2026-12-20T13:{time.replace('/', ':00Z ')}" for time in times.split()]
+    return recorded(
+        manifest(
+            taken=datetime(2026, 12, 20, 14, tzinfo=UTC),
+            revision=900,
+            times=lines,
+            **more,
+        )
+    )
+
+
+# The records; the time asked for; the oldest revision in the history; the result, or a
+# part of the refusal
+CASES = {
+    "between two records": ("30/100 31/110 32/120", "13:31:40", 1, 110),
+    "at a record": ("30/100 31/110 32/120", "13:31:00", 1, 110),
+    "before the first record": (
+        "30/100 31/110",
+        "13:29:59",
+        1,
+        "the nearest known is revision 100 at",
+    ),
+    "after the backup": (
+        "58/100 59/110",
+        "14:00:01",
+        1,
+        "the nearest known is revision 900 at",
+    ),
+    "when the backup was begun": ("58/100 59/110", "14:00:00", 1, 110),
+    "when it was begun, and there is no record": ("", "14:00:00", 1, 900),
+    "a member was down": (
+        "30/100 50/110",
+        "13:40:00",
+        1,
+        "revision 100 at .* and revision 110 at",
+    ),
+    "right after its last record": ("30/100 50/110", "13:33:00", 1, 100),
+    "it was down, and nothing was written": ("30/100 50/100", "13:40:00", 1, 100),
+    "compacted": (
+        "30/100 31/110 32/120",
+        "13:30:30",
+        105,
+        "revision 100 at .* .compacted since.",
+    ),
+    "a clock went back, and it is known when": (
+        "30/100 31/110 20/120 21/130",
+        "13:20:30",
+        1,
+        120,
+    ),
+    "a clock went back": (
+        "20/100 21/110 20/120 21/130",
+        "13:20:30",
+        1,
+        "it is unknown which revision the cluster had at",
+    ),
+    "an incomplete line": ("30/100 31/ 32/120", "13:30:30", 1, 100),
+}
+
+
+@pytest.mark.parametrize(
+    ("times", "at", "oldest", "expected"), CASES.values(), ids=CASES
+)
+def test_the_revision_at_a_time(times, at, oldest, expected):
+    known = moments(times)
+    wanted = datetime.fromisoformat(f"2026-12-20T{at}Z")
+    if isinstance(expected, int):
+        assert AtTime(wanted).choose(known, oldest, 900).revision == expected
+        return
+    with pytest.raises(Refused, match=expected) as refused:
+        AtTime(wanted).choose(known, oldest, 900)
+    assert "--revision" in refused.value.hint
+
+
+def test_a_snapshot_without_times():
+    with pytest.raises(Refused, match="no time is known of this snapshot"):
+        AtTime(NOW).choose([], 1, 900)
+
+
+def test_a_revision():
+    known = moments("30/100 31/110")
+    assert AtRevision(105).choose(known, 100, 900).revision == 105
+    for outside in (99, 901):
+        with pytest.raises(
+            OpsError,
+            match=r"has the revisions 100 to 900 \(2026-12-20 14:30:00 CET to ",
+        ):
+            AtRevision(outside).choose(known, 100, 900)
+
+
+def test_it_says_how_exact_a_time_is():
+    known = moments("30/100 31/110")
+    wanted = datetime(2026, 12, 20, 13, 30, 53, tzinfo=UTC)
+    said = (
+        "revision 100 (as it was at 2026-12-20 14:30:00 CET, 53 s before the time asked"
+        " for)"
+    )
+    assert AtTime(wanted).choose(known, 1, 900).words == said
+    assert time_of(105, known) == datetime(2026, 12, 20, 13, 31, tzinfo=UTC)
+    assert time_of(901, known) is None
+
+
+def test_older_backups_are_known_times_as_well():
+    new = manifest(revision=900, times=[f"{NOW:%FT%TZ} 800"])
+    others = [
+        manifest(age=timedelta(hours=30), revision=300),
+        # its date comes from another clock
+        manifest(age=timedelta(hours=30), revision=850),
+        manifest(age=timedelta(hours=30), revision=200, cluster_id="b"),
+    ]
+    assert [moment.revision for moment in recorded(new, others)] == [300, 800, 900]
+
+
+def test_records_of_other_backups_fill_a_gap() -> None:
+    """The member that made it was down from 13:31 to 13:50.
+
+    Nobody wrote from 13:40 on.
+    """
+    complete = [
+        f"2026-12-20T13:{minute}:20Z {min(minute, 40)}" for minute in range(10, 60)
+    ]
+    own = [
+        line.replace(":20Z", ":00Z")
+        for line in complete
+        if not 31 <= int(line[14:16]) < 50
+    ]
+    taken = datetime(2026, 12, 20, 14, tzinfo=UTC)
+    known = recorded(
+        manifest(taken=taken, revision=90, times=own),
+        [manifest(revision=80, times=complete)],
+    )
+    assert known == sorted(known, key=lambda moment: moment.time)
+    # only where there is a gap does the clock of the other one count
+    for minute in range(12, 60):
+        wanted = datetime(2026, 12, 20, 13, minute, 10, tzinfo=UTC)
+        assert AtTime(wanted).choose(known, 1, 90).revision == min(
+            minute - (31 <= minute < 50), 40
+        )
+
+
+def test_a_backup_proves_its_revision_to_one_from_a_member_that_was_down() -> None:
+    taken = datetime(2026, 12, 20, 13, 40, 57, tzinfo=UTC)
+    proof = manifest(taken=taken, revision=16, times=["2026-12-20T13:40:01Z 11"])
+    times = ["2026-12-20T13:39:01Z 5", "2026-12-20T13:40:01Z 11"]
+    new = manifest(taken=taken + timedelta(minutes=2), revision=17, times=times)
+    assert (
+        AtTime(taken + timedelta(seconds=90))
+        .choose(recorded(new, [proof]), 1, 17)
+        .revision
+        == 16
+    )
+
+
+def test_each_backup_fills_what_the_others_lack() -> None:
+    """The backup is from a new member.
+
+    Of two others, each was off for a while, and one backup took long.
+    """
+    day = datetime(2026, 12, 20, tzinfo=UTC)
+    lines = {
+        minute: f"2026-12-20T12:{minute:02}:00Z {100 + minute}" for minute in range(60)
+    }
+    first = manifest(
+        taken=day.replace(hour=12, minute=55),
+        revision=157,
+        times=[*lines.values()][40:],
+    )
+    second = manifest(
+        taken=day.replace(hour=12, minute=30),
+        revision=130,
+        times=[*lines.values()][:32],
+    )
+    known = recorded(
+        manifest(taken=day.replace(hour=13), revision=170, times=[]), [first, second]
+    )
+    for minute in (*range(32), *range(40, 60)):
+        assert (
+            AtTime(day.replace(hour=12, minute=minute, second=9))
+            .choose(known, 1, 170)
+            .revision
+            == 100 + minute
+        )
+
+
+def test_what_was_written_right_after_a_backup_had_begun_is_not_from_before() -> None:
+    """It is in the snapshot.
+
+    So the time of a backup counts only if the backup has no records.
+    """
+    begun = datetime(2026, 12, 20, 14, tzinfo=UTC)
+    old = manifest(taken=begun, revision=108, times=["2026-12-20T13:59:30Z 100"])
+    new = manifest(
+        taken=begun + timedelta(hours=1),
+        revision=200,
+        times=["2026-12-20T14:30:00Z 150"],
+    )
+    assert (
+        AtTime(begun + timedelta(seconds=2))
+        .choose(recorded(new, [old]), 1, 200)
+        .revision
+        == 100
+    )
+
+
+def test_a_backup_of_a_new_member_has_the_records_of_the_others_before_it_came() -> (
+    None
+):
+    own = ["2026-12-20T13:10:00Z 50", "2026-12-20T13:11:00Z 60"]
+    new = manifest(
+        revision=70, taken=datetime(2026, 12, 20, 13, 11, 30, tzinfo=UTC), times=own
+    )
+    others = [
+        "2026-12-20T13:08:59Z 40\n2026-12-20T13:09:59Z 45\n2026-12-20T13:10:59Z 58\n",
+        "",
+        "damaged",
+    ]
+    assert completed(new, others) == (
+        "2026-12-20T13:08:59Z 40",
+        "2026-12-20T13:09:59Z 45",
+        *own,
+    )
+    assert completed(new, []) == tuple(own)
+
+
+def test_what_members_have_recorded_together():
+    """One was down for some minutes, and another came later."""
+    lines = [f"2026-12-20T13:{minute}:00Z {minute}" for minute in range(10, 20)]
+    known = recorded_by_members(
+        ["\n".join([*lines[:2], *lines[6:]]), "\n".join(lines[3:]), ""]
+    )
+    assert [moment.revision for moment in known] == [10, 11, *range(13, 20)]
+
+
+def test_a_record_may_tell_the_entry_of_the_log():
+    known = recorded_by_members(
+        ["2026-12-20T13:10:00Z 5 70\n2026-12-20T13:11:00Z 5 72"]
+    )
+    wanted = AtTime(datetime(2026, 12, 20, 13, 10, 30, tzinfo=UTC))
+    assert wanted.choose(known, 1, 9).entry == 70

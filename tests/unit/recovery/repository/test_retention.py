@@ -1,0 +1,286 @@
+"""What is deleted of the WAL archive, and which backups it keeps and asks for."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from etcdops.config.settings import KeepSection
+from etcdops.errors import Reason
+from etcdops.recovery.plan.coverage import NO_DAMAGE, Damage
+from etcdops.recovery.repository.retention import (
+    LONGEST_WAL,
+    Retention,
+    retention_of,
+    why_backup_is_due,
+)
+from etcdops.recovery.store.archive.file_names import ranges_of
+from etcdops.recovery.store.key_fit import OTHER_RECIPIENTS, KeyFit
+from tests.unit.recovery.plan.situations import (
+    ARCHIVE,
+    BACKUPS,
+    NEW,
+    OLD,
+    TO_20,
+    TO_30,
+    TO_40,
+    ago,
+    damaged,
+)
+from tests.unit.snapshots import NOW
+from tests.unit.stored_log import HOUR, ID, THERE, base, catalog, file, record
+
+KEEP = 48 * HOUR
+
+
+def hourly(hours: int, size: int = 100) -> list:
+    """Ten entries in each of the last hours."""
+    return [
+        file(10 * hour + 1, 10 * hour + 10, hours - hour - 1, size=size)
+        for hour in range(hours)
+    ]
+
+
+def backup_at(hour: int, hours: int):
+    return base(10 * hour, hours - hour)
+
+
+def retain(files, backups, records=(), keep=KEEP, now=NOW):
+    store = catalog(files, backups, records)
+    return retention_of(store, NO_DAMAGE, KeepSection(last=1), keep, now)
+
+
+def kept_entries(retention, backups) -> list[int]:
+    return [one.entry for one in backups if one not in retention.expired_backups]
+
+
+def test_the_log_stays_from_the_last_backup_before_the_time_that_is_kept() -> None:
+    backups = [backup_at(hour, 100) for hour in range(0, 100, 6)]
+    retention = retain(hourly(100), backups)
+    assert kept_entries(retention, backups) == [480, 720, 960]
+    assert max(one.end.entry for one in retention.expired_segments) == 470
+    assert [one.entry for one in retention.successors] == [960, 480]
+
+
+def test_a_machine_without_the_setting_keeps_the_archive_and_its_backups() -> None:
+    backups = [backup_at(hour, 100) for hour in range(0, 100, 6)]
+    retention = retain(hourly(100), backups, keep=None)
+    assert kept_entries(retention, backups) == [0, 240, 480, 720, 960]
+    assert retention.expired_segments == []
+
+
+def test_backups_stay_where_the_log_between_them_is_long() -> None:
+    backups = [backup_at(hour, 10) for hour in range(10)]
+    retention = retain(hourly(10, LONGEST_WAL // 4), backups)
+    assert kept_entries(retention, backups) == [0, 40, 80, 90]
+
+
+def test_after_a_disaster_the_log_does_not_run_out() -> None:
+    backups = [backup_at(0, 10), backup_at(9, 10)]
+    assert retain(hourly(10), backups, now=NOW + 1000 * HOUR).expired_segments == []
+
+
+def test_the_log_from_before_a_restore_goes_when_its_time_is_over() -> None:
+    old = file(11, 20, 49, cluster_id="c0")
+    backups = [base(10, 50, cluster_id="c0"), backup_at(0, 10)]
+    restored = record(ID, "restore", NOW - 11 * HOUR, parent="c0")
+    assert retain([old, *hourly(10)], backups, [restored]).expired_segments == [old]
+
+
+def test_backups_of_an_empty_cluster_push_nothing_out() -> None:
+    backups = [
+        base(10, 5),
+        base(20, 4),
+        base(1, 2, cluster_id="c2"),
+        base(2, 1, cluster_id="c2"),
+    ]
+    store = catalog([], backups, [record("c2", "deploy", NOW - 3 * HOUR)])
+    retention = retention_of(store, NO_DAMAGE, KeepSection(last=2), None, NOW)
+    assert retention.expired_backups == []
+
+
+@pytest.mark.parametrize(
+    ("files", "unreadable", "damage"),
+    [
+        (hourly(100), ["a.json: is not a manifest"], NO_DAMAGE),
+        (hourly(100), [], Damage({"a": "is damaged"})),
+        (hourly(100)[:97] + hourly(100)[98:], [], NO_DAMAGE),
+    ],
+)
+def test_nothing_is_deleted_on_a_doubt(files, unreadable, damage) -> None:
+    backups = [backup_at(hour, 100) for hour in range(0, 100, 6)]
+    store = catalog(files, backups, unreadable=unreadable)
+    retention = retention_of(store, damage, KeepSection(last=1), KEEP, NOW)
+    assert retention.doubt
+    assert not retention.expired_backups and not retention.expired_segments
+
+
+@given(st.sets(st.integers(0, 99)), st.sets(st.integers(0, 99), max_size=3))
+def test_pruning_takes_no_moment_of_the_time_that_is_kept(taken, lost) -> None:
+    def reached(files, backups) -> set[int]:
+        return {
+            entry
+            for stretch in ranges_of(files, backups)
+            for backup in stretch.bases[:1]
+            for entry in range(max(backup.entry, 520), stretch.end.entry + 1)
+        }
+
+    files = [one for hour, one in enumerate(hourly(100)) if hour not in lost]
+    backups = [backup_at(hour, 100) for hour in taken]
+    retention = retain(files, backups)
+    left = (
+        {*files} - {*retention.expired_segments},
+        {*backups} - {*retention.expired_backups},
+    )
+    assert reached(*left) == reached(files, backups)
+
+
+@pytest.mark.parametrize(
+    ("entry", "size", "version", "words"),
+    [
+        (0, 100, "3.6.18", ""),
+        (None, 100, "3.6.16", "leads only to revision 0"),
+        (0, 100, "3.7.4", "is of etcd 3.6.16"),
+        (0, LONGEST_WAL // 10, "3.6.16", "is long"),
+        (10, LONGEST_WAL // 10, "3.6.16", ""),
+    ],
+)
+def test_when_the_log_needs_a_backup(entry, size, version, words) -> None:
+    backups = [base(entry, 10)]
+    why = why_backup_is_due(catalog(hourly(10, size), backups), NO_DAMAGE, ID, version)
+    assert words in why
+    assert bool(why) == bool(words)
+
+
+def test_a_quiet_log_gets_backups_too_or_none_of_it_could_be_deleted() -> None:
+    backups = [backup_at(0, 31)]
+    assert why_backup_is_due(catalog(hourly(31), backups), NO_DAMAGE, ID, "3.6.16")
+
+
+@pytest.mark.parametrize(
+    ("files", "backups", "why"),
+    [
+        ([file(11, 20, 0)], [base(10, 30)], ""),
+        ([file(11, 20, 0)], [base(10, 31)], "the WAL since the newest backup is long"),
+        ([], [base(None, 1)], "no backup leads into the WAL archive"),
+        ([], [NEW, base(20, 1)], ""),  # another one would not correct the dates
+        ([], [NEW, base(20, 1, cluster_id="c2")], ""),
+    ],
+)
+def test_why_a_backup_is_due(files, backups, why) -> None:
+    assert why_backup_is_due(catalog(files, backups), NO_DAMAGE, ID, "3.6.16") == why
+
+
+def test_a_backup_is_due_after_damage_and_after_a_restore() -> None:
+    fork = record("c2", "restore", NOW, parent=ID, fork_revision=30)
+    store = catalog(ARCHIVE, BACKUPS, [fork])
+    assert "damage 1" in why_backup_is_due(store, damaged(TO_40), ID, "3.6.16")
+    assert "no backup leads" in why_backup_is_due(store, NO_DAMAGE, "c2", "3.6.16")
+
+
+def test_a_backup_is_due_if_the_newest_manifest_cannot_be_read():
+    unreadable = [f"{base(41, 7).document}: is bad"]
+    store = catalog(ARCHIVE, BACKUPS, unreadable=unreadable)
+    assert "lacks 1 later write" in why_backup_is_due(store, NO_DAMAGE, ID)
+
+
+@pytest.mark.parametrize(
+    ("backups", "words"), [([], "has no backup"), ([base(None, 1)], "no backup leads")]
+)
+def test_only_the_archiver_asks_for_a_backup_under_the_wal(backups, words):
+    store = catalog([], backups)
+    assert why_backup_is_due(store, NO_DAMAGE, ID) == ""
+    assert words in why_backup_is_due(store, NO_DAMAGE, ID, "3.6.16")
+
+
+def test_nothing_is_said_of_an_empty_store_or_deleted_of_another_cluster() -> None:
+    for store in (
+        catalog(records=[record(ID, "deploy", NOW)]),
+        catalog(ARCHIVE, BACKUPS, address=THERE),
+    ):
+        retention = retention_of(store, NO_DAMAGE, KeepSection(last=1), HOUR, NOW)
+        assert retention == Retention()
+
+
+def test_each_backup_that_stays_has_a_reason() -> None:
+    middle, spare = base(20, 8), base(15, 8.5)
+    fork = record("c2", "restore", NOW, parent=ID, fork_revision=25)
+    retention = retain(ARCHIVE, [*BACKUPS, middle, spare], [fork])
+    assert retention == Retention(
+        kept={
+            OLD.name: "the WAL archive leads on from it",
+            middle.name: "restore latest needs it",
+            NEW.name: "one of the newest 1",
+        },
+        expired_backups=[spare],
+        expired_segments=[],
+        successors=[middle, NEW],
+    )
+
+
+@pytest.mark.parametrize(
+    ("hours", "segments", "backups"), [(1, [TO_20], [OLD]), (1.01, [], [])]
+)
+def test_a_backup_right_at_the_beginning_of_the_window_is_enough(
+    hours, segments, backups
+) -> None:
+    retention = retain(ARCHIVE, BACKUPS, keep=hours * HOUR)
+    assert retention.expired_segments == segments
+    assert retention.expired_backups == backups
+
+
+def test_a_segment_from_the_future_does_not_move_the_window() -> None:
+    files = [*ARCHIVE, file(41, 50, -999)]
+    assert retain(files, BACKUPS).expired_segments == []
+
+
+def test_the_segments_up_to_a_fork_stay_until_the_new_timeline_has_a_backup() -> None:
+    fork = record("c2", "restore", NOW, parent=ID, fork_revision=15)
+    assert retain(ARCHIVE, BACKUPS, [fork], keep=HOUR).expired_segments == []
+
+
+@pytest.mark.parametrize(
+    ("hours", "backups", "expired"),
+    [(7, [OLD], []), (6.9, [OLD], [TO_20, TO_30]), (7, [], [TO_20])],
+)
+def test_the_wal_before_a_gap(hours, backups, expired) -> None:
+    files = [TO_20, TO_30, file(51, 60, 0)]
+    retention = retain(files, [*backups, base(50, 1)], keep=hours * HOUR)
+    assert retention.expired_segments == expired
+
+
+@pytest.mark.parametrize(("hours", "goes"), [(7, False), (5, True)])
+def test_the_mark_of_lost_writes_goes_only_with_the_last_segment(hours, goes) -> None:
+    old = [TO_40, file(41, 40, 6, kind="stop", size=0)]
+    files = [*old, file(6, 9, 0, cluster_id="c2")]
+    backups = [NEW, base(5, 1, cluster_id="c2")]
+    retention = retain(files, backups, [record("c2", "restore", ago(2))], hours * HOUR)
+    assert retention.expired_segments == (old if goes else [])
+
+
+def test_backups_that_are_twenty_hours_apart_stay() -> None:
+    backups = [backup_at(hour, 22) for hour in (0, 19, 20, 22)]
+    assert kept_entries(retain(hourly(22), backups), backups) == [0, 200, 220]
+
+
+@pytest.mark.parametrize(
+    ("keys", "why"),
+    [
+        (KeyFit(("age1new",)), OTHER_RECIPIENTS),
+        (KeyFit(("age1old",), None, [NEW.name]), "damage 1"),
+        (KeyFit(("age1old",), Reason("wrong identity"), [NEW.name]), ""),
+    ],
+)
+def test_a_backup_is_due_for_a_new_key_unless_it_would_not_help(keys, why) -> None:
+    newest = base(30, 7, encrypted=True, recipients=["age1old"])
+    store = catalog([], [OLD, base(20, 8), newest])
+    store = replace(store, listing=replace(store.listing, keys=keys))
+    assert why_backup_is_due(store, damaged(NEW), ID, "3.6.16").split(": ")[-1] == why
+
+
+def test_a_window_without_an_archive_and_an_archive_without_a_window() -> None:
+    assert retain([], BACKUPS).expired_backups == [OLD]
+    assert retain(ARCHIVE, [NEW], keep=None).expired_segments == []

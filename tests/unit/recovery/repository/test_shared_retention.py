@@ -1,0 +1,39 @@
+"""A machine with shorter settings deletes nothing that another one keeps."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.config.settings import KeepSection
+from etcdops.recovery.repository.expire import retention_here
+from etcdops.recovery.store.retention_settings import RetentionSettings
+from tests.unit.snapshots import NOW, config
+from tests.unit.stored_log import HOUR, base, catalog, file
+
+LONG = {"keep": {"last": 9}, "continuous": {"keep": "7d"}}
+SHORT = {"keep": {"last": 1}, "continuous": {"keep": "1h"}}
+
+
+@pytest.mark.parametrize(
+    ("folder", "days_later", "deletes"),
+    [("other", 0, False), ("same", 0, True), ("other", 8, True)],
+)
+def test_shorter_settings(tmp_path, folder, days_later, deletes):
+    long = RetentionSettings.of(config(tmp_path / "same", **LONG))
+    store = catalog(
+        [file(10 * n + 1, 10 * n + 10, 8 - n) for n in range(9)],
+        [base(10 * n, 9 - n, retention=long) for n in range(9)],
+    )
+    short = config(tmp_path / folder, **SHORT)
+    now = NOW + 24 * days_later * HOUR
+    retention = retention_here(short, store, short.backup.keep, now)
+    assert (
+        bool(retention.expired_backups) is bool(retention.expired_segments) is deletes
+    )
+    # snapshot.prune --keep=2
+    assert retention_here(short, store, KeepSection(last=2), now, True).expired_backups
+
+
+def test_a_machine_without_settings_does_not_begin_to_delete(tmp_path):
+    nothing = RetentionSettings.of(config(tmp_path))
+    assert nothing.at_least(RetentionSettings.of(config(tmp_path, **LONG))) == nothing

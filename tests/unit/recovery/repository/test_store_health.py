@@ -1,0 +1,142 @@
+"""What the names of the stored files tell."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.config.settings import ContinuousSection
+from etcdops.recovery.plan.recovery_window import describe_window, window_document
+from etcdops.recovery.store.archive.file_names import (
+    ArchiveFile,
+    files_in,
+    unfinished_in,
+)
+from tests.unit.snapshots import NOW
+from tests.unit.stored_log import HOUR, ID, base, file, health, record
+
+SETTINGS = ContinuousSection(keep="7d")
+NAME = "c1-000000000011-000000000020-20261122T190000Z-r20-00000000.gz.age"
+
+
+def test_a_name() -> None:
+    assert ArchiveFile.parse(NAME, 100) == file(11, 20, 1, kind="gz.age")
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "README",
+        f"{NAME}.1a2b3c4d.part",
+        NAME.replace("1122T", "1322T"),
+        NAME.replace("-0000000000", "-"),
+    ],
+)
+def test_other_files_are_left_out(name: str) -> None:
+    assert files_in({name: 1}) == []
+
+
+def test_what_a_killed_run_has_left() -> None:
+    names = [NAME, f"{NAME}.1a2b3c4d.part", f"{NAME}.copy.txt", "notes.1a2b3c4d.part"]
+    assert list(unfinished_in(names, NOW)) == [f"log/{names[1]}"]
+    assert list(unfinished_in(names, NOW - 2 * HOUR)) == []
+
+
+CASES = {
+    "pieces follow each other": ([(11, 20, 4), (21, 30, 3)], [(10, 5)], [(5, 3)]),
+    "two archivers": ([(11, 20, 4), (11, 25, 3), (21, 22, 3.5)], [(10, 5)], [(5, 3)]),
+    "a quiet cluster": ([(11, 10, 4), (11, 10, 3)], [(10, 5)], [(5, 3)]),
+    "a piece is lost": ([(11, 20, 4), (31, 40, 2)], [(10, 5)], [(5, 4)]),
+    "a backup after the gap": (
+        [(11, 20, 4), (31, 40, 2), (41, 50, 1)],
+        [(10, 5), (45, 1.5)],
+        [(5, 4), (1.5, 1)],
+    ),
+    "the backup is too early": ([(12, 20, 4)], [(10, 5)], []),
+    "the backup does not tell its entry": ([(11, 20, 4)], [(None, 5)], []),
+}
+
+
+@pytest.mark.parametrize(("files", "backups", "spans"), CASES.values(), ids=CASES)
+def test_from_when_to_when(files, backups, spans) -> None:
+    store = health([file(*one) for one in files], [base(*one) for one in backups])
+    assert window_document(store.window) == [
+        {"from": (NOW - begin * HOUR).isoformat(), "to": (NOW - end * HOUR).isoformat()}
+        for begin, end in spans
+    ]
+    assert ("but not from" in describe_window(store.window)) == (len(spans) > 1)
+
+
+def test_an_empty_file_is_a_gap() -> None:
+    files = [file(11, 20, 3), file(21, 30, 2, size=0), file(31, 40, 0)]
+    (reason,) = health(files, [base(10, 5)]).reasons(SETTINGS)
+    assert "WAL archive is missing" in reason.message
+
+
+def test_the_log_of_another_cluster_does_not_count() -> None:
+    other = file(11, 20, 0, cluster_id="c2")
+    assert health([other], [base(10, 1)]).window == []
+
+
+@pytest.mark.parametrize(
+    ("files", "backups", "words"),
+    [
+        ([(11, 20, 0.01)], [(10, 1)], []),
+        ([], [(10, 1)], ["no WAL of this cluster yet"]),
+        ([(11, 20, 0.05)], [(10, 1)], ["ends 3 min ago"]),
+        ([(11, 20, -2)], [(10, 1)], ["dated 2 h ahead"]),
+        ([(11, 20, 0.5), (31, 40, 0)], [(10, 1)], ["WAL archive is missing"]),
+        # the next segment will reach that backup
+        ([(11, 20, 0.5), (31, 40, 0)], [(10, 1), (41, 0)], []),
+    ],
+)
+def test_what_somebody_has_to_look_at(files, backups, words) -> None:
+    store = health([file(*one) for one in files], [base(*one) for one in backups])
+    reasons = [reason.message for reason in store.reasons(SETTINGS)]
+    assert len(reasons) == len(words)
+    assert all(word in reason for word, reason in zip(words, reasons, strict=True))
+
+
+def test_the_log_from_before_a_restore_is_not_that_of_the_cluster_now() -> None:
+    stored = [file(11, 20, 0.01)], [base(10, 1)]
+    assert not list(health(*stored, running="").reasons(SETTINGS))
+    restored = record("c2", "restore", NOW, parent=ID, fork_revision=20)
+    (reason,) = health(*stored, [restored], "c2").reasons(SETTINGS)
+    assert reason.message.endswith("yet, only from before a restore")
+
+
+@pytest.mark.parametrize("settings", [SETTINGS, None])
+def test_a_cluster_that_nobody_chose_is_the_one_finding(settings) -> None:
+    (reason,) = health([file(11, 20, 1)], [base(10, 2)], running="c2").reasons(settings)
+    assert reason.message.startswith("this cluster is new (timeline c2)")
+    assert "inv restore latest" in reason.hint
+    assert "inv backup --new-timeline" in reason.hint
+
+
+@pytest.mark.parametrize(
+    ("files", "backups", "words"),
+    [
+        ([], [], "all data would be lost"),
+        ([], [(10, 2)], "the last 2 h would be lost: the store has revision 10 of"),
+        (
+            [(11, 20, 0.05)],
+            [(10, 2)],
+            "last 3 min would be lost: the store has revision 20",
+        ),
+        ([(12, 20, 0.05)], [(10, 2)], "restore latest would be refused"),
+    ],
+)
+def test_what_a_disaster_would_cost(files, backups, words) -> None:
+    store = health([file(*one) for one in files], [base(*one) for one in backups])
+    assert words in store.cost
+
+
+def test_a_rollback_is_reported_on_a_machine_without_the_setting() -> None:
+    store = health([file(11, 100, 5)], [base(10, 6), base(50, 4), base(900, 1)])
+    (reason,) = store.reasons(None)
+    assert "has lost writes that the store has, up to revision 100" in reason.message
+
+
+def test_a_recovery_of_which_the_store_has_nothing_needs_a_backup() -> None:
+    recovered = record("c2", "recover", NOW, parent=ID, fork_revision=120)
+    (reason,) = health([], [base(100, 1)], [recovered], "c2").reasons(None)
+    assert reason.hint == "inv backup"

@@ -1,0 +1,168 @@
+"""Timeline records are written to a folder store, and read from it again."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.errors import HostError
+from etcdops.recovery.repository import timeline_switch
+from etcdops.recovery.repository.listing import MAX_SIZE, UnsentRecords, read_catalog
+from etcdops.recovery.repository.timeline_switch import (
+    NotChosen,
+    choose_timeline,
+    require_chosen,
+    send_records,
+    warn_of_lost_cluster,
+)
+from etcdops.recovery.store.folder import FolderStore
+from tests.unit.recovery.plan.situations import NEW, ago
+from tests.unit.snapshots import NOW, config
+from tests.unit.stored_log import ID, base, record
+
+RESTORE = record("c2", "restore", ago(5), parent=ID)
+TEXT = RESTORE.model_dump_json()
+
+
+class Desk:
+    """A run with its store. ``said`` has its lines and warnings."""
+
+    def __init__(self, folder, monkeypatch):
+        self.config = config(folder)
+        self.folder = folder / "backups"
+        (self.folder / "timelines").mkdir(parents=True)
+        self.store = FolderStore(self.folder)
+        self.said = []
+        self.ui = SimpleNamespace(warn=self.said.append, line=self.said.append)
+        self.patch = monkeypatch.setattr
+        self.patch(timeline_switch, "open_store", lambda _: nullcontext(self.store))
+        self.patch(timeline_switch, "ask_members", lambda *_, **__: {})
+
+    def now(self):
+        return NOW
+
+    def without_password(self):
+        return self
+
+    def add(self, backup):
+        (self.folder / backup.file).touch()
+        (self.folder / backup.document).write_bytes(backup.dump())
+
+    def begin(self, id_, cause, source=None):
+        self.patch(timeline_switch, "cluster_id_of", lambda _: id_)
+        timeline_switch.begin_timeline(self, cause, source)
+
+    @property
+    def catalog(self):
+        return read_catalog(self, self.store)
+
+
+@pytest.fixture
+def desk(tmp_path, monkeypatch) -> Desk:
+    desk = Desk(tmp_path, monkeypatch)
+    desk.add(NEW)
+    return desk
+
+
+def test_a_restore_records_its_fork(desk):
+    desk.begin("c2", "restore", NEW)
+    expected = record("c2", "restore", NOW, parent=ID, fork_revision=30)
+    assert desk.catalog.listing.records == [expected]
+    assert [*desk.store.files("timelines")] == ["prod-20261122T200000Z-c2.json"]
+    assert (desk.said, UnsentRecords.of(desk.config)) == ([], ())
+
+
+def test_a_backup_of_another_cluster_is_no_parent(desk):
+    desk.begin("c2", "restore", base(5, 1, cluster="test"))
+    assert desk.catalog.listing.records == [record("c2", "restore", NOW)]
+
+
+def test_an_empty_cluster_is_backed_up_only_when_the_operator_says_so(desk):
+    warn_of_lost_cluster(desk)
+    desk.begin("c2", "deploy")
+    assert ["inv restore latest" in line for line in desk.said] == [True, True]
+    with pytest.raises(NotChosen, match="this cluster is new"):
+        require_chosen(desk.catalog, "c2")
+    choose_timeline(desk, desk.store, "c2")
+    require_chosen(desk.catalog, "c2")
+    assert desk.said[-1].endswith("inv restore latest --timeline=c1")
+
+
+def test_the_last_record_counts_whatever_the_clock_says(desk):
+    for id_ in ("c4", "c3", "c2"):
+        desk.begin(id_, "restore", NEW)
+    assert desk.catalog.history.chosen == ["c2"]
+
+
+@pytest.mark.parametrize("failing", ["files", "put"])
+def test_a_record_waits_while_the_store_is_away(desk, failing):
+    def away(*_):
+        raise HostError("away")
+
+    setattr(desk.store, failing, away)
+    desk.begin("c2", "recover", NEW)
+    assert "no record of the new timeline c2 yet: away" in desk.said[0]
+    assert len(UnsentRecords.of(desk.config)) == 1
+    delattr(desk.store, failing)
+    assert desk.catalog.history.chosen == ["c2"]
+    send_records(desk, desk.store)
+    assert UnsentRecords.of(desk.config) == ()
+    assert desk.catalog.history.chosen == ["c2"]
+
+
+@pytest.mark.parametrize(("id_", "is_chosen"), [("c2", True), (ID, False)])
+def test_a_deploy_waits_for_a_backup_because_the_store_may_not_be_mounted(
+    tmp_path, monkeypatch, id_, is_chosen
+):
+    desk = Desk(tmp_path, monkeypatch)
+    desk.begin("c2", "deploy")
+    assert (desk.said, desk.store.files("timelines")) == ([], {})
+    desk.add(base(5, 1, cluster_id=id_))
+    send_records(desk, desk.store)
+    assert [one.chosen for one in desk.catalog.listing.records] == [is_chosen]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_record_with_a_new_key_is_read(desk, encoding):
+    text = TEXT.replace("{", '{"new": 1,\r\n')
+    desk.store.put(f"timelines/{RESTORE.name}", text.encode(encoding))
+    assert desk.catalog.listing.records == [RESTORE]
+
+
+BAD_RECORDS = {
+    "empty": b"",
+    "no text": b"\xff\xfe\x00\xd8\x80",
+    "cut off": TEXT[:-5].encode(),
+    "too large": TEXT.encode() + b" " * MAX_SIZE,
+    "of another name": TEXT.replace("c2", "c3").encode(),
+    "of a later format": TEXT.replace('"format":1', '"format":2').encode(),
+}
+
+
+@pytest.mark.parametrize("content", BAD_RECORDS.values(), ids=BAD_RECORDS)
+def test_a_record_that_cannot_be_read_leaves_a_doubt(desk, content):
+    desk.add(base(5, 1, cluster_id="c2"))
+    desk.store.put(f"timelines/{RESTORE.name}", content)
+    catalog = desk.catalog
+    assert catalog.history.chosen == [ID, "c2"]
+    assert catalog.listing.unreadable == [
+        f"timelines/{RESTORE.name}: is not a timeline record"
+    ]
+
+
+def test_only_our_own_manifests_count_as_unreadable(desk):
+    ours = base(40, 1).document
+    for name in (
+        ours,
+        base(50, 0).file,
+        base(5, 1, cluster="pre-prod").document,
+        f"timelines/pre-{RESTORE.name}",
+        f"timelines/{RESTORE.name}.1a2b.part",
+        "timelines/prod-20269999T000000Z-c2.json",
+    ):
+        (desk.folder / name).write_text("?")
+    listing = desk.catalog.listing
+    assert [why.partition(":")[0] for why in listing.unreadable] == [ours]
+    assert listing.records == []

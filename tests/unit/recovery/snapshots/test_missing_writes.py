@@ -1,0 +1,249 @@
+"""Whether the cluster lacks writes that it once had."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.config.settings import KeepSection
+from etcdops.errors import OpsError, Refused
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd_files.verify import RecordedMember
+from etcdops.recovery.repository.expire import retention_here
+from etcdops.recovery.snapshots import missing_writes
+from etcdops.recovery.snapshots.missing_writes import (
+    PROBES,
+    FellBehind,
+    MissingWrites,
+    compare,
+    find,
+    of_backup,
+    of_members_ahead,
+    of_records,
+)
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup import backup as backup_task
+from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
+from tests.unit.fake_host import FakeHosts
+from tests.unit.fleet import Answering, FakeFleet
+from tests.unit.probes import asked
+from tests.unit.snapshots import NOW, config, manifest
+from tests.unit.stored_log import catalog
+
+BEHIND_SINCE = f"{NOW:%Y-%m-%dT%H:%M:%SZ}"
+
+
+def at(*positions: tuple[int, int], reached: str = "") -> dict[str, View]:
+    """Members of which each has this revision, and has applied so many entries."""
+    return {
+        name: asked(
+            view(name, status=status(name, revision=revision, applied=applied)),
+            *PROBES,
+            report=f"reached\t{reached}",
+        )
+        for name, (revision, applied) in zip(NAMES, positions, strict=False)
+    }
+
+
+def backup(revision: int, cluster: int = CLUSTER_ID, hours: int = 1) -> str:
+    return f"{revision} {cluster:x} {hours}"
+
+
+def found(views: dict[str, View], *backups: str) -> MissingWrites | None:
+    manifests = []
+    for text in backups:
+        revision, cluster, hours = text.split()
+        age = timedelta(hours=int(hours))
+        manifests.append(manifest(revision=int(revision), cluster_id=cluster, age=age))
+    known = [
+        *map(of_backup, manifests),
+        *of_records(views),
+        *of_members_ahead(views).values(),
+    ]
+    return compare(views, known)
+
+
+SAME = [(100, 500)] * 3
+
+
+@pytest.mark.parametrize(
+    ("views", "backups"),
+    [
+        (at(*SAME), [backup(100), backup(90)]),
+        # from before a restore to an earlier moment: another cluster
+        (at(*SAME), [backup(900, cluster=7)]),
+        (at(*SAME, reached=f"{CLUSTER_ID} 100"), []),
+        (at(*SAME, reached=f"7 900 {BEHIND_SINCE}"), []),
+        (at(*SAME, reached=f"{CLUSTER_ID}"), []),  # it was cut off
+        (at(*SAME, reached=f"{CLUSTER_ID} 100 2026-1"), []),
+        # followers that have not applied everything yet
+        (at((100, 500), (90, 480), (95, 495)), [backup(98)]),
+        # nobody can tell what the members that are away have
+        (
+            {"etcd01": asked(View(status=status(revision=5), healthy=False), *PROBES)},
+            [backup(100)],
+        ),
+    ],
+)
+def test_nothing_is_missing(views: dict[str, View], backups: list[str]) -> None:
+    assert found(views, *backups) is None
+
+
+@pytest.mark.parametrize(
+    ("views", "backups", "furthest", "way"),
+    [
+        (at(*SAME), [backup(200), backup(150)], 200, "-r200"),
+        (at(*SAME, reached=f"{CLUSTER_ID} 200"), [backup(150)], 200, "-r150"),
+        (at(*SAME, reached=f"{CLUSTER_ID} 200"), [], 200, "inv snapshot.list"),
+        # clients have gone on writing, and there are new backups since
+        (
+            at(*SAME, reached=f"{CLUSTER_ID} 90 {BEHIND_SINCE}"),
+            [backup(80), backup(99, hours=-1)],
+            90,
+            "-r80",
+        ),
+        # one had newer data, and has joined the others again
+        (at((100, 500), (100, 500), (200, 500)), [backup(200)], 200, "-r200"),
+        (at((200, 501), (100, 500), (100, 500)), [], 200, "inv restore etcd01"),
+    ],
+)
+def test_writes_are_missing(
+    views: dict[str, View], backups: list[str], furthest: int, way: str
+) -> None:
+    missing = found(views, *backups)
+    assert missing
+    assert (missing.revision, missing.furthest.revision) == (100, furthest)
+    assert missing.reason.hint.endswith(way)
+
+
+def test_a_member_that_was_asked_later_has_not_lost_anything() -> None:
+    """One write came between its two figures; a moment later, all have that."""
+    first, later = at((101, 500), (100, 500), (100, 500)), at(*[(105, 505)] * 3)
+    assert compare(later, [*of_members_ahead(first).values()]) is None
+
+
+def run_with(folder: Path, views: dict[str, View]) -> Run:
+    run = Run(folder / "config.yaml")
+    run.config = config(folder)
+    run._fleet = Answering(views)
+    return run
+
+
+def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
+    newer = [manifest(revision=200, cluster_id=f"{CLUSTER_ID:x}")]
+    behind, further = Answers(at(*SAME)), Answers(at(*[(250, 900)] * 3))
+    assert find(run_with(tmp_path, further), further, newer) is None
+    assert find(run_with(tmp_path, behind), behind, newer)
+    missing = find(run_with(tmp_path, further), further, newer)
+    assert missing
+    assert (
+        f"the cluster was at revision 200 before (backup {newer[0].name}), and had"
+        " fallen behind that on 20"
+    ) in missing.reason.message
+    assert missing.reason.hint == f"inv restore {newer[0].name}"
+
+
+def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
+    tmp_path: Path,
+) -> None:
+    older, good, later = (
+        manifest(revision=revision, cluster_id=f"{CLUSTER_ID:x}", taken=taken)
+        for revision, taken in (
+            (100, datetime.now(UTC) - timedelta(hours=2)),
+            (200, datetime.now(UTC) - timedelta(hours=1)),
+            (400, datetime.now(UTC) + timedelta(minutes=1)),
+        )
+    )
+    behind, further = Answers(at(*SAME)), Answers(at(*[(450, 900)] * 3))
+    assert find(run_with(tmp_path, behind), behind, [older, good])
+    backups = [older, good, later]
+    keep = KeepSection(last=1)
+    store = catalog([], backups, ids=[later.cluster_id])
+    assert retention_here(
+        config(tmp_path), store, keep, later.taken
+    ).expired_backups == [older]
+    missing = find(run_with(tmp_path, further), further, [older, later])
+    assert missing
+    assert missing.reason.hint.endswith("inv snapshot.list")
+
+
+@pytest.mark.parametrize(
+    ("hours", "address", "is_advised"),
+    [(1, "192.0.2.1", True), (9, "192.0.2.1", False), (1, "192.0.2.99", False)],
+    ids=["after a restore", "before it", "of another cluster"],
+)
+def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
+    tmp_path: Path, hours: int, address: str, is_advised: bool
+) -> None:
+    """The data is lost, and the empty cluster has its first id again."""
+    first = manifest(revision=583, cluster_id=f"{CLUSTER_ID:x}", age=timedelta(hours=5))
+    other = manifest(
+        revision=10**15,
+        cluster_id="b",
+        age=timedelta(hours=hours),
+        members=[RecordedMember("1", "etcd01", (f"https://{address}:2380",))],
+    )
+    empty = Answers(at(*[(12, 20)] * 3))
+    for _ in ("seen first", "remembered"):
+        missing = find(run_with(tmp_path, empty), empty, [first, other])
+        assert missing
+        assert missing.command == f"inv restore {(other if is_advised else first).name}"
+
+
+def test_the_data_of_a_member_goes_before_a_backup_with_another_id() -> None:
+    views = at((200, 501), (100, 500), (100, 500))
+    earlier_cluster = manifest(revision=900, cluster_id="b")
+    missing = compare(views, [*of_members_ahead(views).values()], [earlier_cluster])
+    assert missing
+    assert missing.command == "inv restore etcd01"
+
+
+def test_data_that_nobody_can_read_is_not_set_aside(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    views = {
+        **at(*SAME, reached=f"{CLUSTER_ID} 200"),
+        "etcd03": asked(hanging(), *PROBES),
+    }
+    run = run_with(tmp_path, views)
+    run._fleet = FakeFleet()
+    monkeypatch.setattr(
+        "etcdops.remote.cluster.ask_members.ask_member",
+        lambda host, *_: views[host.name],
+    )
+    monkeypatch.setattr(missing_writes, "data_of", lambda host: None)
+    with pytest.raises(Refused, match="its data may be all that is left"):
+        missing_writes.refuse_to_set_aside(run, "etcd03")
+
+
+def test_records_that_nobody_has_asked_for_are_no_empty_records(tmp_path: Path) -> None:
+    views = Answers({name: view(name) for name in NAMES})
+    with pytest.raises(KeyError):
+        find(run_with(tmp_path, views), views)
+
+
+def test_backup_notices_what_only_the_record_of_a_host_shows(
+    tmp_path: Path, fake_hosts: FakeHosts
+) -> None:
+    header = {"cluster_id": CLUSTER_ID, "member_id": 1, "revision": 100}
+    etcdctl = f"""case "$*" in
+        *'endpoint health') echo '[{{"health":true}}]' ;;
+        *'endpoint status') echo '{json.dumps([{"Status": {"header": header}}])}' ;;
+        *) exit 1 ;;
+    esac"""
+    host = fake_hosts["etcd01"]
+    host.program("etcdctl", etcdctl)
+    host.program("systemctl", f"echo {host.process('/opt/etcd/3.6.16/etcd', ['etcd'])}")
+    host.put("/var/lib/etcdops/times.reached", f"{CLUSTER_ID} 200\n")
+    for name in NAMES[1:]:
+        fake_hosts[name].is_reachable = False
+    run = fake_hosts.run(config(tmp_path))
+    with pytest.raises(OpsError):  # this etcdctl makes no snapshot
+        backup_task.backup(run)
+    seen = FellBehind.read(run.config)
+    assert seen
+    assert (seen.furthest.revision, seen.furthest.source) == (200, "record of etcd01")

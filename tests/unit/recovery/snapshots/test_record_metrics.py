@@ -1,0 +1,17 @@
+"""Which hosts are told of a backup."""
+
+from __future__ import annotations
+
+from etcdops.answers import Answers
+from etcdops.errors import Unreachable
+from etcdops.recovery.snapshots.record_metrics import exporting
+from tests.unit.build import view
+
+
+def test_only_hosts_that_export_metrics_are_told() -> None:
+    views = {
+        "etcd01": view("etcd01", exports_metrics=True),
+        "etcd02": view("etcd02"),
+        "etcd03": Unreachable("away"),
+    }
+    assert exporting(Answers(views)) == ["etcd01"]

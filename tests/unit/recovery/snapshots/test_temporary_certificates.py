@@ -1,0 +1,93 @@
+"""temporary-etcd.sh: what it makes of the log of an etcd that does not start."""
+
+from __future__ import annotations
+
+import base64
+import os
+import subprocess
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from etcdops import programs
+from etcdops.pki.read_certificate import inspect
+from etcdops.recovery.snapshots import temporary_certificates
+from tests.unit.shell import functions_of
+
+pytestmark = pytest.mark.linux
+
+# What etcd logs with --force-new-cluster if its database has entries that its log lacks
+PANIC = '{"level":"panic","ts":"2026-12-20T17:35:50.785459Z","logger":"raft","caller":"v3@v3.6.0/raft.go:2035","msg":"'
+SHORT_LOG = {
+    "3.6.16": (
+        PANIC
+        + 'd1834a065554356d state.commit 31 is out of range [0, 22]","stacktrace":"x"}'
+    ),
+    "3.6.17": (
+        '{"level":"fatal","ts":"2026-12-20T17:40:32.123432Z","caller":"etcdmain/etcd.go:183","msg":"discovery'
+        ' failed","error":"adjusted commit index 29 exceeds the last WAL entry index'
+        ' 20","stacktrace":"x"}'
+    ),
+}
+
+
+def start(folder: Path, logged: str) -> subprocess.CompletedProcess[str]:
+    """Start a temporary etcd that ends with the line ``logged``."""
+    for name, body in {
+        "etcd": f"cat >&2 <<'END'\n{logged}\nEND\nexit 2",
+        "etcdctl": "exit 1",
+    }.items():
+        (folder / name).write_text(f"#!/bin/sh\n{body}\n")
+        (folder / name).chmod(0o700)
+    (folder / "work").mkdir()
+    body = f"programs=$1 seconds=20\n{functions_of(programs.DRILL)}\nwork=$1/work\n"
+    return subprocess.run(
+        [
+            "/bin/sh",
+            "-c",
+            f"{body}start_temporary_etcd || echo its log is short",
+            "sh",
+            folder,
+        ],
+        input=temporary_certificates.certificates().decode(),
+        capture_output=True,
+        text=True,
+        env={"PATH": os.defpath},
+    )
+
+
+@pytest.mark.parametrize("logged", SHORT_LOG.values(), ids=SHORT_LOG)
+def test_a_short_log_is_known_by_what_etcd_says(tmp_path: Path, logged: str) -> None:
+    done = start(tmp_path, logged)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "its log is short\n", "")
+
+
+@pytest.mark.parametrize(
+    ("logged", "says"),
+    [
+        (
+            '{"level":"panic","msg":"tocommit(81) is out of range","stacktrace":"x"}',
+            "tocommit(81) is out of range",
+        ),
+        (
+            '{"level":"fatal","msg":"discovery failed","error":"no such file"}',
+            "discovery failed: no such file",
+        ),
+        ("killed", ""),
+    ],
+)
+def test_another_error_ends_it(tmp_path: Path, logged: str, says: str) -> None:
+    done = start(tmp_path, logged)
+    assert (done.returncode, done.stderr) == (
+        1,
+        f"the temporary etcd does not start: {says}\n",
+    )
+
+
+def test_its_certificates_are_valid_whatever_the_clock_says() -> None:
+    """That of this machine may be wrong by years."""
+    for line in temporary_certificates.certificates().split():
+        info = inspect(base64.b64decode(line))
+        assert info.not_before < datetime(2001, 1, 1, tzinfo=UTC)
+        assert info.not_after > datetime(2099, 1, 1, tzinfo=UTC)

@@ -1,0 +1,115 @@
+"""The bytes of a segment, and what counts as damage."""
+
+from __future__ import annotations
+
+import gzip
+import json
+from dataclasses import replace
+from datetime import UTC
+
+import pytest
+
+from etcdops.errors import OpsError
+from etcdops.formats.etcd_files.wal_entries import WalEntry
+from etcdops.recovery.store.archive import segments
+from etcdops.recovery.store.archive.file_names import ArchiveFile
+from etcdops.recovery.store.archive.segments import Segment, unpack
+from etcdops.recovery.store.revision_times import RevisionTime
+from etcdops.recovery.store.witnesses import AuthWitness, Witness
+from tests.unit.snapshots import NOW
+from tests.unit.stored_log import ID, end_at, piece
+
+ENTRIES = [WalEntry(7, 2, b""), WalEntry(8, 3, b"a\nb")]
+SEGMENT = Segment(ID, end_at(8, 0), ENTRIES, [RevisionTime(NOW, 5, 8)])
+HEAD = b'{"format": 1, "times": ["2026-11-22T20:00:00Z 5 8"]}\n'
+CONTENT = HEAD + bytes.fromhex(
+    "0000000000000007 0000000000000002 00000000"
+    "0000000000000008 0000000000000003 00000003 610a62"
+)
+PACKED = gzip.compress(CONTENT)
+
+
+def error_of(packed: bytes) -> OpsError:
+    with pytest.raises(OpsError) as caught:
+        unpack("a.gz", packed)
+    return caught.value
+
+
+def test_the_bytes_of_a_segment():
+    assert SEGMENT.first == 7
+    assert gzip.decompress(SEGMENT.compressed()) == CONTENT
+    assert unpack("a.gz", PACKED) == ((SEGMENT.times, "", None, None), ENTRIES)
+
+
+def test_the_release_and_the_hash_in_the_first_line():
+    hashed = Witness(NOW, 5, 8, is_exact=True, hash=77, compacted=3)
+    packed = replace(SEGMENT, entries=[], release="3.6.14", hashed=hashed).compressed()
+    assert json.loads(gzip.decompress(packed)) == json.loads(HEAD) | {
+        "etcd": "3.6.14",
+        "hashkv": {
+            "time": "2026-11-22T20:00:00Z",
+            "revision": 5,
+            "entry": 8,
+            "compact_revision": 3,
+            "hash": 77,
+        },
+    }
+    head, _ = unpack("a.gz", packed)
+    assert head == (SEGMENT.times, "3.6.14", hashed, None)
+    assert head.hashed.time.tzinfo is UTC
+
+
+def test_the_auth_revision_in_the_first_line():
+    packed = replace(SEGMENT, entries=[], auth=AuthWitness(8, 3)).compressed()
+    assert json.loads(gzip.decompress(packed))["auth"] == {"entry": 8, "revision": 3}
+    assert unpack("a.gz", packed)[0].auth == (8, 3)
+
+
+def test_a_release_that_is_no_version_is_ignored():
+    head, _ = unpack("a.gz", replace(SEGMENT, release="3.6.14/..").compressed())
+    assert head.release == ""
+
+
+DAMAGE = {
+    "empty": (b"", "is empty"),
+    "no gzip": (CONTENT, "is damaged"),
+    "cut off": (PACKED[:-1], "is damaged"),
+    "another checksum": (PACKED[:-8] + bytes(4) + PACKED[-4:], "is damaged"),
+    "no JSON": (gzip.compress(b"?\n"), "is damaged"),
+    "no object": (gzip.compress(b"[]\n"), "is damaged"),
+    "no times": (gzip.compress(b'{"format": 1}\n'), "is damaged"),
+    "half an index": (gzip.compress(HEAD + bytes(4)), "is damaged"),
+    "half the data": (gzip.compress(CONTENT[:-1]), "is damaged: entry 8 is cut off"),
+}
+
+
+@pytest.mark.parametrize(("packed", "words"), DAMAGE.values(), ids=DAMAGE)
+def test_damage_is_found(packed, words):
+    assert error_of(packed).message.startswith(f"a.gz: {words}")
+
+
+def test_a_later_format_is_not_guessed_at():
+    error = error_of(gzip.compress(b'{"format": 2}\n'))
+    assert (error.message, error.hint) == (
+        "a.gz: has the format 2",
+        "use a newer etcdops",
+    )
+
+
+def test_no_more_is_unpacked_than_a_segment_may_have(monkeypatch):
+    monkeypatch.setattr(segments, "MIB", 10)
+    monkeypatch.setattr(segments, "MAX_SIZE", len(CONTENT))
+    assert unpack("a.gz", PACKED)[1] == ENTRIES
+    # Whoever read it to its end would find that it is cut off.
+    large = gzip.compress(CONTENT + bytes(1 << 20))[:-1]
+    assert error_of(large).message == "a.gz: is damaged: it is too large for a segment"
+
+
+@pytest.mark.parametrize(
+    "other", [{"size": 0}, {"cluster_id": "ff"}, {"first": 3}, {"end": piece(2, 5).end}]
+)
+def test_a_segment_knows_its_file(other):
+    segment = piece(2, 4)
+    file = ArchiveFile(segment.cluster_id, 2, segment.end, "gz", size=80)
+    assert segment.is_stored_as(file)
+    assert not segment.is_stored_as(replace(file, **other))

@@ -1,0 +1,42 @@
+"""Whether the last backup is still where it was made."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+
+from etcdops.recovery.store.last_backup import LastBackup, why_gone
+from etcdops.recovery.store.manifest import Manifest
+from tests.unit.build import config
+from tests.unit.snapshots import manifest
+
+LAST = manifest(age=timedelta(hours=1), digits="4711")
+OLDER = manifest(age=timedelta(hours=9))
+NEWER = manifest(age=timedelta(minutes=1), revision=9, digits="0815")
+NAS = "/mnt/nas"
+
+
+@pytest.mark.parametrize(
+    ("where", "backups", "is_gone"),
+    [
+        (NAS, [OLDER, LAST], False),
+        (NAS, [], True),
+        # what an earlier run has written below the mount point
+        (NAS, [OLDER], True),
+        # another machine has made it, and may have deleted ours
+        (NAS, [NEWER], False),
+        (NAS, [NEWER.model_copy(update={"cluster": "prod-2"})], True),
+        (NAS, [NEWER.model_copy(update={"purpose": "rescue"})], True),
+        # config.yaml names another store by now
+        ("/srv/backup", [], False),
+    ],
+)
+def test_last_backup_is_gone(
+    where: str, backups: list[Manifest], is_gone: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files = [f"{backup.name}.json" for backup in backups]
+    last = LastBackup(store=NAS, manifest=LAST)
+    monkeypatch.setattr(LastBackup, "read", lambda config: last)
+    why = why_gone(config(), where, files)
+    assert why.endswith("is no longer in /mnt/nas") is is_gone

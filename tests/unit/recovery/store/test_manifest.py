@@ -1,0 +1,121 @@
+"""Manifests: reading and writing them, and checking a file against one."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops.errors import OpsError
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.store.manifest import FILE_NAME, Manifest, manifest_path
+from tests.unit import snapshots
+from tests.unit.snapshots import manifest, put
+
+NAME = "prod-20261122T200000Z-r36"
+
+
+def test_load_reads_what_dump_wrote() -> None:
+    written = manifest(
+        b"abc", keys=20, hash=4294967295, compact_revision=33, encrypted=True
+    )
+    assert Manifest.load(written.dump(), "x") == written
+    document = json.loads(written.dump())
+    assert document["taken"] == "2026-11-22T20:00:00Z"
+    assert document["members"] == [
+        {
+            "id": "5fc40545450d2790",
+            "name": "etcd01",
+            "peer_urls": ["http://127.0.0.1:23791"],
+            "client_urls": [],
+            "learner": False,
+        }
+    ]
+
+
+def test_file_names() -> None:
+    assert (manifest().name, manifest().file) == (NAME, f"{NAME}.db")
+    for rescue in ({}, {"purpose": "rescue"}):
+        name = manifest(digits="0042", **rescue).name
+        assert name == f"{NAME}-0042{'-rescue' if rescue else ''}"
+        assert FILE_NAME.fullmatch(f"{name}.json")["name"] == name
+    assert manifest(encrypted=True).file == f"{NAME}.db.age"
+    for file in (f"{NAME}.db", f"{NAME}.db.age"):
+        assert manifest_path(Path("/a") / file) == Path(f"/a/{NAME}.json")
+
+
+def test_load_accepts_a_newer_format() -> None:
+    document = {**json.loads(manifest().dump()), "format": 2, "colour": "green"}
+    document["members"][0]["witness"] = True
+    assert Manifest.load(json.dumps(document).encode(), "x").name == NAME
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_load_accepts_files_that_windows_has_saved(encoding: str) -> None:
+    assert Manifest.load(manifest().dump().decode().encode(encoding), "x") == manifest()
+
+
+def test_load_converts_time_zones() -> None:
+    document = {**json.loads(manifest().dump()), "taken": "2026-11-23T01:30:00.5+05:30"}
+    assert Manifest.load(json.dumps(document).encode(), "x").name == NAME
+
+
+WRONG: dict[str, tuple[dict[str, Any], str]] = {
+    "no time zone": (
+        {"taken": "2026-11-22T20:00:00"},
+        "taken: Input should have timezone info",
+    ),
+    "a sum that is none": (
+        {"sha256": "ab"},
+        "sha256: String should match pattern '^[0-9a-f]{64}$'",
+    ),
+    "a name that climbs": (
+        {"cluster": "../x"},
+        "cluster: Value error, use at most 63 letters",
+    ),
+    "a size below nothing": (
+        {"size": -1},
+        "size: Input should be greater than or equal to 0",
+    ),
+    "a revision that is text": (
+        {"revision": "r"},
+        "revision: Input should be a valid integer",
+    ),
+}
+
+
+@pytest.mark.parametrize(("wrong", "said"), WRONG.values(), ids=WRONG.keys())
+def test_load_names_the_invalid_key(wrong: dict[str, Any], said: str) -> None:
+    data = json.dumps({**json.loads(manifest().dump()), **wrong}).encode()
+    with pytest.raises(OpsError) as caught:
+        Manifest.load(data, "a.json")
+    assert str(caught.value).startswith(f"a.json: is not a manifest: {said}")
+
+
+@pytest.mark.parametrize("data", [b"", b"{", b"[]", b"\xff", b"{}"])
+def test_read_refuses_other_files(data: bytes, tmp_path: Path) -> None:
+    with pytest.raises(OpsError, match=r"a\.json: is not a manifest: "):
+        Manifest.read(put(tmp_path / "a.json", data))
+
+
+def test_check_file_accepts_only_the_described_file(tmp_path: Path) -> None:
+    whole, other = snapshots.content("3.6.16"), snapshots.content("other")
+    path = put(tmp_path / "a.db", whole)
+    described = manifest(whole)
+    described.check_file(verify_snapshot(path), path)
+
+    def complaint(known: Manifest, data: bytes) -> str:
+        with pytest.raises(OpsError) as caught:
+            known.check_file(verify_snapshot(put(path, data)), "a.db")
+        return caught.value.message
+
+    later = snapshots.signed(whole[:-32].replace(b"compaction", b"compactiOn"))
+    sums = [manifest(data).sha256 for data in (later, whole)]
+    assert (
+        complaint(described, later)
+        == f"a.db: is not the file that {NAME}.json describes: its SHA-256 is {sums[0]},"
+        f" not {sums[1]}"
+    )
+    assert "is not the file that" in complaint(described, other)

@@ -1,0 +1,168 @@
+"""What a replay makes of exact and inexact witnesses, and where it stops."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import OpsError
+from etcdops.formats.etcd_files.protobuf import message
+from etcdops.formats.etcd_files.wal_entries import HEADER, WalEntry
+from etcdops.recovery.replay.by_python import PythonReplayer, python_replayer
+from etcdops.recovery.replay.recording import Recording
+from etcdops.recovery.replay.replay import END, WalReplay
+from etcdops.recovery.replay.sites import distance
+from etcdops.recovery.store.witnesses import AuthWitness, Contradiction, Witness
+from etcdops.remote.runs.run import Run
+from tests.unit.build import config
+from tests.unit.snapshots import NOW
+
+PUTS = [message((4, message((1, b"/%d" % number)))) for number in range(10)]
+ADD_ROLE = message((1200, message((1, b"app"))))
+Start = Callable[..., WalReplay[PythonReplayer]]
+
+
+@pytest.fixture
+def start(tmp_path: Path) -> Iterator[Start]:
+    """By default, entry N leads to revision N + 1."""
+
+    def start(*witnesses, requests=PUTS, trusts=False, releases=None):
+        def entries(first):
+            for index, data in enumerate(requests, 1):
+                if isinstance(data, Exception):
+                    raise data
+                yield None if data is None else WalEntry(index, 1, data)
+
+        run = Run(tmp_path / "config.yaml")
+        run.config = config("3.6.14")
+        recording = Recording(None, "3.5.1", entries, witnesses, releases or {})
+        replayer = stack.enter_context(python_replayer(None, tmp_path))
+        return WalReplay(run, recording, replayer, 1, trusts)
+
+    with ExitStack() as stack:
+        yield start
+
+
+def look(revision: int, entry: int, second: int = 0, **more) -> Witness:
+    return Witness(NOW + timedelta(seconds=second), revision, entry, **more)
+
+
+def hashed(start: Start, revision: int) -> Witness:
+    wal = start()
+    wal.go_to(revision)
+    return look(revision, 0, hash=wal.replayer.hash())
+
+
+@pytest.mark.parametrize(
+    "witnesses",
+    [
+        pytest.param([look(3, 4)], id="entry too late"),
+        pytest.param([look(entry + 2, entry) for entry in range(1, 9)], id="too early"),
+        pytest.param([look(5, 3), look(5, 3, 1)], id="two hosts at once"),
+        pytest.param([look(e + (e == 4), e) for e in range(1, 8)], id="late at times"),
+        pytest.param([look(5, 0, hash=1, compacted=3)], id="other compaction"),
+    ],
+)
+def test_an_inexact_witness_refuses_nothing(start, witnesses):
+    wal = start(*witnesses)
+    wal.go_to(END)
+    assert wal.revision == 11
+
+
+@pytest.mark.parametrize(
+    "witnesses",
+    [
+        pytest.param([look(4, 4, is_exact=True)], id="too many"),
+        pytest.param([look(6, 4, is_exact=True)], id="too few"),
+        pytest.param([look(4, 4), look(4, 4, 10)], id="two looks agree"),
+        pytest.param([look(entry, entry) for entry in range(4, 8)], id="always ahead"),
+    ],
+)
+def test_another_revision_names_the_last_that_held(start, witnesses):
+    with pytest.raises(Contradiction, match=r"that held is revision 3 \(20"):
+        start(look(3, 2), *witnesses).go_to(END)
+    wal = start(look(3, 2), *witnesses, hashed(start, 11))
+    wal.go_to(3)
+    wal.confirm(None)  # or the command in the hint would fail
+    assert wal.witnesses.agreed.revision == 3
+
+
+def test_after_another_hash_only_a_hash_has_held(start):
+    witnesses = hashed(start, 3), look(6, 5), replace(hashed(start, 8), hash=1)
+    wal = start(*witnesses)
+    wal.go_to(6)
+    with pytest.raises(Contradiction, match=r"HashKV .* held is revision 3"):
+        wal.confirm(None)
+    knowingly = start(*witnesses, trusts=True)
+    knowingly.go_to(END)
+    assert (knowingly.revision, knowingly.contradiction.held.revision) == (11, 3)
+
+
+def sent_at(auth_revision: int) -> bytes:
+    return PUTS[0] + message((HEADER, message((3, auth_revision))))
+
+
+def test_a_request_that_has_seen_more_changes_of_users(start):
+    start(requests=[ADD_ROLE, ADD_ROLE, sent_at(2), sent_at(1)]).go_to(END)
+    with pytest.raises(Contradiction, match="auth revision is 2, not 3"):
+        start(requests=[ADD_ROLE, ADD_ROLE, sent_at(3)]).go_to(END)
+
+
+def test_a_token_from_before_a_restore_refuses_nothing(start):
+    wal = start(requests=[ADD_ROLE, sent_at(9)])
+    wal.go_to(END)
+    assert wal.revision == 2
+
+
+@pytest.mark.parametrize("wrong", [1, 3])
+def test_a_recorded_auth_revision(start, wrong):
+    requests = [PUTS[0], ADD_ROLE, *PUTS]
+    start(AuthWitness(1, 1), AuthWitness(3, 2), requests=requests).go_to(END)
+    wal = start(look(2, 1), look(3, 3), AuthWitness(3, wrong), requests=requests)
+    with pytest.raises(Contradiction, match=f"is 2, not {wrong}; .* is revision 2"):
+        wal.go_to(END)
+
+
+def test_the_verdict(start):
+    def verdict(*witnesses: Witness) -> str:
+        wal = start(*witnesses)
+        wal.go_to(6)
+        wal.confirm(None)
+        return wal.witnesses.verdict(6, lambda revision: None)
+
+    by_hash = "confirmed by the cluster's own HashKV up to revision"
+    assert verdict(hashed(start, 8), hashed(start, 9)).startswith(f"{by_hash} 8 (20")
+    partly = verdict(hashed(start, 4), look(7, 6))
+    assert partly.startswith(f"{by_hash} 4")
+    assert "only the revisions were checked, up to revision 7" in partly
+    assert verdict().startswith("the keys are unconfirmed beyond revision 1; nothing")
+
+
+def test_what_comes_after_the_target_does_no_harm(start):
+    wal = start(requests=[*PUTS, OpsError("the store is away")])
+    wal.go_to(5)
+    wal.confirm(None)
+    with pytest.raises(OpsError, match="away"):
+        wal.go_to(END)
+    start(requests=[*PUTS, None, AssertionError("read ahead")]).go_to(11)
+
+
+def test_each_entry_goes_to_its_release(start):
+    upgrade = message((1300, message((1, b"3.6.0"))))
+    wal = start(requests=[*PUTS[:4], upgrade, *PUTS[:2]], releases={3: "3.5.9"})
+    used = {}
+    wal.replayer.use = lambda release: used.setdefault(release, wal.next_entry)
+    wal.go_to(END)
+    assert used == {"3.5.1": 1, "3.5.9": 3, "3.6.14": 6}
+
+
+def test_the_nearest_release():
+    best_first = ["3.5.14", "3.5.30", "3.6.16", "3.7.1", "3.4.16"]
+    assert (
+        sorted(set(best_first), key=lambda one: distance("3.5.16", one)) == best_first
+    )

@@ -1,0 +1,140 @@
+"""What members hold, compared with each other and with the manifest of the restored
+snapshot."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Any
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import OpsError
+from etcdops.recovery.store.manifest import Manifest, check_restored_data
+from etcdops.remote.cluster import compare_data
+from etcdops.remote.cluster.compare_data import MemberData
+from tests.unit import snapshots
+
+WHOLE = MemberData(revision=36, keys=20, hash=1234, compact_revision=33)
+
+
+def manifest(**known: Any) -> Manifest:
+    return snapshots.manifest(
+        **{"keys": 20, "hash": 1234, "compact_revision": 33, **known}
+    )
+
+
+def hashed(**known: Any) -> str:
+    return base64.b64encode(
+        json.dumps([{"Endpoint": "x", "HashKV": known}]).encode()
+    ).decode()
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("", MemberData()),
+        ("revision\t\nkeys\t\nhash\t\n", MemberData()),
+        (
+            f"revision\t36\nkeys\t20\nhash\t{hashed(hash=1234, compact_revision=33)}\n",
+            WHOLE,
+        ),
+        (
+            f"revision\t36\nkeys\t0\nhash\t{hashed(hash=0, compact_revision=-1)}\n",
+            MemberData(36, 0, 0, -1),
+        ),
+        ("revision\t36\nkeys\t20\nhash\tbm90IEpTT04=\n", MemberData(36, 20)),
+        ("revision\t36\nkeys\t20\nhash\tW10=\n", MemberData(36, 20)),  # []
+        ("starting\nrevision\t36\n", MemberData(36)),
+    ],
+)
+def test_parse(text: str, expected: MemberData) -> None:
+    assert compare_data.parse(text) == expected
+
+
+def complaint(
+    by_member: dict[str, MemberData], of: Manifest | None, *, bumped: bool = False
+) -> str:
+    """'' if there is none."""
+    try:
+        check_restored_data(Answers(by_member), of, 36, bumped=bumped)
+    except OpsError as error:
+        return error.message
+    return ""
+
+
+@pytest.mark.parametrize(
+    "of",
+    [
+        manifest(),
+        None,
+        manifest(keys=None, hash=None),
+        manifest(compact_revision=20, hash=9),
+    ],
+)
+def test_restored_members_with_the_same_data_are_accepted(of: Manifest | None) -> None:
+    assert complaint({"a": WHOLE, "b": WHOLE}, of) == ""
+    # somebody has written already
+    assert complaint({"a": MemberData(40, 20, 1234, 33), "b": WHOLE}, of) == ""
+    # its hash took too long: that is no difference
+    assert complaint({"a": WHOLE, "b": MemberData(36, 20)}, of) == ""
+
+
+@pytest.mark.parametrize(
+    ("by_member", "of", "said"),
+    [
+        (
+            {"a": WHOLE, "b": MemberData()},
+            manifest(),
+            "b: is at revision None, not at 36",
+        ),
+        (
+            {"a": WHOLE, "b": MemberData(35, 20, 1234, 33)},
+            manifest(),
+            "b: is at revision 35, not at 36",
+        ),
+        (
+            {"a": WHOLE, "b": MemberData(36, 19, 1234, 33)},
+            manifest(),
+            "b: has 19 keys, but the manifest says 20",
+        ),
+        (
+            {"a": WHOLE, "b": MemberData(36, 20, 99, 33)},
+            manifest(),
+            "a, b hold different data at revision 36, and no majority agrees",
+        ),
+        (
+            {"a": WHOLE},
+            manifest(hash=99),
+            "the restored data differs from the data that the cluster had when prod-",
+        ),
+    ],
+)
+def test_difference_is_named(
+    by_member: dict[str, MemberData], of: Manifest, said: str
+) -> None:
+    assert said in complaint(by_member, of)
+
+
+def test_raised_revisions_change_the_hash_but_not_the_number_of_keys() -> None:
+    assert complaint({"a": WHOLE}, manifest(hash=99), bumped=True) == ""
+    assert "has 20 keys" in complaint({"a": WHOLE}, manifest(keys=21), bumped=True)
+    assert "different data" in complaint(
+        {"a": WHOLE, "b": MemberData(36, 20, 5, 33)}, manifest(), bumped=True
+    )
+
+
+@pytest.mark.parametrize(
+    ("restored", "of", "comparable"),
+    [
+        (WHOLE, manifest(), True),
+        (WHOLE, manifest(hash=None), False),
+        (MemberData(36, 20), manifest(), False),
+        # compacted further since: another hash, and no difference
+        (MemberData(36, 20, 99, 34), manifest(), False),
+        (WHOLE, manifest(compact_revision=None), False),
+    ],
+)
+def test_has_content_of(restored: MemberData, of: Manifest, comparable: bool) -> None:
+    assert check_restored_data(Answers({"a": restored}), of, 36) is comparable

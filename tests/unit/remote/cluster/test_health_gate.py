@@ -1,0 +1,688 @@
+"""Whether a cluster is healthy, and how a run waits until it is."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import (
+    CommandTimeout,
+    HostError,
+    OpsError,
+    Reason,
+    Unhealthy,
+    join_reasons,
+)
+from etcdops.formats.etcd import quorum_and_leader
+from etcdops.formats.etcd.cluster_health import LAG_LIMIT, check_health
+from etcdops.formats.etcd.credentials import Credentials
+from etcdops.formats.etcd.etcdctl_output import ClusterMember, View
+from etcdops.formats.etcd.quorum_and_leader import Views, quorum_lost_without
+from etcdops.formats.etcd.why_unhealthy import unhealthy_members, why_unhealthy
+from etcdops.remote.cluster import compare_data, health_gate
+from etcdops.remote.cluster.ask_members import ask_member
+from etcdops.remote.cluster.compare_data import MemberData
+from etcdops.remote.ssh import Completed
+from tests.unit.build import NAMES, config, member, silent, status, unstarted, view
+from tests.unit.clock import Clock
+
+FIVE = tuple(f"etcd0{number}" for number in range(1, 6))
+UNREACHABLE = HostError("cannot be reached: Connection refused", host="etcd03")
+DOWN = View(healthy=False, error="context deadline exceeded")
+ALARM = "memberID:2 alarm:NOSPACE"
+
+
+def views(**by_name: View | OpsError) -> Views:
+    """What three healthy members say, but for those named."""
+    return Answers({**{name: view(name) for name in NAMES}, **by_name})
+
+
+def five(**by_name: View | OpsError) -> Views:
+    """The same for a cluster of five."""
+    return Answers({**{name: view(name) for name in FIVE}, **by_name})
+
+
+def listing(*members: ClusterMember) -> Views:
+    """Three healthy members that all know these members."""
+    return Answers({name: view(name, members=members) for name in NAMES})
+
+
+def why(name: str, answers: Views) -> str:
+    reason = why_unhealthy(name, answers)
+    assert reason
+    return reason.text
+
+
+def says(name: str, **known: Any) -> View:
+    return view(name, status=status(name, **known))
+
+
+JUDGED: dict[str, tuple[Views, list[str]]] = {
+    "healthy": (views(), []),
+    "one unreachable": (
+        views(etcd03=UNREACHABLE),
+        ["etcd03: cannot be reached: Connection refused"],
+    ),
+    "all unreachable": (
+        Answers({name: HostError("no route", host=name) for name in NAMES}),
+        ["etcd01: no route", "etcd02: no route", "etcd03: no route"],
+    ),
+    "one down": (views(etcd03=DOWN), ["etcd03: context deadline exceeded"]),
+    "one without etcd": (views(etcd03=View()), ["etcd03: etcd does not answer"]),
+    "none with etcd": (
+        Answers(dict.fromkeys(NAMES, View())),
+        [f"{name}: etcd does not answer" for name in NAMES],
+    ),
+    "healthy, and no word of its status": (
+        views(etcd03=view("etcd03", status=None)),
+        ["etcd03: healthy, but does not show its status and member list"],
+    ),
+    "healthy, and no word of the members": (
+        views(etcd03=view("etcd03", members=None)),
+        ["etcd03: healthy, but does not show its status and member list"],
+    ),
+    "healthy, with a complaint": (
+        views(etcd03=view("etcd03", error="slow")),
+        ["etcd03: slow"],
+    ),
+    "no leader": (
+        Answers(
+            {
+                name: view(
+                    name, healthy=False, error="x", status=status(name, leader="")
+                )
+                for name in NAMES
+            }
+        ),
+        ["etcd01: x", "etcd02: x", "etcd03: x", "no leader"],
+    ),
+    "two leaders": (
+        views(etcd03=says("etcd03", leader="etcd03", term=3)),
+        ["the members do not agree who leads"],
+    ),
+    "one knows of no leader": (
+        views(etcd03=says("etcd03", leader="")),
+        ["the members do not agree who leads"],
+    ),
+    "two clusters": (
+        views(etcd03=says("etcd03", cluster_id=0xBAD)),
+        [
+            "the hosts are separate clusters, each with its own writes (etcd01 and"
+            " etcd02 at revision 41, etcd03 at revision 41); inv status"
+        ],
+    ),
+    "a little behind": (
+        views(etcd03=says("etcd03", index=5000 - LAG_LIMIT, applied=5000 - LAG_LIMIT)),
+        [],
+    ),
+    "too far behind": (
+        views(etcd03=says("etcd03", applied=4999 - LAG_LIMIT)),
+        ["etcd03: 1001 entries behind"],
+    ),
+    "the leader applies slowly": (
+        views(etcd01=says("etcd01", applied=1)),
+        ["etcd01: 4999 entries behind"],
+    ),
+    "alarm that health tells": (
+        views(etcd02=view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE")),
+        ["etcd02: Active Alarm(s): NOSPACE"],
+    ),
+    "alarm that only the status tells, as on 3.4": (
+        views(etcd02=says("etcd02", errors=(ALARM,))),
+        [f"etcd02: {ALARM}"],
+    ),
+    "one alarm that everyone tells is said once": (
+        Answers({name: says(name, errors=(ALARM,)) for name in NAMES}),
+        [f"etcd01: {ALARM}"],
+    ),
+    "two alarms": (
+        views(etcd02=says("etcd02", errors=(ALARM, "memberID:3 alarm:CORRUPT"))),
+        [f"etcd02: {ALARM}", "etcd02: memberID:3 alarm:CORRUPT"],
+    ),
+    "a learner": (
+        listing(*map(member, NAMES[:2]), member("etcd03", learner=True)),
+        ["etcd03 is still a learner; inv add-member etcd03"],
+    ),
+    "never started, at our address": (
+        listing(*map(member, NAMES[:2]), unstarted("etcd03")),
+        ["etcd03 is not a member of the cluster"],
+    ),
+    "never started, one too many": (
+        listing(*map(member, NAMES), unstarted("etcd04", id=0xABCD)),
+        [
+            "member abcd at https://192.0.2.14:2380 has never started; inv"
+            " remove-member abcd, or add it again"
+        ],
+    ),
+    "not in config.yaml": (
+        listing(*map(member, (*NAMES, "etcd04"))),
+        ["member etcd04 is not in config.yaml"],
+    ),
+    "not in the cluster": (
+        listing(*map(member, NAMES[:2])),
+        ["etcd03 is not a member of the cluster"],
+    ),
+    "another name": (
+        listing(*map(member, NAMES[:2]), replace(member("etcd03"), name="old")),
+        ["etcd03 is not a member of the cluster", "member old is not in config.yaml"],
+    ),
+    "lists that differ": (
+        views(etcd03=view("etcd03", members=(*map(member, NAMES), member("etcd04")))),
+        ["the members do not agree who is a member"],
+    ),
+    "the order of a list means nothing": (
+        views(etcd03=view("etcd03", members=tuple(map(member, reversed(NAMES))))),
+        [],
+    ),
+    "several at once": (
+        views(
+            etcd01=says("etcd01", leader="etcd01", errors=(ALARM,)),
+            etcd02=DOWN,
+            etcd03=UNREACHABLE,
+        ),
+        [
+            "etcd02: context deadline exceeded",
+            "etcd03: cannot be reached: Connection refused",
+            f"etcd01: {ALARM}",
+        ],
+    ),
+}
+
+
+@pytest.mark.parametrize(("views", "reasons"), JUDGED.values(), ids=JUDGED.keys())
+def test_judge(views: Views, reasons: list[str]) -> None:
+    verdict = check_health(NAMES, views)
+    assert list(map(str, verdict.reasons)) == reasons
+    assert bool(verdict) is not bool(reasons)
+
+
+def test_cluster_of_one_member_is_healthy() -> None:
+    one = Answers({"etcd01": view(members=(member("etcd01"),))})
+    assert check_health(NAMES[:1], one)
+
+
+TAKE_DOWN: dict[str, tuple[Sequence[str], Views, str, str]] = {
+    "three healthy": (NAMES, views(), "etcd01", ""),
+    "two of three healthy": (
+        NAMES,
+        views(etcd03=DOWN),
+        "etcd01",
+        (
+            "2 of 3 members are healthy, and 2 are needed: without etcd01 the cluster"
+            " would stop"
+        ),
+    ),
+    "the one that is down already": (NAMES, views(etcd03=DOWN), "etcd03", ""),
+    "the one that cannot be reached": (NAMES, views(etcd03=UNREACHABLE), "etcd03", ""),
+    "no quorum left: nothing to lose": (
+        NAMES,
+        views(etcd02=DOWN, etcd03=UNREACHABLE),
+        "etcd03",
+        "",
+    ),
+    "the last healthy one": (
+        NAMES,
+        views(etcd02=DOWN, etcd03=DOWN),
+        "etcd01",
+        (
+            "1 of 3 members are healthy, and 2 are needed: without etcd01 the cluster"
+            " would stop"
+        ),
+    ),
+    "a cluster of one": (NAMES[:1], {"etcd01": view()}, "etcd01", ""),
+    "two of two": (
+        NAMES[:2],
+        Answers({name: view(name) for name in NAMES[:2]}),
+        "etcd01",
+        (
+            "2 of 2 members are healthy, and 2 are needed: without etcd01 the cluster"
+            " would stop"
+        ),
+    ),
+    "four of five": (
+        FIVE,
+        five(etcd05=DOWN),
+        "etcd01",
+        "",
+    ),
+    "three of five": (
+        FIVE,
+        five(etcd04=DOWN, etcd05=DOWN),
+        "etcd01",
+        (
+            "3 of 5 members are healthy, and 3 are needed: without etcd01 the cluster"
+            " would stop"
+        ),
+    ),
+}
+
+
+@pytest.mark.parametrize(
+    ("names", "views", "name", "why"), TAKE_DOWN.values(), ids=TAKE_DOWN.keys()
+)
+def test_may_take_down(names: Sequence[str], views: Views, name: str, why: str) -> None:
+    assert quorum_lost_without(names, views, name) == why
+
+
+class Fleet:
+    """Stands for ``ssh.Fleet``: answers with each of ``looks`` in turn, and then always
+    with the last one."""
+
+    def __init__(self, *looks: Views) -> None:
+        self.looks = list(looks)
+        self.asked = 0
+
+    def try_all(self, *_: object) -> Views:
+        self.asked += 1
+        return self.looks.pop(0) if len(self.looks) > 1 else self.looks[0]
+
+
+@pytest.mark.parametrize(
+    ("member", "said"),
+    [
+        (
+            silent(),
+            "etcd does not run; inv start; ",
+        ),
+        (DOWN, "context deadline exceeded; inv status"),
+    ],
+    ids=["nobody runs", "nobody can be asked"],
+)
+def test_require_quorum_names_one_next_step(member: View, said: str) -> None:
+    with pytest.raises(
+        OpsError, match="no member can commit: etcd01, etcd02, etcd03: "
+    ) as caught:
+        health_gate.require_quorum(make_run(views(**dict.fromkeys(NAMES, member))))
+    assert f"{caught.value}; {caught.value.hint}".endswith(said)
+
+
+def test_require_quorum_is_content_with_a_healthy_cluster() -> None:
+    health_gate.require_quorum(make_run(views()))
+
+
+def make_run(*looks: Views, timeout: float = 60) -> Any:
+    """A run with the command 'inv restart', whose members answer with ``looks``."""
+    said: list[str] = []
+    return SimpleNamespace(
+        fleet=Fleet(*looks),
+        config=config(),
+        ui=SimpleNamespace(line=said.append, said=said),
+        timeout=timeout,
+        command="inv restart",
+    )
+
+
+def test_wait_healthy_returns_when_all_members_are_healthy(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    Clock(monkeypatch)
+    run = make_run(views(etcd03=UNREACHABLE), views(etcd03=DOWN), views())
+    assert health_gate.wait_healthy(run) == views()
+    assert (run.fleet.asked, run.ui.said) == (3, [])
+
+
+@pytest.mark.parametrize(
+    ("took", "pause"),
+    [(0.01, health_gate.POLL), (0.5, 0.5), (4.0, health_gate.MAX_POLL)],
+)
+def test_members_that_answer_slowly_are_asked_less_often(
+    monkeypatch: pytest.MonkeyPatch, took: float, pause: float
+) -> None:
+    clock, looks = Clock(monkeypatch), []
+
+    def look() -> int:
+        looks.append(clock.now)
+        clock.sleep(took)
+        return len(looks)
+
+    health_gate.wait_until(
+        make_run(), look, lambda count: () if count == 2 else (Reason("one more"),)
+    )
+    assert looks[1] - looks[0] == pytest.approx(took + pause)
+
+
+def test_wait_healthy_says_once_what_it_waits_for(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    Clock(monkeypatch)
+    looks = [*[views(etcd03=UNREACHABLE)] * 40, *[views(etcd03=DOWN)] * 40, views()]
+    run = make_run(*looks)
+    health_gate.wait_healthy(run)
+    assert run.ui.said == [
+        "waiting: etcd03: cannot be reached: Connection refused",
+        "waiting: etcd03: context deadline exceeded",
+    ]
+
+
+def test_wait_healthy_starts_again_when_a_member_fails_soon_after_its_start(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    clock = Clock(monkeypatch)
+    run = make_run(views(), views(etcd03=DOWN), views())
+    health_gate.wait_healthy(run, settle=1.0)
+    assert run.fleet.asked == 2 + 2  # two good ones, a second apart
+    assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL + 1)
+
+
+def test_one_look_is_enough_a_second_after_a_member_has_said_that_it_is_ready(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    clock = Clock(monkeypatch)
+    run = make_run(views())
+    health_gate.wait_healthy(run, settle=1.0, is_ready=True)
+    assert (run.fleet.asked, clock.now) == (1, 1001)
+
+
+def test_wait_healthy_starts_again_when_a_member_fails_after_it_was_ready(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    clock = Clock(monkeypatch)
+    run = make_run(views(etcd03=DOWN), views())
+    health_gate.wait_healthy(run, settle=1.0, is_ready=True)
+    assert run.fleet.asked == 1 + 2  # two good ones, a second apart
+    assert clock.now == pytest.approx(1000 + 1 + health_gate.POLL + 1)
+
+
+def test_wait_healthy_does_not_wait_for_a_full_quota(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    Clock(monkeypatch)
+    full = view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE ")
+    run = make_run(views(etcd01=DOWN, etcd02=full), views(etcd02=full))
+    with pytest.raises(
+        Unhealthy, match=r"etcd02: Active Alarm\(s\): NOSPACE"
+    ) as caught:
+        health_gate.wait_healthy(run)
+    assert run.fleet.asked == 2
+    assert caught.value.hint.startswith("inv space ")
+
+
+def test_wait_healthy_asks_at_least_once_and_names_every_reason() -> None:
+    run = make_run(views(etcd02=DOWN, etcd03=UNREACHABLE), timeout=0)
+    with pytest.raises(Unhealthy) as caught:
+        health_gate.wait_healthy(run)
+    assert (
+        str(caught.value)
+        == "etcd02: context deadline exceeded; etcd03: cannot be reached: Connection"
+        " refused"
+    )
+    assert (caught.value.exit_code, run.fleet.asked) == (5, 1)
+    assert caught.value.hint == "inv status shows every member; then inv restart"
+
+
+def test_wait_until_accepts_enough_when_the_time_is_up(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    Clock(monkeypatch)
+    numbers = iter(range(100))
+    number = health_gate.wait_until(
+        make_run(),
+        lambda: next(numbers),
+        lambda n: [Reason("not all")],
+        seconds=2,
+        enough=lambda n: n > 3,
+    )
+    assert number == 10
+    with pytest.raises(Unhealthy, match="not all"):
+        health_gate.wait_until(
+            make_run(),
+            lambda: 1,
+            lambda n: [Reason("not all")],
+            seconds=2,
+            enough=lambda n: n > 3,
+        )
+
+
+def test_voters_can_commit() -> None:
+    full = view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE")
+    corrupt = view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE CORRUPT")
+    assert list(quorum_and_leader.voters(views(etcd02=full, etcd03=UNREACHABLE))) == [
+        "etcd01",
+        "etcd02",
+    ]
+    assert list(quorum_and_leader.voters(views(etcd02=corrupt, etcd03=DOWN))) == [
+        "etcd01"
+    ]
+    assert list(
+        quorum_and_leader.voters(views(etcd02=says("etcd02", learner=True)))
+    ) == [
+        "etcd01",
+        "etcd03",
+    ]
+
+
+def test_a_reason_that_members_share_stands_once_in_the_line() -> None:
+    stopped = silent()
+    verdict = check_health(
+        NAMES, Answers({"etcd01": DOWN, "etcd02": stopped, "etcd03": stopped})
+    )
+    assert (
+        str(verdict)
+        == "etcd01: context deadline exceeded; etcd02, etcd03: etcd does not run; inv"
+        " start"
+    )
+    assert (
+        join_reasons([Reason("no leader"), Reason("behind", host="etcd01")])
+        == "no leader; etcd01: behind"
+    )
+
+
+@pytest.mark.parametrize(
+    ("answers", "is_lost"),
+    [
+        (views(), False),
+        (views(etcd03=DOWN), False),
+        (Answers(dict.fromkeys(NAMES, DOWN)), True),
+        # they may serve
+        (
+            Answers({"etcd01": DOWN, "etcd02": UNREACHABLE, "etcd03": UNREACHABLE}),
+            False,
+        ),
+        (
+            Answers(
+                {
+                    "etcd01": view(healthy=False),
+                    "etcd02": UNREACHABLE,
+                    "etcd03": UNREACHABLE,
+                }
+            ),
+            True,
+        ),
+        (
+            Answers(dict.fromkeys(NAMES, silent(is_new=True))),
+            False,
+        ),
+    ],
+    ids=[
+        "all well",
+        "one is down",
+        "all are down",
+        "two do not answer us",
+        "two are off",
+        "no cluster yet",
+    ],
+)
+def test_a_lost_quorum_is_certain(answers: Views, is_lost: bool) -> None:
+    assert quorum_and_leader.is_without_quorum(answers) == is_lost
+
+
+def test_hint_does_not_repeat_what_a_reason_says() -> None:
+    verdict = check_health(NAMES, views(etcd03=silent()))
+    assert verdict.hint("inv start", "then the same again") == "then the same again"
+    assert (
+        check_health(NAMES, views(etcd03=DOWN)).hint("inv start", "inv status")
+        == "inv start; inv status"
+    )
+
+
+DAMAGED = silent(result="exit-code", failure="invalid database")
+NO_QUORUM = view("etcd03", healthy=False, members=None)
+
+
+@pytest.mark.parametrize(
+    ("others", "way"),
+    [
+        ({}, "inv replace-member etcd02"),
+        ({"etcd01": DAMAGED, "etcd03": NO_QUORUM}, "inv recover"),
+        ({"etcd01": DAMAGED, "etcd03": UNREACHABLE}, "inv recover"),
+        (
+            {"etcd01": silent(), "etcd03": NO_QUORUM},
+            "inv start, for the other members",
+        ),
+    ],
+    ids=[
+        "the others serve",
+        "only one has good data",
+        "none has, but they have logs",
+        "another one is stopped",
+    ],
+)
+def test_way_out_of_damaged_data(others: dict[str, View | OpsError], way: str) -> None:
+    reasons = check_health(NAMES, views(**{"etcd02": DAMAGED, **others})).reasons
+    assert f"etcd02: its data is damaged (invalid database); {way}" in map(str, reasons)
+
+
+EMPTY = "its data directory is empty or not mounted, so etcd does not start"
+GONE = silent(lost_data=True)
+NEW = silent(is_new=True)
+
+
+def test_way_out_of_lost_data() -> None:
+    disk = f"{EMPTY}; mount its disk; if the data is lost: "
+    assert why("etcd02", views(etcd02=GONE)) == f"{disk}inv replace-member etcd02"
+    assert (
+        why("etcd02", views(etcd02=GONE, etcd01=DAMAGED, etcd03=NO_QUORUM))
+        == f"{disk}inv recover"
+    )
+    assert (
+        why("etcd02", views(etcd02=NEW))
+        == "nothing is deployed here; inv replace-member etcd02"
+    )
+    assert (
+        why("etcd04", views(etcd04=NEW))
+        == "nothing is deployed here; inv add-member etcd04"
+    )
+    assert (
+        why("etcd01", Answers(dict.fromkeys(NAMES, NEW)))
+        == "nothing is deployed here; inv deploy"
+    )
+    stopped = silent()
+    assert (
+        why("etcd04", views(etcd04=stopped))
+        == "is not a member of the cluster; inv add-member etcd04"
+    )
+
+
+def test_a_host_that_was_installed_anew_has_no_data_either() -> None:
+    lost = f"{EMPTY}; mount its disk; if the data is lost: inv recover"
+    both = views(etcd01=NO_QUORUM, etcd02=GONE, etcd03=NEW)
+    assert why("etcd02", both) == lost
+    assert why("etcd03", both) == "nothing is deployed here; inv recover"
+    assert (
+        why("etcd03", views(etcd01=NO_QUORUM, etcd02=NEW, etcd03=NEW))
+        == "nothing is deployed here; inv deploy"
+    )
+
+
+def test_a_member_that_cannot_be_asked_without_etcdctl() -> None:
+    gone = silent(runs=True, active="active", missing=("/usr/local/bin/etcdctl",))
+    assert why("etcd02", views(etcd02=gone)) == (
+        "etcd runs, but /usr/local/bin/etcdctl is missing; inv deploy"
+    )
+
+
+def test_one_command_for_members_that_are_down() -> None:
+    """`inv start` refuses while a host lacks files."""
+    stopped = silent()
+    lacks_files = silent(missing=("/usr/local/bin/etcd",))
+    assert [*map(str, unhealthy_members(views(etcd01=stopped)))] == [
+        "etcd01: etcd does not run; inv start"
+    ]
+    first, _ = unhealthy_members(views(etcd01=stopped, etcd02=lacks_files))
+    assert str(first) == "etcd01: etcd does not run; inv deploy"
+
+
+def test_a_start_that_fails_for_another_reason_names_it() -> None:
+    full = silent(result="exit-code", failure="no space left on device")
+    (reason,) = check_health(NAMES, views(etcd02=full)).reasons
+    assert str(reason).startswith(
+        "etcd02: etcd does not start: no space left on device; free some space for"
+    )
+
+
+def test_leader() -> None:
+    assert quorum_and_leader.find_leader(views()) == "etcd01"
+    assert quorum_and_leader.find_leader(views(etcd01=UNREACHABLE)) == ""
+
+
+@pytest.mark.parametrize("fraction", ["250000000", "%N"])
+def test_every_look_tells_the_time_of_the_host(fraction: str) -> None:
+    """The `date` of busybox does not know %N."""
+    ahead: list[float] = []
+    said = f"ended\t{time.time() + 3600:.0f}.{fraction}\n"
+    host: Any = SimpleNamespace(
+        credentials=Credentials(),
+        record_time=ahead.append,
+        run_with_credentials=lambda script: Completed(0, said, "", 0.0),
+    )
+    ask_member(host)
+    assert ahead == [pytest.approx(3600, abs=5)]
+
+
+def answering(run: Any, *hashes: MemberData) -> None:
+    """From now on the members give these data."""
+    looks = run.fleet.looks
+    run.fleet.try_all = lambda work, names=None: (
+        looks[0] if names is None else Answers(dict(zip(names, hashes, strict=True)))
+    )
+
+
+SAME = MemberData(revision=41, keys=3, hash=7, compact_revision=5)
+
+
+def test_check_same_names_the_member_that_differs() -> None:
+    run = make_run(views())
+    answering(run, SAME, SAME, replace(SAME, hash=8))
+    with pytest.raises(
+        Unhealthy,
+        match=(
+            "etcd03 holds other data than etcd01, etcd02, the majority, at revision 41"
+        ),
+    ):
+        compare_data.check_same(run, views())
+    # another release hashes in another way
+    compare_data.check_same(run, views(etcd03=says("etcd03", version="3.5.30")))
+    answering(run, SAME, SAME, SAME)
+    compare_data.check_same(run, views())
+
+
+def test_collect_waits_for_a_compaction_but_not_for_a_missing_hash(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    clock = Clock(monkeypatch)
+    run = make_run(views())
+    answering(run, SAME, SAME, MemberData())
+    assert compare_data.collect(run)[0] == 41
+    assert clock.now >= 1060
+    before = clock.now
+    # one that cannot be asked is compacted to no revision
+    run.fleet.looks[0] = views(etcd03=DOWN)
+    answering(run, SAME, SAME)
+    assert compare_data.collect(run)[1]["etcd03"] == MemberData()
+    assert clock.now == before
+    run.fleet.looks[0] = views()
+    answering(run, SAME, SAME, replace(SAME, compact_revision=9))
+    with pytest.raises(Unhealthy, match="compacted to different revisions"):
+        compare_data.collect(run)
+
+
+def test_a_host_that_is_too_busy_is_not_taken_for_one_that_is_off() -> None:
+    busy = CommandTimeout("no answer within 122 s", hint="too busy", host="etcd02")
+    reasons = check_health(NAMES, views(etcd02=busy, etcd03=UNREACHABLE)).reasons
+    assert [reason.hint for reason in reasons if reason.host] == ["too busy", ""]

@@ -1,0 +1,22 @@
+"""Timers on hosts."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from etcdops.errors import Refused
+from etcdops.remote.cluster import host_timers
+from etcdops.remote.cluster.host_timers import HostTimer
+from tests.unit.build import serving
+
+
+def test_a_folder_that_is_there_must_be_writable() -> None:
+    facts = serving("etcd01", read_only={"/var/backups/etcd": "/var/backups"})
+    timer = HostTimer(facts, [], runs=True, writes_to=["/var/backups/etcd"])
+    run: Any = None  # it is refused before anything is done
+    with pytest.raises(Refused) as caught:
+        host_timers.install(run, "Install", "etcdops-backup", {"etcd01": timer})
+    (reason,) = caught.value.reasons
+    assert reason.message.startswith("/var/backups is read-only")

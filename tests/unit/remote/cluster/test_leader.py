@@ -1,0 +1,122 @@
+"""How the lead is handed over when etcd does not do it at once."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import HostsFailed, Unreachable
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.remote.cluster import leader
+from etcdops.remote.cluster.ask_members import ask_members
+from tests.unit.build import NAMES, number, status, view
+from tests.unit.fleet import FakeFleet, ended, run_of
+
+DONE = ended("", 0)
+LATE = ended("Error: context deadline exceeded")
+NOT_LEADING = ended("Error: no leader endpoint given at [https://192.0.2.11:2379]")
+TARGET, DEAD = "etcd03", "dead"
+
+
+class Cluster(FakeFleet):
+    """Each request to hand over takes one of ``outcomes``: etcdctl's answer, and who
+    leads then, '' for nobody yet.
+
+    DEAD: the leader has ended, and the others have not noticed yet.
+    """
+
+    def __init__(self, *outcomes: tuple[Any, str]) -> None:
+        super().__init__(self.host_of)
+        self.outcomes = list(outcomes)
+        self.leader = "etcd01"
+        self.asked: list[str] = []
+        self.away: dict[str, Unreachable] = {}
+
+    def host_of(self, name: str) -> Any:
+        def run_with_credentials(script: str, *words: str, **_: Any) -> Any:
+            assert words == ("move-leader", f"{number(TARGET)}")
+            self.asked.append(name)
+            if name in self.away:
+                raise self.away[name]
+            if name != self.leader:
+                return NOT_LEADING
+            answer, self.leader = self.outcomes.pop(0)
+            return answer
+
+        return SimpleNamespace(
+            name=name,
+            run_with_credentials=run_with_credentials,
+            credentials=SimpleNamespace(denial=lambda why: None),
+        )
+
+    def try_all(self, work: Any, names: Any = None, *_: Any, **__: Any) -> Any:
+        if work.__module__ != ask_members.__module__:
+            return super().try_all(work, names)
+        if self.leader == DEAD:
+            answers: dict[str, Any] = {name: view(name) for name in NAMES} | {
+                "etcd01": View(False)
+            }
+        else:
+            answers = {
+                name: view(name, status=status(name, leader=self.leader))
+                for name in NAMES
+            }
+        # at the next look
+        self.leader = "etcd02" if self.leader in {"", DEAD} else self.leader
+        return Answers(answers | self.away)
+
+
+def hand_over(cluster: Cluster) -> None:
+    run = run_of(cluster)  # type: ignore[arg-type]
+    leader.hand_over(run, ask_members(run_of(cluster)), TARGET)
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "asked"),
+    [
+        ([(DONE, TARGET)], ["etcd01"]),
+        ([(LATE, "etcd01"), (DONE, TARGET)], ["etcd01", "etcd01"]),
+        ([(LATE, "etcd02"), (DONE, TARGET)], ["etcd01", "etcd02"]),
+        ([(LATE, ""), (DONE, TARGET)], ["etcd01", "etcd02"]),
+        ([(LATE, DEAD), (DONE, TARGET)], ["etcd01", "etcd02"]),
+        ([(LATE, "etcd01"), (LATE, "etcd01"), (LATE, TARGET)], ["etcd01"] * 3),
+    ],
+    ids=[
+        "at once",
+        "asked again",
+        "another has won the election",
+        "an election goes on",
+        "it has died",
+        "only the answer was late",
+    ],
+)
+def test_whoever_leads_is_asked_until_the_target_does(
+    outcomes: list[tuple[Any, str]], asked: list[str]
+) -> None:
+    cluster = Cluster(*outcomes)
+    hand_over(cluster)
+    assert (cluster.asked, cluster.leader) == (asked, TARGET)
+
+
+def test_it_gives_up() -> None:
+    cluster = Cluster(*[(LATE, "etcd01")] * leader.MAX_REQUESTS)
+    with pytest.raises(HostsFailed) as failed:
+        hand_over(cluster)
+    assert (
+        failed.value.reasons[0].message
+        == "did not hand over to etcd03: context deadline exceeded"
+    )
+    assert cluster.outcomes == []
+
+
+def test_a_leader_whose_host_is_away_is_named_at_once() -> None:
+    cluster = Cluster()
+    views = ask_members(run_of(cluster))
+    cluster.away["etcd01"] = Unreachable("no route", host="etcd01")
+    with pytest.raises(HostsFailed) as failed:
+        leader.hand_over(run_of(cluster), views, TARGET)  # type: ignore[arg-type]
+    assert failed.value.reasons[0].message == "no route"
+    assert cluster.asked == ["etcd01"]

@@ -1,0 +1,216 @@
+"""Which certificates of a member that has left go on the revocation list, and what is
+said where that is not enough."""
+
+from __future__ import annotations
+
+import shutil
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.errors import Refused
+from etcdops.pki import revocation
+from etcdops.pki.keystore import Keystore
+from etcdops.remote.cluster import certificates, revoke_member
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.runs.steps import lines_of
+from etcdops.remote.ssh import Clock
+from tests.unit.build import NAMES, config, fresh, serving
+from tests.unit.keystore import make_ca, make_leaves
+
+NOW = datetime.now(UTC)
+LISTS = dict.fromkeys(
+    ("ETCD_CLIENT_CRL_FILE", "ETCD_PEER_CRL_FILE"), "/etc/etcd/ssl/revoked.crl"
+)
+
+
+@pytest.fixture
+def run(tmp_path: Path) -> Any:
+    """A run of a cluster that has all its certificates; ``said`` gets its warnings."""
+    settings, said = config(), list[str]()
+    store = Keystore(tmp_path / "pki", settings.pki)
+    make_ca(store, NOW)
+    make_leaves(store, settings.members, NOW)
+    return SimpleNamespace(
+        now=Clock().now,
+        config=settings,
+        keystore=store,
+        ui=SimpleNamespace(warn=said.append),
+        said=said,
+    )
+
+
+def test_all_certificates_that_a_member_ever_had_are_revoked(run: Any) -> None:
+    folder = run.keystore.folder / "members/etcd03"
+    older = revocation.serials_in(folder)
+    make_leaves(
+        run.keystore.for_rotation(NOW + timedelta(days=1)),
+        run.config.members,
+        NOW + timedelta(days=1),
+    )
+    own = revocation.serials_in(folder)
+    assert (len(older), len(own)) == (3, 6)
+    # as after docs/certificates.md#rotate-ca
+    (folder / "ca.pem").write_bytes((run.keystore.folder / "ca.pem").read_bytes())
+    revoke_member.revoke(run, "etcd03")
+    assert revocation.read(run.keystore.folder) == own
+    assert revocation.is_for_members((run.keystore.folder / "revoked.crl").read_bytes())
+    assert not folder.exists()
+    revoke_member.revoke(run, "etcd03")  # a run after a killed one
+    assert run.said == []
+    (moved,) = (run.keystore.folder / "revoked").iterdir()
+    assert revocation.serials_in(moved) == own
+
+
+def test_a_certificate_that_others_use_is_never_revoked(run: Any) -> None:
+    """An adopted cluster may have one for all its members."""
+    pki = run.keystore.folder
+    shared = (pki / "members/etcd01/server.pem").read_bytes()
+    (pki / "members/etcd03/server.pem").write_bytes(shared)
+    (pki / "members/etcd03/client.pem").write_bytes((pki / "client.pem").read_bytes())
+    revoke_member.revoke(run, "etcd03")
+    assert len(revocation.read(pki)) == 1
+    words = (
+        "etcd03 had a certificate that others use, too, so it still gives access; inv"
+        " rotate-ca ends that"
+    )
+    assert run.said == [words]
+
+
+def test_a_member_whose_certificates_are_not_here(run: Any) -> None:
+    revoke_member.revoke(run, "etcd09")
+    (said,) = run.said
+    assert said.startswith("pki/members/etcd09 is not here") and "inv rotate-ca" in said
+    assert not (run.keystore.folder / "revoked.crl").exists()
+
+
+@pytest.mark.parametrize(
+    ("running", "words"),
+    [
+        (LISTS, ""),
+        (
+            {"ETCD_CLIENT_CRL_FILE": "x"},
+            "the certificates of etcd03 still give access to etcd01",
+        ),
+        ({}, "the certificates of etcd03 still give access to etcd01"),
+    ],
+)
+def test_members_that_read_the_list_after_a_restart_are_named(
+    run: Any, running: dict[str, str], words: str
+) -> None:
+    others = {
+        "etcd01": serving("etcd01", running=running),
+        "etcd02": serving("etcd02", running=LISTS),
+    }
+    revoke_member.warn_of_old_members(run, "etcd03", others)
+    assert run.said == []  # nothing was revoked, so a restart would not help
+    revoke_member.revoke(run, "etcd03")
+    revoke_member.warn_of_old_members(run, "etcd03", others)
+    assert [
+        warning.startswith(words) and "inv deploy" in warning for warning in run.said
+    ] == [True] * bool(words)
+
+
+def test_a_release_that_ignores_the_list_is_named(run: Any) -> None:
+    run.config = config(
+        version="3.6.12", settings={"listen-client-http-urls": "https://0.0.0.0:2382"}
+    )
+    revoke_member.revoke(run, "etcd03")
+    others = {"etcd01": serving("etcd01", running=LISTS)}
+    revoke_member.warn_of_old_members(run, "etcd03", others)
+    (said,) = run.said
+    assert "those of etcd03 still give access; inv upgrade --to=3.6.13" in said
+
+
+def revoke_lost_hosts(run: Any, facts: list[HostFacts]) -> None:
+    revoke_member.revocation_of(run, revoke_member.lost_hosts(run, facts)).do()
+
+
+def test_a_new_host_does_not_get_the_keys_of_a_lost_one(run: Any) -> None:
+    """Before a restore; unless the key of the CA is elsewhere."""
+    pki = run.keystore.folder
+    facts = [
+        serving(name, paths={"/etc/etcd/ssl/client.pem": None}) for name in NAMES[:2]
+    ]
+    revoke_lost_hosts(run, [*facts, fresh("etcd03")])
+    assert {folder.name for folder in (pki / "members").iterdir()} == {*NAMES[:2]}
+    (pki / "ca-key.pem").unlink()
+    revoke_lost_hosts(run, [facts[0], fresh("etcd02")])
+    assert (pki / "members/etcd02").exists()
+
+
+def test_a_plan_for_a_new_cluster_says_whose_keys_are_replaced(run: Any) -> None:
+    has_keys = {"/etc/etcd/ssl/client.pem": None}
+    facts = [serving(name, paths=has_keys) for name in NAMES[:2]]
+    steps = certificates.for_new_cluster(run, [*facts, fresh("etcd03")])
+    pki = run.config.pki.dir
+    assert lines_of(steps) == [
+        f"here  revoke the certificates in {pki}/members/etcd03, and move them to"
+        f" {pki}/revoked",
+        *(
+            f"here  make {pki}/members/etcd03/{role}.pem  (there is none yet)"
+            for role in ("server", "peer", "client")
+        ),
+    ]
+
+
+def test_hosts_that_are_given_up_lose_their_access(run: Any) -> None:
+    """`inv recover` makes a new cluster on the hosts that answer."""
+    pki = run.keystore.folder
+    lost = revocation.serials_in(pki / "members/etcd03")
+    facts = [serving(name, paths={paths.CLIENT: None}) for name in NAMES[:2]]
+    revoke_lost_hosts(run, facts)
+    assert revocation.read(pki) == lost
+    assert {folder.name for folder in (pki / "members").iterdir()} == {*NAMES[:2]}
+
+
+def host(name: str, copy: Keystore) -> HostFacts:
+    """One that has got its certificate from this copy of the folder."""
+    pem = (copy.folder / "members" / name / "client.pem").read_text()
+    return serving(name, certificates={paths.CLIENT: pem})
+
+
+@pytest.fixture
+def renewed(run: Any, tmp_path: Path) -> Keystore:
+    """Another copy of the folder, which has renewed all certificates."""
+    shutil.copytree(run.keystore.folder, tmp_path / "copy")
+    store = Keystore(tmp_path / "copy", run.config.pki)
+    later = NOW + timedelta(hours=1)
+    make_leaves(store.for_rotation(later), run.config.members, later)
+    return store
+
+
+def test_what_another_copy_has_renewed_is_revoked_with_the_member(
+    run: Any, renewed: Keystore
+) -> None:
+    revoke_member.note_other_copies(run, [host("etcd03", renewed)])
+    revoke_member.revoke(run, "etcd03")
+    client = (renewed.folder / "members/etcd03/client.pem").read_bytes()
+    assert revocation.is_revoked(run.keystore.folder, client)
+    assert len(revocation.read(run.keystore.folder)) == 4
+
+
+def test_certificates_that_cannot_be_known_are_named(
+    run: Any, renewed: Keystore
+) -> None:
+    others = {"etcd01": host("etcd01", renewed), "etcd02": host("etcd02", run.keystore)}
+    revoke_member.warn_of_other_copy(run, "etcd03", host("etcd03", renewed), others)
+    assert run.said == []  # its own host tells them
+    revoke_member.warn_of_other_copy(run, "etcd03", None, {"etcd02": others["etcd02"]})
+    assert run.said == []  # no other copy has renewed any
+    revoke_member.warn_of_other_copy(run, "etcd03", fresh("etcd03"), others)
+    (said,) = run.said
+    assert "has renewed the certificates of etcd01, and perhaps those of etcd03" in said
+    assert "inv rotate-ca" in said
+
+
+def test_an_older_list_is_not_sent(run: Any) -> None:
+    hosts = {"etcd01": serving("etcd01", revocation_list=revocation.make({5}, NOW))}
+    with pytest.raises(Refused):
+        revoke_member.refuse_older_list(run, hosts)
+    revocation.add(run.keystore.folder, {5, 6}, NOW, for_members=True)
+    revoke_member.refuse_older_list(run, hosts)

@@ -1,0 +1,75 @@
+"""Members that restart one at a time: in which order, and after which checks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import Refused, Unhealthy
+from etcdops.remote.cluster import rolling_restart
+from etcdops.remote.runs.run import Run
+from tests.unit.build import NAMES, config, status, view
+
+
+@pytest.fixture
+def run(monkeypatch: pytest.MonkeyPatch) -> Run:
+    """A healthy cluster that etcd02 leads."""
+    views = {name: view(name, status=status(name, leader="etcd02")) for name in NAMES}
+    monkeypatch.setattr(
+        rolling_restart.health_gate, "wait_healthy", lambda run, look: views
+    )
+    monkeypatch.setattr(
+        rolling_restart.compare_data, "check_same", lambda run, views: None
+    )
+    return Run(Path("config.yaml"))
+
+
+def test_the_leader_restarts_last(run: Run) -> None:
+    turns = [(name, [*rest]) for name, rest in rolling_restart.one_by_one(run, NAMES)]
+    assert turns == [
+        ("etcd01", ["etcd03", "etcd02"]),
+        ("etcd03", ["etcd02"]),
+        ("etcd02", []),
+    ]
+
+
+def test_nothing_is_asked_if_no_member_restarts(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rolling_restart.health_gate, "wait_healthy", pytest.fail)
+    assert [*rolling_restart.one_by_one(run, [])] == []
+
+
+def test_no_member_restarts_while_they_hold_different_data(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def differ(*_: object) -> None:
+        raise Unhealthy("etcd03 holds other data")
+
+    monkeypatch.setattr(rolling_restart.compare_data, "check_same", differ)
+    with pytest.raises(Unhealthy):
+        next(rolling_restart.one_by_one(run, NAMES))
+
+
+@pytest.mark.parametrize(
+    ("command", "then"),
+    [
+        ("inv restart", "inv start"),
+        ("inv reboot", "reboot both hosts, which starts it again"),
+        ("inv rotate-ca", "the same command again"),
+    ],
+)
+def test_two_members_must_stop_together(
+    run: Run, monkeypatch: pytest.MonkeyPatch, command: str, then: str
+) -> None:
+    run.command = command
+    run.config = config()
+    monkeypatch.setattr(
+        rolling_restart.quorum_and_leader,
+        "quorum_lost_without",
+        lambda names, views, name: "without it the cluster would stop",
+    )
+    with pytest.raises(Refused) as caught:
+        rolling_restart.wait_until_safe(run, "etcd01")
+    assert caught.value.hint.endswith(f"inv stop, then {then}")

@@ -1,0 +1,125 @@
+"""Which members start first, with what, and what is said of those that do not."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.errors import HostError, HostsFailed
+from etcdops.formats.etcd.messages import find_hint
+from etcdops.output import Reporter
+from etcdops.remote.cluster import start_order
+from etcdops.remote.runs.run import Run
+from tests.unit.build import NAMES, config
+from tests.unit.fleet import FakeFleet
+
+
+def test_no_member_starts_with_the_setting_of_a_killed_upgrade(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    done: list[str] = []
+
+    fleet = FakeFleet(
+        lambda name: SimpleNamespace(
+            name=name, run=lambda script, word: done.append(word)
+        )
+    )
+    run: Any = SimpleNamespace(config=config(), timeout=9, fleet=fleet, ui=Reporter())
+    monkeypatch.setattr(
+        start_order.apply, "control_etcd", lambda host, verb, seconds: done.append(verb)
+    )
+    start_order.start_members(run, {"etcd02": "start"}, ["etcd02"])
+    assert done[0] == "end"
+    assert done[-1] == "start"
+
+
+@pytest.mark.parametrize(
+    ("damaged", "hint"),
+    [
+        (NAMES[:1], "its data is damaged: inv replace-member etcd01"),
+        (NAMES[:2], "its data is damaged; inv status names the command that helps"),
+    ],
+)
+def test_start_names_a_command_that_the_other_members_allow(
+    monkeypatch: pytest.MonkeyPatch, damaged: Sequence[str], hint: str
+) -> None:
+    def control(host: Any, verb: str, seconds: int) -> None:
+        if host.name in damaged and verb != "begin":
+            raise HostError(
+                "invalid database",
+                host=host.name,
+                hint=find_hint("invalid database", host.name),
+            )
+
+    monkeypatch.setattr(start_order.apply, "control_etcd", control)
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    run._fleet = FakeFleet(
+        lambda name: SimpleNamespace(name=name, run=lambda *words: None)
+    )
+    with pytest.raises(HostsFailed) as caught:
+        start_order.start_members(run, dict.fromkeys(NAMES, "start"), NAMES)
+    assert [error.hint for error in caught.value.reasons] == [hint] * len(damaged)
+
+
+# what starts, who has data, on which addresses: who starts first, one by one
+ONE_BY_ONE: dict[
+    str, tuple[dict[str, str], tuple[str, ...], tuple[str, ...], list[str]]
+] = {
+    "a new cluster": (dict.fromkeys(NAMES, "start"), (), (), ["etcd01"]),
+    "the one that all ask first, which has the lowest URL as a text": (
+        dict.fromkeys(NAMES, "start"),
+        (),
+        ("192.0.2.9", "192.0.2.80", "192.0.2.8"),
+        ["etcd02"],
+    ),
+    "a colon comes after a digit": (
+        dict.fromkeys(NAMES, "start"),
+        (),
+        ("192.0.2.1", "192.0.2.10", "192.0.2.2"),
+        ["etcd02"],
+    ),
+    "a cold start": (dict.fromkeys(NAMES, "start"), NAMES, (), [*NAMES]),
+    "some never started": (
+        dict.fromkeys(NAMES, "start"),
+        ("etcd02",),
+        (),
+        ["etcd02", "etcd01"],
+    ),
+    "one of them": ({"etcd02": "start"}, (), (), []),
+    "one with data": ({"etcd02": "start"}, ("etcd02",), (), []),
+    "one is in its start already": (
+        {"etcd01": "restart", "etcd02": "start", "etcd03": "start"},
+        (),
+        (),
+        ["etcd02"],
+    ),
+    "nobody": ({}, NAMES, (), []),
+}
+
+
+@pytest.mark.parametrize(
+    ("start", "with_data", "addresses", "expected"),
+    ONE_BY_ONE.values(),
+    ids=ONE_BY_ONE.keys(),
+)
+def test_which_members_start_one_by_one(
+    start: dict[str, str],
+    with_data: tuple[str, ...],
+    addresses: tuple[str, ...],
+    expected: list[str],
+) -> None:
+    members = [
+        {"name": name, "address": address}
+        for name, address in zip(NAMES, addresses, strict=False)
+    ]
+    assert (
+        start_order.start_first(
+            config(members=members) if members else config(), start, with_data
+        )
+        == expected
+    )

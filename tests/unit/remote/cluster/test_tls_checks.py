@@ -1,0 +1,207 @@
+"""The tests of a member's ports, against a TLS server on this machine that stands for
+etcd."""
+
+from __future__ import annotations
+
+import socket
+import ssl
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.config.settings import Member
+from etcdops.pki.ca import CA, LeafRequest, Pair
+from etcdops.pki.folder import CLIENT_CA, PEER_CA, PkiFolder
+from etcdops.pki.keystore import MemberPki
+from etcdops.remote.cluster import tls_checks
+from etcdops.remote.hosts.tls_stage import TlsStage
+from etcdops.remote.ssh import Clock
+
+NOW = datetime.now(UTC)
+CA_1, CA_2 = (
+    CA.create(name, "ecdsa-p256", timedelta(days=9), NOW) for name in ("one", "two")
+)
+EXPIRED = CA.create("expired", "ecdsa-p256", timedelta(days=1), NOW - timedelta(days=9))
+MEMBER = Member.model_construct(name="etcd01", address="127.0.0.1")
+
+
+def certificate(ca: CA) -> Pair:
+    return ca.issue(
+        LeafRequest("peer", "etcd01", ("127.0.0.1",)),
+        "ecdsa-p256",
+        timedelta(days=1),
+        NOW,
+    )
+
+
+SERVER = certificate(CA_1)
+
+
+def write(stem: Path, pair: Pair) -> None:
+    stem.parent.mkdir(parents=True, exist_ok=True)
+    stem.with_name(f"{stem.name}.pem").write_bytes(pair.certificate_pem)
+    stem.with_name(f"{stem.name}-key.pem").write_bytes(pair.key_pem)
+
+
+@pytest.fixture
+def etcd(tmp_path: Path) -> Iterator[Any]:
+    """A host whose ports show SERVER, and let in certificates of CA_1; with ``tls``
+    False they speak plain http."""
+    write(tmp_path / "server" / "server", SERVER)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(
+        tmp_path / "server" / "server.pem", tmp_path / "server" / "server-key.pem"
+    )
+    context.load_verify_locations(cadata=CA_1.certificate_pem.decode())
+    context.verify_mode = ssl.CERT_REQUIRED
+    listener = socket.create_server(("127.0.0.1", 0))
+    host = SimpleNamespace(name="etcd01", member=MEMBER, tls=True)
+    host.load = lambda stem: context.load_cert_chain(f"{stem}.pem", f"{stem}-key.pem")
+    host.connect = lambda address, port, seconds: socket.create_connection(
+        listener.getsockname(), seconds
+    )
+
+    def answer(connection: socket.socket) -> None:
+        with suppress(OSError), connection:
+            connection.settimeout(5)
+            opened = (
+                context.wrap_socket(connection, server_side=True)
+                if host.tls
+                else connection
+            )
+            if opened.recv(4096).startswith((b"GET", b"PRI")):
+                opened.sendall(b"HTTP/1.0 200 OK\r\n\r\n")
+            opened.close()
+
+    def serve() -> None:
+        with suppress(OSError):
+            while True:
+                answer(listener.accept()[0])
+
+    thread = threading.Thread(target=serve, daemon=True)
+    thread.start()
+    yield host
+    listener.shutdown(socket.SHUT_RDWR)
+    listener.close()
+    thread.join(5)
+
+
+def run_with(
+    folder: Path, expected: Pair = SERVER, *, peers: bytes = CA_1.certificate_pem
+) -> Any:
+    """A run whose pki.dir has CA_1, client certificates of it, and ``expected`` for the
+    member's ports. ``peers``: the CAs that members trust."""
+    for stem in ("client", "members/etcd01/peer"):
+        write(folder / stem, certificate(CA_1))
+    pki = MemberPki(CA_1.certificate_pem, peers, expected, expected)
+    (folder / "ca.pem").write_bytes(CA_1.certificate_pem)
+    return SimpleNamespace(
+        now=Clock().now,
+        keystore=SimpleNamespace(
+            folder=folder,
+            member_files=lambda member, now: pki,
+            cas=PkiFolder(folder).cas,
+        ),
+        fleet=None,
+    )
+
+
+def test_ports_that_show_the_certificate_of_pki_dir_have_no_errors(
+    tmp_path: Path, etcd: Any
+) -> None:
+    assert list(tls_checks.certificate_errors(run_with(tmp_path), etcd)) == []
+
+
+def test_the_clock_of_this_machine_does_not_matter(tmp_path: Path, etcd: Any) -> None:
+    """For it, what is valid on the hosts may have expired, or not be valid yet."""
+    write(
+        tmp_path / "server/server",
+        expired := CA_1.issue(
+            LeafRequest("peer", "etcd01", ("127.0.0.1",)),
+            "ecdsa-p256",
+            timedelta(minutes=-1),
+            NOW,
+        ),
+    )
+    etcd.load(tmp_path / "server/server")
+    assert list(tls_checks.certificate_errors(run_with(tmp_path, expired), etcd)) == []
+
+
+def test_a_port_with_an_old_certificate_is_an_error(tmp_path: Path, etcd: Any) -> None:
+    run = run_with(tmp_path, expected=certificate(CA_1))
+    line = "does not show the certificate that pki.dir has for it"
+    assert list(tls_checks.certificate_errors(run, etcd)) == [
+        f"etcd01: port {port} {line}" for port in (2379, 2380)
+    ]
+
+
+def test_a_certificate_of_another_ca_is_an_error(tmp_path: Path, etcd: Any) -> None:
+    run = run_with(tmp_path, peers=CA_2.certificate_pem)
+    (error,) = tls_checks.certificate_errors(run, etcd)
+    assert error.startswith("etcd01: port 2380 shows no valid certificate: ")
+
+
+def test_any_of_several_cas_may_have_signed(tmp_path: Path, etcd: Any) -> None:
+    """Where their keys are elsewhere, nobody knows which one signs now."""
+    both = CA_2.certificate_pem + CA_1.certificate_pem
+    assert not [*tls_checks.certificate_errors(run_with(tmp_path, peers=both), etcd)]
+
+
+def test_new_and_old_cas(tmp_path: Path, etcd: Any) -> None:
+    run = run_with(tmp_path)
+    assert (
+        list(tls_checks.new_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_1}))
+        == []
+    )
+    (error,) = tls_checks.new_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_2})
+    assert error.startswith(
+        "etcd01: port 2380 does not accept a certificate of the new CA: "
+    )
+    assert (
+        list(tls_checks.old_ca_errors(run, etcd, {CLIENT_CA: CA_2, PEER_CA: EXPIRED}))
+        == []
+    )
+    (error,) = tls_checks.old_ca_errors(run, etcd, {CLIENT_CA: CA_1, PEER_CA: CA_2})
+    assert error == "etcd01: port 2379 still accepts a certificate of the old CA"
+
+
+@pytest.mark.parametrize(
+    ("tls", "stage", "errors"),
+    [
+        (True, TlsStage.TLS, []),
+        (False, TlsStage.PLAIN, []),
+        (
+            True,
+            TlsStage.PLAIN,
+            [
+                "does not accept clients with plain http",
+                "accepts clients with a certificate, but must not",
+            ],
+        ),
+        (
+            False,
+            TlsStage.TLS,
+            [
+                "accepts clients with plain http, but must not",
+                "does not accept clients with a certificate",
+            ],
+        ),
+    ],
+)
+def test_access_errors(
+    tmp_path: Path, etcd: Any, tls: bool, stage: TlsStage, errors: list[str]
+) -> None:
+    etcd.tls = tls
+    complaints = list(tls_checks.access_errors(run_with(tmp_path), etcd, stage))
+    assert complaints == [
+        f"etcd01: port {port} {error}"
+        for port in (paths.CLIENT_PORT, paths.PEER_PORT)
+        for error in errors
+    ]

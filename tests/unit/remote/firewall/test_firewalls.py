@@ -1,0 +1,133 @@
+"""What firewalld and ufw let in, and the commands that change our rules."""
+
+from __future__ import annotations
+
+from ipaddress import ip_network
+
+import pytest
+from pydantic import ValidationError
+
+from etcdops.config.settings import FirewallSection
+from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.remote.firewall.ports import RuleChanges
+from etcdops.remote.firewall.rules import Rule, RuleCommands, due_commands, wanted_rules
+from etcdops.remote.firewall.ufw import Ufw
+from etcdops.remote.runs.steps import Step
+from tests.unit.build import config
+from tests.unit.remote.firewall.samples import firewalld, keeping, rich_rule, zone
+
+RULE = Rule(ip_network("192.0.2.12"), 2380)
+OURS = rich_rule("192.0.2.12/32", 2380)
+TUPLE = "### tuple ### allow tcp 2380 0.0.0.0/0 any 192.0.2.12 in"
+
+
+@pytest.mark.parametrize(
+    ("zones", "is_open"),
+    [
+        (zone(), False),
+        (zone(ports="2379-2380/tcp"), True),
+        (zone(ports="2380/udp 23800/tcp"), False),
+        (zone(services="etcd-server"), True),
+        (zone(services="kube-control-plane"), True),
+        (zone(target="ACCEPT"), True),
+        (zone(OURS), True),
+        (zone(OURS.replace("accept", "drop")), False),
+        (zone(OURS.replace("tcp", "udp")), False),
+        (zone('rule source ipset="peers" service name="etcd-server" accept'), True),
+        (zone('rule family="ipv4" source address="192.0.2.0/24" accept'), True),
+        (zone('rule protocol value="vrrp" accept'), False),
+        (zone() + zone(name="docker", interfaces="docker0", target="ACCEPT"), False),
+        (zone() + zone(name="home", interfaces="eth0", ports="2380/tcp"), True),
+        (zone() + zone(name="trusted", sources="192.0.2.0/24", target="ACCEPT"), True),
+    ],
+)
+def test_what_firewalld_lets_in(zones: str, is_open: bool) -> None:
+    assert bool(firewalld(zones).admitted(2380)) == is_open
+
+
+@pytest.mark.parametrize(
+    ("text", "is_open"),
+    [
+        ('DEFAULT_INPUT_POLICY="DROP"\n-A ufw-before-input -i lo -j ACCEPT', False),
+        ('DEFAULT_INPUT_POLICY="ACCEPT"', True),
+        (TUPLE, True),
+        (TUPLE.replace("allow", "deny"), False),
+        (TUPLE.replace(" in", " out"), False),
+        (TUPLE.replace("tcp 2380", "any any"), True),
+        (TUPLE.replace("2380", "22,2379:2380").replace(" in", " Etcd - in_eth0"), True),
+        ("-A ufw-before-input -p tcp --dport 2380 -j ACCEPT", True),
+    ],
+)
+def test_what_ufw_lets_in(text: str, is_open: bool) -> None:
+    assert bool(Ufw(text).admitted(2380)) == is_open
+
+
+def test_only_our_rules_of_firewalld_change() -> None:
+    theirs = OURS.replace(' priority="2379"', "")
+    firewall = firewalld(zone(OURS, theirs), permanent=zone(theirs))
+    assert firewall.commands([RULE]) == RuleCommands(
+        [f"firewall-cmd --permanent --zone=public --add-rich-rule='{OURS}'"], []
+    )
+    assert firewall.commands([]) == RuleCommands(
+        [], [f"firewall-cmd --zone=public --remove-rich-rule='{OURS}'"]
+    )
+
+
+def test_a_blocklist_gets_no_rule() -> None:
+    firewall = firewalld(zone(OURS) + zone(name="drop", sources="192.0.2.12"))
+    assert not firewall.commands([RULE]).add
+
+
+@pytest.mark.parametrize("theirs", [TUPLE, TUPLE.replace("allow", "deny")])
+def test_ufw_keeps_the_operators_rule_for_the_same_port(theirs: str) -> None:
+    assert (
+        Ufw(theirs).commands([RULE]) == Ufw(theirs).commands([]) == RuleCommands([], [])
+    )
+
+
+def test_the_rules_of_a_member() -> None:
+    gateway = {"listen-client-http-urls": "https://{address}:2382"}
+    two = keeping(config(members=("etcd01", "etcd02"), settings=gateway), "10.1.0.0/16")
+    assert [
+        (str(rule.source), rule.port) for rule in wanted_rules(two, "etcd01", {})
+    ] == [
+        ("192.0.2.12/32", 2380),
+        ("10.1.0.0/16", 2379),
+        ("192.0.2.12/32", 2379),
+        ("10.1.0.0/16", 2382),
+        ("192.0.2.12/32", 2382),
+    ]
+
+
+def test_no_rule_is_removed_while_config_yaml_lacks_another_member() -> None:
+    five = [
+        ClusterMember(n, f"etcd0{n}", (f"https://192.0.2.1{n}:2380",), (), False)
+        for n in range(1, 6)
+    ]
+    four = five[:4]
+    changes = RuleChanges(remove=Step(["etcd01  ufw delete ..."], lambda: None))
+    assert not changes.sparing(config(), five, five[-1]).remove.lines
+    assert changes.sparing(config(), four, four[-1]).remove.lines
+
+
+def test_no_rule_is_removed_without_the_key_or_the_dns() -> None:
+    named = config(members=("etcd01", {"name": "etcd02", "address": "b.example"}))
+    firewall = firewalld(zone(OURS))
+    moved = {"b.example": frozenset(["192.0.2.99"])}
+    assert due_commands(keeping(named), "etcd01", firewall, moved).remove
+    assert not due_commands(keeping(named), "etcd01", firewall, {}).remove
+    assert due_commands(named, "etcd01", firewall, moved) == RuleCommands()
+
+
+@pytest.mark.parametrize(
+    ("client", "advice"),
+    [
+        ("10.0.0.5/24", "write 10.0.0.0/24 for the network"),
+        ("::", "write ::/0"),
+        ("app.example", "is neither"),
+        ("fe80::1%a;b", "is neither"),
+    ],
+)
+def test_a_wrong_network(client: str, advice: str) -> None:
+    with pytest.raises(ValidationError, match=advice):
+        FirewallSection(clients=[client])

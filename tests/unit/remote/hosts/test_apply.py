@@ -1,0 +1,259 @@
+"""What is sent to a host, byte for byte, and how a failed start is reported."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import io
+import subprocess
+import tarfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from etcdops import paths, programs
+from etcdops.errors import HostError
+from etcdops.formats.etcd.releases import Archive
+from etcdops.remote.hosts.apply import _tar_stream, control_etcd
+from etcdops.remote.hosts.resources import (
+    ETCD_OWNER,
+    Change,
+    Directory,
+    Enabled,
+    File,
+    Release,
+    Reloaded,
+    Resource,
+    Symlink,
+    User,
+)
+from etcdops.remote.ssh import Completed
+
+pytestmark = pytest.mark.linux
+
+SECRET = b"-----BEGIN PRIVATE KEY-----\n"
+PEM = File(paths.SERVER, SECRET, 0o600, ETCD_OWNER)
+
+
+def changes(*resources: Resource) -> list[Change]:
+    return [Change(resource, "new") for resource in resources]
+
+
+def sent(
+    resources: Sequence[Resource], archive: Archive | None = None
+) -> dict[str, bytes]:
+    """The files of the stream, by name."""
+    stream = b"".join(_tar_stream(changes(*resources), archive, "3.6.16", None))
+    with tarfile.open(fileobj=io.BytesIO(stream)) as tar:
+        names = tar.getnames()
+        assert len(names) == len(set(names))
+        assert {entry.mode for entry in tar} == {0o600}
+        return {
+            name: content.read() for name in names if (content := tar.extractfile(name))
+        }
+
+
+def archive(folder: Path, size: int) -> Archive:
+    path = folder / "etcd.tar.gz"
+    path.write_bytes(bytes(range(256)) * (size // 256) + bytes(size % 256))
+    return Archive("3.6.16", "amd64", path, 64 * "a", size)
+
+
+MANIFEST: dict[str, tuple[Resource, str]] = {
+    "user": (User(), "user\n"),
+    "directory": (
+        Directory("/etc/etcd/ssl", 0o750, "root:etcd"),
+        "dir\t750\troot:etcd\t/etc/etcd/ssl\n",
+    ),
+    "file": (PEM, "file\t600\tetcd:etcd\t/etc/etcd/ssl/server.pem\tf0\n"),
+    "etcd.conf is checked against the etcd it is for": (
+        File(paths.CONF, b"x"),
+        "file\t644\troot:root\t/etc/etcd/etcd.conf\tf0\nsettings\t/etc/etcd/etcd.conf\t3.6.16\n",
+    ),
+    "link": (Symlink(paths.CURRENT, "3.6.16"), "link\t3.6.16\t/opt/etcd/current\n"),
+    "reload": (Reloaded(), "reload\n"),
+    "enable": (Enabled(), "enable\n"),
+}
+
+
+@pytest.mark.parametrize(("resource", "line"), MANIFEST.values(), ids=MANIFEST.keys())
+def test_manifest(resource: Resource, line: str) -> None:
+    assert sent([resource])["manifest"].decode() == line
+
+
+def test_manifest_of_a_release(tmp_path: Path) -> None:
+    files = sent([Release("3.6.16")], archive(tmp_path, 700))
+    top = "etcd-v3.6.16-linux-amd64"
+    assert (
+        files["manifest"].decode()
+        == f"release\t3.6.16\t{64 * 'a'}\t{top}/etcd {top}/etcdctl {top}/etcdutl\n"
+    )
+
+
+def test_manifest_has_no_empty_field(tmp_path: Path) -> None:
+    """To `read` with a tab in IFS, two tabs in a row are one."""
+    resources = [resource for resource, _ in MANIFEST.values()]
+    manifest = sent([*resources, Release("3.6.16")], archive(tmp_path, 1))[
+        "manifest"
+    ].decode()
+    assert "\t\t" not in manifest
+    assert "\t\n" not in manifest
+
+
+def test_manifest_keeps_order_and_content() -> None:
+    unit = File(paths.UNIT, b"unit")
+    files = sent(
+        [User(), PEM, Symlink(paths.SERVER_KEY, "server.pem"), unit, Reloaded()]
+    )
+    steps = [line.split("\t") for line in files["manifest"].decode().splitlines()]
+    assert [step[0] for step in steps] == ["user", "file", "link", "file", "reload"]
+    assert (files[steps[1][4]], files[steps[3][4]]) == (SECRET, b"unit")
+    assert SECRET not in files["manifest"]
+
+
+def test_empty_file_is_sent() -> None:
+    assert sent([File("/etc/etcd/x", b"")])["f0"] == b""
+
+
+@pytest.mark.parametrize("size", [1, 511, 512, 513, (1 << 18) + 1], ids=str)
+def test_tar_reads_the_stream_with_a_release(size: int, tmp_path: Path) -> None:
+    parcel = archive(tmp_path, size)
+    told: list[tuple[int, int]] = []
+    parts = list(
+        _tar_stream(
+            changes(PEM, Release("3.6.16")),
+            parcel,
+            "3.6.16",
+            lambda done, total: told.append((done, total)),
+        )
+    )
+    done = subprocess.run(
+        ["tar", "-xf", "-", "-C", tmp_path], input=b"".join(parts), capture_output=True
+    )
+    assert (done.returncode, done.stderr) == (0, b"")
+    assert (tmp_path / "release").read_bytes() == parcel.path.read_bytes()
+    assert (tmp_path / "f0").read_bytes() == SECRET
+    assert max(map(len, parts)) <= 1 << 18
+    assert told[-1] == (size, size)
+    assert sorted(told) == told
+
+
+@pytest.mark.parametrize(
+    "left",
+    [("3.6.16.etcdops-old",), ("3.6.16", "3.6.16.etcdops-old")],
+    ids=["before", "after"],
+)
+def test_release_is_replaced_after_a_killed_run(
+    tmp_path: Path, left: tuple[str, ...]
+) -> None:
+    """Before, or after, the new one had its name."""
+    releases, top = tmp_path / "opt/etcd", tmp_path / "etcd-v3.6.16-linux-amd64"
+    for folder in (top, *(releases / name for name in left)):
+        folder.mkdir(parents=True)
+        for program in ("etcd", "etcdctl", "etcdutl"):
+            (folder / program).write_text(
+                f"#!/bin/sh\necho etcd Version: 3.6.16 # {folder.name}\n"
+            )
+    parcel = tmp_path / "etcd.tar.gz"
+    subprocess.run(["tar", "-czf", parcel, "-C", tmp_path, top.name], check=True)
+    digest = hashlib.sha256(parcel.read_bytes()).hexdigest()
+    made = Archive("3.6.16", "amd64", parcel, digest, parcel.stat().st_size)
+    stream = b"".join(_tar_stream(changes(Release("3.6.16")), made, "3.6.16", None))
+    script = programs.APPLY.text.replace("/opt", f"{tmp_path}/opt")
+    done = subprocess.run(
+        ["sh", "-c", script], input=stream, capture_output=True, timeout=60
+    )
+    assert (done.returncode, done.stderr) == (0, b"")
+    assert [path.name for path in releases.iterdir()] == ["3.6.16"]
+    assert (releases / "3.6.16/etcd").read_text() == (top / "etcd").read_text()
+    assert (releases / "3.6.16/archive.sha256").read_text() == f"{digest}\n"
+
+
+def test_archive_is_sent_only_with_a_release(tmp_path: Path) -> None:
+    assert sent([PEM], archive(tmp_path, 700)).keys() == {"manifest", "f0"}
+
+
+def test_stream_has_complete_blocks() -> None:
+    assert (
+        len(b"".join(_tar_stream(changes(PEM, User()), None, "3.6.16", None))) % 512
+        == 0
+    )
+
+
+@pytest.mark.parametrize(
+    "resource", [Release("3.6.16"), File(paths.SERVER, None)], ids=["release", "file"]
+)
+def test_missing_content_is_an_error(resource: Resource) -> None:
+    with pytest.raises(AssertionError):
+        list(_tar_stream(changes(resource), None, "3.6.16", None))
+
+
+def ended(rc: int, stdout: str = "", stderr: str = "") -> Completed:
+    return Completed(rc, stdout, stderr, seconds=0.1)
+
+
+class Host:
+    """Answers every script with ``done``, and keeps what it was asked."""
+
+    name = "etcd01"
+
+    def __init__(self, done: Completed) -> None:
+        self.done = done
+        self.asked: list[tuple[tuple[str, ...], dict[str, Any]]] = []
+
+    def run(self, script: str, *args: str, **options: Any) -> Completed:
+        if script != programs.SERVICE:
+            return ended(0)  # it knows nothing of why
+        self.asked.append((args, options))
+        return self.done
+
+
+@pytest.mark.parametrize(
+    ("unit_type", "is_ready"), [("notify\n", True), ("simple\n", False), ("", False)]
+)
+def test_successful_start(unit_type: str, is_ready: bool) -> None:
+    host = Host(ended(0, unit_type))
+    assert control_etcd(cast(Any, host), "start", seconds=30) is is_ready
+    ((args, options),) = host.asked
+    assert args == ("start", "30")
+    # systemctl is given up first, so that the reason still gets here
+    assert options["timeout"] > 30
+
+
+@pytest.mark.parametrize(
+    ("action", "done", "said"),
+    [
+        (
+            "restart",
+            ended(1, "not ready after 30 s\n"),
+            "etcd did not come back: not ready after 30 s",
+        ),
+        (
+            "stop",
+            ended(1, "", "Failed to stop etcd.service\n"),
+            "etcd did not stop: Failed to stop etcd.service",
+        ),
+    ],
+)
+def test_failed_start(action: str, done: Completed, said: str) -> None:
+    with pytest.raises(HostError) as caught:
+        control_etcd(cast(Any, Host(done)), action, seconds=30)
+    assert (caught.value.message, caught.value.host) == (said, "etcd01")
+    assert caught.value.hint == "on the host: journalctl -u etcd -e"
+
+
+def test_a_later_try_of_systemd_does_not_hide_why_the_start_failed() -> None:
+    log = base64.b64encode(b"panic: invalid database").decode()
+    facts = {"ActiveState": "activating", "files": "9 1024", "journal": log}
+    report = "".join(f"service\t{name}\t{value}\n" for name, value in facts.items())
+
+    class Retrying(Host):
+        def run(self, script: str, *args: str, **options: Any) -> Completed:
+            return ended(1) if args else ended(0, report)
+
+    with pytest.raises(HostError) as caught:
+        control_etcd(cast(Any, Retrying(ended(1))), "start", seconds=30)
+    assert caught.value.message == "etcd did not start: panic: invalid database"
+    assert caught.value.hint == "its data is damaged: inv replace-member etcd01"

@@ -1,0 +1,98 @@
+"""config.yaml is older than the cluster: members have other hosts by now, or it lacks
+some of them."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.refusals import member_list
+from tests.unit.build import (
+    NAMES,
+    TOKEN,
+    address,
+    config,
+    cut_short,
+    fresh,
+    member,
+    serving,
+    view,
+)
+
+NEW = "192.0.2.99"
+
+
+def down(name: str, own: str = "", **others: str) -> HostFacts:
+    """A stopped member that knows the usual addresses, but for ``others``, and had the
+    address ``own`` itself."""
+    urls = {peer: f"https://{others.get(peer, address(peer))}:2380" for peer in NAMES}
+    conf = {
+        "ETCD_INITIAL_CLUSTER_TOKEN": TOKEN,
+        "ETCD_INITIAL_CLUSTER": ",".join(f"{peer}={url}" for peer, url in urls.items()),
+        "ETCD_INITIAL_ADVERTISE_PEER_URLS": f"https://{own or address(name)}:2380",
+        "ETCD_ADVERTISE_CLIENT_URLS": f"https://{own or address(name)}:2379",
+    }
+    return cut_short(name, conf=conf)
+
+
+def running(name: str, **others: str) -> HostFacts:
+    """The same, and it runs."""
+    urls = {
+        peer: (f"https://{others.get(peer, address(peer))}:2380",) for peer in NAMES
+    }
+    members = tuple(member(peer, peer_urls=urls[peer]) for peer in NAMES)
+    return serving(name, view=view(name, members=members))
+
+
+CASES = {
+    "nothing has changed": ([down("etcd01"), down("etcd02"), down("etcd03")], []),
+    "new hosts": ([fresh("etcd01"), fresh("etcd02"), fresh("etcd03")], []),
+    "replaced, and the cluster runs": (
+        [running("etcd01", etcd02=NEW), fresh("etcd02"), fresh("etcd03")],
+        ["etcd02"],
+    ),
+    "replaced, and the cluster is down": (
+        [down("etcd01", etcd02=NEW), fresh("etcd02"), fresh("etcd03")],
+        ["etcd02"],
+    ),
+    "the replaced host is back with its data": (
+        [down("etcd01", etcd02=NEW), down("etcd02")],
+        ["etcd02"],
+    ),
+    "the host of config.yaml does not answer": (
+        [down("etcd01", etcd02=NEW)],
+        ["etcd02"],
+    ),
+    "the host itself has a new address": (
+        [down("etcd01", etcd02=NEW), down("etcd02", NEW, etcd02=NEW)],
+        [],
+    ),
+    "one host was away when etcd02 moved": (
+        [down("etcd01", etcd02=NEW), down("etcd02"), down("etcd03")],
+        [],
+    ),
+}
+
+
+@pytest.mark.parametrize(("facts", "names"), CASES.values(), ids=CASES)
+def test_members_at_other_addresses(facts: list[HostFacts], names: list[str]) -> None:
+    reasons = list(
+        member_list.members_at_other_addresses(
+            config(), {fact.name: fact for fact in facts}
+        )
+    )
+    assert [reason.host for reason in reasons] == names
+    for reason in reasons:
+        assert reason.message.startswith(
+            f"its address is {NEW}:2380 in the cluster, but {address('etcd02')}:2380 in"
+        )
+
+
+@pytest.mark.parametrize("make", [down, running])
+def test_members_not_in_config(make: type[HostFacts]) -> None:
+    members = member_list.members_not_in_config(
+        config(members=NAMES[:2]), {"etcd01": make("etcd01")}
+    )  # type: ignore[call-arg]
+    assert {name: member.client_urls for name, member in members.items()} == {
+        "etcd03": ("https://192.0.2.13:2379",)
+    }

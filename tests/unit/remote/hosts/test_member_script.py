@@ -1,0 +1,106 @@
+"""member.sh: it says what the model says, and stops and starts each kind."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops import paths, programs
+from etcdops.errors import HostError
+from etcdops.formats.etcd.runtime import AdoptedUnit, Container, KubeadmPods, OwnUnit
+from etcdops.remote.hosts import apply
+from etcdops.remote.hosts.facts import read_runtime
+from etcdops.tasks.restore import on_host
+from tests.unit.fake_host import FakeHosts
+
+pytestmark = pytest.mark.linux
+
+RECORDS = {
+    "adopted": "# How it runs.\nUNIT=member.service\nDATA_DIR=/srv/a\nWAL_DIR=/srv/b\n",
+    "kubeadm": "MANAGER=kubeadm\nDATA_DIR=/var/lib/etcd\n",
+    "container": "MANAGER=Podman\nDATA_DIR=/srv/a\n",
+}
+PRINT = """find_member
+printf '%s\\n' "$member_kind" "$member_unit" "$member_manager" "$member_data" \
+"$member_wal"
+"""
+MANIFESTS = {
+    f"/etc/kubernetes/manifests/{pod}.yaml"
+    for pod in ("etcd", "kube-apiserver", "kube-scheduler")
+}
+
+
+@pytest.mark.parametrize(
+    ("kind", "model", "wal"),
+    [
+        ("own", OwnUnit, paths.WAL_DIR),
+        ("adopted", AdoptedUnit, "/srv/b"),
+        ("kubeadm", KubeadmPods, "/var/lib/etcd/member/wal"),
+        ("container", Container, "/srv/a/member/wal"),
+    ],
+)
+def test_script_and_model_agree(
+    fake_hosts: FakeHosts, kind: str, model: type, wal: str
+) -> None:
+    if kind in RECORDS:
+        fake_hosts["etcd01"].put(paths.ADOPTED, RECORDS[kind])
+    host = fake_hosts.run().fleet["etcd01"]
+    runtime = read_runtime(host)
+    assert type(runtime) is model
+    said = host.run(programs.MEMBER.then(PRINT)).stdout.splitlines()
+    assert said == [kind, runtime.unit, runtime.manager, runtime.data_dir, wal]
+
+
+def test_no_other_script_reads_the_record() -> None:
+    readers = {
+        path.name
+        for path in paths.FILES.rglob("*.sh")
+        for line in path.read_text().splitlines()
+        if paths.ADOPTED in line and not line.startswith("#")
+    }
+    assert readers == {"member.sh"}
+
+
+def test_an_adopted_member_is_stopped_by_its_own_unit(fake_hosts: FakeHosts) -> None:
+    fake = fake_hosts["etcd01"]
+    fake.put(paths.ADOPTED, RECORDS["adopted"])
+    for unit in ("member.service", paths.SERVICE):
+        fake.put(f"{paths.UNITS}/{unit}")
+        fake.start(unit)
+    apply.control_etcd(fake_hosts.run().fleet["etcd01"], "stop", seconds=5)
+    assert not fake.is_active("member.service")
+    assert fake.is_active(paths.SERVICE)
+
+
+def test_pods_stop_and_start_together(fake_hosts: FakeHosts) -> None:
+    fake = fake_hosts["etcd01"]
+    fake.put(paths.ADOPTED, RECORDS["kubeadm"])
+    for path in (*MANIFESTS, f"{paths.UNITS}/kubelet.service"):
+        fake.put(path)
+    host = fake_hosts.run().fleet["etcd01"]
+    apply.control_etcd(host, "stop", seconds=5)
+    assert MANIFESTS.isdisjoint(fake.files())
+    apply.control_etcd(host, "start", seconds=5)
+    assert fake.files().keys() >= MANIFESTS
+
+
+def test_a_restore_that_is_undone_gives_the_pods_back(fake_hosts: FakeHosts) -> None:
+    """Also where etcd did not run before, so that no task starts it."""
+    fake = fake_hosts["etcd01"]
+    fake.put(paths.ADOPTED, RECORDS["kubeadm"])
+    for path in (*MANIFESTS, f"{paths.UNITS}/kubelet.service"):
+        fake.put(path)
+    before = fake.files()
+    host = fake_hosts.run().fleet["etcd01"]
+    on_host.step(host, "halt", "some-id")
+    assert MANIFESTS.isdisjoint(fake.files())
+    on_host.step(host, "undo", "some-id")
+    assert fake.files() == before
+
+
+@pytest.mark.parametrize("verb", ["start", "stop", "restart"])
+def test_another_container_is_left_to_its_tool(
+    fake_hosts: FakeHosts, verb: str
+) -> None:
+    fake_hosts["etcd01"].put(paths.ADOPTED, RECORDS["container"])
+    with pytest.raises(HostError, match="only Podman"):
+        apply.control_etcd(fake_hosts.run().fleet["etcd01"], verb, seconds=5)

@@ -1,0 +1,124 @@
+"""Hosts that were away during a restore or recovery, and are back with the old data."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.errors import Refused
+from etcdops.remote.cluster import host_changes
+from etcdops.remote.hosts import refusals
+from etcdops.remote.hosts.facts import HostFacts
+from tests.unit.build import (
+    NAMES,
+    config,
+    cut_short,
+    identity,
+    interrupted,
+    serving,
+    silent,
+    status,
+    three,
+    view,
+)
+
+EARLIER = "etcd-cluster-20260820T120000Z-0a1b2c3d"
+LATER = "etcd-cluster-20261222T013001Z-2e216b84"
+RESTORED = 1_797_903_002_013_094
+
+
+def restored(name: str, revision: int = RESTORED, token: str = LATER) -> HostFacts:
+    """The member of a cluster that a restore has made."""
+    return serving(
+        name,
+        conf={"ETCD_INITIAL_CLUSTER_TOKEN": token},
+        view=view(
+            name,
+            status=status(name, cluster_id=0xC2, revision=revision),
+            members=(next(it for it in view(name).members or () if it.name == name),),
+        ),
+    )
+
+
+def away(name: str) -> HostFacts:
+    """A member that was off then, and serves with the others that were."""
+    return serving(name)
+
+
+def stopped(name: str) -> HostFacts:
+    return cut_short(name, identity=identity(name))
+
+
+@pytest.mark.parametrize("old", [away, stopped])
+def test_the_way_back_is_one_command_for_each_host(old: type[HostFacts]) -> None:
+    facts = three(old, restored("etcd01"))
+    assert refusals.member_list.hosts_of_older_cluster(facts) == ["etcd02", "etcd03"]
+    reasons = [*refusals.for_deploy(config(), facts)]
+    assert [reason.host for reason in reasons] == ["etcd02", "etcd03"]
+    for reason in reasons:
+        assert "from before a restore" in reason.message
+        assert reason.hint.startswith(f"inv add-member {reason.host} ")
+
+
+def test_such_a_host_may_join_again() -> None:
+    facts = three(away, restored("etcd01"))
+    joining = facts.without(["etcd03"])
+    assert not [*refusals.for_new_member(config(), "etcd02", joining, {1}, LATER)]
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [
+        # A cluster that was only deployed later, perhaps somebody's test.
+        three(away, restored("etcd01", revision=41)),
+        # A restore is under way: nobody knows yet which data stays.
+        three(
+            away,
+            restored("etcd01"),
+            interrupted(serving("etcd03"), "20261222T013001Z-2e216b84"),
+        ),
+        three(away),
+    ],
+)
+def test_nothing_is_given_up_where_that_is_uncertain(
+    facts: dict[str, HostFacts],
+) -> None:
+    assert refusals.member_list.hosts_of_older_cluster(facts) == []
+
+
+def test_the_newer_data_is_never_the_one_to_give_up() -> None:
+    newer = cut_short(
+        "etcd01",
+        identity=identity("etcd01"),
+        conf={"ETCD_INITIAL_CLUSTER_TOKEN": LATER},
+    )
+    hints = [
+        reason.hint
+        for reason in refusals.data.data_of_other_cluster(config(), three(away, newer))
+    ]
+    assert hints == ["etcd01 has the newer data; on it: systemctl start etcd"]
+
+
+def test_a_new_token_is_later_than_the_old_one_if_the_clock_is_behind() -> None:
+    future = "etcd-cluster-29991231T235959Z-0a1b2c3d"
+    facts = three(lambda name: restored(name, token=future))
+    token = host_changes.new_token(config(), facts)
+    assert refusals.member_list.token_time(token) == "30000101T000000Z"
+
+
+def test_two_of_two_members_have_lost_the_data_of_one() -> None:
+    """No other can give it to a new member."""
+    two = config(members=NAMES[:2])
+    facts = three(stopped).without(["etcd03"])
+    gone = serving(
+        "etcd02",
+        data="",
+        unit=stopped("etcd02").unit,
+        view=silent(lost_data=True),
+    )
+    facts["etcd02"] = gone
+    (reason,) = (
+        reason
+        for reason in refusals.data.data_of_other_cluster(two, facts)
+        if isinstance(reason, Refused) and reason.host == "etcd02"
+    )
+    assert reason.hint == "mount the disk; if the data is lost: inv recover"

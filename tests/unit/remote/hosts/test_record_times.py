@@ -1,0 +1,247 @@
+"""record-times.sh keeps a line for each minute, and the log that etcd deletes."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import time
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+
+from etcdops import paths
+from etcdops.config.settings import BackupSection
+from etcdops.remote.hosts import revision_times
+from etcdops.remote.hosts.resources import File
+from tests.unit.build import config
+
+pytestmark = pytest.mark.linux
+
+# Its cluster is at revision $NOW and was compacted at $OLDEST. Like etcd, it names its
+# present revision in each answer.
+ETCDCTL = """#!/bin/sh
+case "$*" in
+*status*) [ "$NOW" = 0 ] || echo '[{"Status":{"header":{"revision":'$((NOW - 1))'},"raftAppliedIndex":'$((NOW * 2))'}}]'; exit ;;
+*watch*) echo '{"Header":{"revision":'$NOW'},"CompactRevision":'$OLDEST',"Canceled":true}'; exit 5 ;;
+*--rev=*) asked=${*##*--rev=} && asked=${asked%% *} ;;
+*) asked=0 ;;
+esac
+[ "$NOW" != 0 ] && { [ "$asked" = 0 ] || { [ "$asked" -ge "$OLDEST" ] && [ "$asked" -le "$NOW" ]; }; } || exit 1
+printf '"ClusterID" : 1\\n"Revision" : %s\\n' "$NOW"
+"""
+HOUR = [f"2026-12-20T14:{minute:02}:01Z {100 + minute}" for minute in range(60)]
+
+
+# the lines before; the cluster's oldest and newest revision; the lines that stay
+CASES = {
+    "the first": ([], 0, 160, []),
+    "the next": (HOUR, 100, 160, HOUR),
+    "nothing was written": (HOUR, 100, 159, HOUR),
+    "compacted": (HOUR, 130, 160, HOUR[30:]),
+    "restored": (HOUR, 1795381801482113, 1795381801482113, []),
+    "restored, and it began with a lower revision": (HOUR, 1, 7, []),
+    "a line was cut off": ([*HOUR, "2026-12-"], 130, 160, HOUR[30:]),
+    "more than three days": (HOUR * 80, 100, 160, (HOUR * 80)[-4319:]),
+}
+
+
+def record(
+    folder: Path,
+    before: list[str],
+    oldest: int,
+    now: int,
+    cluster: int = 1,
+    percent: int = 25,
+) -> list[str]:
+    """The lines after it has run."""
+    etcdctl = folder / "etcdctl"
+    etcdctl.write_text(ETCDCTL)
+    etcdctl.chmod(0o755)
+    file = folder / "times"
+    file.write_text("".join(f"{line}\n" for line in before))
+    (folder / "times.cluster").write_text(f"{cluster}\n")
+    environment = {"PATH": f"{folder}:/usr/bin:/bin"}
+    environment |= {"OLDEST": str(oldest), "NOW": str(now)}
+    backup = BackupSection(old_wal_percent=percent)
+    configured = config().model_copy(update={"backup": backup})
+    program = next(
+        resource
+        for resource in revision_times.resources(configured)
+        if isinstance(resource, File) and resource.path == paths.TIMES
+    )
+    subprocess.run(
+        [
+            "sh",
+            "-c",
+            program.content or b"",
+            "times",
+            str(file),
+            str(folder / "member" / "wal"),
+        ],
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        check=True,
+        timeout=60,
+    )
+    return file.read_text().splitlines()
+
+
+@pytest.mark.parametrize(
+    ("before", "oldest", "now", "stays"), CASES.values(), ids=CASES
+)
+def test_a_line_for_each_minute_of_the_history(
+    before: list[str], oldest: int, now: int, stays: list[str], tmp_path: Path
+) -> None:
+    *kept, new = record(tmp_path, before, oldest, now)
+    assert kept == stays
+    assert re.fullmatch(rf"\d{{4}}-\d\d-\d\dT\d\d:\d\d:\d\dZ {now}", new)
+
+
+def test_times_of_compacted_revisions_are_kept_apart(tmp_path: Path) -> None:
+    """Backups take only those of the history along."""
+    compacted = tmp_path / "times.compacted"
+    left = record(tmp_path, HOUR, 130, 160)
+    assert compacted.read_text().splitlines() == HOUR[:30]
+    record(tmp_path, left, 140, 161)
+    assert compacted.read_text().splitlines() == HOUR[:40]
+    record(tmp_path, left, 1, 500, cluster=2)
+    assert not compacted.exists()
+
+
+def test_which_entry_of_the_log_was_applied_when(tmp_path: Path) -> None:
+    """What a newer entry says is of data that has gone back since."""
+    applied = tmp_path / "times.applied"
+    for now in (100, 200, 150):
+        record(tmp_path, HOUR, 100, now)
+    lines = [line.split() for line in applied.read_text().splitlines()]
+    assert [words[1:] for words in lines] == [["100", "200"], ["150", "300"]]
+    assert all(datetime.fromisoformat(words[0]).tzinfo for words in lines)
+    record(tmp_path, HOUR, 1, 7, cluster=2)
+    assert applied.read_text().endswith(" 7 14\n")
+    assert len(applied.read_text().splitlines()) == 1
+
+
+def test_no_line_of_a_cluster_that_was_here_before(tmp_path: Path) -> None:
+    (new,) = record(tmp_path, HOUR, 1, 500, cluster=2)
+    assert new.endswith(" 500")
+    assert (tmp_path / "times.cluster").read_text() == "1\n"
+
+
+def test_no_line_without_an_answer(tmp_path: Path) -> None:
+    assert record(tmp_path, HOUR, 100, now=0) == HOUR
+
+
+@pytest.fixture
+def log(tmp_path: Path) -> Path:
+    folder = tmp_path / "member" / "wal"
+    folder.mkdir(parents=True)
+    return folder
+
+
+def kept(log: Path) -> list[str]:
+    return sorted(path.name for path in (log.parent / "old-wal").iterdir())
+
+
+def test_log_files_stay_when_etcd_deletes_them(log: Path, tmp_path: Path) -> None:
+    names = [f"{number:016x}-{number * 10:016x}.wal" for number in range(4)]
+    for name in names:
+        (log / name).write_text("x")
+    record(tmp_path, HOUR, 100, 160)
+    (log / names[0]).unlink()
+    (log / names[1]).unlink()
+    with (log / names[3]).open("a") as file:
+        file.write("more")
+    record(tmp_path, HOUR, 100, 160)
+    assert kept(log) == names
+    assert (log.parent / "old-wal" / names[3]).read_text() == "xmore"
+
+
+def test_log_files_go_after_three_days(log: Path, tmp_path: Path) -> None:
+    for name in ("0-0.wal", "1-a.wal"):
+        (log / name).write_text("x")
+        old = time.time() - 73 * 3600
+        os.utime(log / name, (old, old))
+    record(tmp_path, HOUR, 100, 160)
+    (log / "0-0.wal").unlink()
+    record(tmp_path, HOUR, 100, 160)
+    # etcd still has the second one
+    assert kept(log) == ["1-a.wal"]
+
+
+def test_old_log_files_stay_while_etcd_is_down(log: Path, tmp_path: Path) -> None:
+    """They may have the only copy of what a damaged database has lost."""
+    names = only_kept(log, free=4000)
+    for name in names:
+        os.utime(log.parent / "old-wal" / name, (0, 0))
+    record(tmp_path, HOUR, 100, now=0)
+    assert kept(log) == names
+    record(tmp_path, HOUR, 100, now=160)
+    assert kept(log) == []
+
+
+def only_kept(log: Path, free: int) -> list[str]:
+    """Three files of 100 MiB that etcd has deleted, on a disk with ``free`` MiB."""
+    stat = log.parents[1] / "stat"
+    answer = f'echo "{free} * 1048576"'
+    stat.write_text(
+        f'#!/bin/sh\n[ "$1" = -f ] && {answer} || exec /usr/bin/stat "$@"\n'
+    )
+    stat.chmod(0o755)
+    names = ["0-0.wal", "1-a.wal", "2-b.wal"]
+    (log.parent / "old-wal").mkdir()
+    for name in names:
+        with (log.parent / "old-wal" / name).open("wb") as file:
+            file.truncate(100 << 20)
+    return names
+
+
+@pytest.mark.parametrize("now", [160, 0], ids=["serves", "down"])
+@pytest.mark.parametrize(
+    ("free", "percent", "staying"),
+    [(900, 25, 3), (899, 25, 2), (900, 10, 1), (400, 90, 1), (200, 25, 0), (0, 90, 0)],
+)
+def test_the_oldest_log_files_go_if_they_take_too_much(
+    log: Path, tmp_path: Path, now: int, free: int, percent: int, staying: int
+) -> None:
+    """They have their share of what would be free without them, and leave 512 MiB."""
+    names = only_kept(log, free)
+    record(tmp_path, HOUR, 100, now, percent=percent)
+    assert kept(log) == names[len(names) - staying :]
+
+
+def test_with_kubeadm_the_files_must_also_fit_into_etc(
+    log: Path, tmp_path: Path
+) -> None:
+    """`kubeadm upgrade` copies them there."""
+    names = only_kept(log, free=4000)
+    stat = tmp_path / "stat"
+    small = '[ "$4" != /etc/kubernetes ] || exec echo "500 * 1048576"'
+    stat.write_text(stat.read_text().replace("\n", f"\n{small}\n", 1))
+    script = paths.script("old-wal.sh").read_text()
+    script += f"member_kind=kubeadm; shrink_old_wal {log} 25"
+    path = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
+    subprocess.run(["sh", "-c", script], env=path, check=True, timeout=60)
+    assert kept(log) == names[-1:]
+
+
+def test_no_log_file_is_kept_with_a_share_of_0(log: Path, tmp_path: Path) -> None:
+    only_kept(log, free=4000)
+    (log / "3-c.wal").touch()
+    assert len(record(tmp_path, [], 1, 160, percent=0)) == 1
+    assert [path.name for path in log.parent.rglob("*")] == ["wal", "3-c.wal"]
+
+
+def test_how_far_the_cluster_has_come(tmp_path: Path) -> None:
+    """Old data comes back after 300, and the cluster goes on from there."""
+    reached = []
+    for now in (200, 300, 250, 400):
+        record(tmp_path, [], 1, now)
+        reached.append((tmp_path / "times.reached").read_text().split())
+    assert reached[:2] == [["1", "200"], ["1", "300"]]
+    assert reached[2][:2] == ["1", "300"]
+    assert datetime.fromisoformat(reached[2][2]).tzinfo
+    assert reached[3] == reached[2]
+    record(tmp_path, [], 1, 7, cluster=2)  # a restore begins another cluster
+    assert (tmp_path / "times.reached").read_text() == "1 7\n"

@@ -1,0 +1,191 @@
+"""Copies of pki.dir from before, during and after a rotation of the CAs, and members
+that are as far or further."""
+
+from __future__ import annotations
+
+import shutil
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.pki.ca import CA
+from etcdops.pki.ca_rollover import CaRollover
+from etcdops.pki.keystore import Keystore, MemberPki
+from etcdops.remote.hosts.facts import CA_VARIABLES, HostFacts, UnitFact, fingerprints
+from etcdops.remote.hosts.refusals import trusted_cas
+from tests.unit.build import config, serving
+from tests.unit.keystore import make_ca
+
+CONFIG = config()
+NOW = datetime.now(UTC)
+BEFORE, TRUST, LEAVES, RETIRE, AFTER = STAGES = (
+    "before",
+    "trust",
+    "leaves",
+    "retire",
+    "after",
+)
+DOWN = UnitFact("activating", "enabled", paths.UNIT, pid=700)
+
+
+def read(folder: Path) -> MemberPki:
+    return Keystore(folder, CONFIG.pki).member_files(CONFIG.members[0], NOW)
+
+
+def rotated(folder: Path, copies: Path) -> dict[str, MemberPki]:
+    """Rotate the CAs in ``folder``; returns the files for a member in a copy from each
+    stage."""
+    rollover = CaRollover(Keystore(folder, CONFIG.pki))
+    steps = {
+        BEFORE: lambda: None,
+        TRUST: lambda: rollover.add_new_cas(NOW),
+        LEAVES: rollover.issue_with_new_cas,
+        RETIRE: rollover.trust_only_new_cas,
+        AFTER: lambda: rollover.retire_old_cas(NOW),
+    }
+    for stage, step in steps.items():
+        step()
+        shutil.copytree(folder, copies / stage)
+    return {stage: read(copies / stage) for stage in steps}
+
+
+@pytest.fixture(scope="module")
+def pki(tmp_path_factory: pytest.TempPathFactory) -> dict[str, MemberPki]:
+    folder = tmp_path_factory.mktemp("pki")
+    make_ca(Keystore(folder, CONFIG.pki), NOW - timedelta(days=1))
+    return rotated(folder, tmp_path_factory.mktemp("copies"))
+
+
+def member(
+    files: MemberPki, loaded: MemberPki | None = None, **known: Any
+) -> HostFacts:
+    """A member with the CAs of ``files``, which has read those of ``loaded``, or the
+    same."""
+
+    def cas(pki: MemberPki) -> dict[str, str]:
+        return {
+            path: (pem or b"").decode()
+            for path, pem in (
+                (paths.CLIENT_CA, pki.client_ca),
+                (paths.PEER_CA, pki.peer_ca),
+            )
+        }
+
+    read_by_etcd = {
+        CA_VARIABLES[path]: ",".join(fingerprints(pem))
+        for path, pem in cas(loaded or files).items()
+    }
+    return serving(
+        ca_files=cas(files), running={**serving().running, **read_by_etcd}, **known
+    )
+
+
+OTHER, OLDER = (
+    "does not contain the CA in pki.dir",
+    "with a newer copy of pki.dir than the one on the control machine",
+)
+REFUSED = {  # by the stage of the copy, and that of the members
+    (BEFORE, TRUST): OLDER,
+    (BEFORE, LEAVES): OLDER,
+    (BEFORE, RETIRE): OTHER,
+    (BEFORE, AFTER): OTHER,
+    (TRUST, RETIRE): OTHER,
+    (TRUST, AFTER): OTHER,
+    (LEAVES, BEFORE): OTHER,
+    (LEAVES, RETIRE): OLDER,
+    (LEAVES, AFTER): OLDER,
+    (RETIRE, BEFORE): OTHER,
+    (AFTER, BEFORE): OTHER,
+}
+
+
+@pytest.mark.parametrize("of_members", STAGES)
+@pytest.mark.parametrize("of_copy", STAGES)
+def test_copy_that_would_undo_a_rotation_is_refused(
+    pki: dict[str, MemberPki], of_copy: str, of_members: str
+) -> None:
+    reasons = list(trusted_cas.unfit(member(pki[of_members]), pki[of_copy]))
+    why = REFUSED.get((of_copy, of_members))
+    assert [why in str(reason) for reason in reasons if why] == (
+        [True, True] if why else []
+    )
+    assert bool(reasons) == bool(why)
+    is_undone = of_members == BEFORE and of_copy in {LEAVES, RETIRE}
+    hint = (
+        "docs/certificates.md#undo"
+        if is_undone
+        else "use the newest copy of this cluster's pki folder"
+    )
+    assert all(hint in reason.hint for reason in reasons)
+
+
+@pytest.mark.parametrize("of_copy", [LEAVES, RETIRE])
+def test_member_that_an_older_copy_has_cut_off_gets_the_new_files(
+    pki: dict[str, MemberPki], of_copy: str
+) -> None:
+    down = member(pki[BEFORE], unit=DOWN)
+    assert not list(trusted_cas.unfit(down, pki[of_copy]))
+    (reason,) = trusted_cas.cut_off(down, pki[of_copy])
+    assert reason.hint.startswith("inv deploy")
+    # by inv distribute, which restarts nobody
+    sent = member(pki[of_copy], loaded=pki[BEFORE], unit=DOWN)
+    assert not list(trusted_cas.new_ca_not_loaded(sent, pki[of_copy]))
+    assert not list(trusted_cas.cut_off(member(pki[of_copy]), pki[of_copy]))
+
+
+def test_files_of_an_older_copy_do_no_harm_until_a_restart(
+    pki: dict[str, MemberPki],
+) -> None:
+    sent = member(pki[BEFORE], loaded=pki[LEAVES])
+    assert not list(trusted_cas.unfit(sent, pki[LEAVES]))
+    assert not list(trusted_cas.new_ca_not_loaded(sent, pki[LEAVES]))
+
+
+@pytest.mark.parametrize(("of_copy", "of_members"), [(TRUST, TRUST), (LEAVES, BEFORE)])
+def test_rotation_can_be_undone(tmp_path: Path, of_copy: str, of_members: str) -> None:
+    """docs/certificates.md#rotate-ca: the new CAs move to another folder in pki.dir.
+
+    In stage 1, or if an older copy has taken all members back.
+    """
+    folder = tmp_path / "pki"
+    make_ca(Keystore(folder, CONFIG.pki), NOW - timedelta(days=1))
+    stages = rotated(folder, tmp_path)
+    undone = tmp_path / of_copy
+    for path in (undone / "old").iterdir():
+        path.replace(undone / path.name)
+    (undone / "next").rename(undone / "unused-cas")
+    (undone / "old").rmdir()
+    assert not list(trusted_cas.unfit(member(stages[of_members]), read(undone)))
+
+
+@pytest.mark.parametrize("age", [-9, 9], ids=["older", "newer"])
+def test_another_ca_of_the_user_may_be_removed(tmp_path: Path, age: int) -> None:
+    """A company trusts two of its CAs for a while.
+
+    Nobody knows which one came first.
+    """
+    own, other = (
+        CA.create(name, "ecdsa-p256", timedelta(days=99), NOW - timedelta(days=days))
+        for name, days in (("Company CA", 10), ("Company CA 2026-12-20", 10 + age))
+    )
+    (tmp_path / "ca.pem").write_bytes(own.certificate_pem)
+    (tmp_path / "ca-key.pem").write_bytes(own.key_pem or b"")
+    one = read(tmp_path)
+    (tmp_path / "ca.pem").write_bytes(own.certificate_pem + other.certificate_pem)
+    assert not list(trusted_cas.unfit(member(read(tmp_path)), one))
+
+
+def test_second_rotation_after_the_first_old_cas_were_moved_away(
+    tmp_path: Path,
+) -> None:
+    """A host comes back from an image that was made during the second one."""
+    folder = tmp_path / "pki"
+    store = Keystore(folder, CONFIG.pki)
+    make_ca(store, NOW - timedelta(days=9), " 2026-12-01")
+    stages = rotated(folder, tmp_path)
+    for path in folder.glob("retired-*"):
+        shutil.rmtree(path)
+    assert not list(trusted_cas.unfit(member(stages[LEAVES]), read(folder)))

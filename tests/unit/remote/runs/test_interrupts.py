@@ -1,0 +1,258 @@
+"""Ctrl-C: when it stops a run, and what the message says."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import Refused
+from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.remote.runs.interrupts import Interrupted, Interrupts
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.restore import restore
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from tests.unit.build import NAMES, cut_short, three, with_restores
+from tests.unit.fleet import Answering
+
+
+@pytest.fixture
+def interrupts(capfd: pytest.CaptureFixture[str]) -> Iterator[Interrupts]:
+    with Interrupts() as made:
+        yield made
+
+
+def ctrl_c(number: int = signal.SIGINT) -> None:
+    os.kill(os.getpid(), number)
+
+
+def test_ctrl_c_stops_immediately_before_the_plan_is_recorded(
+    interrupts: Interrupts,
+) -> None:
+    with pytest.raises(KeyboardInterrupt) as caught:
+        ctrl_c()
+    assert interrupts.explain(caught.value, "inv deploy") == (
+        "interrupted",
+        "run the same command again to continue",
+    )
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+def test_first_ctrl_c_waits_for_a_safe_point(
+    interrupts: Interrupts, number: int, capfd: pytest.CaptureFixture[str]
+) -> None:
+    interrupts.planned = interrupts.touched = True
+    interrupts.stop_if_interrupted()
+    ctrl_c(number)
+    assert (
+        capfd.readouterr().err
+        == "\nstopping at the next safe point; press Ctrl-C again to stop immediately\n"
+    )
+    interrupts.progress = "etcd02 restarted, etcd03, etcd01 not yet"
+    with interrupts.defer():
+        interrupts.stop_if_interrupted()
+        with interrupts.defer():
+            interrupts.stop_if_interrupted()
+        interrupts.stop_if_interrupted()
+    with pytest.raises(Interrupted) as caught:
+        interrupts.stop_if_interrupted()
+    interrupts.stop_if_interrupted()  # an undo goes on
+    assert interrupts.explain(caught.value, "inv restart") == (
+        "interrupted: etcd02 restarted, etcd03, etcd01 not yet",
+        "to continue: inv restart",
+    )
+
+
+def test_a_wait_in_the_turn_of_a_member_can_have_safe_points(
+    interrupts: Interrupts,
+) -> None:
+    interrupts.planned = interrupts.touched = True
+    with pytest.raises(Interrupted) as caught:
+        for name in interrupts.one_by_one(["etcd01", "etcd02"], "rebooted"):
+            with interrupts.allow(f"{name} is still booting"):
+                if name == "etcd02":
+                    ctrl_c()
+                interrupts.stop_if_interrupted()
+    message, _ = interrupts.explain(caught.value, "inv reboot")
+    assert message == (
+        "interrupted: etcd01 rebooted, etcd02 not yet; etcd02 is still booting"
+    )
+
+
+def test_ctrl_c_is_deferred_again_after_such_a_wait(interrupts: Interrupts) -> None:
+    interrupts.planned = True
+    with interrupts.defer():
+        with interrupts.allow("etcd01 is still booting"):
+            ctrl_c()
+        interrupts.stop_if_interrupted()
+    assert interrupts.progress == ""
+
+
+def test_second_ctrl_c_stops_immediately(interrupts: Interrupts) -> None:
+    interrupts.planned = interrupts.touched = True
+    with interrupts.defer(), pytest.raises(KeyboardInterrupt) as caught:
+        ctrl_c()
+        ctrl_c()
+    assert interrupts.explain(caught.value, "") == (
+        "interrupted in the middle of a step",
+        (
+            "commands that still run on a host finish there; to continue: the same"
+            " command again"
+        ),
+    )
+
+
+def test_undo_runs_to_its_end_after_the_second_ctrl_c(interrupts: Interrupts) -> None:
+    interrupts.planned = interrupts.touched = True
+    with pytest.raises(KeyboardInterrupt):
+        ctrl_c()
+        ctrl_c()
+    interrupts.stop_if_interrupted()
+    with interrupts.defer("the old data was being put back"):
+        interrupts.stop_if_interrupted()
+
+
+@pytest.mark.parametrize("planned", [True, False])
+def test_undo_after_an_error_is_not_stopped_by_the_first_ctrl_c(
+    interrupts: Interrupts, planned: bool
+) -> None:
+    interrupts.planned = interrupts.touched = planned
+    with interrupts.defer("the old data was being put back"):
+        ctrl_c()
+        interrupts.stop_if_interrupted()
+    assert interrupts.progress == ""
+
+
+def test_second_ctrl_c_stops_an_undo_and_says_so(interrupts: Interrupts) -> None:
+    interrupts.planned = interrupts.touched = True
+    with (
+        pytest.raises(KeyboardInterrupt) as caught,
+        interrupts.defer("the old data was being put back"),
+    ):
+        ctrl_c()
+        ctrl_c()
+    assert interrupts.explain(caught.value, "inv restore latest") == (
+        "interrupted in the middle of a step: the old data was being put back",
+        (
+            "commands that still run on a host finish there; to continue: inv restore"
+            " latest"
+        ),
+    )
+
+
+def test_ctrl_c_stops_a_question_immediately(interrupts: Interrupts) -> None:
+    interrupts.planned = True
+    with pytest.raises(KeyboardInterrupt) as caught, interrupts.asking():
+        ctrl_c()
+    assert interrupts.explain(caught.value, "inv deploy") == (
+        "interrupted",
+        "no host was changed",
+    )
+
+
+def test_no_question_is_asked_after_ctrl_c(interrupts: Interrupts) -> None:
+    interrupts.planned = True
+    ctrl_c()
+    with pytest.raises(Interrupted), interrupts.asking():
+        pytest.fail("asked")
+
+
+def test_earlier_signal_handlers_are_restored() -> None:
+    before = [
+        signal.getsignal(number)
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    ]
+    with Interrupts():
+        assert signal.getsignal(signal.SIGINT) not in before
+    assert [
+        signal.getsignal(number)
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    ] == before
+
+
+def test_ignored_signals_stay_ignored() -> None:
+    """As after nohup."""
+    before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        with Interrupts() as interrupts:
+            interrupts.planned = True
+            ctrl_c(signal.SIGHUP)
+            ctrl_c(signal.SIGHUP)
+            interrupts.stop_if_interrupted()
+        assert signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    finally:
+        signal.signal(signal.SIGHUP, before)
+
+
+ID = "20261128T160450Z-0badcafe"
+TEXT = (
+    "cluster: {name: c, version: 3.6.16}\nmembers: [{name: etcd01, address:"
+    " 192.0.2.11}]\n"
+)
+
+
+@pytest.fixture
+def undo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
+    """A run for ``restore.undo``, to whose hosts nothing goes."""
+    run = Run(tmp_path / "config.yaml", yes=True, command="inv restore-undo")
+    run.path.write_text(TEXT)
+    old = OldCluster(
+        with_restores(
+            three(cut_short), {NAMES[0]: RestoreState(swapped=(ID,), blocked_by=ID)}
+        )
+    )
+    monkeypatch.setattr(restore.hosts_with_old_data, "read", lambda run: old)
+    return run
+
+
+@pytest.mark.parametrize("presses", [1, 2])
+def test_members_with_restored_data_are_started_in_spite_of_ctrl_c(
+    undo: Run, monkeypatch: pytest.MonkeyPatch, presses: int
+) -> None:
+    done = []
+
+    def put_back(run: Run, id_: str) -> Answers[None]:
+        assert run.operation
+        done.append(f"{id_} back")
+        run.interrupts.touched = True
+        for _ in range(presses):
+            ctrl_c()
+        return Answers(dict.fromkeys(NAMES))
+
+    def start(run: Run, names: list[str]) -> None:
+        assert run.operation
+        run.operation.stop_if_interrupted()
+        done.append("started")
+
+    monkeypatch.setattr(restore.swap_data, "put_old_data_back", put_back)
+    monkeypatch.setattr(restore.swap_data, "start", start)
+    undo._fleet = Answering(three(cut_short))
+    if presses == 1:
+        with undo.changing("restore-undo"):
+            restore.undo(undo)
+        assert done == [f"{ID} back", "started"]
+    else:
+        with pytest.raises(KeyboardInterrupt) as caught, undo.changing("restore-undo"):
+            restore.undo(undo)
+        assert "if the data is back already: inv start" in str(
+            undo.explain_interrupt(caught.value)
+        )
+
+
+def test_members_that_were_not_started_are_named(
+    undo: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        restore.hosts_with_old_data,
+        "read",
+        lambda run: OldCluster(
+            with_restores(three(cut_short), dict.fromkeys(NAMES, RestoreState()))
+        ),
+    )
+    with pytest.raises(Refused) as caught:
+        restore.undo(undo)
+    assert caught.value.hint == f"etcd does not run on {', '.join(NAMES)}: inv start"

@@ -1,0 +1,39 @@
+"""Advice of the last upkeep is repeated until somebody has followed it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+
+from etcdops.errors import OpsError
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.upkeep_record import LastRun
+
+CONFIG = """
+cluster: {name: prod, version: 3.6.16}
+members: [{name: etcd01, address: 192.0.2.11}]
+"""
+
+
+def test_only_the_advised_task_ends_it_and_only_if_it_succeeds(tmp_path: Path) -> None:
+    path = tmp_path / "config.yaml"
+    path.write_text(CONFIG)
+    now = datetime.now(UTC)
+    failed = {"log": "lost writes; inv restore latest", "backup": "inv restore-undo"}
+    failed["drill"] = "etcd01 holds other data; inv check-data"
+    LastRun(began=now, ended=now, exit_code=5, failed=failed).write(Run(path).config)
+
+    def left_after(task: str, *, fails: bool = False) -> list[str]:
+        run = Run(path)
+        config = run.config
+        with suppress(OpsError), run.changing(task):
+            if fails:
+                raise OpsError("no")
+        last = LastRun.read(config)
+        assert last
+        return [*last.failed]
+
+    assert left_after("deploy") == [*failed]
+    assert left_after("restore", fails=True) == [*failed]
+    assert left_after("restore") == ["backup"]

@@ -1,0 +1,23 @@
+"""What is said of a failed connection."""
+
+from __future__ import annotations
+
+import errno
+import sys
+
+import pytest
+
+from etcdops.remote.ssh.connect import explain
+
+
+@pytest.mark.parametrize(("platform", "named"), [("darwin", True), ("linux", False)])
+def test_macos_may_forbid_the_local_network(
+    monkeypatch: pytest.MonkeyPatch, platform: str, named: bool
+) -> None:
+    monkeypatch.setattr(sys, "platform", platform)
+    error = explain(
+        OSError(errno.EHOSTUNREACH, "No route to host"), "10.0.0.1:22", 0.1, 10
+    )
+    assert error is not None
+    assert error.message == "10.0.0.1:22: No route to host"
+    assert ("Local Network" in error.hint) is named

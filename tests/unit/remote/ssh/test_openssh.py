@@ -1,0 +1,47 @@
+"""What `ssh -G` prints, as ssh itself means it."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from etcdops.remote.ssh.login import KeyAgent, KeyLogin
+from etcdops.remote.ssh.openssh import parse
+from etcdops.remote.ssh.ssh_config import expand_path, tokens
+
+
+@pytest.mark.parametrize(
+    ("lines", "tried"),
+    [
+        ("identityfile /", "~/.ssh/id_rsa (is not a valid private key)"),
+        ("identityfile /\nidentityfile none", "none (does not exist)"),
+    ],
+    ids=["no setting", "none"],
+)
+def test_identity_file_none_leaves_out_the_usual_keys(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lines: str, tried: str
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / ".ssh").mkdir()
+    (tmp_path / ".ssh" / "id_rsa").touch()
+    files = [expand_path(name, {}) for name in parse(lines)["identityfile"]]
+    login = KeyLogin("root", files, [], only=False, agent="")
+    told: list[str] = []
+    assert list(login._offers(KeyAgent(""), told, [])) == []
+    assert told == [tried]
+
+
+def test_the_digest_of_a_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`ssh -G -o ControlPath=%C -p 2222 ops@10.0.0.11` prints it on the host laptop."""
+    monkeypatch.setattr(socket, "gethostname", lambda: "laptop")
+    connection = SimpleNamespace(
+        host="10.0.0.11", original_host="db1", port=2222, user="ops", ssh_config={}
+    )
+    digest = "6b98ac2983578e90f6ad10103d149d4650131fa5"
+    assert expand_path("/keys/%C", tokens(cast(Any, connection))) == Path(
+        f"/keys/{digest}"
+    )

@@ -1,0 +1,303 @@
+"""An adopted member before its first deploy: its facts, what is refused, and what that
+deploy does."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.formats.etcd import runtime
+from etcdops.remote.cluster import host_changes
+from etcdops.remote.hosts import desired, refusals
+from etcdops.remote.hosts.desired import DesiredHost
+from etcdops.remote.hosts.facts import HostFacts, Listener, UnitFact, parse
+from etcdops.remote.hosts.resources import (
+    Change,
+    Directory,
+    File,
+    Release,
+    Symlink,
+    TakenOver,
+    User,
+    diff,
+)
+from etcdops.remote.hosts.script_report import Report
+from etcdops.tasks.deploy import deploy
+from etcdops.tasks.deploy.deploy import _may_precede_restart
+from tests.unit.build import (
+    TOKEN,
+    config,
+    fresh,
+    number,
+    path,
+    serving,
+    status,
+    three,
+    view,
+)
+
+RUNS = UnitFact("active", "", "/usr/lib/systemd/system/etcd.service", pid=700)
+RECORD = """\
+CLUSTER=etcd-cluster
+TOKEN=old
+CLUSTER_ID=c1
+NAME={name}
+MEMBER_ID={id}
+VERSION=3.6.16
+UNIT=etcd.service
+USER=root
+DATA_DIR=/var/lib/etcd/default.etcd
+ENDPOINT=https://192.0.2.11:2379
+SECURE=--cacert=/etc/etcd/ssl/ca.pem
+BIN_DIR=/usr/bin
+"""
+
+
+def reported(name: str, **more: str) -> HostFacts:
+    """The facts of a host with adopted.conf and a running etcd."""
+    text = RECORD.format(name=name, id=number(name)) + "".join(
+        f"{key}={value}\n" for key, value in more.items()
+    )
+    rows = {
+        "time": "1",
+        "machine": "x86_64",
+        "boot_id": name,
+        "systemd": "252",
+        "user": "",
+    }
+    lines = [f"{key}\t{value}" for key, value in rows.items()]
+    lines += [f"text\t{paths.ADOPTED}\t{base64.b64encode(text.encode()).decode()}"]
+    lines += [
+        "unit\tUnitFileState\tenabled",
+        "unit\tMainPID\t700",
+        "unit\tActiveState\tactive",
+        "exe\t/usr/bin/etcd",
+    ]
+    return parse(
+        name, Report("\n".join([*lines, "data\twal", ""])), asked=1, answered=1
+    )
+
+
+def adopted(name: str = "etcd01", **known: Any) -> HostFacts:
+    """A member that still runs as somebody else has set it up."""
+    facts = reported(name)
+    usual = fresh(
+        name,
+        runtime=facts.runtime,
+        identity=facts.identity,
+        unit=RUNS,
+        executable="/usr/bin/etcd",
+        data="wal",
+        view=view(name),
+        listeners=(Listener(2379, 700, "etcd"),),
+        paths={f"{paths.BIN_DIR}/etcd": path()},
+    )
+    return replace(usual, **known)
+
+
+def test_identity_comes_from_adopted_conf() -> None:
+    facts = reported("etcd02")
+    assert facts.identity == {
+        "cluster": "etcd-cluster",
+        "token": "old",
+        "cluster_id": "c1",
+        "name": "etcd02",
+        "member_id": "2",
+    }
+    assert (facts.token, facts.running_version, facts.is_ours) == (
+        "old",
+        "3.6.16",
+        False,
+    )
+    # the unit that will be is not enabled
+    assert facts.unit == UnitFact("active", "", "", pid=700)
+
+
+def test_an_incomplete_adopted_conf_gives_no_identity() -> None:
+    assert parse_without("CLUSTER").identity == {}
+
+
+def parse_without(name: str) -> HostFacts:
+    text = "".join(
+        line
+        for line in RECORD.splitlines(keepends=True)
+        if not line.startswith(f"{name}=")
+    )
+    rows = "time\t1\nmachine\tx\nboot_id\tb\nsystemd\t1\nuser\t\n"
+    return parse(
+        "a",
+        Report(
+            f"{rows}text\t{paths.ADOPTED}\t{base64.b64encode(text.encode()).decode()}\n"
+        ),
+        asked=1,
+        answered=1,
+    )
+
+
+def test_deploy_is_refused_for_an_etcd_that_was_not_adopted() -> None:
+    assert [*refusals.for_deploy(config(), three(adopted))] == []
+    done = serving("etcd02", conf={"ETCD_INITIAL_CLUSTER_TOKEN": "old"})
+    assert [*refusals.for_deploy(config(), three(adopted, done))] == []
+    strange = adopted("etcd02", runtime=runtime.OWN, identity={})
+    assert any(
+        "did not set up" in reason.message
+        for reason in refusals.for_deploy(config(), three(adopted, strange))
+    )
+
+
+@pytest.mark.parametrize(
+    ("known", "line"),
+    [
+        ({"cluster": "other"}, "is a member of another cluster, other"),
+        ({"name": "etcd09"}, "is member etcd09 of this cluster"),
+    ],
+)
+def test_a_member_of_another_cluster_or_name_is_refused(
+    known: dict[str, str], line: str
+) -> None:
+    facts = three(
+        adopted, adopted("etcd02", identity=adopted("etcd02").identity | known)
+    )
+    assert line in {reason.message for reason in refusals.for_deploy(config(), facts)}
+
+
+def test_another_tls_mode_or_minor_is_refused() -> None:
+    said = [
+        reason.message
+        for reason in refusals.for_deploy(config(tls=False), three(adopted))
+    ]
+    assert "runs with TLS, but config.yaml asks for plain http" in said
+    said = [
+        reason.message
+        for reason in refusals.for_deploy(config("3.7.3"), three(adopted))
+    ]
+    assert "runs etcd 3.6.16, but config.yaml asks for 3.7.3" in said
+
+
+def test_an_old_patch_release_may_stay_or_be_replaced_by_the_first_deploy() -> None:
+    old = {
+        name: replace(
+            fact,
+            runtime=replace(fact.runtime, version="3.5.1"),
+            view=view(name, status=status(name, version="3.5.1")),
+        )
+        for name, fact in three(adopted).items()
+    }
+    assert [*refusals.for_deploy(config("3.5.1"), old)] == []
+    assert [*refusals.for_deploy(config("3.5.30"), old)] == []
+
+
+def test_every_adopted_member_is_restarted_the_leader_last() -> None:
+    facts = three(adopted, serving("etcd02"))
+    wants = {
+        name: DesiredHost(config(), config().member(name), fact, TOKEN)
+        for name, fact in facts.items()
+    }
+    reasons = {
+        name: desired.restart_reason(wants[name]) for name in ("etcd01", "etcd03")
+    }
+    assert reasons == {"etcd01": "adopted", "etcd03": "adopted"}
+    assert list(deploy.members_to_restart(facts, reasons)) == ["etcd03", "etcd01"]
+    assert host_changes.find_token(config(), three(adopted)) == "old"
+
+
+def test_only_the_release_is_installed_before_the_restart() -> None:
+    want = DesiredHost(config(tls=False), config().member("etcd01"), adopted(), TOKEN)
+    changes = diff(desired.resources(want), want.facts)
+    done = {str(change.resource) for change in changes}
+    assert {
+        "take over the etcd that runs there",
+        paths.UNIT,
+        paths.IDENTITY,
+        "systemctl enable etcd",
+    } <= done
+    early = [
+        change.resource
+        for change in changes
+        if _may_precede_restart(change, changes, want.facts.runtime.is_adopted)
+    ]
+    assert early == [Directory(paths.RELEASES, 0o755), Release("3.6.16")]
+    pair = Change(File(paths.SERVER, b"x", 0o600), "changed")
+    assert _may_precede_restart(pair, [pair], {})
+    assert not _may_precede_restart(pair, [pair], want.facts.runtime.is_adopted)
+
+
+def test_a_deployed_member_is_not_taken_over() -> None:
+    want = DesiredHost(config(), config().member("etcd01"), serving(), TOKEN)
+    assert not any(
+        isinstance(resource, TakenOver) for resource in desired.configure(want)
+    )
+    assert isinstance(desired.configure(want)[0], User)
+    assert TakenOver().why(serving()) == ""
+
+
+@pytest.mark.parametrize(
+    ("changed", "why"),
+    [
+        (
+            {},
+            (
+                "stop it, change the owner from root to etcd, keep its old"
+                " configuration in /etc/etcd/adopted/"
+            ),
+        ),
+        ({"user": "etcd"}, "stop it, keep its old configuration in /etc/etcd/adopted/"),
+        (
+            {"user": "etcd", "data_dir": "/data"},
+            (
+                "stop it, move its data from /data, keep its old configuration in"
+                " /etc/etcd/adopted/"
+            ),
+        ),
+    ],
+)
+def test_lines_of_the_takeover(changed: dict[str, str], why: str) -> None:
+    assert (
+        TakenOver().why(adopted(runtime=replace(adopted().runtime, **changed))) == why
+    )
+
+
+def test_programs_of_the_old_etcd_are_replaced_by_links() -> None:
+    own = {f"{paths.BIN_DIR}/etcd": path()}
+    facts = three(adopted, adopted("etcd02", paths=own))
+    assert [*refusals.for_deploy(config(), facts)] == []
+    link = Symlink(f"{paths.BIN_DIR}/etcd", f"{paths.CURRENT}/etcd")
+    assert link.why(adopted(paths=own)) == "was a file"
+
+
+def test_a_release_that_has_changed_since_adopt_is_refused() -> None:
+    newer = view("etcd02", status=status("etcd02", version="3.7.3"))
+    facts = three(adopted, adopted("etcd02", view=newer))
+    (reason,) = refusals.for_deploy(config(), facts)
+    assert (reason.kind, reason.host) == ("release-changed", "etcd02")
+
+
+def test_the_old_program_tests_the_configuration_of_its_own_release() -> None:
+    assert deploy.program_of_release(adopted(), "3.6.16") == "/usr/bin/etcd"
+    assert deploy.program_of_release(adopted(), "3.6.17") == ""
+    replaced = adopted(executable="/usr/bin/etcd (deleted)")
+    assert deploy.program_of_release(replaced, "3.6.16") == ""
+
+
+def guard(facts: HostFacts, **cluster: Any) -> str:
+    ours = config(tls=False, **cluster)
+    wanted = desired.configure(DesiredHost(ours, ours.member("etcd01"), facts, TOKEN))
+    files = {file.path: file.content for file in wanted if isinstance(file, File)}
+    return (files.get(paths.GUARD) or b"").decode()
+
+
+def test_only_a_member_that_was_adopted_gets_the_guard() -> None:
+    assert guard(serving()) == ""
+    assert f"ExecStart=\nExecStart={paths.CURRENT}/etcd\n" in guard(adopted())
+    assert guard(serving(paths={paths.TAKEN_OVER: path()})) == guard(adopted())
+
+
+def test_the_guard_repeats_the_keys_of_config_yaml_that_it_overrides() -> None:
+    service = {"Environment": "GOGC=50", "ExecStartPre": "/bin/true"}
+    text = guard(adopted(), unit={"Service": service})
+    assert text.index("Environment=\n") < text.index("Environment=GOGC=50\n")
+    assert "/bin/true" not in text

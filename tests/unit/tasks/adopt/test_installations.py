@@ -1,0 +1,120 @@
+"""What adopt makes of the settings that roles and guides give to etcd."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from etcdops.config.settings import Config, Member
+from etcdops.formats.etcd.api_v2 import not_in_backups
+from etcdops.tasks.adopt import config_yaml, differences, former_owner, refusals
+from etcdops.tasks.adopt.running_etcd import RunningMember
+from tests.unit.build import NAMES, address, status, view
+from tests.unit.tasks.adopt.found_etcd import FILE, running
+
+
+def cluster(version: str = "3.5.30", **settings: str) -> list[RunningMember]:
+    """``{0}`` in a value is the member's address, ``{1}`` its name."""
+    return [
+        running(
+            name,
+            view=view(name, status=status(name, version=version)),
+            **{
+                key: value.format(address(name), name)
+                for key, value in settings.items()
+            },
+        )
+        for name in NAMES
+    ]
+
+
+def described(members: list[RunningMember], old: str = "") -> tuple[str, Config]:
+    listed = [Member(name=name, address=address(name)) for name in NAMES]
+    return config_yaml.describe(config_yaml.OldConfig(FILE, old), members, listed)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "written"),
+    [
+        (
+            "listen-metrics-urls",
+            "http://{0}:2381,http://127.0.0.1:2381",
+            "http://{address}:2381,http://127.0.0.1:2381",
+        ),
+        ("listen-client-http-urls", "https://{0}:2378", "https://{address}:2378"),
+        ("experimental-distributed-tracing-instance-id", "{1}", "{name}"),
+    ],
+)
+def test_each_member_keeps_what_is_its_own(name: str, value: str, written: str) -> None:
+    members = cluster(**{name: value})
+    _, config = described(members)
+    assert config.cluster.settings == {name: written}
+    for member in members:
+        own = config.cluster.settings_of(config.member(member.name))
+        assert own[name] == member.settings.get(name)
+        left = differences.find(config, members)[member.name]
+        assert not [what for what, _ in left if what.startswith(name)]
+
+
+def test_another_address_of_one_host_is_left_out_and_named() -> None:
+    members = cluster(listen_metrics_urls="http://10.9.9.1:2381,http://127.0.0.1:2381")
+    _, config = described(members)
+    assert config.cluster.settings == {"listen-metrics-urls": "http://127.0.0.1:2381"}
+    left = dict(differences.find(config, members)["etcd01"])
+    why = left["listen-metrics-urls http://10.9.9.1:2381,http://127.0.0.1:2381"]
+    assert "write 0.0.0.0" in why
+
+
+@pytest.mark.parametrize("version", ["3.6.14", "3.6.99"])
+def test_flags_become_gates_also_at_a_second_adopt(version: str) -> None:
+    flags = {"experimental_initial_corrupt_check": "True", "enable_v2": "true"}
+    text, _ = described(cluster(**flags))
+    gates = {"feature-gates": "CompactHashCheck=true,InitialCorruptCheck=true"}
+    for members, old in ((cluster(version, **flags), ""), (cluster(version), text)):
+        _, config = described(members, old)
+        assert config.cluster.settings == gates
+        assert config.cluster.version == version
+
+
+def test_auto_tls_beside_a_certificate_is_no_reason_to_refuse() -> None:
+    assert refusals.of_member(running(auto_tls="true", peer_auto_tls="true")) == []
+
+
+def test_a_member_with_the_defaults_of_one_host_gets_the_steps() -> None:
+    member = running(scheme="http")
+    assert member.listed
+    listed = replace(
+        member.listed, name="default", peer_urls=("http://localhost:2380",)
+    )
+    alone = replace(member, view=replace(member.view, members=(listed,)))
+    hints = {reason.kind: reason.hint for reason in refusals.of_member(alone)}
+    assert "set name (ETCD_NAME) to etcd01" in hints["default-name"]
+    assert "update 1 --peer-urls=http://192.0.2.11:2380;" in hints["loopback-peer-url"]
+
+
+@pytest.mark.parametrize(
+    ("known", "words"),
+    [
+        ({"unit_text": "EnvironmentFile=-/etc/etcd.env"}, "--skip-tags=etcd"),
+        ({"unit_text": "# This file is being maintained by Puppet."}, "in Puppet"),
+        ({"config": "# Ansible managed"}, "in Ansible"),
+        ({}, "if Ansible, Puppet or the like"),
+    ],
+)
+def test_what_to_switch_off(known: dict[str, Any], words: str) -> None:
+    assert words in former_owner.advice([running(of=known)])
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_said"),
+    [
+        ({"enable-v2": "True"}, True),
+        ({"enable-v2": False}, False),
+        ({"enable-v2": True, "experimental-enable-v2v3": "/v2"}, False),
+        ({}, False),
+    ],
+)
+def test_keys_of_the_api_v2(settings: dict[str, Any], is_said: bool) -> None:
+    assert bool(not_in_backups(settings)) == is_said

@@ -1,0 +1,76 @@
+"""Which API servers are waited for, and which a new CA would shut out."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.output import Reporter
+from etcdops.pki.ca import CA, LeafRequest
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.applications import own_keys
+from etcdops.tasks.applications.api_server import ApiServer
+from etcdops.tasks.applications.kubernetes import Kubernetes, not_ready
+from tests.unit import snapshots
+
+NOW = datetime.now(UTC)
+YEAR = timedelta(days=365)
+OLD = CA.create("old", "ecdsa-p256", YEAR, NOW)
+NEW = CA.create("new", "ecdsa-p256", YEAR, NOW)
+
+
+def keys(**servers):
+    """``servers``: the revision at which each has written its key."""
+    changes = {f"masterleases/{name}": changed for name, changed in servers.items()}
+    return {
+        f"/k8s/{name}": KeyValue(b"", b"", changed)
+        for name, changed in (changes | {"namespaces/kube-system": 1}).items()
+    }
+
+
+def test_a_restore_waits_for_the_servers_of_today():
+    assert Kubernetes.after_restore_of(keys(a=1), keys(b=1)).servers == ["b"]
+    assert Kubernetes.after_restore_of(keys(a=1), {}).servers == ["a"]
+    assert Kubernetes.after_restore_of({}, keys(b=1)) is None
+
+
+@pytest.mark.parametrize(
+    ("folder", "expected"), [("/srv/pki", "/srv/pki"), ("/a';b", "/etc/kubernetes/pki")]
+)
+def test_the_command_for_kubeadm_names_its_folder(tmp_path, folder, expected):
+    text = f"apiServer: {{}}\ncertificatesDir: {folder}\netcd:\n  local: {{}}\n"
+    config = KeyValue(b"", text.encode(), 1)
+    restored = keys(a=1) | {"/k8s/configmaps/kube-system/kubeadm-config": config}
+    run = Run(tmp_path, Reporter())
+    run.config = snapshots.config(tmp_path)
+    known = Kubernetes.after_restore_of(restored, keys(b=1))
+    _, for_kubeadm = known.left_to_do(run, in_pods=False)
+    assert f'"caFile": "{expected}/etcd/ca.crt"' in for_kubeadm.hint
+
+
+@pytest.mark.parametrize(("written", "works"), [(9, False), (10, True)])
+def test_a_key_from_before_does_not_count(monkeypatch, tmp_path, written, works):
+    reading = own_keys.Reading(keys(a=10, b=written), 9)
+    monkeypatch.setattr(own_keys, "below", lambda run, folders: reading)
+    (outcome,) = Kubernetes.find(keys(a=1, b=1)).wait(Run(tmp_path, Reporter()), 0)
+    assert outcome.works is works
+
+
+@pytest.mark.parametrize(
+    ("cas", "issuer", "has_read", "refused"),
+    [
+        ([OLD], OLD, True, [True, True]),
+        ([OLD, NEW], OLD, False, [True, True]),
+        ([OLD, NEW], OLD, True, [False, True]),
+        ([OLD, NEW], NEW, True, [False, False]),
+    ],
+)
+def test_stages_of_a_rotation(cas, issuer, has_read, refused):
+    pair = issuer.issue(LeafRequest("client", "api"), "ecdsa-p256", YEAR, NOW)
+    bundle = b"".join(ca.certificate_pem for ca in cas)
+    server = ApiServer("own.crt", pair.certificate_pem, "ca.crt", bundle, "7", has_read)
+    assert refused == [
+        bool(list(not_ready({"etcd01": server}, NEW.issuers[0], stage)))
+        for stage in (OnClients.NEW_CA_SIGNS, OnClients.OLD_CA_ENDS)
+    ]

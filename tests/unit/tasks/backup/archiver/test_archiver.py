@@ -1,0 +1,418 @@
+"""What goes from the WALs of members into the store, through the real script."""
+
+from __future__ import annotations
+
+import json
+import time
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.config.settings import BackupSection
+from etcdops.errors import HostsFailed, OpsError, Refused
+from etcdops.formats.etcd_files import wal
+from etcdops.recovery.store.archive.file_names import End, is_stopped
+from etcdops.recovery.store.archive.segments import Segment
+from etcdops.recovery.store.archive.wal_archive import (
+    ArchiveReader,
+    add_segment,
+    archive_files,
+)
+from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.archiver import archiver as archiver_module
+from etcdops.tasks.backup.archiver import tail
+from etcdops.tasks.backup.archiver.archiver import Archiver
+from etcdops.tasks.backup.archiver.remote_wal import RemoteWal
+from etcdops.tasks.backup.archiver.tail import OtherWrites
+from tests.unit import build
+from tests.unit.fake_host import FakeHosts
+from tests.unit.logs_on_hosts import (
+    CLUSTER,
+    WAL,
+    commit,
+    committed,
+    put,
+    snapshot,
+    write,
+)
+from tests.unit.snapshots import NOW, make, no_progress
+
+DAMAGED = (wal.DAMAGED, put(3)[1])
+ETCDCTL = """
+case "$*" in *" get "*) cat /run/read ;; *hashkv*) cat /run/hash ;;
+*"member list"*) cat /run/members ;;
+*) cat /run/status ;; esac 2>/dev/null ||
+    { echo 'Error: context deadline exceeded'; exit 1; }
+"""
+
+
+@dataclass
+class Cluster:
+    """Members with made-up WALs, and a store whose WAL begins after entry 1."""
+
+    hosts: FakeHosts
+    folder: Path
+    store: FolderStore
+    run: Run
+    gaps: list[str] = field(default_factory=list)
+    applied: int = 0
+
+    def member(self, number: int, records, applied: int, term: int = 1, **other):
+        host = self.hosts[f"etcd0{number}"]
+        write(host, records, *other.get("file", ()))
+        host.program("nice", 'shift 2; exec "$@"')
+        host.program("etcdctl", ETCDCTL)
+        header = {"cluster_id": other.get("id", CLUSTER), "revision": applied}
+        status = {
+            "header": header,
+            "version": other.get("version", "3.6.16"),
+            "raftTerm": term,
+            "raftAppliedIndex": applied,
+        }
+        host.put("/run/read", json.dumps({"header": header}))
+        host.put("/run/status", json.dumps([{"Status": status}]))
+        members = [{"ID": id_} for id_ in range(other.get("members", 3))]
+        host.put("/run/members", json.dumps({"members": members}))
+        self.applied = applied
+
+    def stop(self, number: int) -> None:
+        self.hosts[f"etcd0{number}"].path("/run/read").unlink()
+
+    def back_up(self, entry: int) -> Manifest:
+        source = self.folder / f"{entry}.db"
+        known = {"cluster": self.run.config.cluster.name, "cluster_id": "c1"}
+        backup = make(source, 10, entry=entry, revision=entry, **known)
+        return self.store.add(source, backup, no_progress)
+
+    def archiver(self) -> Archiver:
+        return Archiver(self.run, self.store, self.gaps.append)
+
+    def stored(self) -> list[tuple[int, int]]:
+        """The index and term of each entry in the store."""
+        log = self.log()
+        entries = [(entry.index, entry.term) for entry in log.entries_from(1)]
+        assert not log.errors
+        return entries
+
+    def log(self) -> ArchiveReader:
+        config = self.run.config
+        return ArchiveReader(config, self.store, archive_files(self.store), set())
+
+
+@pytest.fixture
+def cluster(
+    fake_hosts: FakeHosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Cluster:
+    backup = BackupSection.model_validate({"continuous": {"keep": "7d"}})
+    config = build.config().model_copy(update={"backup": backup})
+    store = FolderStore(tmp_path / "store")
+    cluster = Cluster(fake_hosts, tmp_path, store, fake_hosts.run(config))
+    cluster.back_up(1)
+    add_segment(config, store, Segment("c1", End(1, NOW, 1), []))
+    monkeypatch.setattr(tail, "PAUSE", 0)
+    monkeypatch.setattr(archiver_module, "GAP_PATIENCE", 0)
+    monkeypatch.setattr(archiver_module, "ask_members", lambda run: Answers({}))
+    monkeypatch.setattr(
+        archiver_module.create,
+        "backup_without_pruning",
+        lambda run, views: cluster.back_up(cluster.applied),
+    )
+    return cluster
+
+
+def of_term_1(first: int, last: int) -> list[tuple[int, int]]:
+    return [(index, 1) for index in range(first, last + 1)]
+
+
+def test_each_piece_has_what_is_new(cluster: Cluster) -> None:
+    archiver = cluster.archiver()
+    records = committed(1, 3)
+    cluster.member(1, records, 3)
+    archiver.copy()
+    records += [put(4), put(5)]  # a log says late what is committed
+    cluster.member(1, records, 5)
+    archiver.copy()
+    (quiet,) = archiver.copy()
+    assert (quiet.first, quiet.end.entry, quiet.end.revision) == (6, 5, 5)
+    assert cluster.stored() == of_term_1(2, 5)
+
+
+def test_what_is_not_committed_is_never_stored(cluster: Cluster) -> None:
+    archiver = cluster.archiver()
+    records = [*committed(1, 2), put(3), put(4)]
+    cluster.member(1, records, 2)
+    archiver.copy()
+    assert cluster.stored() == [(2, 1)]
+    # The member has applied the entry of the new leader, and not written it yet.
+    cluster.member(1, records, 3, term=2)
+    with pytest.raises(HostsFailed):
+        archiver.copy()
+    cluster.member(1, [*records, put(3, 2)], 3, term=2)
+    archiver.copy()
+    assert cluster.stored() == [(2, 1), (3, 2)]
+
+
+@pytest.mark.parametrize(
+    "records",
+    [
+        [*committed(1, 2), put(3), snapshot(4), put(5, 2), commit(5)],
+        [*committed(1, 2), DAMAGED, put(4, 2), put(5, 2), commit(5)],
+    ],
+    ids=["it has got a snapshot", "a damaged record"],
+)
+def test_a_member_with_a_gap_is_left_for_another(cluster: Cluster, records) -> None:
+    cluster.member(1, records, 5, term=2)
+    whole = [*committed(1, 2), put(3, 2), put(4, 2), put(5, 2)]
+    cluster.member(2, whole, 5, term=2)
+    cluster.archiver().copy()
+    assert cluster.stored() == [(2, 1), (3, 2), (4, 2), (5, 2)]
+    assert cluster.gaps == []
+
+
+def test_a_member_that_fails_is_left_for_another(cluster: Cluster) -> None:
+    archiver = cluster.archiver()
+    cluster.member(1, committed(1, 2), 2)
+    archiver.copy()
+    cluster.stop(1)
+    cluster.hosts["etcd02"].is_reachable = False
+    cluster.member(3, committed(1, 4), 4)
+    archiver.copy()
+    assert cluster.stored() == of_term_1(2, 4)
+    cluster.stop(3)
+    with pytest.raises(HostsFailed) as failed:
+        archiver.copy()
+    assert "etcd03: etcd does not serve: Error: context deadline exceeded" in map(
+        str, failed.value.reasons
+    )
+
+
+def test_without_the_next_entry_it_goes_on_from_a_backup(cluster: Cluster) -> None:
+    cluster.member(1, committed(1, 2), 2)
+    cluster.archiver().copy()
+    cluster.member(1, [snapshot(6), *committed(7, 8)], 8)
+    archiver = cluster.archiver()
+    archiver.copy()
+    cluster.member(1, [snapshot(6), *committed(7, 8), put(9)], 9)
+    archiver.copy()
+    assert cluster.stored() == [(2, 1), (9, 1)]
+    assert [backup.entry for backup in cluster.store.manifests()] == [8, 1]
+    assert len(cluster.gaps) == 1
+
+
+def test_a_silent_member_may_have_what_the_others_lack(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archiver_module, "GAP_PATIENCE", 600)
+    answers = partial(cluster.member, 2, committed(1, 8), 8)
+    monkeypatch.setattr(
+        archiver_module,
+        "time",
+        SimpleNamespace(monotonic=time.monotonic, sleep=lambda seconds: answers()),
+    )
+    cluster.member(1, [snapshot(6), *committed(7, 8)], 8)
+    cluster.archiver().copy()
+    assert cluster.stored() == of_term_1(2, 8)
+
+
+def test_it_catches_up_in_pieces_across_files(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tail, "WINDOW", 32)  # less than a record
+    monkeypatch.setattr(tail, "SEGMENT_SIZE", 30)
+    cluster.member(1, committed(1, 4), 4)
+    cluster.member(1, committed(5, 8), 8, file=(1, 5))
+    *early, last = cluster.archiver().copy()
+    assert cluster.stored() == of_term_1(2, 8)
+    # only the last one has all that was acknowledged
+    assert early
+    assert {(file.end.time, file.end.revision) for file in early} == {(NOW, 1)}
+    assert last.end.revision == 8
+
+
+def test_a_pause_gets_its_times_from_the_host(cluster: Cluster) -> None:
+    cluster.member(1, committed(1, 4), 4)
+    host = cluster.hosts["etcd01"]
+    host.put("/var/lib/etcdops/times.cluster", f"{CLUSTER}\n")
+    host.put("/var/lib/etcdops/times.applied", "2026-11-22T21:00:00Z 3 3\n")
+    cluster.archiver().copy()
+    log = cluster.log()
+    log.read_times_around(NOW)
+    assert sorted((one.revision, one.entry) for one in log.times) == [(3, 3), (4, 4)]
+
+
+def test_a_piece_waits_for_the_store(cluster: Cluster) -> None:
+    archiver = cluster.archiver()
+    cluster.member(1, committed(1, 2), 2)
+    archiver.copy()
+    cluster.member(1, [*committed(1, 2), put(3)], 3)
+    away = (cluster.folder / "store").rename(cluster.folder / "away")
+    (cluster.folder / "store").mkdir()  # its disk was mounted there
+    with pytest.raises(OpsError, match="has no backup"):
+        archiver.copy()
+    away.rename(cluster.folder / "store")
+    cluster.member(1, [*committed(1, 2), put(3), put(4)], 4)
+    archiver.copy()
+    assert cluster.stored() == of_term_1(2, 4)
+
+
+def test_a_new_archiver_goes_on_where_the_store_ends(cluster: Cluster) -> None:
+    for last in (2, 4):
+        cluster.member(1, committed(1, last), last)
+        cluster.archiver().copy()
+    assert cluster.stored() == of_term_1(2, 4)
+
+
+@pytest.mark.parametrize("applied", [2, 4], ids=["behind", "gone on"])
+@pytest.mark.parametrize("is_same_run", [True, False])
+def test_old_disks_come_back(cluster: Cluster, applied: int, is_same_run: bool) -> None:
+    archiver = cluster.archiver()
+    cluster.member(1, committed(1, 3), 3)
+    archiver.copy()
+    records = [put(1), put(2), put(3, 2), commit(3), put(4, 2), commit(4)]
+    cluster.member(1, records, applied, term=2)
+    archiver = archiver if is_same_run else cluster.archiver()
+    for one in (archiver, archiver, cluster.archiver()):
+        with pytest.raises(OtherWrites, match="up to revision 3"):
+            one.copy()
+    assert is_stopped(cluster.log().files)
+    assert cluster.stored() == of_term_1(2, 3)
+
+
+def test_the_log_from_before_a_restore_is_never_taken(cluster: Cluster) -> None:
+    host = cluster.hosts["etcd01"]
+    write(host, committed(1, 2), folder=f"{WAL}.new")
+    old = [put(1), put(2, 7), put(3, 7), commit(3)]
+    cluster.member(1, old, 2, file=(0, 0, WAL, 0xC0))
+    with pytest.raises(HostsFailed) as failed:
+        cluster.archiver().copy()
+    assert "of another cluster" in failed.value.reasons[0].message
+    # The data is swapped while etcdctl waits for etcd.
+    swap = f"[ ! -d {WAL}.new ] || {{ mv {WAL} {WAL}.old; mv {WAL}.new {WAL}; }}"
+    host.program("etcdctl", f"{swap}\n{ETCDCTL}")
+    cluster.archiver().copy()
+    assert cluster.stored() == [(2, 1)]
+
+
+def test_the_log_of_3_4_is_stored_only_with_age(cluster: Cluster) -> None:
+    cluster.member(1, committed(1, 2), 2, version="3.4.23")
+    with pytest.raises(Refused, match="passwords"):
+        cluster.archiver().copy()
+    assert cluster.stored() == []
+
+
+def test_an_empty_cluster_on_new_hosts_gets_no_backup(cluster: Cluster) -> None:
+    cluster.back_up(50)
+    cluster.member(1, committed(1, 2), 2, id=0xC2)
+    with pytest.raises(Refused, match="this cluster is new"):
+        cluster.archiver().copy()
+    assert len(cluster.store.manifests()) == 2
+
+
+def test_an_auth_revision_counts_only_if_two_looks_agree() -> None:
+    log = RemoteWal(SimpleNamespace(name="etcd01"))
+    told = ["", "", "4", "4", "5", "5", "0", "0"]
+    witnesses = [log._auth_witness(*look) for look in enumerate(told)]
+    assert [*filter(None, witnesses)] == [(3, 4), (5, 5)]
+
+
+def test_segments_have_the_release_and_seldom_a_new_hash(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def copy(applied: int, hashed: int) -> None:
+        cluster.member(1, [*map(put, range(1, applied + 1))], applied)
+        answer = {"header": {"revision": hashed}, "hash": 77, "compact_revision": -1}
+        cluster.hosts["etcd01"].put("/run/hash", json.dumps([{"HashKV": answer}]))
+        archiver.copy()
+
+    archiver = cluster.archiver()
+    monkeypatch.setattr(tail, "HASH_SHARE", 1)
+    copy(3, hashed=4)  # a write has come in between
+    copy(3, hashed=3)  # a segment without entries
+    monkeypatch.setattr(tail, "HASH_SHARE", 1e-9)
+    copy(5, hashed=5)
+    copy(6, hashed=6)
+    log = cluster.log()
+    assert len(list(log.entries_from(1))) == 5
+    hashes = [one for one in log.witnesses if (one.hash, one.compacted) == (77, 0)]
+    assert {(one.revision, one.entry) for one in hashes} == {(4, 0), (3, 3), (5, 5)}
+    assert log.releases == dict.fromkeys([4, 6, 7], "3.6.16")
+
+
+def alone(monkeypatch: pytest.MonkeyPatch, **cluster_ids: int) -> None:
+    """These hosts answer that each is the only member of its cluster."""
+    views = {
+        name: build.view(
+            status=build.status(name, leader=name, cluster_id=id_),
+            members=(build.member(name),),
+        )
+        for name, id_ in cluster_ids.items()
+    }
+    monkeypatch.setattr(archiver_module, "ask_members", lambda run: Answers(views))
+
+
+def test_of_separate_clusters_only_one_with_most_hosts_is_archived(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    archiver = cluster.archiver()
+    cluster.member(1, committed(1, 2), 2)
+    archiver.copy()
+    alone(monkeypatch, etcd01=CLUSTER, etcd02=CLUSTER)
+    for number in (1, 2):
+        cluster.member(number, [*committed(1, 2), put(3, 2)], 3, term=2, members=1)
+    with pytest.raises(HostsFailed) as failed:
+        archiver.copy()
+    assert "separate clusters" in failed.value.reasons[0].message
+    cluster.member(3, [*committed(1, 2), put(3, 5)], 3, term=5)
+    archiver.copy()
+    assert cluster.stored() == [(2, 1), (3, 5)]
+
+
+def test_a_lone_member_is_archived_until_another_has_its_cluster_id(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As after `inv recover`, when a host of the old cluster comes back."""
+    monkeypatch.setattr(archiver_module, "LIST_EVERY", 0)
+    archiver = cluster.archiver()
+    cluster.member(1, committed(1, 2), 2, members=1)
+    alone(monkeypatch, etcd01=CLUSTER, etcd02=0xC0)
+    archiver.copy()
+    assert cluster.stored() == [(2, 1)]
+    alone(monkeypatch, etcd01=CLUSTER, etcd02=CLUSTER)
+    with pytest.raises(HostsFailed):
+        archiver.copy()
+
+
+@pytest.fixture
+def overtaken(cluster: Cluster) -> Archiver:
+    """It has failed after entry 2, and upkeep has archived up to entry 4."""
+    archiver = cluster.archiver()
+    cluster.member(1, committed(1, 2), 2)
+    archiver.copy()
+    archiver.close()
+    cluster.member(1, committed(1, 4), 4)
+    cluster.archiver().copy()
+    archiver.resume(cluster.run, cluster.store)
+    return archiver
+
+
+def test_what_upkeep_has_archived_is_no_gap(
+    cluster: Cluster, overtaken: Archiver
+) -> None:
+    cluster.member(1, [snapshot(4), *committed(5, 6)], 6)
+    overtaken.copy()
+    assert (cluster.stored(), cluster.gaps) == (of_term_1(2, 6), [])
+
+
+def test_old_disks_lack_what_upkeep_has_archived(
+    cluster: Cluster, overtaken: Archiver
+) -> None:
+    cluster.member(1, [*committed(1, 2), put(3, 2)], 3, term=2)
+    with pytest.raises(OtherWrites, match="up to revision 4"):
+        overtaken.copy()
+    assert cluster.stored() == of_term_1(2, 4)

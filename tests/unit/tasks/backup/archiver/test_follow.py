@@ -1,0 +1,104 @@
+"""Who is told what of backup --follow, and what upkeep does about the WAL archive."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from datetime import timedelta
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.errors import OpsError, Unhealthy, UsageError
+from etcdops.recovery.store.store import DeletionRefused
+from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.archiver import follow, notifications
+from etcdops.tasks.upkeep.due_jobs import archiver_due, archiving_due
+from tests.unit import build
+from tests.unit.snapshots import config
+from tests.unit.stored_log import base, file, health
+from tests.unit.tasks.upkeep.quiet_cluster import look
+
+SECOND = 1 / 3600
+
+
+def test_it_has_to_be_turned_on(tmp_path: Path) -> None:
+    run = Run(tmp_path / "config.yaml")
+    run.config = build.config()
+    with pytest.raises(UsageError) as refused:
+        follow.follow(run)
+    assert refused.value.hint == "inv config backup.continuous.keep 7d"
+
+
+@pytest.fixture
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """The ``notifications`` of a run, the time ``now``, and what notify was
+    ``told``."""
+    world = SimpleNamespace(now=100.0, told=[])
+    monkeypatch.setattr(notifications, "in_background", lambda work: work())
+    monkeypatch.setattr(
+        notifications, "notify", lambda _, event, text, job: world.told.append(event)
+    )
+    monkeypatch.setattr(
+        notifications, "time", SimpleNamespace(monotonic=lambda: world.now)
+    )
+    run = Run(tmp_path / "config.yaml")
+    run.config = config(tmp_path)
+    world.notifications = notifications.Notifications(run, timedelta(seconds=60))
+    return world
+
+
+def test_a_failure_is_told_once_when_it_has_lasted(world, tmp_path, capsys) -> None:
+    world.notifications.stored("revision 2")
+    world.notifications.stored("revision 4")
+    for seconds, is_told in ((30, False), (31, True), (300, True)):
+        world.now += seconds
+        world.notifications.failed(OpsError("the store is away"))
+        assert ("fail" in world.told) is is_told
+        assert LastTry.read(config(tmp_path)).has_lasted is is_told
+    world.notifications.stored("revision 6")
+    assert world.told == ["success", "fail", "success"]
+    assert capsys.readouterr().err.count("the store is away") == 1
+
+
+@pytest.mark.parametrize(("kind", "told"), [(DeletionRefused, 0), (OpsError, 1)])
+def test_failed_tidying_does_not_use_up_the_notice(world, kind, told) -> None:
+    for _ in range(3):
+        world.notifications.tidied(kind("no"))
+    assert world.told == ["fail"] * told
+    world.now += 61
+    world.notifications.failed(OpsError("the store is away"))
+    assert world.told == ["fail"] * (told + 1)
+
+
+@pytest.mark.parametrize(
+    ("seconds_ago", "every", "is_stopped"),
+    [
+        ((35, 25, 15, 5), "10s", False),
+        ((130, 120, 110, 100), "10s", True),
+        ((4000, 3000, 2000, 1000), "10s", False),  # only upkeep has stored it
+        ((80_003, 80_002, 80_001, 80_000), "6h", False),
+    ],
+)
+def test_upkeep_finds_a_follower_that_has_stopped(seconds_ago, every, is_stopped):
+    id_ = {"cluster_id": look().cluster_id}
+    files = [file(2, 1, seconds * SECOND, **id_) for seconds in seconds_ago]
+    state = look(
+        {"backup": {"continuous": {"keep": "7d", "every": every}}},
+        {"store_health": health(files, [base(1, 30, **id_)])},
+    )
+    with pytest.raises(Unhealthy) if is_stopped else nullcontext():
+        assert not archiver_due(state)
+
+
+@pytest.mark.parametrize(("behind", "is_due"), [(0, False), (1, True)])
+def test_upkeep_stores_what_the_store_lacks(behind: int, is_due: bool) -> None:
+    quiet = look()
+    assert not archiving_due(quiet)
+    applied = max(status.applied for status in quiet.statuses.values())
+    id_ = {"cluster_id": quiet.cluster_id}
+    files = [file(2, applied - behind, 0, **id_)]
+    store = health(files, [base(1, 1, **id_)])
+    state = look({"backup": {"continuous": {"keep": "7d"}}}, {"store_health": store})
+    assert bool(archiving_due(state)) is is_due

@@ -1,0 +1,102 @@
+"""Backups that the members made come into the store: only good ones, and only if there
+is room."""
+
+from __future__ import annotations
+
+import gzip
+import shutil
+from datetime import timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
+from etcdops.recovery.snapshots import backups_on_hosts
+from etcdops.recovery.store.fetch_file import MIN_FREE
+from etcdops.recovery.store.last_backup import LastBackup
+from etcdops.remote.ssh import Completed
+from etcdops.tasks.backup import collect
+from tests.unit.fleet import FakeFleet, run_of
+from tests.unit.snapshots import NAMES, config, content, manifest
+
+DATA = content(NAMES[0])
+GOOD = manifest(DATA)
+
+
+def host(name: str) -> Any:
+    """The disk of etcd02 has changed a bit of its backup, and etcd03 is down."""
+
+    def run(script: str, path: str, *, relay: Any, **_: Any) -> Completed:
+        if name == "etcd03":
+            raise Unreachable("no answer", host=name)
+        relay[0](DATA if name == "etcd01" else DATA[:-1] + bytes([DATA[-1] ^ 1]))
+        return Completed(0, "", "", 0.1)
+
+    return SimpleNamespace(name=name, run=run)
+
+
+def collect_from(folder: Path, *names: str, **backup: Any) -> None:
+    run = run_of(FakeFleet(host))  # type: ignore[arg-type]
+    run.config = config(folder, **backup)
+    collect.collect(run, [(name, GOOD) for name in names])
+
+
+def test_one_that_fails_does_not_stop_the_others(tmp_path: Path) -> None:
+    with pytest.raises(HostsFailed) as caught:
+        collect_from(tmp_path, "etcd02", "etcd03", "etcd01")
+    damaged, away = caught.value.reasons
+    assert (damaged.host, away.host) == ("etcd02", "etcd03")
+    assert f"delete {GOOD.name}.db" in damaged.hint
+    assert (away.message, away.hint) == ("no answer", "")  # its backup may be good
+    assert (tmp_path / "backups" / GOOD.file).read_bytes() == DATA
+
+
+def test_it_is_compressed_on_its_way_into_the_store(tmp_path: Path) -> None:
+    collect_from(tmp_path, "etcd01", compress=True)
+    (file,) = (tmp_path / "backups").glob("*.db*")
+    assert file.name == f"{GOOD.name}.db.gz"
+    assert gzip.decompress(file.read_bytes()) == DATA
+
+
+def test_the_disk_of_this_machine_is_not_filled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        shutil,
+        "disk_usage",
+        lambda path: SimpleNamespace(free=MIN_FREE + len(DATA) - 1),
+    )
+    with pytest.raises(OpsError, match="MiB free, "):
+        collect_from(tmp_path, "etcd01")
+    assert [*(tmp_path / "backups").glob("*.db")] == []
+
+
+def test_a_full_disk_here_is_not_blamed_on_a_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fetch_file(host: Any, script: object, path: Path) -> None:
+        raise OpsError("No space left on device", host=host.name)
+
+    monkeypatch.setattr(backups_on_hosts, "fetch_file", fetch_file)
+    with pytest.raises(OpsError) as caught:
+        collect_from(tmp_path, "etcd01", "etcd02")
+    assert str(caught.value) == "No space left on device"
+
+
+def test_an_older_backup_does_not_become_the_last_one(tmp_path: Path) -> None:
+    newer = manifest(taken=GOOD.taken + timedelta(hours=1))
+    LastBackup(store="elsewhere", manifest=newer).write(config(tmp_path))
+    collect_from(tmp_path, "etcd01")
+    last = LastBackup.read(config(tmp_path))
+    assert last
+    assert last.manifest == newer
+
+
+def test_nothing_is_stored_below_a_disk_that_is_not_mounted(tmp_path: Path) -> None:
+    collect_from(tmp_path, "etcd01")
+    shutil.rmtree(tmp_path / "backups")
+    with pytest.raises(Refused, match="is no longer in"):
+        collect_from(tmp_path, "etcd01")
+    assert not (tmp_path / "backups").exists()

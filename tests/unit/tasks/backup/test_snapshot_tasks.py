@@ -1,0 +1,614 @@
+"""snapshot.list, snapshot.verify and snapshot.prune, on a folder of real snapshots."""
+
+from __future__ import annotations
+
+import errno
+import json
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.execution.restored_snapshot import latest_in_store, without_wal
+from etcdops.recovery.repository.timeline_switch import warn_of_lost_cluster
+from etcdops.recovery.snapshots import create
+from etcdops.recovery.snapshots.find import Backups
+from etcdops.recovery.snapshots.stored import Backup, Latest, parse_stored
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.workspace import workspace
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.backup import backup as back_up
+from etcdops.tasks.backup.list_backups import list_
+from etcdops.tasks.backup.prune import prune
+from etcdops.tasks.backup.verify_backup import verify
+from tests.unit import snapshots
+from tests.unit.fleet import Answering
+from tests.unit.json_manual import documented
+from tests.unit.snapshots import manifest, put
+from tests.unit.stored_log import at
+
+WHOLE = snapshots.content("3.6.16")
+CONFIG = """
+cluster: {name: prod, version: 3.6.16}
+members: [{name: etcd01, address: 192.0.2.1}]
+backup: {dir: store, keep: {last: 1}}
+"""
+
+
+@pytest.fixture
+def config(tmp_path: Path) -> Path:
+    return put(tmp_path / "config.yaml", CONFIG.encode())
+
+
+@pytest.fixture
+def run(config: Path) -> Run:
+    return Run(config, _fleet=Answering({}))
+
+
+def store(run: Run, hours: float = 0, data: bytes = WHOLE, **known: Any) -> Manifest:
+    """Add a backup to the store of ``run``, dated ``hours`` ago."""
+    source = put(run.path.parent / "source", data)
+    known = {
+        "taken": datetime.now(UTC) - timedelta(hours=hours),
+        "members": verify_snapshot(source).members,
+        **known,
+    }
+    backups = FolderStore(run.config.resolve(run.config.backup.dir))
+    return backups.add(source, manifest(data, **known), lambda *bar: None)
+
+
+def backups(run: Run, id_: str = "") -> Backups:
+    folder = run.config.resolve("store")
+    return Backups(run, FolderStore(folder), folder.parent, id_)
+
+
+def printed(capsys: pytest.CaptureFixture[str]) -> list[str]:
+    return capsys.readouterr().out.splitlines()
+
+
+def names(run: Run) -> list[str]:
+    return sorted(path.name for path in run.config.resolve("store").glob("[!.]*"))
+
+
+def test_list_shows_newest_first_and_warns_of_damaged(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    old, new = store(run, 50, keys=20), store(run, 2.5, cluster="other")
+    (run.config.resolve("store") / "prod-20260101T000000Z-r1.db").write_bytes(b"")
+    list_(run)
+    out, err = capsys.readouterr()
+    rows = [line.split() for line in out.splitlines() if "-r36" in line]
+    assert rows == [
+        [new.name, "2", "h", "36", "56", "KiB", "3.6.16", "etcd01", "no"],
+        [old.name, "2", "d", "36", "20", "56", "KiB", "3.6.16", "etcd01", "no"],
+    ]
+    assert err.startswith("warning: prod-20260101T000000Z-r1.db: has no manifest")
+
+
+def test_list_of_an_empty_store(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+    list_(run)
+    assert printed(capsys) == [f"{run.config.resolve('store')}: no backup"]
+
+
+def test_keys_of_json_are_documented(
+    config: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = Run(config, json=True, _fleet=Answering({}))
+    new = store(run, 1)
+    list_(run)
+    listed = json.loads(capsys.readouterr().out)
+    assert listed["backups"][0]["age_s"] // 60 == 60
+    assert [backup["name"] for backup in listed["backups"]] == [new.name]
+    verify(run, "latest")
+    verified = json.loads(capsys.readouterr().out)
+    assert (verified["name"], verified["keys"], verified["manifest"]["name"]) == (
+        new.name,
+        20,
+        new.name,
+    )
+    manifest = (Path(__file__).parents[4] / "docs" / "store-format.md").read_text()
+    page = manifest + documented("snapshot.list")
+    rows = {key for row in listed["backups"] for key in row}
+    assert [
+        key
+        for key in (*listed, "name", "file", "age_s")
+        if f"`{key}`" not in documented("snapshot.list")
+    ] == []
+    assert [
+        key for key in rows - {"name", "file", "age_s"} if f"`{key}`" not in page
+    ] == []
+    assert [
+        key for key in verified if f"`{key}`" not in documented("snapshot.verify")
+    ] == []
+
+
+def test_latest_is_the_newest_of_this_cluster(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    store(run, 30)
+    new = store(run, 3, keys=20)
+    store(run, 1, cluster="other")
+    verify(run, "latest")
+    assert printed(capsys) == [
+        f"{new.name}: verified: revision 36, 20 keys, 56 KiB, 3 h old, from etcd01"
+    ]
+    assert not [name for name in names(run) if name.startswith(".")]
+
+
+def test_two_clusters_with_one_name_are_told_apart(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    old, mine = (
+        store(run, hours, cluster_id="a", members=at("192.0.2.1")) for hours in (5, 3)
+    )
+    newer = store(run, 1, cluster_id="b", members=at("198.51.100.1"))
+    words = "of another cluster of this name, with the id b, at 198.51.100.1"
+    verify(run, "latest")
+    out, err = capsys.readouterr()
+    assert out.startswith(f"{mine.name}: verified: ")
+    assert f"warning: {newer.name} is newer, but {words}; ignored" in err
+    list_(run)
+    rows = {
+        line.split()[0]: line.rstrip() for line in printed(capsys) if "-r36" in line
+    }
+    assert [
+        "another cluster, b" in rows[backup.name] for backup in (newer, mine, old)
+    ] == [True, False, False]
+    prune(run)
+    assert printed(capsys) == [
+        f"{old.name}  deleted",
+        f"{newer.name}  kept: {words}",
+        f"{mine.name}  kept: one of the newest 1",
+    ]
+    assert names(run) == sorted(
+        f"{backup.name}.{kind}" for backup in (mine, newer) for kind in ("db", "json")
+    )
+
+
+def test_latest_is_refused_if_two_clusters_match(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first, second = (
+        store(run, hours, cluster_id=id_, members=at(f"198.51.100.{hours}"))
+        for hours, id_ in ((5, "a"), (3, "b"))
+    )
+    with pytest.raises(
+        OpsError,
+        match="unknown which timeline is meant",
+    ):
+        verify(run, "latest")
+    prune(run)
+    assert [line.split("  ")[0] for line in printed(capsys)] == [
+        second.name,
+        first.name,
+        "nothing to do",
+    ]
+
+
+def test_nothing_is_deleted_while_the_timeline_is_in_doubt(run: Run) -> None:
+    """A restore was undone, or old hosts have come back."""
+    for hours, id_ in ((7, "a"), (5, "a"), (3, "b"), (1, "a")):
+        store(run, hours, cluster_id=id_, members=at("192.0.2.1"))
+    before = names(run)
+    with pytest.raises(Refused, match="unknown which timeline is meant"):
+        verify(run, "latest")
+    prune(run, "a")
+    assert names(run) == before
+
+
+def test_nothing_is_deleted_if_the_backup_that_stays_is_damaged(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    _, newest = (store(run, hours, members=at("192.0.2.1")) for hours in (5, 1))
+    put(run.config.resolve("store") / newest.file, WHOLE[::-1])
+    before = names(run)
+    prune(run)
+    assert names(run) == before
+    assert f"{newest.file}: is damaged" in capsys.readouterr().err
+
+
+def test_prune_deletes_no_backups_of_another_cluster_with_the_name(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """`latest` does accept them: after a loss of all hosts, the cluster may have new
+    addresses."""
+    older, newer = (
+        store(run, hours, cluster_id="a", members=at("198.51.100.1"))
+        for hours in (5, 3)
+    )
+    verify(run, "latest")
+    assert printed(capsys)[0].startswith(f"{newer.name}: verified: ")
+    before = names(run)
+    prune(run, "b")
+    words = "kept: of another cluster of this name, with the id a, at 198.51.100.1"
+    assert printed(capsys) == [
+        f"{newer.name}  {words}",
+        f"{older.name}  {words}",
+        "nothing to do",
+    ]
+    assert names(run) == before
+
+
+def test_prune_keeps_the_last_backup_of_each_cluster_id(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    store(run, 50, cluster_id="a", members=at("192.0.2.1"))
+    real = store(run, 40, cluster_id="a", members=at("192.0.2.1"))
+    store(run, 2, cluster_id="b", revision=RAISED, members=at("192.0.2.1"))
+    restored = store(run, 1, cluster_id="b", revision=RAISED, members=at("192.0.2.1"))
+    prune(run)
+    assert printed(capsys)[2:] == [
+        f"{restored.name}  kept: one of the newest 1",
+        f"{real.name}  kept: the newest of timeline a",
+    ]
+    assert names(run) == sorted(
+        f"{backup.name}.{kind}"
+        for backup in (restored, real)
+        for kind in ("db", "json")
+    )
+
+
+def test_latest_skips_a_backup_with_a_wrong_date(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    ahead, good = store(run, -365 * 24 - 1, revision=30), store(run, 3)
+    verify(run, "latest")
+    out, err = capsys.readouterr()
+    assert out.startswith(f"{good.name}: verified: ")
+    assert f"warning: {ahead.name} is dated in the future; ignored" in err
+    verify(run, ahead.name)
+    assert ", dated 365 d ahead, from etcd01" in printed(capsys)[0]
+    list_(run)
+    assert "  dated 365 d ahead  " in capsys.readouterr().out
+
+
+def test_latest_tolerates_a_small_clock_difference(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    store(run, 3)
+    new = store(run, -1 / 60)
+    verify(run, "latest")
+    assert printed(capsys)[0].startswith(
+        f"{new.name}: verified: revision 36, 20 keys, 56 KiB, 0 s old"
+    )
+
+
+def test_latest_is_the_same_if_the_clock_of_this_machine_is_behind(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """As in WSL after the laptop has slept.
+
+    The oldest backup is the only one that is not from the future.
+    """
+    store(run, 3, revision=30)
+    store(run, -3, revision=35)
+    new = store(run, -5)
+    verify(run, "latest")
+    out, err = capsys.readouterr()
+    assert out.startswith(f"{new.name}: verified: ")
+    assert f"warning: {new.name} is dated in the future; check that" in err
+
+
+HOSTS = "the hosts may have newer ones: inv ssh all ls /var/backups/etcd; then name one"
+
+
+def test_restore_warns_that_hosts_may_have_newer_backups(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(OpsError, match="has no backup of 'prod'") as caught:
+        latest_in_store(backups(run), Latest())
+    assert HOSTS in caught.value.hint
+    old = store(run, 7)
+    latest_in_store(backups(run), Latest())
+    assert f"warning: {old.name} is 7 h old; " in (said := capsys.readouterr().err)
+    assert HOSTS in said
+    without_wal(backups(run), backups(run).find(Backup(old.name)))
+    # without that warning: it changes nothing, and may run every night
+    verify(run, "latest")
+    store(run, 5)
+    latest_in_store(backups(run), Latest())
+    assert HOSTS not in capsys.readouterr().err
+
+
+def test_latest_names_the_clusters_that_the_store_has(run: Run) -> None:
+    store(run, cluster="shop")
+    store(run, cluster="blog")
+    with pytest.raises(OpsError, match="of 'prod', only of blog, shop") as caught:
+        latest_in_store(backups(run), Latest())
+    assert "cluster.name" in caught.value.hint
+
+
+def test_restore_warns_of_later_writes_that_only_a_rescue_has(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def warnings() -> str:
+        latest_in_store(backups(run), Latest())
+        return capsys.readouterr().err
+
+    latest = store(run, 4)
+    store(run, 3, purpose="rescue", revision=latest.revision)
+    assert "later writes" not in warnings()
+    rescue = store(run, 2, purpose="rescue", revision=latest.revision + 502)
+    assert f"{rescue.name} has later writes than {latest.name}" in warnings()
+    store(run, 1)
+    assert "later writes" not in warnings()
+
+
+def test_restore_warns_if_latest_is_of_other_addresses(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    new = store(run, 1, members=at("198.51.100.1"))
+    source = latest_in_store(backups(run), Latest())
+    assert source.name == new.name
+    words = "was made when the members had other addresses than in config.yaml: 198"
+    assert f"{new.name} {words}" in capsys.readouterr().err
+    near = store(run, 0.5, members=at("192.0.2.1"))
+    source = latest_in_store(backups(run), Latest())
+    assert source.name == near.name
+    assert "other addresses" not in capsys.readouterr().err
+
+
+# it is elsewhere once new backups are encrypted
+@pytest.mark.parametrize("at", ["store", "elsewhere"])
+@pytest.mark.parametrize("has_links", [True, False])
+@pytest.mark.parametrize(
+    "which", ["{old}", "{old}.db", "store/{old}.db", "store/latest"]
+)
+def test_a_backup_in_use_stays_when_another_run_deletes_it(
+    run: Run, monkeypatch: pytest.MonkeyPatch, which: str, has_links: bool, at: str
+) -> None:
+    """A restore shows a backup and waits for an answer, while cron makes new ones."""
+    old = store(run, 30)
+    folder = run.config.resolve("store")
+    (folder / "latest").symlink_to(old.file)
+    monkeypatch.chdir(folder.parent)
+    if not has_links:
+        monkeypatch.setattr("os.link", Mock(side_effect=OSError(errno.EPERM, "")))
+    with open_store(run.config) as store_, workspace(run.config.resolve(at)) as work:
+        chosen = Backups(run, store_, work).find(
+            parse_stored(which.format(old=old.name))
+        )
+        store_.remove(old)
+        assert chosen.path.read_bytes() == WHOLE
+
+
+def test_a_run_can_fetch_a_backup_twice(run: Run, tmp_path: Path) -> None:
+    old = store(run, 30)
+    elsewhere = FolderStore(run.config.resolve("store").rename(tmp_path / "elsewhere"))
+    with workspace(tmp_path / "work") as work:
+        same = Backups(run, elsewhere, work)
+        for _ in range(2):
+            assert same.find(parse_stored(old.name)).path.read_bytes() == WHOLE
+
+
+def test_verify_takes_a_name_or_a_file(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    old = store(run, 30)
+    store(run, 1)
+    folder = run.config.resolve("store")
+    for which in (old.name, old.file, str(folder / old.file)):
+        verify(run, which)
+        assert "verified: revision 36, 20 keys, 56 KiB, 30 h old" in printed(capsys)[0]
+
+
+def test_verify_a_file_without_manifest(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    verify(run, str(put(run.path.parent / "a.db", WHOLE)))
+    out, err = capsys.readouterr()
+    assert out == "a.db: verified: revision 36, 20 keys, 56 KiB\n"
+    assert (
+        "warning: a.db has no manifest, so its cluster and its age are unknown" in err
+    )
+
+
+def test_a_backup_that_was_decrypted_by_hand(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    path = put(run.path.parent / "a.db", WHOLE)
+    put(path.with_suffix(".json"), manifest(WHOLE, encrypted=True).dump())
+    verify(run, str(path))
+    assert capsys.readouterr().out.startswith("a.db: verified: revision 36, ")
+
+
+def test_json_of_other_tools_beside_a_snapshot_is_passed_over(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """`etcdutl snapshot status -w json` writes such a file."""
+    path = put(run.path.parent / "other.db", WHOLE)
+    document = put(
+        path.with_suffix(".json"),
+        b'{"hash":1807636333,"revision":31,"totalKey":36,"totalSize":3694592}\n',
+    )
+    verify(run, str(path))
+    out, err = capsys.readouterr()
+    assert out == "other.db: verified: revision 36, 20 keys, 56 KiB\n"
+    assert (
+        f"warning: {document}: is not a manifest: cluster: Field required; ignored"
+        in err
+    )
+
+
+def test_a_damaged_manifest_of_a_backup_is_an_error(run: Run) -> None:
+    stored = store(run)
+    folder = run.config.resolve("store")
+    put(folder / f"{stored.name}.json", b"{}")
+    with pytest.raises(OpsError, match="is not a manifest"):
+        verify(run, str(folder / stored.file))
+
+
+def test_verify_prints_what_the_drill_found(
+    config: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    new = store(run := Run(config, json=True))
+    monkeypatch.setattr(
+        "etcdops.tasks.backup.verify_backup.drill",
+        lambda run, source: {"path": source.path.name},
+    )
+    verify(run, "latest", with_drill=True)
+    assert json.loads(capsys.readouterr().out)["drill"] == {"path": new.file}
+
+
+def test_verify_finds_a_changed_file(run: Run) -> None:
+    stored = store(run)
+    path = run.config.resolve("store") / stored.file
+    for data, said in {
+        WHOLE[:-40]
+        + b"x"
+        + WHOLE[-39:]: "the SHA-256 at its end is not that of its content",
+        snapshots.signed(
+            WHOLE[:-32].replace(b"compaction", b"compactiOn")
+        ): "is not the file that",
+    }.items():
+        put(path, data)
+        for which in ("latest", stored.name, str(path)):
+            with pytest.raises(OpsError, match=said):
+                verify(run, which)
+
+
+def test_verify_compares_the_number_of_keys(run: Run) -> None:
+    store(run, keys=21)
+    with pytest.raises(
+        OpsError, match="has 20 keys, but the cluster had 21 at that revision"
+    ):
+        verify(run, "latest")
+
+
+def test_verify_finds_a_file_of_another_cluster(run: Run) -> None:
+    stored = store(run)
+    put(run.config.resolve("store") / stored.file, snapshots.content("other"))
+    with pytest.raises(OpsError, match="is not the file that"):
+        verify(run, str(run.config.resolve("store") / stored.file))
+    # its size is not that of the manifest
+    with pytest.raises(OpsError, match="has no backup of 'prod'"):
+        verify(run, "latest")
+    with pytest.raises(
+        OpsError, match=f"{stored.file}: has 24608 bytes instead of 57376"
+    ):
+        verify(run, stored.name)
+
+
+@pytest.mark.parametrize("which", ["nothing", "lastest", "prod-20260101T000000Z-r1"])
+def test_no_such_snapshot(run: Run, which: str) -> None:
+    run._fleet = Answering({"etcd01": []})  # its host has none either
+    with pytest.raises(
+        UsageError, match=f"there is no file {which} here and no such backup in "
+    ) as caught:
+        verify(run, which)
+    # and no other backup, whose name is always similar
+    assert caught.value.hint == "inv snapshot.list"
+
+
+def test_no_such_file(run: Run) -> None:
+    with pytest.raises(
+        OpsError, match=r"/nowhere/a\.db: No such file or directory"
+    ) as caught:
+        verify(run, "/nowhere/a.db")
+    assert "inv restore-keys PREFIX" in caught.value.hint  # for `inv restore /school/`
+
+
+def test_prune_deletes_what_keep_does_not_keep(
+    config: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = Run(config)
+    oldest, older, newest = (
+        store(run, hours, members=at("192.0.2.1")) for hours in (50, 40, 1)
+    )
+    others = [store(run, hours, cluster="other") for hours in (200, 100)]
+    put(run.config.resolve("store") / "prod-20260101T000000Z-r1.db", b"")
+    before = names(run)
+    said = [
+        f"{oldest.name}  would be deleted",
+        f"{older.name}  would be deleted",
+        f"{newest.name}  kept: one of the newest 1",
+    ]
+    prune(Run(config, dry_run=True))
+    assert printed(capsys) == said
+    assert names(run) == before
+    prune(run)
+    assert printed(capsys) == [
+        line.replace("would be deleted", "deleted") for line in said
+    ]
+    assert names(run) == sorted(
+        [
+            "prod-20260101T000000Z-r1.db",
+            *(
+                f"{backup.name}.{kind}"
+                for backup in (newest, *others)
+                for kind in ("db", "json")
+            ),
+        ]
+    )
+    prune(run)
+    assert printed(capsys) == [
+        f"{newest.name}  kept: one of the newest 1",
+        "nothing to do",
+    ]
+
+
+def test_deleted_backups_are_reported_if_the_next_cannot_be_deleted(
+    config: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def from_cluster(run: Run, views: object, path: Path) -> Manifest:
+        put(path, WHOLE)
+        return manifest(WHOLE, taken=datetime.now(UTC))
+
+    def remove(store: FolderStore, old: Manifest) -> None:
+        if old == older:
+            raise OpsError("no permission", hint="look at the folder")
+
+    run = Run(config, json=True, _fleet=Answering({}))
+    oldest, older = (store(run, hours, members=at("192.0.2.1")) for hours in (50, 40))
+    monkeypatch.setattr(create, "snapshot_cluster", from_cluster)
+    monkeypatch.setattr(FolderStore, "remove", remove)
+    with pytest.raises(
+        OpsError,
+        match="the backup is complete, but old ones were not deleted: no permission",
+    ):
+        back_up(run)
+    assert json.loads(capsys.readouterr().out)["pruned"] == [oldest.name]
+    with pytest.raises(OpsError, match="no permission"):
+        prune(Run(config))
+    assert printed(capsys) == [f"{oldest.name}  deleted"]
+
+
+def test_prune_deletes_nothing_without_keep(
+    config: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    put(config, CONFIG.replace(", keep: {last: 1}", "").encode())
+    run = Run(config)
+    for hours in (5000, 4000, 1):
+        store(run, hours)
+    before = names(run)
+    prune(run)
+    assert names(run) == before
+    assert printed(capsys)[-1] == "nothing to do"
+
+
+def test_a_new_cluster_with_old_backups_is_told_how_to_get_its_data(
+    run: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    warn_of_lost_cluster(run)
+    store(run, 3, cluster="other")
+    warn_of_lost_cluster(run)
+    assert capsys.readouterr().err == ""
+    store(run, 2)
+    warn_of_lost_cluster(run)
+    said = capsys.readouterr().err
+    assert "has backups of prod; to bring the cluster back: inv restore latest" in said
+
+
+@pytest.mark.parametrize("which", ["", "/", "."])
+def test_no_name_is_no_backup(run: Run, which: str) -> None:
+    """Such as from a script whose variable is not set."""
+    store(run, 1)
+    with pytest.raises(UsageError, match="names no backup"):
+        backups(run).find(parse_stored(which))

@@ -1,0 +1,48 @@
+"""gen-ca and gen-server-cert."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.errors import UsageError
+from etcdops.pki.keystore import Keystore
+from etcdops.remote.ssh import Clock
+from etcdops.tasks.certificates import generate
+from tests.unit.build import config
+from tests.unit.keystore import make_ca
+
+
+@pytest.mark.parametrize("has_key", [True, False])
+def test_requests_are_refused_before_anything_is_made(
+    tmp_path: Path, has_key: bool
+) -> None:
+    settings = config()
+    store = Keystore(tmp_path, settings.pki)
+    make_ca(store, datetime.now(UTC))
+    for name in (
+        "peer-ca.pem",
+        "peer-ca-key.pem",
+        *(() if has_key else ("ca-key.pem",)),
+    ):
+        (tmp_path / name).unlink()
+    said: list[str] = []
+    run: Any = SimpleNamespace(
+        config=settings,
+        now=Clock().now,
+        keystore=store,
+        dry_run=False,
+        ui=SimpleNamespace(result=said.append),
+    )
+    if has_key:
+        with pytest.raises(UsageError, match="the key of the CA is here"):
+            generate.gen_server_cert(run, only_requests=True)
+    else:
+        generate.gen_server_cert(run, only_requests=True)
+        assert (tmp_path / "members/etcd01/server.csr").exists()
+        assert not (tmp_path / "members/etcd01/peer.csr").exists()
+    assert (tmp_path / "peer-ca.pem").exists() != has_key

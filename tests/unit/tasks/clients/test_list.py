@@ -1,0 +1,69 @@
+"""What client.list advises where the cluster differs from what client.add has
+recorded."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.pki.keystore import Keystore
+from etcdops.remote.ssh import Clock
+from etcdops.tasks.clients import users_and_roles
+from etcdops.tasks.clients.application import Application
+from etcdops.tasks.clients.list import list_
+from etcdops.tasks.clients.users_and_roles import Access, needed_by
+from tests.unit.build import config
+
+SHOP = Application(name="shop", prefix="/shop/")
+ROLES = {"shop": needed_by(SHOP)}
+
+
+@pytest.mark.parametrize(
+    ("known", "says"),
+    [
+        (Access(True), "has no user for it; inv client.add shop"),
+        (
+            Access(True, {"shop": []}, ROLES),
+            "gives it fewer rights; inv client.add shop",
+        ),
+        (Access(True, {"shop": ["shop", "root"]}, ROLES), "gives it more: root"),
+        (Access(True, {"shop": ["shop"]}, ROLES), "agrees"),
+    ],
+    ids=["no user", "fewer rights", "more rights", "as recorded"],
+)
+def test_client_add_is_advised_only_where_it_helps(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, known: Access, says: str
+) -> None:
+    (tmp_path / "clients/shop").mkdir(parents=True)
+    (tmp_path / "clients/shop/application.json").write_text(SHOP.model_dump_json())
+    assert listed(tmp_path, monkeypatch, known) == says
+
+
+def test_an_application_that_has_missed_a_new_ca(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "clients/shop").mkdir(parents=True)
+    (tmp_path / "clients/shop/application.json").write_text(SHOP.model_dump_json())
+    (tmp_path / "clients/shop/ca.pem").write_text("the old one")
+    says = "needs a new certificate (the CA has changed); inv client.renew shop"
+    assert (
+        listed(tmp_path, monkeypatch, Access(True, {"shop": ["shop"]}, ROLES)) == says
+    )
+
+
+def listed(folder: Path, monkeypatch: pytest.MonkeyPatch, known: Access) -> str:
+    monkeypatch.setattr(users_and_roles, "read", lambda run, names: ("etcd01", known))
+    shown: list[tuple[str, ...]] = []
+    ui = SimpleNamespace(table=lambda header, lines: shown.extend(lines))
+    run: Any = SimpleNamespace(
+        now=Clock().now,
+        keystore=Keystore(folder, config().pki),
+        ui=ui,
+        emit=lambda document, show: show(),
+    )
+    list_(run)
+    (line,) = shown
+    return line[-1]

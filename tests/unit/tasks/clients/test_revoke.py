@@ -1,0 +1,177 @@
+"""What client.revoke says before it changes anything: which members restart, and
+whether it is refused."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.errors import Refused, UsageError
+from etcdops.pki import revocation
+from etcdops.pki.keystore import Keystore
+from etcdops.remote.cluster import tls_checks
+from etcdops.remote.hosts import backup_units, revision_times
+from etcdops.remote.hosts.resources import Change, File, Reloaded, Resource
+from etcdops.remote.runs.effects import OnClients, Revoked
+from etcdops.remote.ssh import Clock
+from etcdops.tasks.clients import certificate, revoke, users_and_roles
+from etcdops.tasks.clients.application import Application
+from etcdops.tasks.clients.users_and_roles import Access
+from etcdops.tasks.deploy import deploy
+from etcdops.tasks.deploy.deploy import DeployPlan
+from tests.unit.build import NAMES, config, fresh
+from tests.unit.keystore import make_ca
+
+NOW = datetime.now(UTC)
+SHOP = Application(name="shop", prefix="/shop/")
+UNSENT = {"etcd02": "client-crl-file", "etcd03": "client-crl-file"}
+
+
+def planned(
+    folder: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    restarts: dict[str, str],
+    *,
+    certified: bool = True,
+    listed: bool = False,
+    using: Collection[str] = (),
+    name: str = "shop",
+    missing: Sequence[Resource] = (),
+    stopped: Collection[str] = (),
+) -> list[str]:
+    """The names of the members that a dry run restarts.
+
+    ``restarts``: what inv deploy would restart; ``listed``: shop is revoked already;
+    ``using``: members with a list. ``missing``: what the hosts lack; ``stopped``:
+    members that do not run.
+    """
+    settings, lines, announced = config(), [], []
+    store = Keystore(folder, settings.pki)
+    make_ca(store, NOW)
+    if certified:
+        certificate.issue(replace(store, since=NOW), SHOP, NOW)
+    (folder / "clients/shop").mkdir(parents=True, exist_ok=True)
+    (folder / "clients/shop/application.json").write_text(SHOP.model_dump_json())
+    if listed:
+        (folder / "revoked.crl").write_bytes(
+            revocation.make(revocation.serials_in(folder / "clients/shop") | {1}, NOW)
+        )
+    facts = {
+        member: fresh(
+            member, conf={"ETCD_CLIENT_CRL_FILE": "x"} if member in using else {}
+        )
+        for member in NAMES
+    }
+    changes = {
+        member: [Change(resource, "missing") for resource in missing]
+        for member in NAMES
+    }
+    start = dict.fromkeys(stopped, "start")
+    monkeypatch.setattr(
+        users_and_roles, "read", lambda run, names: ("etcd01", Access())
+    )
+    monkeypatch.setattr(tls_checks, "hosts_without_forwarding", lambda run: [])
+    monkeypatch.setattr(deploy, "look_and_check", lambda run: {})
+    monkeypatch.setattr(
+        deploy,
+        "decide",
+        lambda *known: DeployPlan(facts, "", [], changes, {}, start, restarts),
+    )
+
+    run: Any = SimpleNamespace(
+        now=Clock().now,
+        config=settings,
+        keystore=store,
+        names=NAMES,
+        dry_run=True,
+        record_plan=lambda planned, document: lines.extend(planned),
+        announce=lambda *effects: announced.extend(effects),
+        confirm=pytest.fail,
+    )
+    revoke.revoke(run, name)
+    restarted = [line.split()[0] for line in lines if "systemctl restart" in line]
+    assert announced.count(OnClients.RESTARTS) == bool(restarted)
+    revoked = [effect.name for effect in announced if isinstance(effect, Revoked)]
+    assert revoked == ([] if name == "prometheus" else [name])
+    return restarted
+
+
+@pytest.mark.parametrize(
+    ("using", "restarted"),
+    [(NAMES, []), (["etcd02"], ["etcd01", "etcd03"]), ([], [*NAMES])],
+)
+def test_only_members_without_a_list_restart(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    using: Collection[str],
+    restarted: list[str],
+) -> None:
+    assert planned(tmp_path, monkeypatch, {}, using=using) == restarted
+
+
+def test_prometheus_is_shut_out_as_an_application(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Once inv monitoring has noted its certificate."""
+    with pytest.raises(UsageError, match="no application is called 'prometheus'"):
+        planned(tmp_path, monkeypatch, {}, name="prometheus")
+    revocation.note_serials(tmp_path / "clients/prometheus", [5])
+    assert planned(tmp_path, monkeypatch, {}, name="prometheus") == [*NAMES]
+
+
+def test_a_run_after_a_killed_one_names_the_members_that_are_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert planned(
+        tmp_path, monkeypatch, UNSENT, listed=True, using=["etcd01"]
+    ) == list(UNSENT)
+
+
+def test_without_a_certificate_the_hosts_are_compared_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with pytest.raises(Refused) as caught:
+        planned(tmp_path, monkeypatch, UNSENT, certified=False)
+    assert "the hosts are not as in config.yaml" in str(caught.value.reasons[0])
+
+
+def test_members_that_do_not_run_are_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """But a run that was killed is continued."""
+    with pytest.raises(Refused) as caught:
+        planned(tmp_path, monkeypatch, {}, stopped=["etcd02"])
+    (reason,) = caught.value.reasons
+    assert (str(reason), reason.hint) == (
+        "etcd02: etcd does not run, or is just starting",
+        "inv start",
+    )
+    assert (
+        planned(tmp_path, monkeypatch, {}, using=NAMES, listed=True, stopped=["etcd02"])
+        == []
+    )
+
+
+def test_a_cluster_of_an_older_release_gets_the_record_of_times_with_the_list(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """To shut somebody out must not wait for a deploy.
+
+    Other changes are for the operator to see first.
+    """
+    times = [*revision_times.resources(config()), backup_units.program(), Reloaded()]
+    assert planned(tmp_path, monkeypatch, {}, using=NAMES, missing=times) == []
+    with pytest.raises(Refused):
+        planned(
+            tmp_path,
+            monkeypatch,
+            {},
+            using=NAMES,
+            missing=[*times, File("/etc/etcd/etcd.conf", b"")],
+        )

@@ -1,0 +1,229 @@
+"""Which etcdctl commands give an application its user and role, and which rights are
+somebody else's."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Any
+
+import pytest
+
+from etcdops.tasks.clients import users_and_roles
+from etcdops.tasks.clients.application import Application
+from etcdops.tasks.clients.users_and_roles import Access, Permission, needed_by
+
+SHOP = Application(name="shop", prefix="/shop/")
+PATRONI = Application(name="patroni", prefix="/service/", program="patroni")
+KUBERNETES = Application(name="kubernetes", prefix="/registry/", program="kubernetes")
+MILVUS = Application(name="milvus", prefix="by-dev/", program="milvus")
+SERVICE = Permission(2, b"/service/", b"/service0")
+OWN = Permission(2, b"/shop/", b"/shop0")
+GOOD = Access(users={"shop": ["shop"]}, roles={"shop": [OWN]})
+GRANT = (
+    "role",
+    "grant-permission",
+    "--prefix=true",
+    "shop",
+    "readwrite",
+    "--",
+    "/shop/",
+)
+
+
+@pytest.mark.parametrize(
+    ("wanted", "current", "how", "commands"),
+    [
+        (
+            SHOP,
+            Access(),
+            {},
+            [
+                ("user", "add", "shop", "--no-password"),
+                ("role", "add", "shop"),
+                GRANT,
+                ("user", "grant-role", "shop", "shop"),
+            ],
+        ),
+        (SHOP, GOOD, {}, []),
+        (SHOP, Access(users={"shop": ["shop"]}, roles={"shop": []}), {}, [GRANT]),
+        (SHOP, GOOD, {"old": Application(name="shop", prefix="/old/")}, []),
+        (
+            Application(name="shop", prefix="/new/"),
+            GOOD,
+            {"old": SHOP},
+            [
+                (
+                    "role",
+                    "grant-permission",
+                    "--prefix=true",
+                    "shop",
+                    "readwrite",
+                    "--",
+                    "/new/",
+                ),
+                ("role", "revoke-permission", "--prefix=true", "shop", "--", "/shop/"),
+            ],
+        ),
+        (
+            PATRONI,
+            Access(users={"patroni": ["patroni"]}, roles={"patroni": [SERVICE]}),
+            {"new_password": True},
+            [
+                ("user", "delete", "patroni"),
+                ("user", "add", "patroni", "--interactive=false"),
+                ("user", "grant-role", "patroni", "patroni"),
+            ],
+        ),
+        (
+            KUBERNETES,
+            Access(),
+            {},
+            [
+                ("user", "add", "kubernetes", "--no-password"),
+                ("user", "grant-role", "kubernetes", "root"),
+            ],
+        ),
+        (
+            Application(name="kubernetes", prefix="/k/"),
+            Access(users={"kubernetes": ["root"]}),
+            {"old": KUBERNETES},
+            [
+                ("role", "add", "kubernetes"),
+                (
+                    "role",
+                    "grant-permission",
+                    "--prefix=true",
+                    "kubernetes",
+                    "readwrite",
+                    "--",
+                    "/k/",
+                ),
+                ("user", "grant-role", "kubernetes", "kubernetes"),
+                ("user", "revoke-role", "kubernetes", "root"),
+            ],
+        ),
+        (
+            MILVUS,
+            Access(
+                users={"milvus": ["milvus"]},
+                roles={"milvus": [Permission(2, b"by-dev/", b"by-dev0")]},
+            ),
+            {},
+            [
+                (
+                    "role",
+                    "grant-permission",
+                    "--prefix=true",
+                    "milvus",
+                    "readwrite",
+                    "--",
+                    "woodpecker/",
+                ),
+                ("role", "grant-permission", "milvus", "read", "--", "health"),
+            ],
+        ),
+        (
+            Application(name="milvus", prefix="by-dev/"),
+            Access(users={"milvus": ["milvus"]}, roles={"milvus": needed_by(MILVUS)}),
+            {"old": MILVUS},
+            [
+                (
+                    "role",
+                    "revoke-permission",
+                    "--prefix=true",
+                    "milvus",
+                    "--",
+                    "woodpecker/",
+                ),
+                ("role", "revoke-permission", "milvus", "--", "health"),
+            ],
+        ),
+    ],
+    ids=[
+        "new",
+        "as it should be",
+        "a lost right",
+        "an old prefix that it never had",
+        "another prefix",
+        "lost password",
+        "kubernetes",
+        "no root any more",
+        "keys elsewhere",
+        "keys elsewhere no more",
+    ],
+)
+def test_commands(
+    wanted: Application,
+    current: Access,
+    how: dict[str, Any],
+    commands: list[tuple[str, ...]],
+) -> None:
+    assert users_and_roles.plan(wanted, current, **how) == commands
+
+
+@pytest.mark.parametrize(
+    ("current", "reasons", "difference"),
+    [
+        (Access(), [], "has no user for it"),
+        (GOOD, [], ""),
+        (
+            Access(users={"shop": []}, roles={"shop": [OWN]}),
+            [],
+            "gives it fewer rights",
+        ),
+        (
+            Access(users={"shop": ["root", "shop"]}, roles={"shop": [OWN]}),
+            ["the role root"],
+            "gives it more: root",
+        ),
+        (
+            Access(
+                users={"shop": ["shop"]},
+                roles={"shop": [OWN, Permission(0, b"/", b"0")]},
+            ),
+            ["with other rights"],
+            "gives it more: other keys",
+        ),
+    ],
+    ids=["none", "same", "fewer", "another role", "other keys"],
+)
+def test_somebody_elses_rights(
+    current: Access, reasons: list[str], difference: str
+) -> None:
+    assert users_and_roles.difference(SHOP, current) == difference
+    said = [reason.message for reason in users_and_roles.reasons_against(SHOP, current)]
+    assert len(said) == len(reasons)
+    assert all(reason in message for reason, message in zip(reasons, said, strict=True))
+
+
+def test_who_may_write_and_should_only_read_has_more_rights() -> None:
+    reader = Application(name="shop", prefix="/shop/", read_only=True)
+    more = "gives it more: the right to write"
+    assert users_and_roles.difference(reader, GOOD) == more
+    reads = Access(users=GOOD.users, roles={"shop": needed_by(reader)})
+    assert users_and_roles.difference(SHOP, reads) == "gives it fewer rights"
+
+
+def test_the_answer_of_etcdctl() -> None:
+    """Zero values are left out, and who does not exist has no answer."""
+    key, end = (base64.b64encode(edge).decode() for edge in (b"/shop/", b"/shop0"))
+    role = {"perm": [{"permType": 2, "key": key, "range_end": end}, {"key": key}]}
+    lines = [
+        "on\tyes",
+        f"users\t{json.dumps({'users': ['shop']})}",
+        f"roles\t{json.dumps({'roles': ['shop']})}",
+    ]
+    lines += [
+        f"user shop\t{json.dumps({'roles': ['shop']})}",
+        f"role shop\t{json.dumps(role)}",
+        "user x\t",
+        "role x\t",
+    ]
+    expected = Access(
+        True, {"shop": ("shop",)}, {"shop": (OWN, Permission(0, b"/shop/", b""))}
+    )
+    assert users_and_roles.parse("\n".join(lines)) == expected
+    assert (
+        users_and_roles.parse("users\t{}\nroles\t{}\nuser x\t\nrole x\t\n") == Access()
+    )

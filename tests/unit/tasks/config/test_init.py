@@ -1,0 +1,97 @@
+"""The config.yaml that ``init`` writes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from etcdops.config.load import load_config
+from etcdops.errors import Refused, UsageError
+from etcdops.tasks.config.init import EXAMPLE, offered_name, write_new
+
+
+@pytest.mark.parametrize(
+    ("hosts", "addresses"),
+    [
+        ("", EXAMPLE),
+        ("192.0.2.1", ("192.0.2.1",)),
+        ("192.0.2.1, 2001:db8::1,", ("192.0.2.1", "2001:db8::1")),
+    ],
+)
+def test_it_loads_with_these_members(
+    tmp_path: Path, hosts: str, addresses: tuple[str, ...]
+) -> None:
+    path = tmp_path / "config.yaml"
+    assert write_new(path, hosts).endswith("inv check")
+    config = load_config(path)
+    assert tuple(member.address for member in config.members) == addresses
+    assert config.names == [
+        f"etcd{number:02d}" for number in range(1, len(addresses) + 1)
+    ]
+
+
+def test_a_wrong_address_is_named_and_nothing_written(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"^--hosts: 'b\"ad' is neither an IP address"):
+        write_new(tmp_path / "config.yaml", '192.0.2.1,b"ad')
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_file_that_is_there_stays(tmp_path: Path) -> None:
+    path = tmp_path / "config.yaml"
+    path.write_text("mine")
+    with pytest.raises(Refused, match="exists already"):
+        write_new(path, "")
+    assert path.read_text() == "mine"
+
+
+def test_another_file_in_the_folder_has_other_keys_and_backups(tmp_path: Path) -> None:
+    for name in ("config.yaml", "stage.yaml"):
+        write_new(tmp_path / name, "10.0.0.11")
+    first, second = (
+        load_config(tmp_path / name) for name in ("config.yaml", "stage.yaml")
+    )
+    assert (first.pki.dir, first.backup.dir) == ("pki", "backups")
+    assert (second.pki.dir, second.backup.dir) == ("pki-stage", "backups-stage")
+
+
+@pytest.mark.parametrize(
+    ("hosts", "user", "logins"),
+    [
+        ("ops@192.0.2.1,ops@2001:db8::1", "ops", ["", ""]),
+        ("ops@192.0.2.1,192.0.2.2", "root", ["ops@192.0.2.1", ""]),
+    ],
+)
+def test_a_host_may_have_its_user(
+    tmp_path: Path, hosts: str, user: str, logins: list[str]
+) -> None:
+    write_new(tmp_path / "config.yaml", hosts)
+    config = load_config(tmp_path / "config.yaml")
+    assert config.ssh.user == user
+    assert config.members[0].address == "192.0.2.1"
+    assert [member.ssh for member in config.members] == logins
+
+
+@pytest.mark.parametrize("name", ["prod", "2026", "1e3", "n" * 63])
+def test_a_name_stays_text(tmp_path: Path, name: str) -> None:
+    write_new(tmp_path / "config.yaml", "", name)
+    assert load_config(tmp_path / "config.yaml").cluster.name == name
+
+
+def test_a_wrong_name_is_named_and_nothing_written(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=r"^--name: .*at most 63 letters"):
+        write_new(tmp_path / "config.yaml", "", "a: b\n# c")
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("path", "name"),
+    [
+        ("/srv/prod/config.yaml", "prod"),
+        ("/srv/stage.yaml", "stage"),
+        ("/srv/.my cluster (old)/config.yaml", "my-cluster-old"),
+        ("/config.yaml", "etcd-cluster"),
+    ],
+)
+def test_the_offered_name_is_that_of_the_folder(path: str, name: str) -> None:
+    assert offered_name(Path(path)) == name

@@ -1,0 +1,437 @@
+"""deploy: what is sent, started and restarted, and in which order, on hosts that only
+answer."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.config.settings import PkiSection
+from etcdops.errors import HostsFailed, OpsError, Refused, Unhealthy, Unreachable
+from etcdops.formats.etcd import messages
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.pki.keystore import Keystore
+from etcdops.remote.cluster import host_changes, start_order
+from etcdops.remote.hosts import desired
+from etcdops.remote.hosts.facts import HostFacts, UnitFact
+from etcdops.remote.hosts.resources import Change, File
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.deploy import deploy, start_stop_restart
+from tests.unit.build import (
+    NAMES,
+    VERSION,
+    address,
+    config,
+    cut_short,
+    fresh,
+    hanging,
+    identity,
+    member,
+    serving,
+    silent,
+    status,
+    three,
+    view,
+)
+from tests.unit.fleet import Answering
+from tests.unit.keystore import make_ca
+
+pytestmark = pytest.mark.usefixtures("open_ports")
+
+Log = list[tuple[str, Any]]
+WAITING = UnitFact("activating", pid=700)
+
+
+def plain(name: str) -> HostFacts:
+    """A member that serves by plain http, with other settings than those in
+    config.yaml."""
+    running = {
+        "ETCD_LISTEN_CLIENT_URLS": f"http://{address(name)}:2379",
+        "ETCDOPS_STARTED_WITH": "0",
+    }
+    members = tuple(
+        member(peer, peer_urls=(f"http://{address(peer)}:2380",)) for peer in NAMES
+    )
+    return serving(name, running=running, view=view(name, members=members))
+
+
+@pytest.fixture
+def log(monkeypatch: pytest.MonkeyPatch) -> Log:
+    """What is done to the hosts, in order."""
+    done: Log = []
+
+    def push(
+        run: Run,
+        changes: Mapping[str, Sequence[Change]],
+        archives: Any = (),
+        conf_is_tested: bool = False,
+    ) -> None:
+        done.append(
+            (
+                "push",
+                {
+                    name: [change.resource for change in those]
+                    for name, those in changes.items()
+                    if those
+                },
+            )
+        )
+
+    def restart(
+        run: Run, name: str, rest: Sequence[str], prepare: Any, way_back: Any
+    ) -> None:
+        prepare()
+        done.append(("restart", name))
+
+    monkeypatch.setattr(host_changes, "push", push)
+    monkeypatch.setattr(host_changes, "fetch_archives", lambda *known: {})
+    monkeypatch.setattr(
+        host_changes,
+        "test_config",
+        lambda run, changes, etcd={}: done.append(("test", [*changes])),
+    )
+    monkeypatch.setattr(
+        deploy,
+        "start_members",
+        lambda run, start, with_data: done.append(("start", [*start])),
+    )
+    monkeypatch.setattr(
+        deploy.health_gate,
+        "wait_healthy",
+        lambda run, **known: Answers({name: view(name) for name in NAMES}),
+    )
+    monkeypatch.setattr(
+        deploy.compare_data,
+        "check_same",
+        lambda run, views: done.append(("compare", "")),
+    )
+    monkeypatch.setattr(
+        deploy.rolling_restart,
+        "one_by_one",
+        lambda run, order: ((name, ()) for name in order),
+    )
+    monkeypatch.setattr(deploy.rolling_restart, "restart_member", restart)
+    return done
+
+
+def run_with(facts: Mapping[str, HostFacts | OpsError], **known: Any) -> Run:
+    run = Run(Path("config.yaml"), **known)
+    run.config = config(tls=False)
+    run._fleet = Answering(facts)
+    return run
+
+
+def files(sent: Sequence[Any]) -> set[str]:
+    return {resource.path for resource in sent if isinstance(resource, File)}
+
+
+def test_a_new_cluster_is_installed_started_and_recorded(
+    log: Log, capsys: pytest.CaptureFixture[str]
+) -> None:
+    deploy.deploy(run_with(three(fresh)))
+    assert [what for what, _ in log] == ["test", "push", "test", "start", "push"]
+    assert {
+        name: paths.CONF in files(sent) for name, sent in log[1][1].items()
+    } == dict.fromkeys(NAMES, True)
+    assert log[3][1] == [*NAMES]
+    assert [*log[4][1]] == [*NAMES]
+    assert all(
+        files(sent) == {paths.IDENTITY, paths.CONF} for sent in log[4][1].values()
+    )
+    assert capsys.readouterr().out.endswith(f": 3 members healthy, etcd {VERSION}\n")
+
+
+def test_running_members_get_new_files_right_before_their_restart(log: Log) -> None:
+    deploy.deploy(run_with(three(plain)))
+    assert log[0] == ("test", [*NAMES])
+    (what, first), *rest = log[1:]
+    assert what == "push"
+    assert all(paths.CONF not in files(sent) for sent in first.values())
+    order = ["etcd02", "etcd03", "etcd01"]  # the leader last
+    assert [value for what, value in rest if what == "restart"] == order
+    sent = [value for what, value in rest if what == "push"]
+    assert [[*push] for push in sent] == [[name] for name in order]
+    assert all(
+        paths.CONF in files(push[name]) for name, push in zip(order, sent, strict=True)
+    )
+    assert rest[-1] == ("compare", "")
+
+
+def test_a_release_that_is_not_installed_tests_the_configuration_before_the_first_restart(
+    log: Log,
+) -> None:
+    deploy.deploy(
+        run_with(
+            {name: replace(fact, releases={}) for name, fact in three(plain).items()}
+        )
+    )
+    assert [what for what, _ in log[:4]] == ["test", "push", "test", "push"]
+    assert (log[0][1], log[2][1]) == ([], [*NAMES])
+
+
+@pytest.mark.parametrize(
+    "sha256", ["", "b" * 64], ids=["the same archive", "another one"]
+)
+def test_members_restart_with_the_programs_of_another_archive(
+    monkeypatch: pytest.MonkeyPatch, sha256: str
+) -> None:
+    monkeypatch.setattr(deploy.desired, "restart_reason", lambda want, sends_cas: "")
+    run = run_with({})
+    run.config = config(tls=False, release={"sha256": sha256})
+    plan = deploy.decide(run, three(plain))
+    assert [*plan.restart.values()] == ["its release comes from another archive"] * (
+        3 if sha256 else 0
+    )
+
+
+def test_a_single_step_restarts_nobody_and_says_who_needs_it(
+    log: Log, capsys: pytest.CaptureFixture[str]
+) -> None:
+    deploy.change_files(run_with(three(plain)), deploy.desired.configure)
+    assert [what for what, _ in log] == ["test", "push", "test"]
+    assert paths.CONF in files(log[1][1]["etcd01"])
+    warnings = [
+        line
+        for line in capsys.readouterr().err.splitlines()
+        if line.startswith("warning: ")
+    ]
+    assert [line.split()[1] for line in warnings] == [*NAMES]
+    assert all(line.endswith("; inv restart") for line in warnings)
+
+
+def test_a_host_that_is_down_can_be_left_out(log: Log) -> None:
+    run = run_with({**three(plain), "etcd02": Unreachable("no answer")})
+    with pytest.raises(HostsFailed):
+        deploy.change_files(run, deploy.desired.configure)
+    assert log == []
+    deploy.change_files(run, deploy.desired.configure, unattended=True)
+    assert [*log[1][1]] == ["etcd01", "etcd03"]
+    with pytest.raises(HostsFailed):
+        deploy.change_files(
+            run_with(dict.fromkeys(NAMES, Unreachable("no answer"))),
+            deploy.desired.configure,
+            unattended=True,
+        )
+
+
+def test_hosts_without_data_come_after_the_others(
+    log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The cluster is down, because etcd03 lacks its unit.
+
+    So nobody can say yet whether the empty host was a member.
+    """
+    alone = replace(plain("etcd01"), view=View(False, error=messages.TIMED_OUT))
+    down = replace(cut_short("etcd03", identity=identity("etcd03")), unit=UnitFact())
+    missing = silent(is_new=True)
+    views = Answers(
+        {"etcd01": view("etcd01"), "etcd02": missing, "etcd03": view("etcd03")}
+    )
+    run = run_with({"etcd01": alone, "etcd02": fresh("etcd02"), "etcd03": down})
+    monkeypatch.setattr(
+        deploy, "start_members", lambda *known: setattr(run, "_fleet", Answering(views))
+    )
+    with pytest.raises(
+        Unhealthy,
+        match=r"^etcd02: nothing is deployed here; inv replace-member etcd02$",
+    ):
+        deploy.deploy(run)
+    assert [[*value] for what, value in log if what == "push"] == [["etcd03"]]
+
+
+def test_a_dry_run_changes_nothing(
+    log: Log, capsys: pytest.CaptureFixture[str]
+) -> None:
+    deploy.deploy(run_with(three(fresh), dry_run=True))
+    assert log == [("test", [])]
+    assert "etcd01  systemctl start etcd\n" in capsys.readouterr().out
+
+
+def test_a_dry_run_has_etcd_test_a_new_configuration(log: Log) -> None:
+    deploy.deploy(run_with(three(plain), dry_run=True))
+    assert log == [("test", [*NAMES])]
+
+
+def test_start_leaves_out_a_member_that_has_lost_its_data(
+    log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        start_stop_restart,
+        "start_others",
+        lambda run, away: log.append(("start all but", away)),
+    )
+    down = {
+        name: cut_short(name, identity=identity(name)) for name in ("etcd02", "etcd03")
+    }
+    facts = {"etcd01": serving(), **down, "etcd03": replace(down["etcd03"], data="")}
+    with pytest.raises(HostsFailed) as caught:
+        start_stop_restart.start(run_with(facts))
+    assert log == [("start all but", {"etcd03"})]
+    assert "inv replace-member etcd03" in caught.value.reasons[0].hint
+
+
+def test_only_what_sends_certificates_needs_the_newest_ones(tmp_path: Path) -> None:
+    """Here there are none at all, as on the machine of somebody who is called at
+    night."""
+    run = Run(Path("config.yaml"))
+    run.config = config().model_copy(update={"pki": PkiSection(dir=str(tmp_path))})
+    cas = Keystore(tmp_path / "theirs", run.config.pki)
+    make_ca(cas, run.now())
+    ca = (cas.folder / "ca.pem").read_text()
+    facts = three(lambda name: serving(name, ca_files={paths.CLIENT_CA: ca}))
+    for step in (desired.start, desired.configure, desired.install):
+        assert deploy.decide(run, facts, step)
+    with pytest.raises(Refused, match="nothing was changed"):
+        deploy.decide(run, facts, desired.distribute)
+
+
+def test_start_is_refused_on_a_host_without_etcd(log: Log) -> None:
+    with pytest.raises(Refused):
+        start_stop_restart.start(run_with(three(fresh)))
+    assert log == []
+
+
+@pytest.mark.parametrize("leader", NAMES)
+def test_the_leader_is_restarted_last(leader: str) -> None:
+    facts = three(
+        lambda name: serving(name, view=view(name, status=status(name, leader=leader)))
+    )
+    order = list(deploy.members_to_restart(facts, dict.fromkeys(NAMES, "unit")))
+    assert order == [*(name for name in NAMES if name != leader), leader]
+
+
+def test_only_members_with_a_reason_are_restarted() -> None:
+    facts, reasons = (
+        three(serving),
+        {"etcd01": "log-level", "etcd02": "", "etcd03": "etcd 3.6.15 -> 3.6.16"},
+    )
+    restart = deploy.members_to_restart(facts, reasons)
+    assert list(restart.items()) == [
+        ("etcd03", "etcd 3.6.15 -> 3.6.16"),
+        ("etcd01", "log-level"),
+    ]
+    assert deploy.members_to_start(facts, reasons) == {}
+
+
+def test_a_member_that_serves_is_not_restarted_without_a_reason() -> None:
+    assert (
+        deploy.members_to_start(three(serving), {}),
+        deploy.members_to_restart(three(serving), {}),
+    ) == ({}, {})
+
+
+def with_unit(unit: UnitFact) -> HostFacts:
+    return serving("etcd02", unit=unit)
+
+
+# etcd02, the reason to restart it ('' for none), the expected systemctl command ('' for
+# none)
+START: dict[str, tuple[HostFacts, str, str]] = {
+    "new": (fresh("etcd02"), "", "start"),
+    "stopped": (with_unit(UnitFact("inactive")), "", "start"),
+    "stopped, with a reason to restart": (
+        with_unit(UnitFact("inactive")),
+        "log-level",
+        "start",
+    ),
+    "failed": (with_unit(UnitFact("failed")), "", "start"),
+    "between two attempts": (with_unit(UnitFact("activating")), "log-level", "start"),
+    "waits for its peers": (with_unit(WAITING), "", "start"),
+    "waits for its peers with an old configuration": (
+        with_unit(WAITING),
+        "log-level",
+        "restart",
+    ),
+    "is stopping": (with_unit(UnitFact("deactivating", pid=700)), "", "start"),
+    "serves": (with_unit(UnitFact("active", pid=700)), "", ""),
+    "runs, and does not answer": (serving("etcd02", view=hanging()), "", "restart"),
+}
+
+
+@pytest.mark.parametrize(
+    ("facts", "reason", "command"), START.values(), ids=START.keys()
+)
+def test_systemctl_command_of_a_member_that_does_not_serve(
+    facts: HostFacts, reason: str, command: str
+) -> None:
+    assert deploy.members_to_start(three(serving, facts), {"etcd02": reason}) == (
+        {"etcd02": command} if command else {}
+    )
+    assert deploy.members_to_restart(three(serving, facts), {"etcd02": reason}) == {}
+
+
+def test_members_of_a_cluster_that_is_too_busy_to_answer_keep_running() -> None:
+    busy = three(lambda name: serving(name, view=hanging()))
+    assert deploy.members_to_start(busy, {}) == {}
+
+
+def test_members_that_hang_are_restarted_one_after_the_other(
+    log: Log, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They may still vote, and be needed for the quorum."""
+    monkeypatch.setattr(start_order, "start_members", deploy.start_members)
+    facts = three(
+        serving,
+        serving("etcd01", view=hanging()),
+        serving("etcd02", view=hanging()),
+    )
+    run = run_with(facts)
+    deploy.start_stopped_members(run, deploy.decide(run, facts))
+    assert log == [("start", ["etcd01"]), ("start", ["etcd02"])]
+
+
+@pytest.mark.parametrize(("result", "seconds"), [("success", 0), ("signal", 4)])
+def test_only_a_member_that_has_failed_before_is_watched_for_a_while(
+    log: Log, monkeypatch: pytest.MonkeyPatch, result: str, seconds: int
+) -> None:
+    waits = []
+    monkeypatch.setattr(
+        deploy.health_gate,
+        "wait_healthy",
+        lambda run, settle: waits.append(settle) or Answers({}),
+    )
+    stopped = serving("etcd02", unit=UnitFact(), view=silent(result=result))
+    run = run_with(three(serving, stopped))
+    deploy.check_cluster(run, deploy.decide(run, three(serving, stopped)))
+    assert waits == [seconds]
+
+
+def test_all_members_of_a_new_cluster_are_started_together() -> None:
+    assert deploy.members_to_start(three(fresh), {}) == dict.fromkeys(NAMES, "start")
+    assert deploy.members_to_restart(three(fresh), {}) == {}
+
+
+def test_no_member_is_both_started_and_restarted() -> None:
+    facts, reasons = three(serving, with_unit(WAITING)), dict.fromkeys(NAMES, "unit")
+    assert deploy.members_to_start(facts, reasons) == {"etcd02": "restart"}
+    assert list(deploy.members_to_restart(facts, reasons)) == ["etcd03", "etcd01"]
+
+
+def test_a_member_that_does_not_answer_does_not_count_as_leader() -> None:
+    facts = three(serving, serving("etcd01", view=view(status=None)))
+    assert list(deploy.members_to_restart(facts, dict.fromkeys(NAMES, "unit"))) == [
+        "etcd01",
+        "etcd02",
+        "etcd03",
+    ]
+
+
+@pytest.mark.parametrize("port", [2379, 4001])
+def test_a_client_port_that_closes_is_warned_of(log: Log, port: int) -> None:
+    def listening(name: str) -> HostFacts:
+        urls = f"http://{address(name)}:{port},http://[::1]:{port}"
+        fact = plain(name)
+        return replace(fact, running={**fact.running, "ETCD_LISTEN_CLIENT_URLS": urls})
+
+    announced = set()
+    listener = SimpleNamespace(announce=lambda run, effects: announced.update(effects))
+    deploy.deploy(run_with(three(listening), dry_run=True, listener=listener))
+    assert (OnClients.CLOSED_PORT in announced) == (port != 2379)

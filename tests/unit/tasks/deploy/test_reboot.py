@@ -1,0 +1,161 @@
+"""Which hosts a rolling reboot still has to do after it was killed."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+from contextlib import nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.errors import ConnectionLost, Refused
+from etcdops.remote.cluster import rolling_restart
+from etcdops.remote.runs.interrupts import Interrupted
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import lines_of
+from etcdops.remote.ssh import Completed
+from etcdops.tasks.deploy import reboot
+from etcdops.tasks.deploy.reboot import unfinished
+from etcdops.tasks.deploy.start_stop_restart import restart
+from tests.unit.build import config, member, serving, three, view
+from tests.unit.fleet import Answering, FakeFleet
+
+pytestmark = pytest.mark.usefixtures("open_ports")
+
+
+@pytest.mark.parametrize(
+    ("noted", "rebooted", "rest"),
+    [
+        ("", "", []),
+        ("abc", "", []),  # killed before the first: all of them, from the beginning
+        ("abc", "a", ["b", "c"]),
+        ("abc", "ab", ["c"]),
+        ("abc", "abc", []),
+        ("ab", "", []),  # killed while it wrote the notes
+        ("ab", "a", ["b"]),  # another member has come since
+    ],
+)
+def test_the_hosts_that_are_left(noted: str, rebooted: str, rest: list[str]) -> None:
+    notes = {name: "old" if name in noted else "" for name in "abc"}
+    facts = {
+        name: serving(boot_id="new" if name in rebooted else "old") for name in "abc"
+    }
+    assert unfinished(notes, facts) == rest
+
+
+def test_the_note_of_an_older_release_does_not_count() -> None:
+    """It stayed there after its run had ended."""
+    older = '{"run": "1797903002", "hosts": ["a", "b"], "boot": "older"}'
+    facts = {name: serving(boot_id="old") for name in "ab"}
+    assert unfinished({"a": older, "b": "old"}, facts) == []
+
+
+def test_a_host_that_has_booted_since_the_run_began_is_waited_for(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    boots = iter(["second", "second", "second", "third"])
+    looks: list[str] = []
+
+    def answer(script: str) -> Completed:
+        looks.append(script)
+        if script == reboot.REBOOT:
+            raise ConnectionLost("it has gone down before it answered")
+        return Completed(0, f"{next(boots)}\n", "", 0.0)
+
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=answer))
+    monkeypatch.setattr(reboot, "PAUSE", 0)
+    monkeypatch.setattr(reboot.health_gate, "wait_healthy", lambda run, settle: None)
+    reboot._reboot_host(run, "etcd01")
+    assert looks == [reboot.READ_BOOT, reboot.REBOOT, *[reboot.READ_BOOT] * 3]
+
+
+def test_the_first_ctrl_c_ends_the_wait_for_a_silent_host(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    scripts: list[str] = []
+    ended = threading.Event()
+
+    def answer(script: str) -> Completed:
+        scripts.append(script)
+        if len(scripts) < 4:
+            return Completed(0, "first\n", "", 0.0)
+        os.kill(os.getpid(), signal.SIGINT)
+        ended.wait(20)
+        return Completed(0, "second\n", "", 0.0)
+
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    run._fleet = FakeFleet(lambda name: SimpleNamespace(name=name, run=answer))
+    run.interrupts.planned = True
+    monkeypatch.setattr(reboot, "PAUSE", 0)
+    monkeypatch.setattr(reboot.health_gate, "FIRST_MESSAGE", 0)
+    with run.interrupts, run.interrupts.defer(), pytest.raises(Interrupted):
+        reboot._reboot_host(run, "etcd01")
+    ended.set()
+    assert "etcd01 has not booted yet; it gets up to 30 min" in capsys.readouterr().err
+
+
+def test_the_cluster_is_checked_again_after_the_operators_command(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """It may have taken hours."""
+    done: list[str] = []
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    run._fleet = Answering(three(lambda name: serving(name, boot_id=name)))
+    fakes = {
+        "running_canary": lambda run: nullcontext(),
+        "wait_until_safe": lambda run, name: done.append("check"),
+        "_run_before": lambda run, name, command: done.append(command),
+        "_reboot_host": lambda run, name: done.append("reboot"),
+    }
+    for name, fake in fakes.items():
+        monkeypatch.setattr(reboot, name, fake)
+    monkeypatch.setattr(
+        rolling_restart,
+        "one_by_one",
+        lambda run, names, done: ((name, ()) for name in names),
+    )
+    monkeypatch.setattr(reboot.health_gate, "wait_healthy", lambda run: None)
+    reboot.reboot(run, "etcd02", if_needed=False, before="apt-get upgrade")
+    assert done == ["check", "apt-get upgrade", "check", "reboot"]
+
+
+def test_the_plan_says_that_a_reboot_depends_on_the_operators_command() -> None:
+    facts = three(serving, serving("etcd02", wants_reboot="linux-image"))
+    plan = reboot.Reboots(Run(Path("config.yaml")), facts, True, "apt-get upgrade")
+    assert lines_of(plan.steps(["etcd02", "etcd01"])) == [
+        "etcd02  apt-get upgrade",
+        "etcd02  systemctl reboot  (linux-image)",
+        "etcd01  apt-get upgrade",
+        "etcd01  systemctl reboot  (if it asks for that then)",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("task", "then"), [("reboot", "reboot both hosts"), ("restart", "inv start")]
+)
+def test_a_dry_run_refuses_a_cluster_of_two_as_the_run_does(
+    task: str, then: str
+) -> None:
+    names = ("etcd01", "etcd02")
+    members = tuple(member(name) for name in names)
+    run = Run(Path("config.yaml"), dry_run=True, command=f"inv {task}")
+    run.config = config(members=names)
+    run._fleet = Answering(
+        {
+            name: serving(name, boot_id=name, view=view(name, members=members))
+            for name in names
+        }
+    )
+    with pytest.raises(Refused, match="the cluster would stop") as caught:
+        if task == "reboot":
+            reboot.reboot(run, "etcd02", if_needed=False, before="")
+        else:
+            restart(run)
+    assert f"inv stop, then {then}" in caught.value.hint

@@ -1,0 +1,246 @@
+"""start while some hosts do not answer or have no good data, and restart."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.errors import HostsFailed, Refused
+from etcdops.remote.hosts.facts import HostFacts, UnitFact
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.deploy import start_stop_restart
+from tests.unit.build import (
+    NAMES,
+    config,
+    fresh,
+    hanging,
+    identity,
+    serving,
+    silent,
+    three,
+    view,
+)
+from tests.unit.fleet import Answering, FakeFleet
+
+Start = Callable[..., list[tuple[str, Sequence[str]]]]
+
+
+def stopped(name: str, **known: Any) -> HostFacts:
+    return serving(name, unit=UnitFact("inactive", "enabled"), **known)
+
+
+@pytest.fixture
+def start(monkeypatch: pytest.MonkeyPatch) -> Start:
+    """Calls ``start_others`` for a cluster of which only these hosts answer; returns
+    what was started, and how."""
+
+    def on(*answering: HostFacts, **options: Any) -> list[tuple[str, Sequence[str]]]:
+        facts = {fact.name: fact for fact in answering}
+        done: list[tuple[str, Sequence[str]]] = []
+
+        run = Run(Path("config.yaml"), **options)
+        run.config = config()
+        run._fleet = FakeFleet()
+        monkeypatch.setattr(
+            start_stop_restart, "read_facts", lambda host: facts[host.name]
+        )
+        monkeypatch.setattr(
+            start_stop_restart,
+            "start_members",
+            lambda run, verbs, old: done.append(("until ready", [*verbs])),
+        )
+        monkeypatch.setattr(
+            start_stop_restart.apply,
+            "control_etcd",
+            lambda host, action, seconds: done.append((action, [host.name])),
+        )
+        start_stop_restart.start_others(run, {*NAMES} - {*facts})
+        return done
+
+    return on
+
+
+def test_members_that_make_a_quorum_are_started(
+    start: Start, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert start(serving("etcd01"), stopped("etcd02")) == [("until ready", ["etcd02"])]
+    assert capsys.readouterr().out == "etcd runs on etcd02\n"
+
+
+def test_a_member_without_a_quorum_is_started_and_not_waited_for(start: Start) -> None:
+    assert start(stopped("etcd02")) == [("begin", ["etcd02"])]
+
+
+def test_a_member_that_systemd_is_starting_is_waited_for(start):
+    starting = serving("etcd02", unit=UnitFact("activating", "enabled", pid=700))
+    assert start(serving("etcd01"), starting) == [("until ready", ["etcd02"])]
+
+
+@pytest.mark.parametrize(
+    ("state", "is_down"), [("activating", True), ("active", False)]
+)
+def test_a_member_that_never_gets_ready_after_half_an_upgrade(state, is_down):
+    old = serving(
+        unit=UnitFact(state, "enabled", pid=700),
+        executable=f"{paths.RELEASES}/3.5.30/etcd",
+    )
+    facts = three(serving, old)
+    assert start_stop_restart._is_down_between_releases(config(), facts) == is_down
+
+
+def test_member_that_would_not_start_at_boot_stays_down(start: Start) -> None:
+    """Its host may have come back after `inv recover`, and two of them would be a
+    quorum of the old cluster."""
+    disabled = UnitFact("inactive", "disabled")
+    assert (
+        start(serving("etcd02", unit=disabled), serving("etcd03", unit=disabled)) == []
+    )
+
+
+def test_a_new_member_waits_for_the_others(start: Start) -> None:
+    assert start(fresh("etcd01"), fresh("etcd02")) == []
+
+
+def test_a_dry_run_starts_nobody(
+    start: Start, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert start(serving("etcd01"), stopped("etcd02"), dry_run=True) == []
+    assert capsys.readouterr().out == "etcd02  systemctl start etcd\n"
+
+
+def test_a_member_of_another_cluster_is_refused(start: Start) -> None:
+    with pytest.raises(Refused) as caught:
+        start(stopped("etcd02", identity=identity("etcd02") | {"cluster": "other"}))
+    assert [reason.message for reason in caught.value.reasons] == [
+        "is a member of another cluster, other"
+    ]
+
+
+def test_restart_is_refused_while_the_data_of_a_member_is_gone() -> None:
+    """It serves until it stops, and could not come back."""
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    facts = three(serving, serving("etcd03", data=""))
+    run._fleet = Answering(facts)
+    with pytest.raises(Refused) as caught:
+        start_stop_restart.restart(run)
+    (reason,) = caught.value.reasons
+    assert (reason.host, reason.hint) == (
+        "etcd03",
+        "mount the disk; if the data is lost: inv replace-member etcd03",
+    )
+
+
+def test_a_member_that_hangs_is_restarted_first(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    run = Run(Path("config.yaml"), dry_run=True)
+    run.config = config()
+    run._fleet = Answering(three(serving, serving("etcd03", view=hanging())))
+    start_stop_restart.restart(run)
+    names = [line.split()[0] for line in capsys.readouterr().out.splitlines()]
+    assert names == ["etcd03", "etcd02", "etcd01"]
+
+
+def test_a_member_that_nobody_has_named_is_not_restarted() -> None:
+    run = Run(Path("config.yaml"), dry_run=True)
+    run.config = config()
+    run._fleet = Answering(three(serving, serving("etcd03", view=hanging())))
+    with pytest.raises(Refused, match=r"nothing was restarted: etcd03: .* inv start"):
+        start_stop_restart.restart(run, "etcd02")
+
+
+@pytest.mark.parametrize("task", [start_stop_restart.start, start_stop_restart.restart])
+def test_a_member_without_the_end_of_its_log_does_not_start(
+    task: Callable[[Run], None],
+) -> None:
+    view = silent(failure="tocommit(81) is out of range [lastIndex(3)]")
+    run = Run(Path("config.yaml"))
+    run.config = config(tls=False)
+    run._fleet = Answering(three(serving, stopped("etcd03", view=view)))
+    with pytest.raises((Refused, HostsFailed)) as caught:
+        task(run)
+    reasons = caught.value.reasons
+    assert "inv replace-member etcd03" in {reason.hint for reason in reasons}
+
+
+def test_restart_of_a_cluster_that_has_lost_most_data_names_recover() -> None:
+    """No member can be replaced then."""
+    gone = silent(lost_data=True)
+    lost = [serving(name, data="", unit=UnitFact(), view=gone) for name in NAMES[:2]]
+    alone = serving("etcd03", view=view("etcd03", healthy=False, members=None))
+    run = Run(Path("config.yaml"))
+    run.config = config()
+    run._fleet = Answering({host.name: host for host in (*lost, alone)})
+    with pytest.raises(Refused, match=r"nothing was restarted: .* inv recover"):
+        start_stop_restart.restart(run)
+
+
+def test_restart_takes_a_cluster_that_somebody_else_has_set_up() -> None:
+    """Its data may be in our place, without our record of it."""
+    run = Run(Path("config.yaml"), dry_run=True)
+    run.config = config()
+    foreign = three(
+        lambda name: serving(
+            name, identity={}, conf={}, running={}, executable="/usr/bin/etcd"
+        )
+    )
+    run._fleet = Answering(foreign)
+    start_stop_restart.restart(run)
+
+
+@pytest.mark.parametrize("task", [start_stop_restart.stop, start_stop_restart.restart])
+def test_hosts_without_a_cluster_are_refused(task: Callable[[Run], None]) -> None:
+    run = Run(Path("config.yaml"), yes=True)
+    run.config = config()
+    run._fleet = Answering(three(fresh))
+    with pytest.raises(Refused) as caught:
+        task(run)
+    assert str(caught.value) == "etcd01, etcd02, etcd03: nothing is deployed here"
+    assert (caught.value.hint, caught.value.kind) == ("inv deploy", "not-deployed")
+
+
+def test_stop_leaves_hosts_alone_on_which_nothing_is_deployed(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    run = Run(Path("config.yaml"), yes=True, dry_run=True)
+    run.config = config()
+    run._fleet = Answering(
+        {
+            "etcd01": serving("etcd01"),
+            "etcd02": stopped("etcd02"),
+            "etcd03": fresh("etcd03"),
+        }
+    )
+    start_stop_restart.stop(run)
+    assert capsys.readouterr().out == "etcd01  systemctl stop etcd\n"
+
+
+def stop(names: Sequence[str], *facts: HostFacts) -> None:
+    run = Run(Path("config.yaml"), dry_run=True)
+    run.config = config()
+    run._fleet = Answering(three(serving, *facts))
+    start_stop_restart.stop(run, names)
+
+
+def test_one_member_is_stopped(capsys: pytest.CaptureFixture[str]) -> None:
+    stop(["etcd02"])
+    assert capsys.readouterr().out == "etcd02  systemctl stop etcd\n"
+
+
+def test_no_member_is_stopped_if_clients_could_not_write_then() -> None:
+    with pytest.raises(Refused, match=r"without etcd02, etcd03, .* has no quorum"):
+        stop(["etcd02", "etcd03"])
+    with pytest.raises(Refused, match="nothing was stopped: etcd03: "):
+        stop(["etcd02"], serving("etcd03", view=hanging()))
+
+
+def test_a_member_that_hangs_is_restarted_while_a_host_is_away(
+    start: Start, capsys: pytest.CaptureFixture[str]
+) -> None:
+    start(serving("etcd01"), serving("etcd02", view=hanging()), dry_run=True)
+    assert capsys.readouterr().out == "etcd02  systemctl restart etcd\n"

@@ -1,0 +1,1566 @@
+"""What each rule of doctor and check finds, in the words that the operator reads, and
+that it finds nothing else."""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from datetime import timedelta
+from itertools import permutations
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.config.settings import Config, NotifySection
+from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.formats.etcd import runtime
+from etcdops.formats.etcd.credentials import Denied
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.pki.ca import CA
+from etcdops.pki.keystore import FileAction, MemberPki
+from etcdops.pki.read_certificate import inspect
+from etcdops.recovery.snapshots.missing_writes import MissingWrites, Reached
+from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.remote.cluster.handshake import Served
+from etcdops.remote.hosts import backup_units
+from etcdops.remote.hosts.desired import DesiredHost
+from etcdops.remote.hosts.facts import HostFacts, UnitFact
+from etcdops.remote.hosts.next_start import NextStart
+from etcdops.remote.hosts.tls_stage import TlsStage
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.applications.patroni.postgres import Postgres
+from etcdops.tasks.doctor.check_hosts import CHECK
+from etcdops.tasks.doctor.checkup import Checkup, Connection, HostCheckup
+from etcdops.tasks.doctor.doctor import DOCTOR
+from etcdops.tasks.doctor.etcd_metrics import Metrics
+from etcdops.tasks.doctor.findings_table import apply
+from etcdops.tasks.doctor.rules.rule import Finding, NotKnownYet, Rule
+from tests.unit import snapshots
+from tests.unit.build import (
+    ACTIVE,
+    NAMES,
+    TOKEN,
+    VERSION,
+    address,
+    config,
+    cut_short,
+    examined,
+    fresh,
+    identity,
+    interrupted,
+    member,
+    path,
+    serving,
+    silent,
+    status,
+    view,
+)
+from tests.unit.probes import answer_lines, asked
+from tests.unit.tasks.doctor.samples import DAY, FIGURES, GOOD, NOW, histogram, leaf
+from tests.unit.tls_stages import settings
+
+USUAL = config()
+MIB = 1 << 20
+GIB = 1 << 30
+DATA = paths.DATA_DIR
+RULES = DOCTOR | {f"check {name}": rule for name, rule in CHECK.items()}
+AWAY = HostError(
+    "192.0.2.13:22: no answer within 10 s", hint="is the host up?", host="etcd03"
+)
+SCRIPT = hashlib.sha256(backup_units.program().content or b"").hexdigest()
+CURRENT = {paths.CURRENT: path("link", 0o777, target=VERSION)}
+
+
+OF_KUBEADM = {
+    "MANAGER": "kubeadm",
+    "CERTIFICATE": "/etc/kubernetes/pki/etcd/server.crt",
+    "ENDPOINT": "https://192.0.2.11:2379",
+}
+AUTHORITY = CA.create(
+    "etcd client CA", "ecdsa-p256", 3650 * DAY, NOW - DAY
+).certificate_pem.decode()
+OTHER = CA.create("etcd client CA", "ecdsa-p256", 3650 * DAY, NOW - DAY).certificate_pem
+OLD = CA.create(
+    "etcd client CA", "ecdsa-p256", 3650 * DAY, NOW - 3500 * DAY
+).certificate_pem.decode()
+
+
+def host(facts: HostFacts, **known: Any) -> HostCheckup:
+    """A host on which nothing is wrong; if a member runs there, it serves its
+    certificates and metrics."""
+    name = facts.name
+    usual: dict[str, Any] = {
+        "hostname": name,
+        "filesystem": "ext2/ext3",
+        "connections": {
+            (other, port): Connection("open")
+            for other in NAMES
+            if other != name
+            for port in (2379, 2380)
+        },
+        "write_seconds": (0.001,) * 100,
+    }
+    if facts.is_running:
+        facts = replace(
+            facts,
+            certificates=facts.certificates
+            or {paths.SERVER: GOOD[name], paths.PEER: GOOD[name]},
+        )
+        usual |= {
+            "served": {
+                paths.SERVER: Served(GOOD[name]),
+                paths.PEER: Served(GOOD[name]),
+            },
+            "metrics": FIGURES,
+        }
+    return examined(facts, **{**usual, **known})
+
+
+def healthy(name: str, **known: Any) -> HostFacts:
+    """A member that runs, with all that the rules look at."""
+    return serving(
+        name, **{"paths": CURRENT, "ca_files": {paths.CLIENT_CA: AUTHORITY}, **known}
+    )
+
+
+def cluster(
+    *others: HostCheckup | HostFacts | HostError, config: Config = USUAL, **known: Any
+) -> Checkup:
+    """Three healthy members; ``others`` replace those of the same name."""
+    states: dict[str, HostCheckup | OpsError] = {
+        name: host(healthy(name)) for name in NAMES
+    }
+    for other in others:
+        if isinstance(other, HostError):
+            states[other.host] = other
+        else:
+            checkup = other if isinstance(other, HostCheckup) else host(other)
+            states[checkup.name] = checkup
+    backup = snapshots.manifest(taken=NOW - timedelta(hours=2))
+    return Checkup(
+        config,
+        Answers(states),
+        NOW,
+        **{"newest_backup": backup, "store": "backups", "postgres": [], **known},
+    )
+
+
+def hosts(*others: HostCheckup | HostFacts | HostError, **known: Any) -> Checkup:
+    """Three new hosts; ``others`` replace those of the same name."""
+    return cluster(*(host(fresh(name)) for name in NAMES), *others, **known)
+
+
+def on_all(change: Callable[[str], HostFacts]) -> list[HostCheckup]:
+    return [host(change(name)) for name in NAMES]
+
+
+def said(rule: str, seen: Checkup) -> list[str]:
+    (result,) = apply({rule: RULES[rule]}, seen)
+    return [
+        f"{finding.level} {finding.host or '-'}: {finding.message}; {finding.hint}"
+        for finding in result.findings
+    ]
+
+
+def test_nothing_is_found_on_healthy_members_and_new_hosts() -> None:
+    for results, state in (
+        (apply(DOCTOR, cluster()), "a healthy cluster"),
+        (apply(CHECK, hosts()), "new hosts"),
+    ):
+        assert {
+            result.rule: result.findings for result in results if result.findings
+        } == {}, state
+    assert all(
+        result.summary
+        for result in apply(DOCTOR, cluster())
+        if result.rule not in {"config", "trust", "pki"}
+    )
+
+
+def test_what_is_not_known_yet_is_not_ok() -> None:
+    (result,) = apply({"disk": lambda _: iter([NotKnownYet("too early")])}, cluster())
+    assert result.lines == [("unseen", "disk", "too early")]
+
+
+def test_doctor_finds_only_that_etcd_does_not_run_on_new_hosts() -> None:
+    ill = {result.rule for result in apply(DOCTOR, hosts()) if result.findings}
+    assert ill == {"service"}
+    unseen = {
+        result.rule
+        for result in apply(DOCTOR, hosts())
+        if not result.findings and not result.summary
+    }
+    assert {"leader", "lag", "alarms", "database", "disk", "peers", "backup"} <= unseen
+
+
+@pytest.mark.parametrize("version", ["", "3.7.0-rc.1"])
+def test_etcd_of_the_distribution_is_found_and_nothing_else(version: str) -> None:
+    """Debian's package starts one as soon as it is installed: plain http, and no
+    setting in its environment."""
+    own = {
+        "unit": replace(ACTIVE, fragment="/lib/systemd/system/etcd.service"),
+        "executable": "/usr/bin/etcd",
+    }
+    answer = (
+        view("etcd02", status=status("etcd02", version=version))
+        if version
+        else View(error="no answer")
+    )
+    running = fresh(
+        "etcd02", running={"ETCD_DATA_DIR": "/var/lib/etcd/default"}, view=answer, **own
+    )
+    for rules in (CHECK, DOCTOR):
+        findings = {
+            result.rule: result.findings
+            for result in apply(rules, hosts(host(running)))
+        }
+        assert (
+            "an etcd that etcdops did not set up runs here (/usr/bin/etcd, "
+            in findings["machine"][0].message
+        )
+        assert findings["release"] == findings["pki"] == ()
+
+
+def test_only_one_rule_reports_hosts_that_do_not_answer() -> None:
+    away = [HostError("no route", hint="is it up?", host=name) for name in NAMES]
+    for rules in (DOCTOR, CHECK):
+        results = apply(rules, cluster(*away))
+        assert [result.rule for result in results if result.findings] == ["hosts"]
+        assert {
+            result.summary
+            for result in results
+            if result.rule
+            not in {
+                "hosts",
+                "release",
+                "clients",
+                "revoked",
+                "backup",
+                "upkeep",
+            }
+        } == {""}
+
+
+def test_a_file_that_changes_the_unit_is_named() -> None:
+    path = "/etc/systemd/system/etcd.service.d/override.conf"
+    fact = healthy("etcd02", unit=replace(ACTIVE, drop_ins=(path,)))
+    results = {result.rule: result for result in apply(DOCTOR, cluster(host(fact)))}
+    (finding,) = results["config"].findings
+    assert finding.message.startswith(f"{path} changes the unit of etcd")
+    assert f"mv {path} {path}.off" in finding.hint
+
+
+def with_metrics(**known: Any) -> Checkup:
+    """A cluster whose second member has these metrics."""
+    return cluster(host(healthy("etcd02"), metrics=replace(FIGURES, **known)))
+
+
+def stopped(name: str, **known: Any) -> HostFacts:
+    unit = UnitFact(enabled="enabled", fragment=paths.UNIT)
+    gone = silent()
+    return cut_short(
+        name, **{"identity": identity(name), "unit": unit, "view": gone, **known}
+    )
+
+
+def database(
+    name: str = "etcd02", free: int = 8 * GIB, quota: int = 0, **known: int
+) -> HostFacts:
+    running = healthy(name).running | (
+        {"ETCD_QUOTA_BACKEND_BYTES": str(quota)} if quota else {}
+    )
+    return healthy(
+        name,
+        view=view(name, status=status(name, **known)),
+        free_space={DATA: free},
+        running=running,
+    )
+
+
+def on_disk(pem: str, where: str = paths.PEER) -> Checkup:
+    return cluster(healthy("etcd02", certificates={where: pem}))
+
+
+def shown(served: Served) -> Checkup:
+    return cluster(host(healthy("etcd02"), served={paths.PEER: served}))
+
+
+def linked(others: Mapping[tuple[str, str], Connection]) -> Checkup:
+    """Three members that reach each other in 2 ms, but for these connections."""
+    usual = Connection("open", seconds=0.002)
+    return cluster(
+        *(
+            host(
+                healthy(name),
+                connections={
+                    (other, 2380): others.get((name, other), usual)
+                    for other in NAMES
+                    if other != name
+                },
+            )
+            for name in NAMES
+        )
+    )
+
+
+def connecting(port: int, *result: str) -> HostCheckup:
+    """A new host with this result of its attempt to reach the first member."""
+    return host(fresh("etcd02"), connections={("etcd01", port): Connection(*result)})
+
+
+def wanting(pki: MemberPki | None = None, **known: Any) -> Checkup:
+    """A cluster of which the desired state of the second member is known."""
+    facts = healthy("etcd02", **known)
+    want = DesiredHost(config(), config().member("etcd02"), facts, TOKEN, pki)
+    return cluster(facts, desired={"etcd02": want})
+
+
+def scheduled(name: str, armed: str = "active") -> HostFacts:
+    """A member whose schedule was made three days ago and has not made any backup."""
+    head = f"now={int(NOW.timestamp())}\nsince={int((NOW - 3 * DAY).timestamp())}\nevery=21600\nfuture="
+    text = f"{head}\ntimer={armed}\nservice=inactive"
+    return healthy(
+        name, view=asked(view(name), SCHEDULE, report=answer_lines(schedule=text))
+    )
+
+
+BOTH = frozenset({address("etcd01"), address("etcd02")})
+RENEW = "inv distribute issues a new one; no restart is needed"
+REPLACE = "inv rotate-ca replaces it while the cluster serves"
+PUT_BACK = "use the newest copy of this cluster's pki folder; if it is lost: docs/certificates.md#if-pki-is-lost"
+READ = "inv restart, so that etcd reads the file; if etcd uses other files: inv deploy"
+MAKE_ONE = "inv backup makes one now; inv snapshot.schedule makes them regularly"
+AT_ONCE = "journalctl -u etcdops-backup on the hosts says why"
+SYNCHRONISE = "synchronise the clocks (chrony, systemd-timesyncd)"
+FASTER = "use a faster disk, or one that no other busy program uses"
+HEARTBEAT = (
+    "raise heartbeat-interval and election-timeout in cluster.settings, then inv deploy"
+)
+JOURNAL = "journalctl -u etcd on the host says why; inv start"
+SPACE = (
+    "free some space, or set quota-backend-bytes in cluster.settings, then inv deploy"
+)
+WRONG_PEER = leaf("etcd02", at="192.0.2.99")
+ENDED = leaf("etcd02", -300 * DAY, -DAY)
+SOON = leaf("etcd02", -300 * DAY, 20 * DAY)
+LATER = leaf("etcd02", DAY, 300 * DAY)
+OTHER_PAIR = leaf("etcd02", -100 * DAY, 100 * DAY)
+
+FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
+    # hosts
+    "host away": (
+        "hosts",
+        cluster(AWAY),
+        ["error etcd03: 192.0.2.13:22: no answer within 10 s; is the host up?"],
+    ),
+    "riscv": (
+        "machine",
+        cluster(healthy("etcd02", machine="riscv64")),
+        [
+            "error etcd02: riscv64 has no supported etcd release; use a host with"
+            " x86_64 or aarch64"
+        ],
+    ),
+    "old systemd": (
+        "machine",
+        hosts(fresh("etcd02", systemd=219)),
+        [
+            (
+                "error etcd02: systemd 219 is too old, 239 is needed; use a host with a"
+                " newer one"
+            ),
+            (
+                "note etcd02: systemd 219 ignores some security settings of the unit;"
+                " 247 knows all; etcd runs anyway; on the host, systemd-analyze"
+                " security etcd.service lists them"
+            ),
+        ],
+    ),
+    "no systemd": (
+        "machine",
+        hosts(fresh("etcd02", systemd=0)),
+        ["error etcd02: systemd does not run here; use a host with systemd"],
+    ),
+    "one machine twice": (
+        "machine",
+        hosts(
+            fresh("etcd02", boot_id="boot-of-etcd01", addresses=BOTH),
+            fresh(addresses=BOTH),
+        ),
+        [
+            "error etcd02: is the same machine as etcd01; each member needs its own"
+            " host: correct 'ssh'"
+        ],
+    ),
+    "hosts mixed up": (
+        "names",
+        cluster(host(healthy("etcd02"), hostname="etcd03.example.org")),
+        [
+            "warning etcd02: its hostname is etcd03, the name of another member; if the"
+            " hosts are mixed up, correct 'address' or 'ssh' in config.yaml; else"
+            " rename the host"
+        ],
+    ),
+    "any other name": ("names", cluster(host(healthy("etcd02"), hostname="db7")), []),
+    "own name with a domain": (
+        "names",
+        cluster(host(healthy("etcd02"), hostname="etcd02.example.org")),
+        [],
+    ),
+    "clocks apart": (
+        "clock",
+        cluster(healthy("etcd02", clock=(60, 60.1))),
+        [
+            "error etcd02: its clock differs by at least 60.0 s from that of etcd01;"
+            f" {SYNCHRONISE}"
+        ],
+    ),
+    "our clock is behind": (
+        "clock",
+        cluster(*(healthy(name, clock=(7200, 7200.1)) for name in NAMES)),
+        [
+            "warning -: the clock of the control machine is 2 h behind those of the hosts; set"
+            " it, because inv client.renew and inv gen-ca date certificates by it; in"
+            " WSL: sudo hwclock --hctosys"
+        ],
+    ),
+    "a disk for the log that is nearly full": (
+        "room",
+        hosts(
+            host(
+                fresh(
+                    "etcd02", log_folder="/srv/log", free_space={"/srv/log": 100 << 20}
+                )
+            )
+        ),
+        [
+            "warning etcd02: 100.0 MiB free for its write-ahead log in /srv/log: a full"
+            " disk stops the member; free some space there, 256.0 MiB or more"
+        ],
+    ),
+    "data in memory": (
+        "room",
+        hosts(host(fresh("etcd02"), filesystem="tmpfs")),
+        [
+            "error etcd02: /var/lib/etcd/default.etcd is in memory (tmpfs): a reboot"
+            " deletes the member's data; mount a disk at /var/lib/etcd"
+        ],
+    ),
+    "data on NFS": (
+        "room",
+        hosts(host(fresh("etcd02"), filesystem="nfs")),
+        [
+            "warning etcd02: /var/lib/etcd/default.etcd is on a remote file system"
+            " (nfs); etcd needs a local disk: mount one at /var/lib/etcd"
+        ],
+    ),
+    "firewall before the peer port": (
+        "reach",
+        hosts(connecting(2380, "blocked", "no answer within 2 s")),
+        [
+            "error etcd02: cannot reach etcd01 on port 2380: no answer within 2 s; open"
+            " port 2380 of etcd01 to the other members in every firewall between them"
+            " (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp --dport"
+            " 2380 -j ACCEPT)"
+        ],
+    ),
+    "firewall before the client port": (
+        "reach",
+        hosts(connecting(2379, "blocked", "No route to host")),
+        [
+            "warning etcd02: cannot reach etcd01 on port 2379: No route to host; open"
+            " port 2379 of etcd01 to the other members in every firewall between them"
+            " (nftables: tcp dport 2379 accept, or iptables -I INPUT -p tcp --dport"
+            " 2379 -j ACCEPT)"
+        ],
+    ),
+    "only one direction is blocked": (
+        "reach",
+        linked({("etcd02", "etcd01"): Connection("blocked", "no answer within 2 s")}),
+        [
+            "error etcd02: cannot reach etcd01 on port 2380: no answer within 2 s; open"
+            " port 2380 of etcd01 to the other members in every firewall between them"
+            " (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp --dport"
+            " 2380 -j ACCEPT);"
+            " until then: inv move-leader etcd03"
+        ],
+    ),
+    "large packets get lost": (
+        "reach",
+        linked(
+            {
+                ("etcd02", "etcd01"): Connection("lossy"),
+                ("etcd01", "etcd03"): Connection("lossy"),
+            }
+        ),
+        [
+            "error -: large packets get lost between etcd01 and etcd02, etcd01 and"
+            " etcd03, although they connect; set the same MTU on the whole way, and let"
+            " ICMP through every firewall; until then: inv move-leader etcd02"
+        ],
+    ),
+    "one host is slow": (
+        "peers",
+        linked(
+            {
+                ("etcd02", "etcd01"): Connection("open", seconds=0.4),
+                ("etcd03", "etcd01"): Connection("open", seconds=0.5),
+            }
+        ),
+        [
+            "warning etcd01: answers the other hosts after 200 ms or more, and these"
+            " answer each other within 1 ms; check the network and the load of this"
+            " host; until then: inv move-leader etcd02"
+        ],
+    ),
+    "the whole network is slow": (
+        "peers",
+        linked(dict.fromkeys(permutations(NAMES, 2), Connection("open", seconds=0.4))),
+        [],
+    ),
+    "a host that is away is not behind a firewall": (
+        "reach",
+        cluster(
+            host(
+                healthy("etcd02"),
+                connections={
+                    ("etcd01", 2380): Connection("open"),
+                    ("etcd03", 2380): Connection("blocked", "no answer within 2 s"),
+                },
+            ),
+            AWAY,
+        ),
+        [],
+    ),
+    "nobody listens yet": ("reach", hosts(connecting(2380, "refused")), []),
+    "a source address that the certificate does not name": (
+        "reach",
+        cluster(
+            host(
+                healthy("etcd02"),
+                sources={("etcd01", port): "192.0.2.99" for port in (2379, 2380)},
+            )
+        ),
+        [
+            "error etcd02: connects to etcd01 from 192.0.2.99, which its certificate"
+            " does not name, so etcd rejects it; add 192.0.2.99 to 'names' of etcd02 in"
+            " config.yaml, then inv deploy"
+        ],
+    ),
+    "its own address as the source": (
+        "reach",
+        cluster(host(healthy("etcd02"), sources={("etcd01", 2380): "192.0.2.12"})),
+        [],
+    ),
+    "no bash": (
+        "reach",
+        hosts(host(fresh("etcd02"), connections={})),
+        [
+            "note etcd02: its connections to the other hosts could not be tested: it"
+            " does not find them by name, or has no bash with /dev/tcp; test ports 2379"
+            " and 2380 of the others from this host by hand"
+        ],
+    ),
+    "bash without /dev/tcp": (
+        "reach",
+        hosts(connecting(2380, "unseen", "No such file or directory")),
+        [
+            "note etcd02: its connections to the other hosts could not be tested: it"
+            " does not find them by name, or has no bash with /dev/tcp; test ports 2379"
+            " and 2380 of the others from this host by hand"
+        ],
+    ),
+    "a route that drops all packets": (
+        "reach",
+        hosts(connecting(2380, "blocked", "Invalid argument")),
+        [
+            "error etcd02: cannot reach etcd01 on port 2380: Invalid argument; open"
+            " port 2380 of etcd01 to the other members in every firewall between them"
+            " (nftables: tcp dport 2380 accept, or iptables -I INPUT -p tcp --dport"
+            " 2380 -j ACCEPT)"
+        ],
+    ),
+    "restore cut short": (
+        "data",
+        cluster(interrupted(healthy("etcd02"), "20260820T1")),
+        [
+            "error etcd02: restore 20260820T1 was interrupted here; inv restore with the"
+            " same snapshot goes on from there; inv restore-undo puts the old data"
+            " back; if it was inv recover, or a host is lost for good: inv recover"
+            " again"
+        ],
+    ),
+    "emptied": (
+        "data",
+        cluster(stopped("etcd02", data="")),
+        [
+            "error etcd02: has been a member, but /var/lib/etcd/default.etcd is empty"
+            " or not mounted; mount the disk; if the data is lost: inv replace-member"
+            " etcd02"
+        ],
+    ),
+    "a bad release is told once": ("data", hosts(config=config("3.5.1")), []),
+    "kubeadm reset": (
+        "data",
+        cluster(
+            host(healthy("etcd02"), has_kubeadm=True),
+            host(
+                healthy("etcd03", runtime=runtime.parse(OF_KUBEADM)), has_kubeadm=True
+            ),
+        ),
+        [
+            "note etcd02: kubeadm reset on this host would delete all in"
+            " /var/lib/etcd; there, always kubeadm reset"
+            " --skip-phases=remove-etcd-member"
+        ],
+    ),
+    "slow disk": (
+        "check disk",
+        hosts(host(fresh("etcd02"), write_seconds=(0.020,) * 99 + (0.5,))),
+        [
+            "warning etcd02: a write to its disk takes 20.0 ms, and the slowest of 100"
+            " took 500.0 ms; etcd needs 10 ms or less: put /var/lib/etcd on an SSD,"
+            " or check which other programs use the disk"
+        ],
+    ),
+    "disk that is slow at times": (
+        "check disk",
+        hosts(host(fresh("etcd02"), write_seconds=(0.002,) * 98 + (0.030,) * 2)),
+        [
+            "note etcd02: a write to its disk takes 2.0 ms, and the slowest of 100 took"
+            " 30.0 ms; etcd needs 10 ms or less: put /var/lib/etcd on an SSD, or"
+            " check which other programs use the disk"
+        ],
+    ),
+    "disk that was not measured": (
+        "check disk",
+        hosts(host(fresh("etcd02"), write_seconds=())),
+        [
+            "note etcd02: the speed of its disk could not be measured; check that it"
+            " has 1 MiB free"
+        ],
+    ),
+    "account of a person": (
+        "check account",
+        hosts(host(fresh("etcd02"), account="etcd:x:1001:1001::/home/etcd:/bin/bash")),
+        [
+            "note etcd02: its user etcd can log in (/bin/bash); on the host: usermod"
+            " --shell /usr/sbin/nologin etcd"
+        ],
+    ),
+    "account for a service": (
+        "check account",
+        hosts(
+            host(
+                fresh("etcd02"),
+                account="etcd:x:998:998::/nonexistent:/usr/sbin/nologin",
+            )
+        ),
+        [],
+    ),
+    # members
+    "etcd stopped": (
+        "service",
+        cluster(stopped("etcd02")),
+        ["error etcd02: etcd does not run; inv start"],
+    ),
+    "etcd without quorum": (
+        "service",
+        cluster(healthy("etcd02", view=View(False, error="context deadline exceeded"))),
+        [f"error etcd02: context deadline exceeded; {JOURNAL}"],
+    ),
+    "an alarm is no illness of a member": (
+        "service",
+        cluster(
+            healthy(
+                "etcd02",
+                view=view("etcd02", healthy=False, error="Active Alarm(s): NOSPACE"),
+            )
+        ),
+        [],
+    ),
+    "authentication is on, and we are nobody": (
+        "service",
+        cluster(
+            host(
+                healthy(
+                    "etcd02", view=View(False, error="etcdserver: user name is empty")
+                ),
+                denied=Denied("authentication is on", hint="set auth.user"),
+            )
+        ),
+        ["error etcd02: authentication is on; set auth.user"],
+    ),
+    "crash loop": (
+        "service",
+        cluster(host(healthy("etcd02"), restarts=7)),
+        [
+            "warning etcd02: etcd has stopped unexpectedly, and systemd has restarted"
+            " it 7 times; journalctl -u etcd on the host says why; inv restart resets"
+            " this number"
+        ],
+    ),
+    "crashed once": ("service", cluster(host(healthy("etcd02"), restarts=1)), []),
+    "a log is deleted under its member": (
+        "restart",
+        cluster(healthy("etcd02", next_start=NextStart(data_dir=DATA, lost=("log",)))),
+        [
+            "error etcd02: do not stop or restart it, or reboot its host: a start would"
+            f" not find its write-ahead log in {DATA}, and only the running etcd has all"
+            " its data; inv replace-member etcd02"
+        ],
+    ),
+    "a leader that has missed the election": (
+        "leader",
+        cluster(
+            healthy(
+                "etcd02",
+                view=View(False, status=status("etcd02", leader="etcd02", term=1)),
+            )
+        ),
+        [],
+    ),
+    "unit disabled": (
+        "boot",
+        cluster(healthy("etcd02", unit=replace(ACTIVE, enabled="disabled"))),
+        [
+            "warning etcd02: etcd does not start at boot: its unit is disabled; inv"
+            " start"
+        ],
+    ),
+    "unit gone": (
+        "boot",
+        cluster(stopped("etcd02", unit=UnitFact())),
+        ["warning etcd02: etcd does not start at boot: its unit is missing; inv start"],
+    ),
+    "no unit where nothing is": ("boot", hosts(), []),
+    "lists differ": (
+        "membership",
+        cluster(
+            healthy(
+                "etcd02",
+                view=view("etcd02", members=(member("etcd01"), member("etcd02"))),
+            )
+        ),
+        [
+            "error -: the members do not agree who is a member; inv members; on the"
+            " host whose list is wrong: systemctl stop etcd"
+        ],
+    ),
+    "learner": (
+        "membership",
+        cluster(
+            *on_all(
+                lambda name: healthy(
+                    name,
+                    view=view(
+                        name,
+                        members=(
+                            member("etcd01"),
+                            member("etcd02"),
+                            member("etcd03", learner=True),
+                        ),
+                    ),
+                )
+            )
+        ),
+        ["error -: etcd03 is still a learner; inv add-member etcd03"],
+    ),
+    "clients are still to move": (
+        "transport",
+        cluster(
+            *on_all(lambda name: healthy(name, running=settings(TlsStage.PEERS, name)))
+        ),
+        [
+            "note -: clients can still use plain http on etcd01, etcd02, etcd03; "
+            "when no client needs it: inv enable-tls --close-http"
+        ],
+    ),
+    "a change between http and TLS was interrupted": (
+        "transport",
+        cluster(healthy("etcd02", running=settings(TlsStage.BOTH, "etcd02"))),
+        [
+            (
+                "error etcd02: a change between http and TLS was interrupted: the member"
+                " list has the wrong scheme in its peer URL; for TLS: inv enable-tls;"
+                " for plain http: inv disable-tls; if another host is lost, both"
+                " refuse: inv etcdctl member update 2"
+                " --peer-urls=http://192.0.2.12:2380"
+            ),
+            (
+                "warning -: the change to TLS is not finished: the other members still"
+                " use plain http to reach etcd02; to finish it: inv enable-tls; to"
+                " return to plain http: inv disable-tls"
+            ),
+        ],
+    ),
+    "no leader": (
+        "leader",
+        cluster(
+            *on_all(
+                lambda name: healthy(
+                    name, view=view(name, healthy=False, status=status(name, leader=""))
+                )
+            )
+        ),
+        [
+            "error -: no leader; inv status; if most members are lost for good: inv"
+            " recover"
+        ],
+    ),
+    "another leader every minute": (
+        "leader",
+        with_metrics(leader_changes=21, uptime=1200.0),
+        [
+            "warning etcd02: has seen 21 leaders in 20 min; a slow disk or network; see"
+            " the rules disk and peers, or raise election-timeout in config.yaml"
+        ],
+    ),
+    "as many leaders in a month": (
+        "leader",
+        with_metrics(leader_changes=21, uptime=2.6e6),
+        [],
+    ),
+    "four leaders at the start": (
+        "leader",
+        with_metrics(leader_changes=4, uptime=60.0),
+        [],
+    ),
+    "behind": (
+        "lag",
+        cluster(
+            healthy("etcd02", view=view("etcd02", status=status("etcd02", applied=10)))
+        ),
+        [
+            "error etcd02: 4990 entries behind; its disk is slow, or it has just"
+            " started; look again with inv status"
+        ],
+    ),
+    "quota full": (
+        "alarms",
+        cluster(
+            healthy(
+                "etcd02",
+                view=view(
+                    "etcd02",
+                    status=status(
+                        "etcd02", errors=("alarm NOSPACE on etcd03", "alarm CORRUPT")
+                    ),
+                ),
+            )
+        ),
+        [
+            (
+                "error -: alarm CORRUPT, raised; inv check-data shows which member has"
+                " different data"
+            ),
+            (
+                "error -: alarm NOSPACE, raised by etcd03; inv space frees space and"
+                " clears the alarm"
+            ),
+        ],
+    ),
+    "another version is installed": (
+        "version",
+        cluster(
+            healthy(
+                "etcd02", paths={paths.CURRENT: path("link", 0o777, target="3.6.17")}
+            )
+        ),
+        ["warning etcd02: runs etcd 3.6.16, but 3.6.17 is installed; inv restart"],
+    ),
+    "versions differ": (
+        "version",
+        cluster(
+            healthy(
+                "etcd02",
+                view=view("etcd02", status=status("etcd02", version="3.6.17")),
+                paths={paths.CURRENT: path("link", 0o777, target="3.6.17")},
+            )
+        ),
+        [
+            "warning -: the members run different releases (etcd01: 3.6.16, etcd02:"
+            " 3.6.17, etcd03: 3.6.16); to finish an upgrade that was interrupted: inv"
+            " upgrade --to=3.6.17; otherwise: inv deploy"
+        ],
+    ),
+    "downgrade is not finished": (
+        "version",
+        cluster(
+            healthy(
+                "etcd02",
+                view=view("etcd02", status=status("etcd02", downgrade="3.5.0")),
+            )
+        ),
+        [
+            "warning -: the downgrade to 3.5 is not finished; to finish it: inv"
+            " downgrade --to=3.5.35; to cancel it: inv upgrade --to=3.6.16"
+        ],
+    ),
+    "downgrade has reached a member": (
+        "version",
+        cluster(
+            healthy("etcd01", view=view("etcd01", status=status(downgrade="3.5.0"))),
+            healthy(
+                "etcd02",
+                view=view("etcd02", status=status("etcd02", version="3.5.30")),
+                paths={paths.CURRENT: path("link", 0o777, target="3.5.30")},
+            ),
+        ),
+        [
+            "warning -: the downgrade to 3.5 is not finished; to finish it: inv"
+            " downgrade --to=3.5.30; to cancel it: inv upgrade --to=3.6.16"
+        ],
+    ),
+    "release that loses data runs": (
+        "release",
+        cluster(
+            *on_all(
+                lambda name: healthy(
+                    name, view=view(name, status=status(name, version="3.5.1"))
+                )
+            )
+        ),
+        [
+            "error -: etcd 3.5.1 loses data when a member is killed under load (etcd"
+            " issue 13766, fixed in 3.5.3); inv upgrade --to=RELEASE, to the newest"
+            " release of 3.5"
+        ],
+    ),
+    "release with flaws": (
+        "release",
+        cluster(
+            *on_all(
+                lambda name: healthy(
+                    name, view=view(name, status=status(name, version="3.5.22"))
+                )
+            )
+        ),
+        [
+            (
+                "warning -: etcd 3.5.22 can damage data when a member is defragmented"
+                " while it receives a snapshot; inv upgrade 3.5.36, or newer"
+            ),
+            (
+                "warning -: etcd 3.5.22 has security holes (GHSA-6vch: TLS handshakes"
+                " without end; GHSA-xg4h: watches); inv upgrade 3.5.36, or newer"
+            ),
+            (
+                "warning -: etcd 3.5.22 may not start after a power cut if it has just"
+                " received a snapshot (etcd issue 22340); inv upgrade 3.5.36, or"
+                " newer"
+            ),
+            (
+                "warning -: etcd 3.5.22 can give a wrong hash of its data while it"
+                " receives a snapshot; inv upgrade 3.5.36, or newer"
+            ),
+            (
+                "warning -: etcd 3.5.22 lets any user turn authentication off while the"
+                " quota is full (etcd pull request 22386); inv upgrade 3.5.36, or"
+                " newer"
+            ),
+        ],
+    ),
+    "release with flaws is wanted": (
+        "check release",
+        hosts(config=config("3.6.14")),
+        [
+            (
+                "warning -: etcd 3.6.14 may not start after a power cut if it has just"
+                " received a snapshot (etcd issue 22340); inv config"
+                " cluster.version 3.6.16, or newer"
+            ),
+            (
+                "warning -: etcd 3.6.14 can give a wrong hash of its data while it"
+                " receives a snapshot; inv config cluster.version 3.6.16, or newer"
+            ),
+        ],
+    ),
+    "release that loses data is wanted": (
+        "check release",
+        hosts(config=config("3.5.0")),
+        [
+            "error -: etcd 3.5.0 loses data when a member is killed under load (etcd"
+            " issue 13766, fixed in 3.5.3); set cluster.version to a newer release"
+        ],
+    ),
+    "end of a line": (
+        "release",
+        cluster(
+            *on_all(
+                lambda name: healthy(
+                    name, view=view(name, status=status(name, version="3.4.45"))
+                )
+            )
+        ),
+        [
+            "note -: 3.4 gets no more bug fixes (its support ended in June 2026); inv"
+            " upgrade --to=RELEASE --plan shows the way to a newer one"
+        ],
+    ),
+    "release that cannot be had": (
+        "check release",
+        hosts(
+            release_errors=[
+                UsageError("etcd.tar.gz: No such file", hint="correct release.archive")
+            ]
+        ),
+        ["error -: etcd.tar.gz: No such file; correct release.archive"],
+    ),
+    "mostly empty": (
+        "database",
+        cluster(database(db_size=400 * MIB, db_in_use=100 * MIB)),
+        ["warning etcd02: 400.0 MiB, 300.0 MiB of it unused; inv defrag gives it back"],
+    ),
+    "a little empty": (
+        "database",
+        cluster(database(db_size=150 * MIB, db_in_use=60 * MIB)),
+        [],
+    ),
+    "nearly full": (
+        "database",
+        cluster(database(db_size=2000 * MIB, db_in_use=1999 * MIB)),
+        [
+            "error etcd02: takes 2.0 GiB of its quota of 2.0 GiB; inv space frees"
+            " space, or says that the keys themselves fill it"
+        ],
+    ),
+    "own quota nearly full": (
+        "database",
+        cluster(database(quota=100 * MIB, db_size=97 * MIB, db_in_use=96 * MIB)),
+        [
+            "error etcd02: takes 97.0 MiB of its quota of 100.0 MiB; inv space frees"
+            " space, or says that the keys themselves fill it"
+        ],
+    ),
+    "no quota": (
+        "database",
+        cluster(database(quota=-1, db_size=9 * GIB, db_in_use=9 * GIB, free=0)),
+        [],
+    ),
+    "disk is full before the quota": (
+        "database",
+        cluster(database(free=GIB, db_size=48 * MIB, db_in_use=48 * MIB)),
+        [
+            "warning etcd02: 1.0 GiB free on the disk, and its database may grow by"
+            " 2.0 GiB: a full disk stops the member, a full quota only its writes;"
+            f" {SPACE}"
+        ],
+    ),
+    # figures
+    "slow log": (
+        "disk",
+        with_metrics(p99={"wal fsync": histogram(ms8=900, ms32=100)}),
+        [
+            "note etcd02: p99 of wal fsync is 30 ms since its start, 10 ms or less is"
+            " good; " + FASTER
+        ],
+    ),
+    "very slow log": (
+        "disk",
+        with_metrics(p99={"wal fsync": histogram(ms8=900, ms1024=100)}),
+        [
+            "warning etcd02: p99 of wal fsync is 922 ms since its start, 10 ms or less"
+            " is good; " + FASTER
+        ],
+    ),
+    "slow commits": (
+        "disk",
+        with_metrics(p99={"backend commit": histogram(ms8=900, ms64=100)}),
+        [
+            "note etcd02: p99 of backend commit is 58 ms since its start, 25 ms or less"
+            " is good; " + FASTER
+        ],
+    ),
+    "too few to tell": (
+        "disk",
+        with_metrics(p99={"wal fsync": histogram(ms1024=99)}),
+        [],
+    ),
+    "no figures": (
+        "disk",
+        cluster(host(healthy("etcd02"), metrics=None, metrics_error="x")),
+        [
+            "note etcd02: its metrics could not be read: x; check AllowTcpForwarding in"
+            " its sshd_config, and listen-metrics-urls in cluster.settings"
+        ],
+    ),
+    "far peers": (
+        "peers",
+        with_metrics(p99={"round trip to its peers": histogram(ms128=900, ms256=100)}),
+        [
+            "warning etcd02: p99 of round trip to its peers is 243 ms since its start,"
+            " 50 ms or less is good; " + HEARTBEAT
+        ],
+    ),
+    "one client has most of the slow requests": (
+        "requests",
+        cluster(
+            host(
+                healthy("etcd02"),
+                slow=Counter({("192.0.2.7", "/a/"): 90, ("192.0.2.8", "/a/"): 30}),
+            )
+        ),
+        [
+            "note -: 120 requests took more than 300 ms in the last hour, 90 of them"
+            " from 192.0.2.7; inv who shows for which keys"
+        ],
+    ),
+    "few slow requests": (
+        "requests",
+        cluster(host(healthy("etcd02"), slow=Counter({("192.0.2.7", "/a/"): 90}))),
+        [],
+    ),
+    "files": (
+        "peers",
+        with_metrics(open_files=900, most_files=1000),
+        [
+            "warning etcd02: has 900 of 1000 files open; check which clients open so"
+            " many connections; or raise LimitNOFILE in cluster.unit, then inv deploy"
+        ],
+    ),
+    # certificates
+    "ended": (
+        "certificates",
+        on_disk(ENDED),
+        [f"error etcd02: /etc/etcd/ssl/peer.pem expired on 2026-08-19; {RENEW}"],
+    ),
+    "ends soon": (
+        "certificates",
+        on_disk(SOON),
+        [
+            "warning etcd02: /etc/etcd/ssl/peer.pem expires on 2026-09-09, days left:"
+            f" 20; {RENEW}"
+        ],
+    ),
+    "ends soon, and kubeadm renews it": (
+        "certificates",
+        cluster(
+            healthy(
+                "etcd02",
+                runtime=runtime.parse(OF_KUBEADM),
+                certificates={paths.SERVER: SOON},
+            )
+        ),
+        [
+            "warning etcd02: /etc/kubernetes/pki/etcd/server.crt expires on 2026-09-09,"
+            f" days left: 20; {runtime.KubeadmPods.way_to_change}"
+        ],
+    ),
+    "begins later": (
+        "certificates",
+        on_disk(LATER),
+        [
+            "error etcd02: /etc/etcd/ssl/peer.pem is not valid before 2026-08-21 11:55"
+            " UTC; check the clocks of the hosts; inv distribute issues a new one; no"
+            " restart is needed"
+        ],
+    ),
+    "for another address": (
+        "certificates",
+        on_disk(WRONG_PEER, paths.SERVER),
+        [
+            "error etcd02: /etc/etcd/ssl/server.pem is not for 192.0.2.12, but for "
+            f"{', '.join(inspect(WRONG_PEER.encode()).sans)}; {RENEW}"
+        ],
+    ),
+    "the second one is for another address": (
+        "certificates",
+        cluster(
+            healthy(
+                "etcd02",
+                certificates={paths.SERVER: GOOD["etcd02"], paths.PEER: WRONG_PEER},
+            )
+        ),
+        [
+            "error etcd02: /etc/etcd/ssl/peer.pem is not for 192.0.2.12, but for "
+            f"{', '.join(inspect(WRONG_PEER.encode()).sans)}; {RENEW}"
+        ],
+    ),
+    "no certificate": (
+        "certificates",
+        on_disk("rubbish"),
+        [f"error etcd02: /etc/etcd/ssl/peer.pem holds no certificate; {RENEW}"],
+    ),
+    "CA ends soon": (
+        "certificates",
+        cluster(healthy("etcd02", ca_files={paths.PEER_CA: OLD})),
+        [
+            "warning etcd02: /etc/etcd/ssl/peer-ca.pem expires on"
+            " 2027-01-17, days left: 150; " + REPLACE
+        ],
+    ),
+    "another one is served": (
+        "served",
+        shown(Served(OTHER_PAIR)),
+        [
+            "warning etcd02: port 2380 shows another certificate than the one in"
+            " /etc/etcd/ssl/peer.pem: valid from 2026-05-12 to 2026-11-28, days left:"
+            " 100; " + READ
+        ],
+    ),
+    "one that has ended is served": (
+        "served",
+        shown(Served(ENDED)),
+        [
+            "error etcd02: port 2380 shows another certificate than the one in"
+            " /etc/etcd/ssl/peer.pem: valid from 2025-10-24 to 2026-08-19, days left:"
+            " -1; " + READ
+        ],
+    ),
+    "none is served": (
+        "served",
+        shown(Served(trouble="it closed the connection in the TLS handshake")),
+        [
+            "warning etcd02: port 2380 shows no certificate: it closed the connection"
+            " in the TLS handshake; inv status"
+        ],
+    ),
+    "ports that cannot be seen": (
+        "served",
+        shown(Served(unseen="its sshd does not allow forwarding")),
+        [
+            "note etcd02: the certificates on its ports could not be read: its sshd"
+            " does not allow forwarding; set AllowTcpForwarding local in its"
+            " sshd_config"
+        ],
+    ),
+    "another CA": (
+        "trust",
+        wanting(MemberPki(None, None, None, None, client_issuer=OTHER)),
+        [
+            "error etcd02: /etc/etcd/ssl/ca.pem does not contain the CA in pki.dir on"
+            f" the control machine; {PUT_BACK}"
+        ],
+    ),
+    "pki.dir cannot be read": (
+        "pki",
+        cluster(pki_error=UsageError("pki/ca.pem: is not a PEM certificate")),
+        [
+            "error -: pki/ca.pem: is not a PEM certificate; put the pki folder of this"
+            " cluster back"
+        ],
+    ),
+    "pki.dir is gone": (
+        "pki",
+        cluster(
+            pki_items=[
+                FileAction(name, "make", "x")
+                for name in ("ca.pem", "peer-ca.pem", "client.pem")
+            ]
+        ),
+        [
+            "error -: without pki/ca.pem and pki/peer-ca.pem this cluster gets no new"
+            f" certificates; {PUT_BACK}"
+        ],
+    ),
+    "pki.dir is empty, and no host answers": (
+        "pki",
+        cluster(
+            *(HostError("no route", host=name) for name in NAMES),
+            pki_items=[FileAction("ca.pem", "make", "x")],
+        ),
+        [
+            "note -: files that are missing in pki: 1; if the cluster is new, inv"
+            f" deploy makes them; else {PUT_BACK}"
+        ],
+    ),
+    "operator's certificate is due": (
+        "pki",
+        cluster(
+            pki_items=[
+                FileAction(
+                    "client.pem", "renew", "only valid until 2026-09-01, days left: 12"
+                )
+            ]
+        ),
+        [
+            "warning -: pki/client.pem: only valid until 2026-09-01,"
+            " days left: 12; inv distribute corrects it"
+        ],
+    ),
+    "a key that others can read": (
+        "pki",
+        cluster(
+            pki_items=[
+                FileAction(
+                    "client-key.pem",
+                    "tighten",
+                    "others can read it: mode 0644 becomes 0600",
+                )
+            ]
+        ),
+        [
+            "warning -: pki/client-key.pem: others can read it: mode"
+            " 0644 becomes 0600; inv distribute corrects it"
+        ],
+    ),
+    "a certificate of an application ends": (
+        "clients",
+        cluster(
+            client_items={
+                "shop": [
+                    FileAction(
+                        "clients/shop/client.pem",
+                        "renew",
+                        "only valid until 2026-09-01, days left: 12",
+                    ),
+                ]
+            }
+        ),
+        [
+            "warning -: pki/clients/shop/client.pem: only valid until"
+            " 2026-09-01, days left: 12; inv client.renew shop, then copy its files to"
+            " its host"
+        ],
+    ),
+    "one CA for clients and members": (
+        "trust",
+        cluster(lets_clients_in=True),
+        [
+            "note -: one CA signs for clients and members, so a client's certificate is"
+            " also accepted between members; inv rotate-ca makes a CA for each; every"
+            " client needs new files then"
+        ],
+    ),
+    "a paused Patroni without a node": (
+        "applications",
+        cluster(
+            postgres=[
+                Postgres("/a/b/", {"config": KeyValue(b"", b'{"pause":true}', 1)})
+            ]
+        ),
+        [
+            "error -: Patroni /a/b: nothing was heard of any node; it is paused; patronictl -c /etc/patroni/config.yml list b",
+            "warning -: Patroni /a/b: restart Patroni on every node, which may have the"
+            " newest commits; then, or if a node is lost for good, inv doctor says what"
+            " follows; ",
+        ],
+    ),
+    "a client leaks watchers": (
+        "watchers",
+        cluster(
+            replace(
+                host(healthy("etcd02")),
+                metrics=Metrics(watchers=79090, memory=175 << 20),
+            )
+        ),
+        [
+            "warning etcd02: it has 79090 watchers, and takes 175.0 MiB of memory; its"
+            " clients are on its own host; restart the client that does not close its"
+            " watches"
+        ],
+    ),
+    "a member that has left": (
+        "revoked",
+        cluster(former_members=["etcd04"]),
+        [
+            "warning -: etcd04 is no member, and its certificates in pki still give"
+            " access; inv remove-member etcd04 revokes them"
+        ],
+    ),
+    "a lost revocation list": (
+        "revoked",
+        cluster(
+            healthy("etcd01", running={"ETCD_CLIENT_CRL_FILE": paths.REVOKED}),
+            desired={
+                "etcd01": DesiredHost(
+                    USUAL,
+                    USUAL.members[0],
+                    healthy("etcd01"),
+                    TOKEN,
+                    MemberPki(None, None, None, None, revoked=b"list"),
+                )
+            },
+        ),
+        [
+            "error etcd01: /etc/etcd/ssl/revoked.crl is missing or is not that in"
+            " pki.dir; without it etcd refuses everybody; inv distribute puts it back,"
+            " and no restart is needed"
+        ],
+    ),
+    "leaves are being replaced": (
+        "pki",
+        cluster(leaf_rotation_began=NOW - timedelta(hours=1)),
+        [
+            "warning -: a rotation of all certificates, begun on"
+            f" {NOW - timedelta(hours=1):%Y-%m-%d %H:%M} UTC, is not finished; inv"
+            " rotate-certs finishes it"
+        ],
+    ),
+    "nothing is made yet": (
+        "pki",
+        hosts(
+            pki_items=[
+                FileAction("ca.pem", "make", "x"),
+                FileAction("client.pem", "make", "x"),
+            ]
+        ),
+        [],
+    ),
+    # backups
+    "no backup": (
+        "backup",
+        cluster(newest_backup=None),
+        [f"warning -: there is no backup in backups; {MAKE_ONE}"],
+    ),
+    "old backup": (
+        "backup",
+        cluster(newest_backup=snapshots.manifest(taken=NOW - 3 * DAY)),
+        ["warning -: the newest backup in backups is 3 d old; " + MAKE_ONE],
+    ),
+    "store away": (
+        "backup",
+        cluster(store_error=HostError("no route", hint="is it up?")),
+        ["warning -: the backup store cannot be read: no route; is it up?"],
+    ),
+    "schedule missed": (
+        "backup",
+        cluster(*on_all(scheduled), newest_backup=None),
+        ["warning -: there is no backup, and one is due every 6 h; " + AT_ONCE],
+    ),
+    "timer stopped": (
+        "backup",
+        cluster(*on_all(lambda name: scheduled(name, "inactive")), newest_backup=None),
+        [
+            f"warning {name}: the timer of its scheduled backups does not run; inv"
+            " snapshot.schedule"
+            for name in NAMES
+        ]
+        + ["warning -: there is no backup, and one is due every 6 h; " + AT_ONCE],
+    ),
+    "script of another version": (
+        "backup",
+        cluster(
+            healthy(
+                "etcd02", paths={**CURRENT, paths.BACKUP: path(mode=0o755, sha256="aa")}
+            )
+        ),
+        [
+            "note etcd02: the script for its scheduled backups is from another version"
+            " of etcdops; inv snapshot.schedule installs the current one"
+        ],
+    ),
+    "backups that tell nobody": (
+        "backup",
+        cluster(
+            healthy(
+                "etcd02",
+                paths={**CURRENT, paths.BACKUP: path(mode=0o755, sha256=SCRIPT)},
+            ),
+            config=USUAL.model_copy(
+                update={"notify": NotifySection(command="mail ops")}
+            ),
+        ),
+        [
+            "warning etcd02: its scheduled backups do not follow 'notify' in"
+            " config.yaml yet; inv snapshot.schedule"
+        ],
+    ),
+    "a URL for notices that is missing": (
+        "backup",
+        cluster(
+            healthy(
+                "etcd02",
+                paths={**CURRENT, paths.BACKUP: path(mode=0o755, sha256=SCRIPT)},
+            ),
+            config=USUAL.model_copy(update={"notify": NotifySection(url="env:UNSET")}),
+        ),
+        [
+            "warning -: notify.url: the variable UNSET has no value; docs/upkeep.md#notifications"
+        ],
+    ),
+    "upkeep that failed, and stopped": (
+        "upkeep",
+        cluster(
+            last_upkeep=LastRun(
+                began=NOW - 3 * DAY,
+                ended=NOW - 3 * DAY,
+                exit_code=4,
+                next_by=NOW - DAY,
+                failed={
+                    "clients": "copy the new files",
+                    "drill": "error: no room; free some space",
+                },
+            )
+        ),
+        [
+            (
+                "warning -: the last upkeep left clients to you: copy the new files;"
+                " then inv upkeep"
+            ),
+            (
+                "warning -: the last upkeep left drill to you: no room; free"
+                " some space; then inv upkeep"
+            ),
+            (
+                "warning -: upkeep has not run by itself for 3 d; inv upkeep.schedule"
+                " repairs its timer"
+            ),
+        ],
+    ),
+    "the last backup is gone": (
+        "backup",
+        cluster(why_gone="the last backup is no longer in /mnt/nas"),
+        [
+            "error -: the last backup is no longer in /mnt/nas; mount its disk; or, if"
+            " the backups were moved or deleted on purpose: inv backup --new-store"
+        ],
+    ),
+    "old data has come back": (
+        "data",
+        cluster(
+            missing_writes=MissingWrites(
+                106, Reached(1, 211, "data of etcd03"), "inv restore etcd03"
+            )
+        ),
+        [
+            "error -: writes are missing, because old data has come back, for example"
+            " after a VM snapshot rollback: the cluster is at revision 106, but"
+            " was at 211 before (data of etcd03); inv restore etcd03"
+        ],
+    ),
+    "no backup of nothing": ("backup", hosts(newest_backup=None), []),
+}
+
+
+@pytest.mark.parametrize(("rule", "seen", "expected"), FOUND.values(), ids=FOUND.keys())
+def test_rule_finds(rule: str, seen: Checkup, expected: list[str]) -> None:
+    assert said(rule, seen) == expected
+
+
+def test_every_rule_has_a_case() -> None:
+    tried = {
+        rule.removeprefix("check ") for rule, _, expected in FOUND.values() if expected
+    }
+    assert tried | {"config"} >= {*DOCTOR, *CHECK}
+
+
+def test_difference_from_config_yaml_is_found() -> None:
+    (line,) = said("config", wanting())
+    assert line.startswith(
+        "warning etcd02: differs from config.yaml: /opt/etcd/  (new), "
+    )
+    assert line.endswith(" more; inv deploy; inv deploy --dry-run shows all changes")
+    # boot says that
+    assert said("config", wanting(unit=replace(ACTIVE, enabled="disabled"))) == [line]
+
+
+def test_finding_of_two_rules_is_shown_once() -> None:
+    one = Finding("error", "x", "etcd01", "y")
+    rules: dict[str, Rule] = {
+        "first": lambda _: iter((one, one, "well")),
+        "second": lambda _: iter((one, "well")),
+    }
+    assert [
+        (result.rule, result.findings, result.summary)
+        for result in apply(rules, cluster())
+    ] == [
+        ("first", (one,), ""),
+        ("second", (), "well"),
+    ]

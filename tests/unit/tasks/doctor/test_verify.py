@@ -1,0 +1,27 @@
+"""verify: what its checks need."""
+
+from __future__ import annotations
+
+import runpy
+from pathlib import Path
+
+import pytest
+
+from etcdops.formats.etcd.credentials import PASSWORD
+from etcdops.tasks.doctor import verify
+
+
+def test_the_checks_need_no_password_of_etcd(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Whoever has typed it for `inv verify` cannot type it again, because pytest reads
+    no standard input."""
+    file = tmp_path / "config.yaml"
+    file.write_text(
+        "cluster: {name: lab, version: 3.6.16}\nmembers: [{name: m1, address:"
+        " 192.0.2.1}]\nauth: {user: ada}\n"
+    )
+    monkeypatch.setenv("ETCDOPS_VERIFY", str(file))
+    monkeypatch.delenv(PASSWORD, raising=False)
+    checks = runpy.run_path(str(Path(verify.__file__).with_name("conftest.py")))
+    assert checks["RUN"].fleet["m1"].credentials.user == ""

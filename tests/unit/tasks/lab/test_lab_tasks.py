@@ -1,0 +1,48 @@
+"""What a new lab keeps of an earlier one."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.lab import lab_tasks
+from etcdops.tasks.lab.containers import Podman
+from tests.unit import snapshots
+
+
+@pytest.mark.parametrize("old_hosts", [[], ["etcd01"]])
+def test_new_hosts_have_no_upkeep_yet(
+    tmp_path: Path, monkeypatch: Any, old_hosts: list[str]
+) -> None:
+    config = snapshots.config(tmp_path)
+    now = datetime.now(UTC)
+    last = LastRun(began=now, ended=now, exit_code=5, failed={"backup": "refused"})
+    last.write(config)
+    lab = SimpleNamespace(
+        status=lambda: old_hosts, up=lambda *_, **__: [], engine=Podman()
+    )
+    monkeypatch.setattr(lab_tasks, "_write_config", lambda *_: None)
+    monkeypatch.setattr(lab_tasks, "load_config", lambda path: config)
+    lab_tasks._up(Run(tmp_path / "config.yaml"), lab, 3)
+    assert bool(LastRun.read(config)) == bool(old_hosts)
+
+
+def test_a_changed_config_is_kept_and_named(
+    tmp_path: Path, monkeypatch: Any, capsys: pytest.CaptureFixture[str]
+) -> None:
+    config = tmp_path / "config.yaml"
+    monkeypatch.setattr(lab_tasks, "CONFIG", config)
+    for content in (b"three hosts", b"five hosts"):
+        lab_tasks._replace_config(Run(config), content)
+    assert not capsys.readouterr().err
+    config.write_text("mine")
+    lab_tasks._replace_config(Run(config), b"three hosts")
+    (kept,) = tmp_path.glob("config.yaml.before-*")
+    assert (kept.read_text(), config.read_text()) == ("mine", "three hosts")
+    assert kept.name in capsys.readouterr().err

@@ -1,0 +1,17 @@
+"""A run for the members that a test names."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from etcdops.config.settings import Config
+from etcdops.remote.runs.run import Run
+from tests.unit.build import NAMES, config
+
+
+def run_of(*members: Any) -> Run:
+    run = Run(Path("config.yaml"))
+    made: Config = config(members=members or (*NAMES, "etcd04"), tls=False)
+    run.config = made
+    return run

@@ -1,0 +1,62 @@
+"""Which host is cleaned, and what is known of it afterwards."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.errors import HostError
+from etcdops.tasks.members import clean_host
+from etcdops.tasks.members.clean_host import why_not
+from tests.unit.build import config, fresh, identity, serving
+from tests.unit.fleet import Fleet, ended, run_of
+
+
+def test_host_of_another_member_is_not_cleaned() -> None:
+    assert why_not(config(), serving("etcd03")) == ""
+    assert why_not(config(), fresh("etcd03")) == ""
+    assert (
+        why_not(config(), serving("etcd03", identity=identity("etcd04")))
+        == "is member etcd04 of this cluster"
+    )
+    other = {**identity("etcd03"), "cluster": "other"}
+    assert (
+        why_not(config(), serving("etcd03", identity=other))
+        == "is a member of another cluster, other"
+    )
+    foreign = serving("etcd03", running={}, executable="/usr/bin/etcd")
+    assert (
+        why_not(config(), foreign)
+        == "runs an etcd that etcdops did not set up (/usr/bin/etcd)"
+    )
+
+
+def test_facts_after_cleaning_have_no_member_and_keep_the_releases() -> None:
+    paths = dict.fromkeys(
+        (
+            *clean_host.MEMBER_FILES,
+            "/etc/etcd",
+            "/usr/local/lib/etcdops",
+            "/opt/etcd/current",
+        )
+    )
+    fact = clean_host.facts_after(serving("etcd04", paths=paths))
+    assert list(fact.paths) == ["/opt/etcd/current"]
+    assert not (
+        fact.identity or fact.conf or fact.data or fact.is_running or fact.view.status
+    )
+    assert fact.releases == serving("etcd04").releases
+
+
+def test_a_host_that_cannot_be_cleaned_stops_nothing(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Its disk may be the reason why the member was replaced."""
+    paths = dict.fromkeys(clean_host.MEMBER_FILES)
+    clean_host.clean(
+        run_of(Fleet(ended(""), HostError("Read-only file system"))),
+        "etcd02",
+        serving("etcd02", paths=paths),
+    )
+    said = capsys.readouterr().err
+    assert "Read-only file system; so its etcd may still be installed" in said
+    assert clean_host.BY_HAND in said

@@ -1,0 +1,212 @@
+"""How a new member gets in, from wherever it is."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from etcdops.config.settings import Member
+from etcdops.errors import Refused
+from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.hosts.refusals.member_list import at_unknown_addresses
+from etcdops.tasks.members.join_state import Entry, find_entry
+from tests.unit.build import (
+    NAMES,
+    address,
+    config,
+    cut_short,
+    fresh,
+    identity,
+    member,
+    serving,
+    status,
+    unstarted,
+    view,
+)
+
+THREE = tuple(member(name) for name in NAMES)
+NEW = Member(name="etcd04", address=address("etcd04"))
+URL = "https://192.0.2.14:2380"
+HTTP = "http://192.0.2.14:2380"
+
+
+def learner(**known: Any) -> ClusterMember:
+    return member("etcd04", learner=True, **known)
+
+
+# What is in the list beside three voters, what is on its host, and how it gets in from
+# there.
+WAYS: dict[str, tuple[tuple[ClusterMember, ...], HostFacts, Entry]] = {
+    "new host": ((), fresh("etcd04"), Entry()),
+    "prepared, and the run was killed": (
+        (),
+        fresh("etcd04", has_user=True, releases={"3.6.16": "aa"}),
+        Entry(),
+    ),
+    "its host was another member, which has left": (
+        (),
+        cut_short("etcd04", identity=identity("etcd09")),
+        Entry(clean_first="what is left of member etcd09"),
+    ),
+    "its first start was interrupted, and somebody removed it": (
+        (),
+        cut_short("etcd04"),
+        Entry(clean_first="the data of an attempt that was interrupted"),
+    ),
+    "added, not started": (
+        (unstarted("etcd04", learner=True),),
+        fresh("etcd04"),
+        Entry(listed=unstarted("etcd04", learner=True)),
+    ),
+    "added by a person, as a voter": (
+        (unstarted("etcd04"),),
+        fresh("etcd04"),
+        Entry(listed=unstarted("etcd04")),
+    ),
+    "added by a person, at http://": (
+        (unstarted("etcd04", peer_urls=(HTTP,)),),
+        fresh("etcd04"),
+        Entry(
+            remove_first=unstarted("etcd04", peer_urls=(HTTP,)),
+            mistake=f"was added at {HTTP} instead of {URL}, and has never started",
+        ),
+    ),
+    "added, and its start was interrupted": (
+        (unstarted("etcd04", learner=True),),
+        cut_short("etcd04"),
+        Entry(
+            remove_first=unstarted("etcd04", learner=True),
+            clean_first="the data of an attempt that was interrupted",
+        ),
+    ),
+    "learner that runs": ((learner(),), serving("etcd04"), Entry(listed=learner())),
+    "learner that does not run": (
+        (learner(),),
+        cut_short("etcd04"),
+        Entry(
+            remove_first=learner(),
+            clean_first="the data of an attempt that was interrupted",
+        ),
+    ),
+    "learner that lost its data": (
+        (learner(),),
+        fresh("etcd04"),
+        Entry(remove_first=learner()),
+    ),
+    "learner whose host runs as somebody else": (
+        (learner(),),
+        serving("etcd04", view=view("etcd04", status=status("etcd09"))),
+        Entry(remove_first=learner(), clean_first="what is left of member etcd04"),
+    ),
+    "promoted already": (
+        (member("etcd04"),),
+        serving("etcd04"),
+        Entry(listed=member("etcd04")),
+    ),
+}
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_entry_of_a_new_member(way: str) -> None:
+    half, fact, expected = WAYS[way]
+    assert find_entry(config(), (*THREE, *half), NEW, fact) == expected
+    assert expected.is_voter == (way == "promoted already")
+
+
+ONE = "and etcd adds one member at a time"
+WALLS: dict[str, tuple[tuple[ClusterMember, ...], str, str]] = {
+    "another learner": (
+        (member("etcd05", learner=True),),
+        f"etcd05 at https://192.0.2.15:2380 is a learner, {ONE}",
+        (
+            "to finish adding it: inv add-member etcd05 --address=192.0.2.15; to remove"
+            " it: inv remove-member etcd05"
+        ),
+    ),
+    "another one that never started": (
+        (unstarted("etcd05", id=0xABCD),),
+        f"abcd at https://192.0.2.15:2380 is a member that has never started, {ONE}",
+        (
+            "to finish adding it: inv add-member NAME --address=192.0.2.15; to remove"
+            " it: inv remove-member abcd"
+        ),
+    ),
+    "its address is a member's": (
+        (replace(member("etcd04"), name="old"),),
+        "etcd04: 192.0.2.14 is the address of member old",
+        (
+            "choose another address; or, to replace old by it: inv replace-member old"
+            " --with=etcd04"
+        ),
+    ),
+    "its name is a member's": (
+        (member("etcd04", peer_urls=("https://192.0.2.99:2380",)),),
+        "etcd04: the cluster has a member of this name at https://192.0.2.99:2380",
+        (
+            "choose another name; or, if its host has a new address: inv move-member"
+            " etcd04 --address=192.0.2.14"
+        ),
+    ),
+    "a voter that does not run": (
+        (member("etcd04"),),
+        "etcd04: is a voter, but its etcd does not run on this host",
+        (
+            "on the host: systemctl start etcd; if its data is lost: inv replace-member"
+            " etcd04"
+        ),
+    ),
+    "its name at one place, its address at another": (
+        (
+            member("etcd04", peer_urls=("https://192.0.2.99:2380",)),
+            unstarted("etcd04", id=0xABCD),
+        ),
+        f"abcd at {URL} is a member that has never started, {ONE}",
+        (
+            "to finish adding it: inv add-member NAME --address=192.0.2.14; to remove"
+            " it: inv remove-member abcd"
+        ),
+    ),
+}
+
+
+@pytest.mark.parametrize("wall", WALLS)
+def test_entry_is_refused(wall: str) -> None:
+    half, words, hint = WALLS[wall]
+    with pytest.raises(Refused) as refused:
+        find_entry(config(), (*THREE, *half), NEW, fresh("etcd04"))
+    assert (str(refused.value), refused.value.hint) == (words, hint)
+
+
+@pytest.mark.parametrize("data", ["wal", "unfinished"])
+def test_data_on_a_mount_point_is_refused(data: str) -> None:
+    there = cut_short("etcd04", mounted=True, data=data)
+    with pytest.raises(
+        Refused, match="is a mount point, so the data in it cannot be moved away"
+    ):
+        find_entry(config(), THREE, NEW, there)
+    with pytest.raises(Refused, match="is a mount point"):
+        find_entry(config(), (*THREE, learner()), NEW, there)
+    emptied = fresh("etcd04", mounted=True, identity=identity("etcd04"))
+    assert find_entry(config(), THREE, NEW, emptied) == Entry(
+        clean_first="what is left of member etcd04"
+    )
+    assert find_entry(
+        config(), (*THREE, learner()), NEW, serving("etcd04", mounted=True)
+    ) == Entry(listed=learner())
+
+
+@pytest.mark.parametrize(
+    ("listed", "kinds"),
+    [
+        (member("etcd03"), []),
+        (member("etcd04"), ["not-in-config"]),
+        (member("etcd03", peer_urls=(URL,)), ["other-address"]),
+    ],
+    ids=["known", "added elsewhere", "moved elsewhere"],
+)
+def test_a_new_member_needs_the_address_of_each_other_one(listed, kinds):
+    reasons = at_unknown_addresses(config(), [*THREE[:2], listed])
+    assert [reason.kind for reason in reasons] == kinds

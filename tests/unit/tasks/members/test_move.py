@@ -1,0 +1,53 @@
+"""move-member: what changes in the member list."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import Refused
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.members import move
+from etcdops.tasks.members.move import Move
+from tests.unit.build import NAMES, address, config, member, serving, three
+
+OLD, NEW = address("etcd02"), address("etcd03")
+SWAPPED = config(
+    members=(
+        "etcd01",
+        {"name": "etcd02", "address": NEW},
+        {"name": "etcd03", "address": OLD},
+    )
+)
+
+
+def at(name: str, where: str) -> HostFacts:
+    return serving(name, addresses=frozenset({"127.0.0.1", where}))
+
+
+def plan(facts: Answers[HostFacts]) -> Move:
+    run, moved = Run(Path("config.yaml")), SWAPPED.member("etcd02")
+    run.config = SWAPPED
+    before = moved.model_copy(update={"address": OLD})
+    found = move._find_listed(run, before, moved, facts)
+    return Move(run, moved, facts, *found, None)
+
+
+def test_two_hosts_have_changed_addresses() -> None:
+    """etcd refuses a URL that another member has, so that one gives it up first."""
+    facts = three(serving, at("etcd02", NEW), at("etcd03", OLD))
+    members = tuple(map(member, NAMES))
+    assert plan(facts).updates(members) == [
+        (3, f"https://{OLD}:1"),
+        (2, f"https://{NEW}:2380"),
+    ]
+    assert plan(facts).updates(members[:2]) == [(2, f"https://{NEW}:2380")]
+
+
+def test_the_address_of_a_member_that_has_not_moved_is_refused() -> None:
+    facts = three(serving, at("etcd02", NEW))
+    with pytest.raises(Refused, match=f"{NEW} is the address of member etcd03"):
+        plan(facts)

@@ -1,0 +1,128 @@
+"""remove-member and replace-member: whether the cluster can do without a member, and
+still after the question."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import Refused, Unreachable
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.tasks.members.member_list import Survey
+from etcdops.tasks.members.remove import (
+    _why_not_clean,
+    remove_member,
+    require_removable,
+    require_still_removable,
+)
+from tests.unit.build import NAMES, config, member, serving, three, unstarted, view
+from tests.unit.fleet import Answering, Fleet, ended, run_of
+
+
+@pytest.mark.parametrize(
+    ("voters", "learners", "healthy", "gone", "words"),
+    [
+        (3, (), (1, 2, 3), 3, ""),
+        (3, (), (1, 2), 3, ""),  # the dead one
+        (
+            3,
+            (),
+            (1, 2),
+            1,
+            (
+                "only 1 of the 2 voters that would be left can commit, and 2 must: the"
+                " cluster would stop"
+            ),
+        ),
+        (2, (), (1, 2), 2, ""),
+        (
+            2,
+            (),
+            (1,),
+            1,
+            (
+                "only 0 of the 1 voter that would be left can commit, and 1 must: the"
+                " cluster would stop"
+            ),
+        ),
+        (1, (), (1,), 1, "it is the only voter, and a cluster needs at least one"),
+        (2, (2,), (1, 2), 1, "it is the only voter, and a cluster needs at least one"),
+        (3, (3,), (1, 2), 3, ""),  # a learner does not count
+        (
+            4,
+            (4,),
+            (1, 2, 4),
+            2,
+            (
+                "only 1 of the 2 voters that would be left can commit, and 2 must: the"
+                " cluster would stop"
+            ),
+        ),
+        (5, (), (1, 2, 3, 4), 1, ""),
+        (5, (), (1, 2, 3), 4, ""),
+        (
+            5,
+            (),
+            (1, 2, 3),
+            1,
+            (
+                "only 2 of the 4 voters that would be left can commit, and 3 must: the"
+                " cluster would stop"
+            ),
+        ),
+    ],
+)
+def test_member_is_removable_if_the_remaining_voters_have_a_quorum(
+    voters: int,
+    learners: tuple[int, ...],
+    healthy: tuple[int, ...],
+    gone: int,
+    words: str,
+) -> None:
+    cluster = [
+        member(f"etcd{n:02d}", learner=n in learners) for n in range(1, voters + 1)
+    ]
+    survey = Survey(Answers({}), tuple(cluster))
+    refused = pytest.raises(Refused) if words else nullcontext()
+    with refused as caught:
+        require_removable(survey, healthy, cluster[gone - 1], "gone")
+    assert not caught or caught.value.message == f"must not be removed: {words}"
+
+
+def test_member_that_hangs_since_the_question_counts_as_down() -> None:
+    survey = Survey(three(serving), tuple(member(name) for name in NAMES))
+    now = {name: view(name) for name in NAMES}
+    run: Any = SimpleNamespace(fleet=Answering(now))
+    require_still_removable(run, survey, member("etcd01"), "etcd01")
+    now["etcd03"] = View(False)
+    with pytest.raises(
+        Refused, match="etcd01: must not be removed: only 1 of the 2 voters"
+    ):
+        require_still_removable(run, survey, member("etcd01"), "etcd01")
+
+
+def test_host_that_does_not_answer_is_not_cleaned() -> None:
+    survey = Survey(Answers({"etcd03": Unreachable("no route")}), ())
+    assert _why_not_clean(config(), survey, "etcd03") == "does not answer (no route)"
+
+
+def test_a_member_without_a_name_is_not_passed_over() -> None:
+    """Its start was interrupted, so only its id tells which one it is."""
+    listed = (
+        *(member(name) for name in NAMES),
+        unstarted("etcd04", learner=True, id=0xABCD),
+    )
+    run: Any = run_of(Fleet(ended("")))
+    run._fleet = Answering({name: view(name, members=listed) for name in NAMES})
+    with pytest.raises(
+        Refused, match="no member is called etcd04, and one has never started"
+    ) as caught:
+        remove_member(run, "etcd04")
+    assert (
+        caught.value.hint
+        == "if that is etcd04: inv remove-member abcd, then the same command again"
+    )

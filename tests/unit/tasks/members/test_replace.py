@@ -1,0 +1,147 @@
+"""replace-member and add-member: when they refuse because a second member is down, or
+without a needed address."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.errors import Refused, UsageError
+from etcdops.formats.etcd.etcdctl_output import ClusterMember
+from etcdops.formats.etcd.releases import adds_members_only_if_all_run
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.tasks.members import add, replace
+from tests.unit.build import config, fresh, member, serving, unstarted, view
+
+REST = [member(f"etcd0{number}") for number in (1, 2, 3, 5)]  # etcd04 is to be replaced
+
+
+@pytest.mark.parametrize(
+    ("version", "expected"),
+    [
+        ("3.4.43", True),
+        ("3.5.29", True),
+        ("3.5.30", False),
+        ("3.6.10", True),
+        ("3.6.11", False),
+        ("3.7.3", False),
+    ],
+)
+def test_releases_that_add_members_only_if_all_run(
+    version: str, expected: bool
+) -> None:
+    assert adds_members_only_if_all_run(version) == expected
+
+
+@pytest.mark.parametrize(
+    ("version", "healthy", "is_refused"),
+    [
+        ("3.5.16", {1, 2, 3}, True),
+        ("3.5.16", {1, 2, 3, 5}, False),
+        ("3.5.30", {1, 2, 3}, False),
+    ],
+)
+def test_second_lost_member(version: str, healthy: set[int], is_refused: bool) -> None:
+    facts = {"etcd01": serving(executable=f"/opt/etcd/{version}/etcd")}
+    survey = SimpleNamespace(facts=facts, healthy_ids=healthy)
+    join: Any = SimpleNamespace(others=["etcd01"], survey=survey)
+    if not is_refused:
+        replace._refuse_if_others_are_down(join, REST)
+        return
+    words = r"etcd 3\.5\.16 accepts no new member while another one is down: etcd05"
+    with pytest.raises(Refused, match=words) as caught:
+        replace._refuse_if_others_are_down(join, REST)
+    order = (
+        "inv remove-member etcd05, then the same command again, then inv add-member"
+        " etcd05 --address=192.0.2.15"
+    )
+    assert caught.value.hint.endswith(order)
+
+
+@pytest.mark.parametrize(
+    ("more", "is_refused"),
+    [
+        ({"peer_address": "192.0.2.11"}, True),
+        ({"listen": ["10.1.0.11"]}, True),
+        ({"listen": ["0.0.0.0"]}, False),
+    ],
+)
+def test_another_host_has_other_addresses(
+    monkeypatch: pytest.MonkeyPatch, more: dict[str, Any], is_refused: bool
+) -> None:
+    asked = config(members=({"name": "etcd01", "address": "192.0.2.11", **more},))
+    run: Any = SimpleNamespace(names=asked.names, config=asked)
+    monkeypatch.setattr(
+        replace.edit_config, "replace_member", lambda config, old, new: None
+    )
+    words = "has more addresses than one" if is_refused else "it is the only member"
+    with pytest.raises(Refused, match=words):
+        replace.replace_member(run, "etcd01", "", "192.0.2.99", "")
+
+
+def test_a_new_member_needs_a_peer_address_if_the_others_have_one() -> None:
+    asked = config(
+        members=(
+            {"name": "etcd01", "address": "192.0.2.11", "peer_address": "10.1.0.11"},
+        )
+    )
+    run: Any = SimpleNamespace(names=asked.names, config=asked)
+    with pytest.raises(UsageError, match="etcd02 needs one, too"):
+        add.add_member(run, "etcd02", "192.0.2.12", "")
+
+
+URL = "https://192.0.2.14:2380"
+OLD = ("etcd03", "https://192.0.2.13:2380")
+ELSEWHERE = ("etcd03", URL)
+THERE = frozenset({"127.0.0.1", "192.0.2.14"})
+LOST = (member("etcd01"), member("etcd02"))
+
+
+@pytest.mark.parametrize(
+    ("third", "new", "fact", "leaves"),
+    [
+        ((member("etcd03"),), ("etcd04", URL), fresh("etcd04"), True),
+        ((unstarted("etcd03"),), ("etcd04", URL), fresh("etcd04"), True),
+        ((), ("etcd04", URL), fresh("etcd04"), False),
+        ((member("etcd04", learner=True),), ("etcd04", URL), fresh("etcd04"), False),
+        # on the same host, without its data
+        ((member("etcd03"),), OLD, fresh("etcd03"), True),
+        (
+            (member("etcd03"),),
+            OLD,
+            serving("etcd03", view=view("etcd03", healthy=False)),
+            True,
+        ),
+        ((member("etcd03"),), OLD, serving("etcd03"), False),  # has been replaced
+        ((member("etcd03", learner=True),), OLD, fresh("etcd03"), False),
+        ((unstarted("etcd03", learner=True),), OLD, fresh("etcd03"), False),
+        # on another host
+        ((member("etcd03"),), ELSEWHERE, fresh("etcd03"), True),
+        ((member("etcd03", peer_urls=(URL,)),), ELSEWHERE, fresh("etcd03"), False),
+        ((unstarted("etcd03", peer_urls=(URL,)),), ELSEWHERE, fresh("etcd03"), False),
+        # lost there, too
+        (
+            (member("etcd03", peer_urls=(URL,)),),
+            ELSEWHERE,
+            fresh("etcd03", addresses=THERE),
+            True,
+        ),
+        (
+            (member("etcd03", peer_urls=(URL,)),),
+            ELSEWHERE,
+            serving("etcd03", addresses=THERE),
+            False,
+        ),
+    ],
+)
+def test_member_that_is_replaced_is_found(
+    third: tuple[ClusterMember, ...],
+    new: tuple[str, str],
+    fact: HostFacts,
+    leaves: bool,
+) -> None:
+    assert replace.find_replaced((*LOST, *third), OLD, new, fact) == (
+        third[0] if leaves else None
+    )

@@ -1,0 +1,88 @@
+"""When a host can export metrics, and how metrics.sh reads the dates of a
+certificate without openssl."""
+
+from __future__ import annotations
+
+import subprocess
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from etcdops import paths, programs
+from etcdops.pki.ca import CA
+from etcdops.pki.read_certificate import inspect
+from etcdops.remote.hosts.script_report import Report
+from etcdops.tasks.monitoring.export_metrics import not_ready, parse
+from tests.unit.build import config, serving
+
+pytestmark = pytest.mark.linux
+
+FOLDER = "textfiles\t/srv/metrics"
+CASES = {
+    "exporter\tprometheus-node\nexists\tyes\n" + FOLDER: "",
+    "exists\tyes\n" + FOLDER: "",  # in a container, and named in config.yaml
+    "exporter\tnode_exporter\n" + FOLDER: "/srv/metrics does not exist",
+    "exporter\tnode_exporter\ntextfiles\t": "node-exporter does not run, or reads no files",
+    "textfiles\t": "node-exporter does not run, or reads no files",
+    "exporter\tnode_exporter\ntextfiles\t/srv/50%n": (
+        "node-exporter reads '/srv/50%n', which no unit of ours can name"
+    ),
+}
+
+
+@pytest.mark.parametrize(
+    ("report", "reason"),
+    CASES.items(),
+    ids=[reason or "ready" for reason in CASES.values()],
+)
+def test_reasons_to_refuse(report: str, reason: str) -> None:
+    facts = serving(
+        paths=dict.fromkeys(
+            (paths.CURRENT, paths.CONF, paths.UNIT, paths.SERVER, paths.PEER)
+        )
+    )
+    host = parse(Report(report), facts)
+    assert [reason.message for reason in not_ready(config(), host)] == (
+        [reason] if reason else []
+    )
+
+
+# The `date` of uutils does not know the last days of the year 9999.
+DATE = """
+date() {
+    case "$*" in *9999-12-31*) echo 'invalid date' >&2 && return 1 ;; esac
+    command date "$@"
+}
+"""
+
+
+@pytest.mark.parametrize(
+    "days",
+    [3, 30_000, 9_999_999],
+    ids=["two digits for the year", "four digits", "no end"],
+)
+def test_dates_of_a_certificate(tmp_path: Path, days: int) -> None:
+    ca = CA.create(
+        "test",
+        "rsa-2048",
+        timedelta(days=days),
+        datetime(2026, 8, 9, 1, 2, 3, tzinfo=UTC),
+    )
+    (tmp_path / "ca.pem").write_bytes(
+        ca.certificate_pem
+        + CA.create(
+            "other", "rsa-2048", timedelta(1), datetime.now(UTC)
+        ).certificate_pem
+    )
+    functions = programs.METRICS.text.partition("\ncertificates() {")[0]
+    done = subprocess.run(
+        ["sh", "-c", f'{functions}{DATE}dates "$1"', "sh", tmp_path / "ca.pem"],
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
+    info = inspect(ca.certificate_pem)
+    assert done.stdout.split() == [
+        str(int(date.timestamp())) for date in (info.not_before, info.not_after)
+    ], done

@@ -1,0 +1,257 @@
+"""The folder for Prometheus and Grafana.
+
+tests/lab/test_monitoring.py lets the real programs read it.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from ruamel.yaml import YAML
+
+from etcdops import paths
+from etcdops.config.settings import MonitoringSection
+from etcdops.errors import Refused, UsageError
+from etcdops.pki import revocation
+from etcdops.pki.ca import CA, LeafRequest
+from etcdops.pki.keystore import Keystore
+from etcdops.pki.read_certificate import inspect
+from etcdops.pki.renewal import renew_from
+from etcdops.remote.ssh import Clock
+from etcdops.tasks.monitoring.prometheus_files import (
+    expires_soon,
+    files,
+    needs_certificate,
+    renew_certificate,
+    targets,
+    write_monitoring,
+)
+from tests.unit.build import config
+
+V6 = ({"name": "etcd01", "address": "fd00::1"},)
+
+
+@pytest.mark.parametrize(
+    ("settings", "port", "tls"),
+    [
+        ({}, 2379, True),
+        ({"listen-metrics-urls": "http://127.0.0.1:2381"}, 2379, True),
+        ({"listen-metrics-urls": "http://localhost:2381"}, 2379, True),
+        ({"listen-metrics-urls": "https://0.0.0.0:2381"}, 2379, True),
+        (
+            {"listen-metrics-urls": "http://127.0.0.1:2381, http://0.0.0.0:2383"},
+            2383,
+            False,
+        ),
+        ({"listen-metrics-urls": "http://[::]:2381"}, 2381, False),
+    ],
+)
+def test_a_metrics_port_that_is_open_to_other_hosts_needs_no_key(
+    settings: dict[str, str], port: int, tls: bool
+) -> None:
+    known = config(members=(*V6, "etcd02"), settings=settings)
+    assert targets(known) == {
+        "etcd01": f"[fd00::1]:{port}",
+        "etcd02": f"192.0.2.12:{port}",
+    }
+    assert needs_certificate(known) == tls
+
+
+def test_prometheus_finds_every_member() -> None:
+    written = files(config())
+    groups = YAML(typ="safe").load(written["targets.yml"])
+    assert [(group["targets"], group["labels"]["member"]) for group in groups] == [
+        (["192.0.2.11:2379"], "etcd01"),
+        (["192.0.2.12:2379"], "etcd02"),
+        (["192.0.2.13:2379"], "etcd03"),
+    ]
+    assert YAML(typ="safe").load(written["exporters.yml"]) == [
+        {"targets": [f"192.0.2.1{n}:9100" for n in (1, 2, 3)]}
+    ]
+    job, _ = YAML(typ="safe").load(written["prometheus.yml"])["scrape_configs"]
+    assert job["scheme"] == "https"
+    plain, _ = YAML(typ="safe").load(files(config(tls=False))["prometheus.yml"])[
+        "scrape_configs"
+    ]
+    assert "scheme" not in plain
+
+
+def test_every_alert_says_what_to_do() -> None:
+    page = (paths.ROOT / "docs/monitoring.md").read_text()
+    soon = datetime(2027, 1, 1, tzinfo=UTC)
+    wiki = MonitoringSection(runbook_url="https://wiki.example.net/etcd")
+    linked = config().model_copy(update={"monitoring": wiki})
+    (group,) = YAML(typ="safe").load(files(linked, soon)["rules.yml"])["groups"]
+    tests = files(config())["rules_test.yml"].decode()
+    for rule in group["rules"]:
+        name = rule["alert"]
+        heading = f"### {name}\n\n{rule['labels']['severity'].capitalize()}, "
+        assert heading in page
+        link = f"https://wiki.example.net/etcd#{name.lower()}"
+        assert rule["annotations"]["runbook_url"] == link
+        if name == "EtcdPrometheusCertificateExpires":  # promtool's tests begin in 1970
+            assert rule["expr"] == f"vector(time()) > {soon.timestamp():.0f}"
+        else:
+            assert f'"{name}"' in tests
+    assert page.count("### ") == len(group["rules"])
+
+
+def test_the_panels_of_the_dashboard_fill_the_page() -> None:
+    panels = json.loads(files(config())["dashboard.json"])["panels"]
+    taken: set[tuple[int, int]] = set()
+    for panel in panels:
+        place = panel["gridPos"]
+        cells = {
+            (x, y)
+            for x in range(place["x"], place["x"] + place["w"])
+            for y in range(place["y"], place["y"] + place["h"])
+        }
+        assert not cells & taken, panel["title"]
+        taken |= cells
+    assert taken == {
+        (x, y) for x in range(24) for y in range(max(y for _, y in taken) + 1)
+    }
+
+
+class Written:
+    """``write_monitoring`` for a cluster whose config.yaml is in ``folder``."""
+
+    def __init__(self, folder: Path, **cluster: Any) -> None:
+        self.folder = folder / "monitoring"
+        self.pki = folder / "pki"
+        self.config = config(**cluster)
+        self.config._path = folder / "config.yaml"
+
+    def __call__(self, folder: str = "") -> str:
+        lines: list[str] = []
+        ui = SimpleNamespace(step=lambda text: None, result=lines.append)
+        keystore = Keystore(self.pki, self.config.pki)
+        run: Any = SimpleNamespace(
+            now=Clock().now, config=self.config, ui=ui, keystore=keystore
+        )
+        write_monitoring(run, folder)
+        return lines[0].partition(":")[0]
+
+    def ca(self) -> CA:
+        ca = CA.create("test", "ecdsa-p256", timedelta(days=999), datetime.now(UTC))
+        self.pki.mkdir(exist_ok=True)
+        (self.pki / "ca.pem").write_bytes(ca.certificate_pem)
+        assert ca.key_pem
+        (self.pki / "ca-key.pem").write_bytes(ca.key_pem)
+        return ca
+
+
+def test_prometheus_gets_a_certificate_of_its_own(tmp_path: Path) -> None:
+    write = Written(tmp_path)
+    with pytest.raises(UsageError, match="there is no CA yet"):
+        write()
+    assert not write.folder.exists()
+    ca = write.ca()
+    assert write() == "done"
+    pem, key = write.folder / "prometheus.pem", write.folder / "prometheus-key.pem"
+    assert key.stat().st_mode & 0o777 == 0o600
+    info = inspect(pem.read_bytes())
+    assert (info.common_name, ca.has_signed(pem.read_bytes())) == ("prometheus", True)
+    assert write() == "nothing to do"
+    assert write.ca().has_signed(pem.read_bytes()) is False
+    assert write() == "done"
+    assert inspect(pem.read_bytes()).serial != info.serial
+
+
+def test_a_certificate_is_renewed_before_it_expires(tmp_path: Path) -> None:
+    write, now = Written(tmp_path), datetime.now(UTC)
+    ca = write.ca()
+    assert expires_soon(write.config, now) == ""
+    write()
+    assert expires_soon(write.config, now) == ""
+    old = ca.issue(
+        LeafRequest("client", "prometheus"),
+        "ecdsa-p256",
+        timedelta(seconds=60),
+        datetime.now(UTC),
+    )
+    kept = write.pki / "clients/prometheus"
+    (kept / "client.pem").write_bytes(old.certificate_pem)
+    (kept / "client-key.pem").write_bytes(old.key_pem)
+    assert expires_soon(write.config, now).startswith(
+        "clients/prometheus/client.pem: only valid until "
+    )
+    unused = config(settings={"listen-metrics-urls": "http://0.0.0.0:2381"})
+    unused._path = write.config.path
+    assert expires_soon(unused, now) == ""
+    (kept / "client.pem").write_text("damaged")
+    assert (
+        expires_soon(write.config, now)
+        == "clients/prometheus/client.pem: it cannot be read as a certificate"
+    )
+    assert write() == "done"
+    assert (
+        inspect((write.folder / "prometheus.pem").read_bytes()).days_left(
+            datetime.now(UTC)
+        )
+        > 300
+    )
+
+
+def test_a_certificate_from_an_older_release_is_kept(tmp_path: Path) -> None:
+    """It was only in the folder for Prometheus, and the key of the CA may be
+    elsewhere."""
+    write = Written(tmp_path)
+    write.ca()
+    write()
+    shutil.rmtree(write.pki / "clients")
+    (write.pki / "ca-key.pem").unlink()
+    assert write() == "nothing to do"
+    assert expires_soon(write.config, datetime.now(UTC)) == ""
+
+
+def test_a_revoked_certificate_is_replaced(tmp_path: Path) -> None:
+    write = Written(tmp_path)
+    write.ca()
+    write()
+    noted = revocation.serials_in(write.pki / "clients/prometheus")
+    assert noted == {
+        *revocation.serials_of((write.folder / "prometheus.pem").read_bytes())
+    }
+    revocation.add(write.pki, noted, datetime.now(UTC), for_members=False)
+    assert write() == "done"
+    assert not noted & {
+        *revocation.serials_of((write.folder / "prometheus.pem").read_bytes())
+    }
+
+
+def test_files_of_others_are_not_replaced(tmp_path: Path) -> None:
+    write = Written(tmp_path, tls=False)
+    other = tmp_path / "etc"
+    other.mkdir()
+    (other / "prometheus.yml").write_text("mine")
+    with pytest.raises(Refused, match="has other files"):
+        write(str(other))
+    assert (other / "prometheus.yml").read_text() == "mine"
+    # as a killed run leaves it
+    (other / "prometheus.yml").rename(other / ".prometheus.yml.new")
+    assert write(str(other)) == "done"
+    assert not (other / "ca.pem").exists()
+
+
+def test_upkeep_renews_the_certificate_and_leaves_tuned_rules(tmp_path: Path) -> None:
+    write = Written(tmp_path)
+    write.ca()
+    write()
+    rules = write.folder / "rules.yml"
+    rules.write_text(f"# tuned\n{rules.read_text()}")
+    later = datetime.now(UTC) + timedelta(days=360)
+    keystore = Keystore(write.pki, write.config.pki)
+    renew_certificate(
+        SimpleNamespace(config=write.config, keystore=keystore, now=lambda: later)
+    )
+    renewed = inspect((write.folder / "prometheus.pem").read_bytes())
+    assert renewed.days_left(later) > 300
+    expected = files(write.config, renew_from(renewed))["rules.yml"]
+    assert rules.read_bytes() == b"# tuned\n" + expected

@@ -1,0 +1,412 @@
+"""recover: when it refuses, what it undoes, and how it ends a run that was interrupted;
+without a host."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import HostError, OpsError, Refused, Unreachable
+from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Fleet
+from etcdops.tasks.restore import recover, recover_from_wal
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from tests.unit.build import (
+    NAMES,
+    config,
+    cut_short,
+    serving,
+    silent,
+    three,
+    view,
+    with_restores,
+)
+from tests.unit.tasks.restore.no_applications import NoApplications
+
+AWAY = Unreachable("no answer within 10 s", host="etcd01")
+
+
+def reachable(*facts: HostFacts, **restores: RestoreState) -> OldCluster:
+    """Hosts that answer, and what restores have left there; the others of three do not
+    answer."""
+    by_name = {fact.name: fact for fact in facts}
+    answers = Answers({name: by_name.get(name, AWAY) for name in NAMES})
+    return OldCluster(with_restores(answers, restores))
+
+
+@pytest.fixture
+def output() -> list[str]:
+    return []
+
+
+@pytest.fixture
+def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Run:
+    """A run without hosts, which adds to ``output`` what it would do there."""
+
+    @contextmanager
+    def discard_on_error() -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            output.append("discarded")
+            raise
+
+    ui: Any = SimpleNamespace(
+        step=lambda text: None,
+        line=output.append,
+        result=output.append,
+        warn=output.append,
+    )
+    run = Run(Path("config.yaml"), ui, yes=True)
+    run.config = config(tls=False)
+    swap = SimpleNamespace(
+        prepare=lambda: output.append("prepared"),
+        discard_on_error=discard_on_error,
+        start_new_cluster=lambda: output.append("swapped"),
+        commit=lambda task: None,
+        result="",
+    )
+    backups = SimpleNamespace(work=tmp_path, manifests=[])
+    store = nullcontext(SimpleNamespace(backups=backups, stored=None))
+    monkeypatch.setattr(recover_from_wal, "open_store_or_spare", lambda *_: store)
+    monkeypatch.setattr(recover.afterwards, "steps", lambda *_: [])
+    monkeypatch.setattr(recover, "begin_timeline", lambda *_: None)
+    for name in ("show_stored", "without_survivor", "beyond"):
+        monkeypatch.setattr(recover_from_wal, name, lambda *_: None)
+
+    def save(*_: object):
+        output.append("stopped")
+        return SimpleNamespace(info=SimpleNamespace(size=20480)), None
+
+    monkeypatch.setattr(recover, "save_survivors", save)
+    monkeypatch.setattr(recover.Handover, "plan", NoApplications)
+    monkeypatch.setattr(recover.certificates, "issue", lambda *_, **__: None)
+    monkeypatch.setattr(recover.DataSwap, "plan", lambda *_, **__: swap)
+    monkeypatch.setattr(recover, "data_cannot_be_replaced", lambda part, state: [])
+    monkeypatch.setattr(Fleet, "all", lambda self, work, names=(): Answers({}))
+    return run
+
+
+def set_hosts(monkeypatch: pytest.MonkeyPatch, *clusters: OldCluster) -> None:
+    """What recover finds each time that it reads the hosts."""
+    rest = list(clusters)
+    monkeypatch.setattr(
+        recover.hosts_with_old_data, "read_reachable", lambda run: rest.pop(0)
+    )
+
+
+def set_answers(
+    monkeypatch: pytest.MonkeyPatch, *errors: OpsError | None
+) -> list[Sequence[str]]:
+    """What hosts answer when they are tried again.
+
+    Returns the list to which their names are added then.
+    """
+    asked: list[Sequence[str]] = []
+
+    def answer(
+        self: Fleet, work: Callable[[Any], Any], names: Sequence[str]
+    ) -> Answers[Any]:
+        asked.append(list(names))
+        return Answers(dict(zip(names, errors, strict=True)))
+
+    monkeypatch.setattr(Fleet, "try_all", answer)
+    return asked
+
+
+SURVIVOR = reachable(cut_short("etcd02"))
+
+
+def test_question_is_based_on_all_hosts(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They are compared after the answer, and no member is stopped if one has
+    changed."""
+
+    def confirm(what: str, facts: object, answer: str) -> None:
+        assert facts is SURVIVOR.facts
+        raise Refused(
+            "the hosts have changed since you were asked", kind="hosts-changed"
+        )
+
+    set_hosts(monkeypatch, SURVIVOR)
+    monkeypatch.setattr(run, "confirm", confirm)
+    with pytest.raises(Refused, match="the hosts have changed since you were asked"):
+        recover.recover(run)
+    assert "stopped" not in output
+
+
+@pytest.mark.parametrize(
+    "answer", [None, HostError("permission denied", host="etcd03")]
+)
+def test_survivors_run_again_if_a_lost_host_answers_before_the_swap(
+    run: Run,
+    output: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    answer: OpsError | None,
+) -> None:
+    set_hosts(monkeypatch, SURVIVOR)
+    asked = set_answers(monkeypatch, AWAY, answer)
+    monkeypatch.setattr(
+        recover, "restart_survivors", lambda part, hosts: output.append("restarted")
+    )
+    with pytest.raises(Refused, match="etcd03 can be reached again"):
+        recover.recover(run)
+    assert asked == [["etcd01", "etcd03"]]
+    assert output[-4:] == ["stopped", "prepared", "discarded", "restarted"]
+
+
+def test_interrupt_before_the_swap_deletes_what_was_staged(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupted(
+        self: Fleet, work: Callable[[Any], Any], names: Sequence[str]
+    ) -> None:
+        raise KeyboardInterrupt
+
+    set_hosts(monkeypatch, SURVIVOR)
+    monkeypatch.setattr(Fleet, "try_all", interrupted)
+    monkeypatch.setattr(
+        recover, "restart_survivors", lambda part, hosts: output.append("restarted")
+    )
+    with pytest.raises(KeyboardInterrupt):
+        recover.recover(run)
+    assert output[-4:] == ["stopped", "prepared", "discarded", "restarted"]
+
+
+@pytest.mark.parametrize(
+    ("survivor", "done"),
+    [
+        (serving("etcd02", view=view("etcd02", healthy=False)), []),
+        (cut_short("etcd02"), ["stopped", "restarted"]),
+    ],
+    ids=["it runs", "it does not run"],
+)
+def test_data_that_exceeds_the_quota_is_refused(
+    run: Run,
+    output: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    survivor: HostFacts,
+    done: list[str],
+) -> None:
+    """Before anything is stopped, if the survivor can say how large its database is."""
+    run.config = config(tls=False, settings={"quota-backend-bytes": 20480})
+    set_hosts(monkeypatch, reachable(survivor), reachable(survivor))
+    monkeypatch.setattr(
+        recover, "restart_survivors", lambda part, hosts: output.append("restarted")
+    )
+    with pytest.raises(Refused, match="nothing was changed") as refused:
+        recover.recover(run)
+    assert "etcd would refuse every write" in refused.value.reasons[0].message
+    assert output[-2:] == done
+
+
+def test_data_is_swapped_if_the_hosts_have_not_changed(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    set_hosts(monkeypatch, SURVIVOR)
+    set_answers(monkeypatch, AWAY, AWAY)
+    recover.recover(run)
+    assert output[2:5] == [
+        "survivors with data: etcd02; needed for a quorum: 2",
+        "stopped",
+        "prepared",
+    ]
+    assert "swapped" in output
+
+
+ID = "20261128T160450Z-0badcafe"
+STOPPED = RestoreState(blocked_by="recover")
+
+
+@pytest.mark.parametrize("make", [cut_short, serving])
+def test_recovery_that_was_cut_short_is_cancelled_if_there_is_a_quorum_again(
+    run: Run,
+    output: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    make: Callable[[str], HostFacts],
+) -> None:
+    hosts = reachable(
+        cut_short("etcd01"), make("etcd02"), make("etcd03"), etcd01=STOPPED
+    )
+    set_hosts(monkeypatch, hosts, hosts)
+    run.dry_run = True
+    recover.recover(run)
+    assert (
+        output.pop()
+        == "etcd01  cancel the recovery that was interrupted; systemctl start etcd"
+    )
+    run.dry_run = False
+    done: list[str] = []
+    monkeypatch.setattr(
+        recover, "ask_member", lambda host, queries: hosts.facts[host.name].view
+    )
+    monkeypatch.setattr(
+        recover.on_host,
+        "step",
+        lambda host, *words: done.append(f"{host.name} {words}"),
+    )
+
+    def try_all(self: Fleet, work: Callable[[Any], Any]) -> Answers[Any]:
+        return Answers({name: work(SimpleNamespace(name=name)) for name in NAMES})
+
+    monkeypatch.setattr(Fleet, "try_all", try_all)
+    recover.recover(run)
+    assert done[0] == "etcd01 ('resume', 'recover')"
+    assert (
+        output[-1]
+        == "the recovery that was interrupted is cancelled, and etcd starts on etcd01:"
+        " inv status"
+    )
+    assert "stopped" not in output
+
+
+def test_refused_if_enough_members_have_their_data(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    set_hosts(monkeypatch, reachable(cut_short("etcd01"), cut_short("etcd02")))
+    with pytest.raises(Refused) as caught:
+        recover.recover(run)
+    words = "etcd01, etcd02 have their data, and 2 of 3 are a quorum: nothing is lost"
+    assert [reason.message for reason in caught.value.reasons] == [words]
+    assert (
+        "members that config.yaml lacks, such as one that inv add-member was adding"
+        in caught.value.reasons[0].hint
+    )
+
+
+def damaged(
+    name: str, failure: str = "failed to open database: invalid database"
+) -> HostFacts:
+    return cut_short(name, view=silent(failure=failure))
+
+
+def test_damaged_data_is_set_aside_and_not_used(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    set_hosts(
+        monkeypatch,
+        reachable(damaged("etcd01"), damaged("etcd02"), cut_short("etcd03")),
+    )
+    set_answers(monkeypatch)
+    questions: list[str] = []
+    monkeypatch.setattr(run, "confirm", lambda text, *_, **__: questions.append(text))
+    recover.recover(run)
+    assert questions == [
+        "Give up the data of etcd01, the data of etcd02 and make a new cluster"
+        " etcd-cluster from the data of etcd03"
+    ]
+    why = (
+        "its data is damaged (failed to open database: invalid database), and will be"
+        " set aside"
+    )
+    assert output[:3] == [
+        f"etcd01: {why}",
+        f"etcd02: {why}",
+        "survivors with data: etcd03; needed for a quorum: 2",
+    ]
+    assert "swapped" in output
+
+
+def test_refused_if_etcd_may_start_once_another_cause_is_corrected(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    full = [damaged(name, "no space left on device") for name in NAMES[:2]]
+    set_hosts(monkeypatch, reachable(*full, cut_short("etcd03")))
+    with pytest.raises(Refused) as caught:
+        recover.recover(run)
+    (reason,) = caught.value.reasons
+    assert (
+        reason.message
+        == "etcd does not start on etcd01 (no space left on device), etcd02 (no space"
+        " left on device), and the data there may be good"
+    )
+    assert "correct the cause, then inv start" in reason.hint
+
+
+def test_recovery_that_had_succeeded_is_finished_without_the_lost_host(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The member list still has it, the part of config.yaml that answers does not."""
+    swapped = RestoreState(swapped=(ID,))
+    set_hosts(
+        monkeypatch,
+        reachable(serving("etcd01"), serving("etcd02"), etcd01=swapped, etcd02=swapped),
+    )
+    monkeypatch.setattr(
+        recover.swap_data.host_changes,
+        "record_joined",
+        lambda *known: output.append(f"recorded {known[4]}"),
+    )
+    monkeypatch.setattr(
+        recover.swap_data,
+        "set_old_data_aside",
+        lambda part, id_, names: output.append(f"{id_} set aside on {names}"),
+    )
+    views = {name: view(name) for name in ("etcd01", "etcd02")}
+    monkeypatch.setattr(
+        Fleet,
+        "try_all",
+        lambda self, work, names: Answers({name: views[name] for name in names}),
+    )
+    recover.recover(run)
+    names = ["etcd01", "etcd02"]
+    assert output[:2] == [f"recorded {names}", f"{ID} set aside on {names}"]
+
+
+@pytest.mark.usefixtures("open_ports")
+def test_new_addresses_are_no_loss(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """All data is there, but no member finds another one."""
+    conf = {"ETCD_INITIAL_ADVERTISE_PEER_URLS": "https://198.18.0.9:2380"}
+    hosts = reachable(*(cut_short(name, conf=conf) for name in NAMES))
+    set_hosts(monkeypatch, hosts, hosts)
+    set_answers(monkeypatch)
+    questions: list[str] = []
+    monkeypatch.setattr(run, "confirm", lambda text, *_, **__: questions.append(text))
+    recover.recover(run)
+    what = "Make a new cluster etcd-cluster from the data of etcd01, etcd02, etcd03"
+    assert questions == [what]
+    assert output[:3] == [
+        "survivors with data: etcd01, etcd02, etcd03; needed for a quorum: 2",
+        "stopped",
+        "prepared",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("revisions", "with_short_wal", "newest"),
+    [
+        ({"a": 7, "b": 9}, (), "a"),  # b may have entries that were never committed
+        ({"a": 7, "b": 9}, ("b",), "b"),
+        ({"a": 7, "b": 7}, ("b",), "a"),
+        ({"a": 7, "b": 6, "c": 8}, ("a", "c"), "c"),
+    ],
+)
+def test_newest_survivor(
+    revisions: dict[str, int], with_short_wal: Sequence[str], newest: str
+) -> None:
+    assert recover.newest_survivor(revisions, with_short_wal) == newest
+
+
+def test_a_half_done_swap_counts_more_than_a_recovery_that_had_not_begun_its_own() -> (
+    None
+):
+    """Undoing only the recovery would let etcd start on the host whose data is half
+    swapped."""
+    restores = {
+        "etcd01": RestoreState(blocked_by="recover"),
+        "etcd02": RestoreState(swapped=("ID",), blocked_by="ID"),
+    }
+    assert OldCluster(with_restores(three(serving), restores)).unfinished == "ID"
+    del restores["etcd02"]
+    assert OldCluster(with_restores(three(serving), restores)).unfinished == "recover"

@@ -1,0 +1,542 @@
+"""restore and restore-undo after a restore that was interrupted, without a host."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.errors import HostsFailed, Refused, Unhealthy, UsageError
+from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.execution import executor, restored_snapshot
+from etcdops.recovery.execution.restored_snapshot import snapshot_at
+from etcdops.recovery.plan.recovery_target import AtRevision
+from etcdops.recovery.replay.by_etcd import SavedData
+from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots.stored import Backup, Latest
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.hosts.facts import HostFacts, PathFact
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.restore import restore, swap_data
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.swap_data import DataSwap
+from tests.unit import snapshots
+from tests.unit.build import NAMES, config, serving, status, three, view, with_restores
+from tests.unit.fleet import Answering
+from tests.unit.logs_on_hosts import set_members
+from tests.unit.stored_log import catalog
+from tests.unit.tasks.restore.failing_hosts import Fleet
+from tests.unit.tasks.restore.no_applications import NoApplications
+
+USUAL: dict[str, Any] = {"at": None, "revision": None, "raw": False, "of_cluster": ""}
+SHA = "0badcafe"
+ID = f"20261128T160450Z-{SHA}"
+
+
+class Started(Exception):
+    """A new restore has begun."""
+
+
+@pytest.fixture
+def output() -> list[str]:
+    return []
+
+
+@pytest.fixture
+def run(output: list[str]) -> Run:
+    ui: Any = SimpleNamespace(
+        step=lambda text: None,
+        line=output.append,
+        result=output.append,
+        warn=output.append,
+    )
+    run = Run(Path("config.yaml"), ui, yes=True)
+    run.config = config()
+    return run
+
+
+@pytest.fixture
+def restore_again(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> Callable[..., None]:
+    """Run restore on hosts in these states; ``sha``: of the snapshot; ``unhealthy``:
+    why the members do not serve."""
+
+    def restore_again(
+        restores: Mapping[str, RestoreState],
+        facts: Mapping[str, HostFacts] | None = None,
+        sha: str = SHA,
+        unhealthy: str = "",
+        passes_check: bool = False,
+        which: str = "latest",
+    ) -> None:
+        source = Snapshot("asked", Path(), SimpleNamespace(sha256=sha), None)
+
+        def wait_for_quorum(run: Run, names: Sequence[str]) -> None:
+            if unhealthy:
+                raise Unhealthy(unhealthy)
+
+        def check(*_: object) -> None:
+            if not passes_check:
+                raise Started
+
+        def set_old_data_aside(run: Run, id_: str, names: Sequence[str]) -> None:
+            output.append(f"{id_} set aside on {names}")
+
+        monkeypatch.setattr(
+            restore.hosts_with_old_data,
+            "read",
+            lambda run: OldCluster(with_restores(facts or three(serving), restores)),
+        )
+        monkeypatch.setattr(swap_data, "set_old_data_aside", set_old_data_aside)
+        backups = SimpleNamespace(
+            run=run,
+            manifests=[],
+            on_hosts={},
+            work=Path(),
+            find=lambda stored: source,
+        )
+        monkeypatch.setattr(restore, "latest_in_store", lambda *_: source)
+        monkeypatch.setattr(restore, "without_wal", lambda *_: source)
+        monkeypatch.setattr(restore, "begin_timeline", lambda *_: None)
+        stored = SimpleNamespace(stored=catalog())
+        monkeypatch.setattr(restore.Executor, "of_store", lambda _: stored)
+        monkeypatch.setattr(
+            restore.find, "open_backups", lambda run, id_: nullcontext(backups)
+        )
+        monkeypatch.setattr(restore.restore_refusals, "check", check)
+        monkeypatch.setattr(restore.Handover, "plan", NoApplications)
+        monkeypatch.setattr(swap_data, "wait_for_quorum", wait_for_quorum)
+        restore.restore(run, which, **USUAL)
+
+    return restore_again
+
+
+SWAPPED = RestoreState(swapped=(ID,))
+SEALED = RestoreState(swapped=(ID,), sealed=(ID,))
+BLOCKED = RestoreState(swapped=(ID,), blocked_by=ID)
+FINISHED = [
+    f"{ID} set aside on {list(NAMES)}",
+    f"restore {ID} was interrupted in its last step, and is complete now",
+]
+SUCCEEDED = {
+    "sealed": dict.fromkeys(NAMES, SEALED),
+    "sealed on one": {**dict.fromkeys(NAMES, SWAPPED), "etcd01": SEALED},
+    "recorded": dict.fromkeys(NAMES, SWAPPED),
+}
+HAS_COMMITTED = {
+    **dict.fromkeys(NAMES, SEALED),
+    "etcd01": RestoreState(set_aside=(ID,)),
+}
+
+
+@pytest.mark.parametrize("case", SUCCEEDED)
+def test_restore_that_had_succeeded_is_finished(
+    restore_again: Callable[..., None], output: list[str], case: str
+) -> None:
+    restore_again(SUCCEEDED[case])
+    assert output == [*FINISHED, restore.afterwards.NOT_DONE]
+
+
+def test_latest_warns_of_a_newer_backup_on_a_host(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stored, same, newer = (snapshots.manifest(revision=one) for one in (7, 7, 9))
+    latest = SimpleNamespace(manifest=stored)
+    monkeypatch.setattr(restore, "latest_in_store", lambda *_: latest)
+    backups: Any = SimpleNamespace(run=run, on_hosts={"etcd01": [same]})
+    restore._latest_backup(backups, Latest())
+    assert output == []
+    backups.on_hosts["etcd02"] = [newer]
+    restore._latest_backup(backups, Latest())
+    (warning,) = output
+    assert warning.endswith(f"newer backup than the store; inv restore {newer.name}")
+
+
+def test_a_file_called_like_a_member_is_a_snapshot(
+    restore_again: Callable[..., None], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("etcd01").touch()
+    with pytest.raises(Started):
+        restore_again({}, which="etcd01")
+
+
+def test_member_that_another_restore_keeps_down_is_not_restored(
+    restore_again: Callable[..., None], output: list[str]
+) -> None:
+    with pytest.raises(Refused, match=f"restore {ID} was interrupted") as caught:
+        restore_again({"etcd02": BLOCKED}, which="etcd02")
+    assert caught.value.hint.startswith("inv restore-undo")
+    assert output == []
+
+
+@pytest.mark.parametrize("case", SUCCEEDED)
+def test_another_snapshot_is_only_restored_by_the_next_command(
+    restore_again: Callable[..., None], output: list[str], case: str
+) -> None:
+    """For example 'latest', after a backup of the restored cluster."""
+    with pytest.raises(Refused, match="asked is another snapshot") as caught:
+        restore_again(SUCCEEDED[case], sha="ffffffff")
+    assert output == FINISHED
+    assert caught.value.hint.startswith("to restore it, run the same command again")
+
+
+def test_slow_member_does_not_start_a_second_restore(
+    restore_again: Callable[..., None], output: list[str]
+) -> None:
+    with pytest.raises(Unhealthy, match="etcd03: starts"):
+        restore_again(HAS_COMMITTED, unhealthy="etcd03: starts")
+    assert output == [FINISHED[0].replace("'etcd01', ", ""), FINISHED[1]]
+
+
+def test_recorded_restore_is_kept_if_a_member_is_slow(
+    restore_again: Callable[..., None], output: list[str]
+) -> None:
+    with pytest.raises(Unhealthy, match="etcd03: starts") as caught:
+        restore_again(SUCCEEDED["recorded"], unhealthy="etcd03: starts")
+    assert output == []
+    assert (
+        f"run this again to complete restore {ID}; or inv restore-undo"
+        in caught.value.hint
+    )
+
+
+NOT_SUCCEEDED = {
+    "one was not recorded": ({}, serving("etcd02", identity={})),
+    "one is kept from starting": ({"etcd02": BLOCKED}, serving("etcd02")),
+    "one has its old data back": ({"etcd02": RestoreState()}, serving("etcd02")),
+    "nothing was interrupted": (
+        dict.fromkeys(NAMES, RestoreState()),
+        serving("etcd02"),
+    ),
+}
+
+
+@pytest.mark.parametrize("case", NOT_SUCCEEDED)
+def test_restore_that_had_not_succeeded_starts_over(
+    restore_again: Callable[..., None], output: list[str], case: str
+) -> None:
+    restores, fact = NOT_SUCCEEDED[case]
+    with pytest.raises(Started):
+        restore_again(
+            {**dict.fromkeys(NAMES, SWAPPED), **restores}, three(serving, fact)
+        )
+    assert output == []
+
+
+@pytest.mark.parametrize(
+    ("at", "revision"),
+    [("half past two", None), ("", None), (None, "x"), ("14:31", "4711")],
+)
+def test_a_mistyped_moment_is_refused_before_a_host_is_asked(
+    run: Run, at: str | None, revision: str | None
+) -> None:
+    run._fleet = None
+    with pytest.raises(UsageError, match=r"--at|--revision"):
+        restore.restore(run, None, **USUAL | {"at": at, "revision": revision})
+
+
+def test_a_time_is_in_the_future_only_by_the_clocks_of_the_hosts(run: Run) -> None:
+    """This machine may be hours behind."""
+    run._fleet = Answering({})
+    with pytest.raises(UsageError, match="in the future"):
+        restore.restore(run, None, **USUAL | {"at": "2999-01-01 14:31"})
+
+
+def test_ten_minutes_ago_is_another_time_when_it_is_typed_again(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """By now it may be after the mistake."""
+    run._fleet = Answering({})
+    old = OldCluster(with_restores(three(serving), dict.fromkeys(NAMES, BLOCKED)))
+    monkeypatch.setattr(restore.hosts_with_old_data, "read", lambda run: old)
+    with pytest.raises(UsageError, match="--at=10m means a later time now"):
+        restore.restore(run, None, **USUAL | {"at": "10m"})
+
+
+def test_dry_run_finishes_nothing(
+    run: Run, restore_again: Callable[..., None], output: list[str]
+) -> None:
+    run.dry_run = True
+    restore_again(SUCCEEDED["sealed"])
+    assert "\n".join(output).splitlines() == [
+        f"{name}  set aside the old data that restore {ID} replaced" for name in NAMES
+    ]
+
+
+# restore-undo
+
+
+@pytest.fixture
+def undo(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> Callable[..., None]:
+    """Run restore-undo where these hosts fail."""
+
+    def undo(*broken: str) -> None:
+        def start_members(
+            run: Run, verbs: Mapping[str, str], with_data: Sequence[str]
+        ) -> None:
+            output.append(f"started {list(verbs)}")
+
+        run._fleet = Fleet(*broken)  # type: ignore[assignment]
+        restores = dict.fromkeys(NAMES, SWAPPED)
+        monkeypatch.setattr(
+            restore.hosts_with_old_data,
+            "read",
+            lambda run: OldCluster(with_restores(three(serving), restores)),
+        )
+        monkeypatch.setattr(
+            swap_data.on_host,
+            "step",
+            lambda host, name, id_: output.append(f"{host.name} {name}"),
+        )
+        monkeypatch.setattr(restore, "read_facts", lambda host: serving(host.name))
+        monkeypatch.setattr(swap_data, "start_members", start_members)
+        monkeypatch.setattr(
+            swap_data,
+            "wait_for_quorum",
+            lambda run, names: output.append(f"healthy {names}"),
+        )
+        restore.undo(run)
+
+    return undo
+
+
+def test_undo_puts_the_old_data_back_and_starts_its_members(
+    undo: Callable[..., None], output: list[str]
+) -> None:
+    undo()
+    names = list(NAMES)
+    assert output[3:] == [
+        f"started {names}",
+        f"healthy {names}",
+        "the old data is back: 3 members healthy",
+    ]
+
+
+def test_undo_starts_the_other_members_if_a_host_fails(
+    undo: Callable[..., None], output: list[str]
+) -> None:
+    with pytest.raises(HostsFailed) as caught:
+        undo("etcd03")
+    others = ["etcd01", "etcd02"]
+    assert output == [
+        "etcd01 undo",
+        "etcd02 undo",
+        f"started {others}",
+        f"healthy {others}",
+    ]
+    assert [str(error) for error in caught.value.reasons] == [
+        "etcd03: No space left on device"
+    ]
+    assert caught.value.hint.startswith(
+        "etcd01, etcd02: the old data is back, and etcd was started; correct the error,"
+        " then run inv restore-undo"
+    )
+
+
+@pytest.mark.parametrize("state", [RestoreState(), BLOCKED])
+def test_message_if_a_restore_fails_before_the_cluster_is_stopped(
+    run: Run,
+    restore_again: Callable[..., None],
+    output: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    state: RestoreState,
+) -> None:
+    def plan(*_: object) -> DataSwap:
+        nothing: Any = None
+        with DataSwap(run, nothing, nothing, ID, "", 0, {}).discard_on_error():
+            raise Started
+
+    run._fleet = Fleet()  # type: ignore[assignment]
+    monkeypatch.setattr(Run, "reconnect", lambda run: None)
+    monkeypatch.setattr(swap_data.on_host, "step", lambda *_: None)
+    monkeypatch.setattr(restore, "_show", lambda *_: None)
+    monkeypatch.setattr(restore, "_undo", lambda run, id_: ([], None))
+    monkeypatch.setattr(restore.certificates, "issue", lambda *_, **__: None)
+    monkeypatch.setattr(restore, "_changes", lambda *_: [])
+    monkeypatch.setattr(restore.DataSwap, "plan", plan)
+    with pytest.raises(Started):
+        restore_again(dict.fromkeys(NAMES, state), passes_check=True)
+    assert output == ["the new files are deleted again; nothing was restored"]
+
+
+@pytest.mark.parametrize(
+    ("states", "saved"),
+    [
+        ((SWAPPED, SWAPPED, SWAPPED), True),
+        # killed when two hosts may start again, which then boot
+        ((SWAPPED, SWAPPED, BLOCKED), True),
+        ((BLOCKED, BLOCKED, BLOCKED), False),
+        # killed while the members were being stopped
+        ((BLOCKED, RestoreState(), RestoreState()), False),
+    ],
+)
+def test_what_may_have_been_served_is_saved_before_it_is_undone(
+    run: Run,
+    output: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    states: Sequence[RestoreState],
+    saved: bool,
+) -> None:
+    old = OldCluster(
+        with_restores(three(serving), dict(zip(NAMES, states, strict=True)))
+    )
+    nothing: Any = None
+    monkeypatch.setattr(
+        restore, "save_last_snapshot", lambda *_: output.append("saved")
+    )
+    monkeypatch.setattr(restore, "_undo", lambda run, id_: ([], None))
+    restore._undo_before_restore(Backups(run, nothing, Path()), old)
+    assert output == (["saved"] if saved else [])
+
+
+def test_pki_folder_is_checked_again_after_the_question(
+    run: Run,
+    restore_again: Callable[..., None],
+    output: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Somebody may have put another one there meanwhile, and new certificates would cut
+    all clients off."""
+    other = Refused(
+        "ca.pem does not contain the CA in pki.dir", kind="pki-of-other-cluster"
+    )
+    monkeypatch.setattr(restore, "_show", lambda *_: None)
+    monkeypatch.setattr(
+        restore.restore_refusals, "data_cannot_be_replaced", lambda *_: [other]
+    )
+    monkeypatch.setattr(restore, "_changes", lambda *_: [])
+    monkeypatch.setattr(
+        restore.certificates, "issue", lambda *_, **__: output.append("issued")
+    )
+    with pytest.raises(Refused) as caught:
+        restore_again(dict.fromkeys(NAMES, RestoreState()), passes_check=True)
+    assert list(caught.value.reasons) == [other]
+    assert output == []
+
+
+NAME = snapshots.NAMES[-1]
+NOW = 1_795_381_801_482_113  # a revision after a restore
+
+
+@pytest.fixture
+def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
+    """The name of the backup that is chosen for a revision; '' for the running
+    cluster."""
+
+    def choose(
+        wanted: int, present: int, *backups: tuple[str, int], raw: bool = False
+    ) -> tuple[str, Snapshot]:
+        manifests = [
+            # rescues, so that no log is tried
+            snapshots.manifest(
+                cluster="etcd-cluster",
+                cluster_id=id_,
+                revision=revision,
+                purpose="rescue",
+            )
+            for id_, revision in backups
+        ]
+        path = snapshots.put(tmp_path / "source.db", snapshots.content(NAME))
+        source = Snapshot("source", path, verify_snapshot(path, raw=raw), None)
+        asked = [""]
+
+        def find(backups: Backups, stored: Backup) -> Snapshot:
+            asked[0] = stored.word
+            return source
+
+        def take(run: Run, views: object, target: Path) -> Manifest:
+            snapshots.put(target, path.read_bytes())
+            return snapshots.manifest()
+
+        def rewind(sites: object, later: Snapshot, revision: int) -> object:
+            info = replace(snapshots.info(NAME), revision=revision)
+            return SavedData(path, info, 1, "3.6.16"), 0
+
+        monkeypatch.setattr(restored_snapshot, "rewind", rewind)
+        monkeypatch.setattr(Backups, "find", find)
+        monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
+        answer = view(status=status(cluster_id=0xB, revision=present))
+        set_members(monkeypatch, *[answer] * bool(present))
+        run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
+        run.config = config()
+        store: Any = SimpleNamespace(
+            manifests=lambda: manifests,
+            add=lambda _, added, __: added,
+            where="store",
+            files=lambda folder: {},
+            damaged=[],
+            archived={},
+        )
+        (tmp_path / "work").mkdir()
+        chosen = Backups(run, store, tmp_path / "work", "b")
+        moment = AtRevision(wanted, Backup("source") if raw else None)
+        snapshot = snapshot_at(chosen, moment)
+        return asked[0], snapshot
+
+    return choose
+
+
+def test_a_raw_database_stays_one(chosen: Any) -> None:
+    """Some damage cannot be found in it, and the user is told so."""
+    assert chosen(5, 99, raw=True)[1].info.raw
+
+
+# the revision of the running cluster b, the backups, and the one that is chosen
+CASES = {
+    "the first after it": (99, [("b", 60), ("b", 40)], 40),
+    "only in the running cluster": (99, [("b", 4)], None),
+    "from before a restore": (NOW + 9, [("b", NOW + 5), ("a", 50)], 50),
+    "of a cluster that was built anew since": (99, [("a", 50)], None),
+    "of a cluster that was built anew since, and is not that far": (4, [("a", 50)], 50),
+    "no member runs": (0, [("a", 50)], 50),
+}
+
+
+@pytest.mark.parametrize(("present", "backups", "expected"), CASES.values(), ids=CASES)
+def test_the_backup_that_has_a_revision(
+    chosen: Any, present: int, backups: list[tuple[str, int]], expected: int | None
+) -> None:
+    name, snapshot = chosen(5, present, *backups)
+    assert name.endswith(f"-r{expected}-rescue" if expected else "")
+    assert bool(name) == bool(expected)
+    assert snapshot.info.revision == 5
+
+
+def test_a_revision_of_an_earlier_cluster_is_not_chosen_silently(
+    chosen: Any, capsys: Any
+) -> None:
+    chosen(5, 4, ("a", 50))
+    assert (
+        "warning: that is on timeline a, which is not the present"
+        in capsys.readouterr().err
+    )
+
+
+def test_without_a_log_the_users_are_said_to_stay(chosen: Any, capsys: Any) -> None:
+    chosen(5, 99)
+    said = capsys.readouterr().err
+    assert "warning: only the keys go back; users, roles" in said
+    assert "-rescue.db in store" in said  # before the cluster drops that history
+
+
+def test_plan_is_the_same_each_time(run: Run, tmp_path: Path) -> None:
+    """A dry run prints what the restore then does, and that has a random token."""
+    run.config = config(tls=False)
+    path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
+    snapshot = Snapshot("a", path, verify_snapshot(path), None)
+    conf = {paths.CONF: PathFact("file", 0o640, "root:etcd")}
+    old = OldCluster(three(lambda name: serving(name, paths=conf)))
+    lines = restore._changes(run, old, snapshot)
+    assert any("a new one" in line for line in lines), lines
+    assert lines == restore._changes(run, old, snapshot)

@@ -1,0 +1,456 @@
+"""restore-keys: which keys it writes, in which groups, and what it leaves."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from etcdops.errors import OpsError, UsageError
+from etcdops.formats.etcd.key_format import KeyValue, unchanged_since
+from etcdops.formats.etcd_files.read_keys import count_keys, read_changes
+from etcdops.recovery.execution import executor
+from etcdops.recovery.plan.member_wal import TIMES
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.remote.cluster.key_client import BATCH
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.keys.past import past_keys
+from etcdops.tasks.keys.past.past_keys import newest, read_document
+from etcdops.tasks.restore import restore_keys
+from etcdops.tasks.restore.write_keys import BATCH_SIZE, batches, compare
+from tests.unit import snapshots
+from tests.unit.build import status, view
+from tests.unit.fleet import Answering, Fleet, ended, run_of
+from tests.unit.logs_on_hosts import set_members
+
+
+def at(key: str, value: str, revision: int = 1, lease: int = 0) -> KeyValue:
+    return KeyValue(key.encode(), value.encode(), revision, lease)
+
+
+def deleted(key: str) -> KeyValue:
+    return KeyValue(key.encode(), b"", 1, version=0)
+
+
+def test_compare() -> None:
+    old = {
+        pair.key: pair
+        for pair in (at("/a", "1"), at("/b", "2"), at("/c", "3"), at("/d", "4"))
+    }
+    comparison = compare(
+        old.values(), [at("/b", "2", 9), at("/c", "new", 8), at("/x", "only now")]
+    )
+    assert comparison.missing == [
+        old[b"/a"]._replace(changed=0),
+        old[b"/d"]._replace(changed=0),
+    ]
+    assert comparison.changed == [old[b"/c"]._replace(changed=8)]
+    assert comparison.same == 1
+
+
+def test_a_key_keeps_the_lease_that_it_has_now() -> None:
+    """The old value would be written without one, and stay for ever."""
+    comparison = compare([at("/owner", "nobody")], [at("/owner", "node7", 9, lease=7)])
+    assert (comparison.changed, comparison.leased) == ([], 1)
+
+
+def test_newest_forgets_deleted_keys() -> None:
+    history = [
+        at("/a", "1"),
+        at("/b", "1"),
+        deleted("/a"),
+        at("/b", "2"),
+        deleted("/x"),
+    ]
+    assert newest(history) == {b"/b": at("/b", "2")}
+
+
+def test_too_many_keys_for_the_memory_are_refused(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(past_keys, "MAX_SIZE", 20)
+    again = [at("/a", "0123456789")] * 5
+    assert len(newest(again)) == 1
+    with pytest.raises(UsageError, match="these keys and their values have more than"):
+        newest([*again, at("/b", "0123456789")])
+
+
+@pytest.mark.parametrize("name", snapshots.NAMES)
+def test_keys_of_a_snapshot(name: str, tmp_path: Path) -> None:
+    path = snapshots.put(tmp_path / "a.db", snapshots.content(name))
+    assert (
+        len(newest(read_changes(path)))
+        == count_keys(path)
+        == snapshots.said(name)["keys"]
+    )
+
+
+@given(st.lists(st.integers(0, 2 * BATCH_SIZE), max_size=2 * BATCH + 5))
+def test_batches_fit_into_a_transaction(sizes: list[int]) -> None:
+    wanted = [KeyValue(b"k", memoryview(bytes(size)), 0) for size in sizes]  # type: ignore[arg-type]
+    parts = list(batches([wanted[:3], wanted[3:]]))
+    assert [change for batch in parts for change in batch] == wanted
+    for batch in parts:
+        assert 1 <= len(batch) <= BATCH
+        assert (
+            len(batch) == 1
+            or sum(1 + len(change.value) for change in batch) <= BATCH_SIZE
+        )
+
+
+def test_a_group_stays_in_one_transaction() -> None:
+    group = [at("/owner", ""), at("/password", ""), at("/claim", "")]
+    assert [len(batch) for batch in batches([group] * 40)] == [99, 21]
+
+
+class Cluster:
+    """Stands for the keys of a cluster; ``meanwhile`` change before anything is
+    written."""
+
+    def __init__(
+        self,
+        *keys: KeyValue,
+        meanwhile: Iterable[KeyValue] = (),
+        before: Sequence[KeyValue] = (),
+    ) -> None:
+        self.keys = {pair.key: pair for pair in keys}
+        self._before = before
+        self._meanwhile = meanwhile
+        self.requests = 0
+
+    def cluster_id(self) -> str:
+        return ""
+
+    def read(self, first: bytes, end: bytes, revision: int = 0) -> list[KeyValue]:
+        if revision and self._before:
+            return [*self._before]
+        return [pair for key, pair in sorted(self.keys.items()) if first <= key < end]
+
+    def read_each(self, keys: Sequence[bytes]) -> list[KeyValue]:
+        return [self.keys[key] for key in keys if key in self.keys]
+
+    def send_all(
+        self, requests: Sequence[str], conditions: Sequence[str]
+    ) -> list[dict[str, Any]]:
+        self.keys |= {pair.key: pair for pair in self._meanwhile}
+        self.requests += 1
+        present = {key: pair.changed for key, pair in self.keys.items()}
+        words = [request.split('"') for request in requests]
+        names = [word[1].encode() for word in words]
+        if list(conditions) != [
+            unchanged_since(present.get(name, 0), name) for name in names
+        ]:
+            return []
+        self.keys |= {
+            name: KeyValue(name, word[3].encode(), 100)
+            for name, word in zip(names, words, strict=True)
+        }
+        return [{} for _ in requests]
+
+
+def call(
+    run: Run, prefix: str = "/", snapshot: str | None = None, **given: Any
+) -> None:
+    flags = {
+        "at": None,
+        "revision": None,
+        "to": None,
+        "exact": False,
+        "overwrite": False,
+        "in_hex": False,
+    }
+    restore_keys.restore_keys(run, prefix, snapshot, **flags | given)
+
+
+def restore(
+    monkeypatch: pytest.MonkeyPatch,
+    cluster: Cluster,
+    old: Sequence[KeyValue],
+    **given: Any,
+) -> None:
+    monkeypatch.setattr(restore_keys, "KeyClient", lambda run: cluster)
+    monkeypatch.setattr(restore_keys, "last_revision_with", lambda *words: 7)
+    monkeypatch.setattr(
+        restore_keys,
+        "read_backup",
+        lambda run, id_, source, prefix: (
+            "latest",
+            newest(old),
+            restore_keys.ELSEWHERE,
+        ),
+    )
+    run = run_of(Fleet(ended("")))
+    run.yes = True
+    call(run, **given)
+
+
+def test_only_missing_keys_are_written(
+    monkeypatch: pytest.MonkeyPatch, capsys: Any
+) -> None:
+    cluster = Cluster(at("/b", "new", 9), at("/c", "3", 3), at("/z", "z", 10))
+    old = [
+        at("/a", "1"),
+        at("/b", "2"),
+        at("/c", "3"),
+        at("/leader", "me", 5, lease=77),
+    ]
+    restore(monkeypatch, cluster, old)
+    said = capsys.readouterr()
+    assert said.out == "1 key restored\n"
+    assert (
+        "latest has 4 keys: 1 missing now, 1 with another value now, 1 the same, 1 with"
+        " a lease" in said.err
+    )
+    assert "--overwrite writes that of " in said.err
+    assert {key: pair.value for key, pair in cluster.keys.items()} == {
+        b"/a": b"1",
+        b"/b": b"new",
+        b"/c": b"3",
+        b"/z": b"z",
+    }
+    restore(monkeypatch, cluster, old, overwrite=True)
+    assert (cluster.keys[b"/b"].value, cluster.requests) == (b"2", 2)
+    restore(monkeypatch, cluster, old, overwrite=True)
+    assert cluster.requests == 2
+    said = capsys.readouterr()
+    assert said.out == "1 key restored\nnothing to do\n"
+    assert (
+        "if keys are missing, they were deleted before that; to take them from"
+        " elsewhere: --snapshot" in said.err
+    )
+
+
+def test_keys_are_as_they_were_right_before_they_were_deleted(
+    monkeypatch: pytest.MonkeyPatch, capsys: Any
+) -> None:
+    """Not as in the backup, which is older."""
+    before = [at("/new", "5", 6), at("/price", "99", 5)]
+    cluster = Cluster(before=before)
+    restore(monkeypatch, cluster, [at("/price", "10")])
+    said = capsys.readouterr()
+    assert "revision 7 (right before they were deleted) has 2 keys" in said.err
+    assert {key: pair.value for key, pair in cluster.keys.items()} == {
+        b"/new": b"5",
+        b"/price": b"99",
+    }
+
+
+def test_ten_minutes_ago_is_a_time_of_the_hosts(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """This machine is two hours behind."""
+    wanted: list[Any] = []
+    run = run_of(Fleet(ended("")))
+    monkeypatch.setattr(
+        run.fleet, "try_all", lambda *_: run._clock.compare("etcd01", 7200)
+    )
+    monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
+    monkeypatch.setattr(
+        restore_keys,
+        "read_backup",
+        lambda *words: wanted.append(words[2].time) or ("", {}, ""),
+    )
+    with pytest.raises(OpsError, match="has no key"):
+        call(run, at="10m")
+    ahead = wanted[0] - datetime.now(UTC)
+    assert timedelta(minutes=109) < ahead < timedelta(minutes=111)
+
+
+def test_keys_beside_the_present_ones(
+    monkeypatch: pytest.MonkeyPatch, capsys: Any
+) -> None:
+    cluster = Cluster(at("/a", "new", 9), at("/old/b", "mine", 8))
+    restore(monkeypatch, cluster, [at("/a", "1"), at("/b", "2")], to="/old/")
+    assert {key: pair.value for key, pair in cluster.keys.items()} == {
+        b"/a": b"new",
+        b"/old/a": b"1",
+        b"/old/b": b"mine",
+    }
+
+
+@pytest.mark.parametrize(
+    ("moment", "values"),
+    [
+        ({"revision": "34"}, {b"/pod-29": b"129", b"/pod-30": b"130"}),
+        ({"revision": "35"}, {b"/pod-29": b"129", b"/pod-30": b"changed"}),
+        ({"at": "2026-11-22 20:00 UTC"}, {b"/pod-30": b"changed"}),
+    ],
+)
+def test_earlier_moment_of_a_backup(
+    moment: dict[str, str],
+    values: dict[bytes, bytes],
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+) -> None:
+    path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
+    path.with_suffix(".json").write_bytes(snapshots.manifest(path.read_bytes()).dump())
+    cluster = Cluster()
+    monkeypatch.setattr(restore_keys, "KeyClient", lambda run: cluster)
+    run = run_of(Answering({}))
+    set_members(monkeypatch)
+    run.config, run.yes = snapshots.config(tmp_path), True
+    call(run, "/registry/pods/default/", str(path), to="/", **moment)
+    newest = {
+        name: pair.value.lstrip(b"0")
+        for name, pair in cluster.keys.items()
+        if name > b"/pod-28"
+    }
+    assert newest == values
+
+
+def test_a_time_needs_no_name_of_a_backup(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: Any
+) -> None:
+    monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
+    run = run_of(Answering({}))
+    run.config, run.dry_run = snapshots.config(tmp_path, dir=str(tmp_path)), True
+    set_members(monkeypatch)
+    for days in (1, 2, 3):
+        data = snapshots.content("3.6.16")
+        manifest = snapshots.manifest(data, age=timedelta(days=days), cluster_id="b")
+        snapshots.put(tmp_path / manifest.file, data)
+        snapshots.put(tmp_path / f"{manifest.name}.json", manifest.dump())
+    call(run, at="2026-11-20 20:00 UTC")
+    assert "Z-r36 at revision 36" in capsys.readouterr().err
+
+    def take(run: object, views: object, target: Path) -> Manifest:
+        return snapshots.manifest(snapshots.put(target, data).read_bytes())
+
+    monkeypatch.setattr(executor.create, "snapshot_as_it_is", take)
+    for backup in tmp_path.glob("prod-*"):
+        backup.unlink()
+    times = [("b", "2026-11-21T20:00:30Z 35\n2026-11-21T20:02:00Z 36")]
+    member = view(status=status(cluster_id=0xB, revision=36), probed={TIMES: times})
+    set_members(monkeypatch, member)
+    call(run, at="2026-11-21 20:01 UTC")
+    assert "the running cluster at revision 35 " in capsys.readouterr().err
+
+
+def test_keys_that_change_in_the_meantime_are_kept(
+    monkeypatch: pytest.MonkeyPatch, capsys: Any
+) -> None:
+    cluster = Cluster(meanwhile=[at("/5", "an application's", 50)])
+    with pytest.raises(OpsError, match="not complete: 9 keys written") as raised:
+        restore(monkeypatch, cluster, [at(f"/{number}", "old") for number in range(10)])
+    assert not capsys.readouterr().out
+    (reason,) = raised.value.reasons
+    assert reason.message == "1 key changed in the meantime: kept; the first is /5"
+    assert [pair.value for pair in cluster.keys.values()].count(b"old") == 9
+    assert cluster.keys[b"/5"].value == b"an application's"
+
+
+def test_a_backup_without_such_keys_is_an_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with pytest.raises(
+        OpsError, match="latest has no key that begins with /"
+    ) as caught:
+        restore(monkeypatch, Cluster(), [])
+    assert "inv snapshot.list" in caught.value.hint
+    assert "inv snapshot.changes" in caught.value.hint
+
+
+def test_the_command_for_what_was_deleted_before_the_backup(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
+    monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
+    run = run_of(Fleet(ended("")))
+    run.config = snapshots.config(tmp_path)
+    with pytest.raises(OpsError, match="has no key that begins with") as caught:
+        call(run, "/registry/pods/default/pod-29", str(path))
+    assert caught.value.hint.endswith(
+        "inv restore-keys /registry/pods/default/pod-29"
+        f" --snapshot={path} --revision=35 --exact"
+    )
+
+
+@pytest.mark.parametrize("revision", ["0", "-1", "latest", "4711x", "٣"])
+def test_revision_that_is_none_never_means_the_newest_backup(revision: str) -> None:
+    with pytest.raises(UsageError, match="--revision is the number of a revision"):
+        call(run_of(Fleet(ended(""))), revision=revision)
+
+
+def test_only_the_key_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = Cluster(at("/a/1", "bad", 7), at("/a/10", "new", 8))
+    old = [at("/a/1", "1"), at("/a/10", "10")]
+    restore(monkeypatch, cluster, old, prefix="/a/1", exact=True, overwrite=True)
+    assert {key: pair.value for key, pair in cluster.keys.items()} == {
+        b"/a/1": b"1",
+        b"/a/10": b"new",
+    }
+    with pytest.raises(OpsError, match=r"has no key /a/$"):
+        restore(monkeypatch, cluster, old, prefix="/a/", exact=True)
+
+
+@pytest.mark.parametrize(
+    ("flag", "message"), {"at": "is a time", "to": "--to is empty"}.items()
+)
+def test_an_empty_flag_is_not_one_that_was_left_out(flag: str, message: str) -> None:
+    """As of a script whose variable is not set: the present keys would be written, and
+    not those beside them."""
+    with pytest.raises(UsageError, match=message):
+        call(run_of(Fleet(ended(""))), **{flag: ""})
+
+
+def test_revision_that_the_cluster_does_not_have() -> None:
+    said = "Error: etcdserver: mvcc: required revision is a future revision"
+    with pytest.raises(UsageError, match="has not reached revision 7 yet"):
+        call(run_of(Fleet(ended(said))), revision="7")
+
+
+def test_keys_from_a_document(tmp_path: Path) -> None:
+    path = tmp_path / "flags.json"
+    path.write_text('[{"key": "/a", "value": "x\u00fc"}, {"key": "/b", "value": ""}]')
+    assert {key: entry.value for key, entry in read_document(path, False).items()} == {
+        b"/a": "x\u00fc".encode(),
+        b"/b": b"",
+    }
+    path.write_text('[{"key": "/leader", "value": "x", "lease": true}]')
+    assert read_document(path, False)[b"/leader"].lease
+    path.write_text('[{"key": "2f61", "value": "ff00"}]')
+    assert read_document(path, True)[b"/a"].value == b"\xff\x00"
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ('{"key": 1}', "is not what inv get"),
+        ("[1]", "is not what inv get"),
+        ('[{"key": "/a", "value": 5}]', "is not what inv get"),
+        ('[{"key": "/a", "value": "\udcfc"}]', "is not what inv get"),
+        ("key: x", "is not what inv get"),
+        (r'[{"key": "/a", "value": "\\xff"}]', "bytes that are no text"),
+    ],
+)
+def test_a_document_that_cannot_be_restored(
+    tmp_path: Path, text: str, why: str
+) -> None:
+    path = tmp_path / "flags.json"
+    path.write_bytes(text.encode("utf-8", "surrogateescape"))
+    with pytest.raises(UsageError, match=why):
+        read_document(path, False)
+
+
+def test_a_document_has_no_other_moment() -> None:
+    """The values of its own moment would be written."""
+    with pytest.raises(UsageError, match="the keys of one point in time only"):
+        call(run_of(Fleet(ended(""))), snapshot="app.json", revision="5")
+
+
+def test_a_folder_is_answered_with_the_file_in_it(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """inv backup /srv/x has made it, with a file in it."""
+    path = snapshots.put(tmp_path / "a.db", snapshots.content("3.6.16"))
+    monkeypatch.setattr(restore_keys, "KeyClient", lambda run: Cluster())
+    run = run_of(Fleet(ended("")))
+    run.config = snapshots.config(tmp_path)
+    with pytest.raises(UsageError, match="is a folder") as caught:
+        call(run, "/", str(tmp_path))
+    assert caught.value.hint == f"name the file in it, such as {path}"

@@ -1,0 +1,76 @@
+"""What the words of `inv restore` mean."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from etcdops.errors import UsageError
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
+from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.restore.source import OfMember, Source, parse_source
+from tests.unit.build import config
+from tests.unit.fleet import Answering
+
+NOW = datetime(2026, 12, 20, 13, 45, tzinfo=UTC)
+EARLIER = datetime(2026, 12, 20, 13, 35, tzinfo=UTC)
+
+
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Run:
+    """A run in an empty folder."""
+    monkeypatch.chdir(tmp_path)
+    run = Run(Path("config.yaml"), _fleet=Answering({}))
+    run.config = config()
+    monkeypatch.setattr(run, "now", lambda: NOW)
+    return run
+
+
+@pytest.mark.parametrize(
+    ("word", "at", "revision", "source"),
+    [
+        ("/tmp/a.db", None, None, LocalFile("/tmp/a.db", Path("/tmp/a.db"))),
+        ("a.db", None, None, Backup("a.db")),
+        ("latest", None, None, Latest()),
+        ("etcd02", None, None, OfMember("etcd02")),
+        ("10m", None, None, AtTime(EARLIER, None, "10m")),
+        (None, "10m", None, AtTime(EARLIER, None, "10m")),
+        ("latest", "10m", None, AtTime(EARLIER, None, "10m")),
+        (None, None, "7", AtRevision(7)),
+        ("etcd02", None, "7", AtRevision(7, Backup("etcd02"))),
+    ],
+)
+def test_the_six_cases(
+    run: Run, word: str | None, at: str | None, revision: str | None, source: Source
+) -> None:
+    assert parse_source(run, word, at, revision) == source
+
+
+@pytest.mark.parametrize("word", ["a.db", "etcd02", "10m"])
+def test_a_file_of_that_name_comes_first(run: Run, word: str) -> None:
+    Path(word).touch()
+    assert parse_source(run, word, None, None) == LocalFile(word, Path(word))
+
+
+def test_latest_is_never_a_file(run: Run) -> None:
+    Path("latest").touch()
+    assert parse_source(run, "latest", None, None) == Latest()
+
+
+@pytest.mark.parametrize(
+    ("word", "revision", "message"),
+    [
+        ("", None, "'' names no backup"),
+        ("", "7", "'' names no backup"),
+        ("10m", "7", "exclude each other"),
+        ("~nobody-of-this-name/a.db", None, "is not a valid file name"),
+    ],
+)
+def test_words_that_mean_nothing(
+    run: Run, word: str | None, revision: str | None, message: str
+) -> None:
+    with pytest.raises(UsageError, match=message):
+        parse_source(run, word, None, revision)

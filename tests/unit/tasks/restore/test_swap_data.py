@@ -1,0 +1,165 @@
+"""The steps in which the data of a cluster is replaced, without a host."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import HostError, HostsFailed, OpsError
+from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.restore import on_host, swap_data
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.swap_data import DataSwap
+from tests.unit import snapshots
+from tests.unit.build import NAMES, config, serving, status, three, view
+from tests.unit.snapshots import info
+from tests.unit.tasks.restore.failing_hosts import Fleet
+
+ID = "20261128T160450Z-0badcafe"
+
+
+@pytest.fixture
+def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """What is done on the hosts, in order."""
+    calls: list[str] = []
+    monkeypatch.setattr(
+        on_host, "step", lambda host, name, *_: calls.append(f"{name} {host.name}")
+    )
+    return calls
+
+
+@pytest.fixture
+def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
+    """A swap whose new cluster comes up healthy, with another id than the old one."""
+    new = Answers(
+        {name: view(name, status=status(name, cluster_id=0xC2)) for name in NAMES}
+    )
+
+    def start_members(
+        run: Run, verbs: Mapping[str, str], with_data: Sequence[str]
+    ) -> None:
+        calls.append(f"start {','.join(verbs)}")
+
+    ui: Any = SimpleNamespace(
+        step=lambda text: None, line=lambda text: None, warn=lambda text: None
+    )
+    run = Run(Path("config.yaml"), ui)
+    run.config = config()
+    run._fleet = Fleet()  # type: ignore[assignment]
+    monkeypatch.setattr(Run, "reconnect", lambda run: None)
+    monkeypatch.setattr(swap_data, "start_members", start_members)
+    monkeypatch.setattr(swap_data, "wait_for_quorum", lambda run, names: new)
+    monkeypatch.setattr(swap_data.health_gate, "wait_healthy", lambda run, look: new)
+    monkeypatch.setattr(
+        swap_data.compare_data, "ask", lambda host, revision: SimpleNamespace(hash=1)
+    )
+    monkeypatch.setattr(swap_data, "check_restored_data", lambda *_, **__: None)
+    monkeypatch.setattr(swap_data.host_changes, "push", lambda *_: calls.append("push"))
+    monkeypatch.setattr(
+        swap_data.host_changes, "record_joined", lambda *_: calls.append("record")
+    )
+    snapshot = Snapshot("a", Path("a.db"), info(), None)
+    return DataSwap(run, OldCluster(three(serving)), snapshot, ID, "token", 5, {})
+
+
+def on_each(step: str, *names: str) -> list[str]:
+    return [f"{step} {name}" for name in names or NAMES]
+
+
+def test_leader_is_stopped_last_and_the_new_cluster_recorded(
+    swap: DataSwap, calls: list[str]
+) -> None:
+    swap.start_new_cluster()
+    assert calls == [
+        *on_each("halt", "etcd02", "etcd03", "etcd01"),
+        *on_each("swap"),
+        "push",
+        *on_each("release"),
+        f"start {','.join(NAMES)}",
+        "record",
+    ]
+
+
+def test_old_data_is_put_back_if_the_new_cluster_fails(
+    swap: DataSwap, calls: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise HostsFailed([HostError("disk is full", host="etcd02")])
+
+    monkeypatch.setattr(swap_data.host_changes, "push", fail)
+    with pytest.raises(HostsFailed) as caught:
+        swap.start_new_cluster()
+    assert calls[-4:] == [
+        *on_each("undo"),
+        f"start {','.join(sorted(NAMES, key=lambda name: name == 'etcd01'))}",
+    ]
+    assert caught.value.hint == "the old data is back, and the old cluster (c1) serves"
+
+
+def test_members_that_still_run_in_the_old_cluster_are_an_error(swap: DataSwap) -> None:
+    old = three(
+        lambda name: serving(
+            name, view=view(name, status=status(name, cluster_id=0xC2))
+        )
+    )
+    with pytest.raises(
+        OpsError,
+        match=r"nothing was restored: the members still run in the old cluster \(c2\)",
+    ):
+        replace(swap, old=OldCluster(old)).start_new_cluster()
+
+
+def test_every_host_is_sealed_before_the_first_commit(
+    swap: DataSwap, calls: list[str]
+) -> None:
+    with patch("etcdops.tasks.restore.swap_data.begin_timeline"):
+        swap.commit("restore")
+    assert calls == [*on_each("seal"), *on_each("commit")]
+
+
+def test_time_is_that_of_the_hosts_if_the_clock_here_is_wrong(swap: DataSwap) -> None:
+    """The restored cluster begins with it as its revision."""
+    swap.run.config = config(tls=False)
+    for name in NAMES:
+        swap.run._clock.compare(name, 7200.0)
+    new = DataSwap.plan(swap.run, swap.old, swap.snapshot)
+    ahead = new.revision / 1_000_000 - time.time()
+    assert 7190 < ahead < 7201
+
+
+def test_newest_revision_is_that_of_a_backup_or_a_stopped_member(
+    swap: DataSwap, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(
+        on_host, "stored_revision", lambda host: {"etcd02": 90}.get(host.name, 0)
+    )
+    stored = [
+        snapshots.manifest(cluster=name, revision=revision)
+        for name, revision in (("etcd-cluster", 70), ("b", 99))
+    ]
+    assert swap_data.newest_revision(swap.run, stored, []) == 70
+    assert swap_data.newest_revision(swap.run, stored, ["etcd01", "etcd02"]) == 90
+
+
+def test_restore_command(swap: DataSwap) -> None:
+    urls = ",".join(
+        f"etcd0{number}=https://192.0.2.1{number}:2380" for number in (1, 2, 3)
+    )
+    assert swap._restore_command("etcd02") == [
+        "/opt/etcd/3.6.16/etcdutl",
+        "--name=etcd02",
+        f"--initial-cluster={urls}",
+        "--initial-cluster-token=token",
+        "--initial-advertise-peer-urls=https://192.0.2.12:2380",
+        "--bump-revision=5",
+        "--mark-compacted",
+    ]

@@ -1,0 +1,468 @@
+"""What is possible while an alarm is raised: the cluster refuses writes, but it still
+has its quorum."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
+from datetime import UTC, datetime
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import HostError, OpsError, Refused, Unhealthy, Unreachable
+from etcdops.formats.etcd import etcdctl_output, messages
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.recovery.snapshots import create
+from etcdops.recovery.snapshots.find import Backups
+from etcdops.recovery.snapshots.missing_writes import PROBES
+from etcdops.remote.cluster import compare_data, health_gate, host_changes
+from etcdops.remote.cluster.compare_data import MemberData
+from etcdops.remote.hosts.facts import HostFacts
+from etcdops.tasks.backup import backup
+from etcdops.tasks.members import add, member_list, move
+from etcdops.tasks.members.join_state import Entry
+from etcdops.tasks.members.member_list import Survey
+from etcdops.tasks.restore import recover, restore
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.space import defrag
+from tests.unit.build import (
+    NAMES,
+    config,
+    member,
+    serving,
+    status,
+    three,
+    view,
+    with_restores,
+)
+from tests.unit.fleet import Answering
+from tests.unit.probes import asked
+from tests.unit.stored_log import catalog
+
+AWAY = Unreachable("no answer within 10 s", host="etcd03")
+DOWN = View(healthy=False, error=messages.TIMED_OUT)
+
+
+def alarmed(name: str, *kinds: str, old: bool = False) -> View:
+    """A member with these alarms; ``old``: only in its status, as with etcd 3.4."""
+    alarms = status(name, errors=tuple(f"alarm {kind}" for kind in kinds))
+    words = f"Active Alarm(s): {' '.join(kinds)}"
+    return view(
+        name, status=alarms, **({} if old else {"healthy": False, "error": words})
+    )
+
+
+def full(name: str) -> View:
+    return alarmed(name, etcdctl_output.NOSPACE)
+
+
+def corrupt(name: str) -> View:
+    return alarmed(name, etcdctl_output.CORRUPT)
+
+
+def old_corrupt(name: str) -> View:
+    return alarmed(name, etcdctl_output.CORRUPT, old=True)
+
+
+class Fleet(Answering):
+    """Hosts that always give the same answers."""
+
+    def try_all(
+        self,
+        work: Callable[..., Any],
+        names: Sequence[str] | None = None,
+        *_: Any,
+        **__: Any,
+    ) -> Any:
+        forgiving = {
+            health_gate.ask_ignoring_nospace: View.without_nospace,
+            health_gate.ask_ignoring_alarms: View.without_alarms,
+        }
+        return (
+            super().try_all(work, names).map(forgiving.get(work, lambda answer: answer))
+        )
+
+
+def run_of(answers: Mapping[str, Any]) -> Any:
+    """A run on hosts with these answers."""
+    said: list[str] = []
+    ui = SimpleNamespace(
+        step=said.append,
+        line=said.append,
+        line_after=lambda seconds, text: nullcontext(),
+        warn=said.append,
+        said=said,
+    )
+    return SimpleNamespace(
+        names=list(answers),
+        config=config(),
+        fleet=Fleet(answers),
+        ui=ui,
+        timeout=0.0,
+        command="",
+        dry_run=False,
+        announce_look=lambda: None,
+    )
+
+
+def holding(monkeypatch: pytest.MonkeyPatch, **hashes: int | None) -> None:
+    """Set the hash of each member's data: ``e1`` is etcd01."""
+    by_member = {
+        f"etcd0{name[1:]}": MemberData(41, 3, hash_, 5)
+        for name, hash_ in hashes.items()
+    }
+    monkeypatch.setattr(compare_data, "collect", lambda run: (41, Answers(by_member)))
+
+
+SEEN = {
+    "healthy": (view(), True, False),
+    "down": (DOWN, False, False),
+    "no etcd": (View(), False, False),
+    "the quota is full": (full("etcd01"), True, False),
+    "data differs": (corrupt("etcd01"), True, True),
+    "both": (
+        alarmed("etcd01", etcdctl_output.NOSPACE, etcdctl_output.CORRUPT),
+        True,
+        True,
+    ),
+    "data differs, on 3.4": (old_corrupt("etcd01"), True, True),
+    "an old status, and no quorum": (
+        view(healthy=False, status=old_corrupt("etcd01").status),
+        False,
+        True,
+    ),
+}
+
+
+@pytest.mark.parametrize(("seen", "quorum", "differs"), SEEN.values(), ids=SEEN)
+def test_quorum_and_corrupt_are_read_from_the_answer_of_a_member(
+    seen: View, quorum: bool, differs: bool
+) -> None:
+    assert (seen.has_quorum, seen.corrupt) == (quorum, differs)
+
+
+# recover
+
+
+@pytest.mark.parametrize("answer", [view, full, corrupt])
+def test_recover_is_refused_if_a_member_has_a_quorum(
+    answer: Callable[[str], View],
+) -> None:
+    facts = Answers(
+        {
+            "etcd01": AWAY,
+            "etcd02": serving("etcd02", view=answer("etcd02")),
+            "etcd03": AWAY,
+        }
+    )
+    hosts = recover.OldCluster(facts)
+    (finding,) = recover.quorum_not_lost(run_of(dict.fromkeys(NAMES)), hosts)
+    assert finding.message == "etcd02 can commit: the cluster has its quorum"
+    facts["etcd02"] = serving("etcd02", view=DOWN)
+    assert not [*recover.quorum_not_lost(run_of(dict.fromkeys(NAMES)), hosts)]
+
+
+def test_recover_is_refused_if_members_run_in_different_clusters() -> None:
+    facts = three(
+        serving,
+        serving(
+            "etcd02",
+            view=view("etcd02", status=status("etcd02", cluster_id=0xBAD)),
+            conf={"ETCD_INITIAL_CLUSTER_TOKEN": "another"},
+        ),
+    )
+    (finding,) = recover.quorum_not_lost(
+        run_of(dict.fromkeys(NAMES)), recover.OldCluster(facts)
+    )
+    assert (
+        finding.message
+        == "the members run in different clusters (etcd01: c1, etcd02: bad, etcd03: c1)"
+    )
+
+
+@pytest.mark.parametrize("answer", [view, full, corrupt])
+def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
+    answer: Callable[[str], View], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    facts = three(lambda name: serving(name, view=answer(name)))
+    done: list[str] = []
+    part: Any = run_of({name: answer(name) for name in NAMES})
+    run: Any = SimpleNamespace(
+        dry_run=False,
+        record_plan=lambda lines, document: None,
+        announce=lambda *effects: None,
+        confirm=lambda what, facts, answer: None,
+        config=config(),
+        ui=SimpleNamespace(result=print, line=print),
+    )
+    monkeypatch.setattr(
+        host_changes, "record_joined", lambda *known: done.append("recorded")
+    )
+    monkeypatch.setattr(
+        recover.swap_data,
+        "set_old_data_aside",
+        lambda part, id_, names: done.append("set aside"),
+    )
+    restores = {name: RestoreState(swapped=("A",)) for name in facts}
+    monkeypatch.setattr(recover, "begin_timeline", lambda *_: None)
+    assert not recover._end_unfinished(
+        run, part, recover.OldCluster(with_restores(facts, restores))
+    )
+    assert done == ["recorded", "set aside"]
+
+
+# A change of the members
+
+
+def look(answer: Callable[[str], View]) -> Survey:
+    facts: dict[str, Any] = {name: serving(name, view=answer(name)) for name in NAMES}
+    facts["etcd03"] = AWAY
+    return member_list.look(run_of(facts), "etcd03")
+
+
+def test_lost_member_can_be_removed_while_the_quota_is_full() -> None:
+    survey = look(full)
+    assert survey.healthy_ids == {1, 2}
+    assert survey.others("etcd03") == ["etcd01", "etcd02"]
+    with pytest.raises(Refused, match="no other member can commit"):
+        look(lambda name: DOWN)
+
+
+OTHERS = "the alarm CORRUPT is raised; of the members other than etcd03,"
+DIFFER = {
+    "the one that goes, which is stopped": ({"e1": 7, "e2": 7, "e3": None}, ""),
+    "nobody any more": ({"e1": 7, "e2": 7, "e3": 7}, ""),
+    "one that stays": (
+        {"e1": 7, "e2": 8, "e3": 7},
+        f"{OTHERS} etcd01, etcd02 hold different data",
+    ),
+    "each": (
+        {"e1": 7, "e2": 8, "e3": 9},
+        f"{OTHERS} etcd01, etcd02 hold different data",
+    ),
+    "one does not tell": (
+        {"e1": 7, "e2": None, "e3": None},
+        f"{OTHERS} etcd02 gave no",
+    ),
+    "the one that goes, which serves": (
+        {"e1": 7, "e2": 7, "e3": 8},
+        (
+            "etcd03: the alarm CORRUPT is raised, and this member serves other data"
+            " than etcd01, etcd02"
+        ),
+    ),
+}
+
+
+@pytest.mark.parametrize("answer", [corrupt, old_corrupt])
+@pytest.mark.parametrize("case", DIFFER)
+def test_with_corrupt_raised_a_member_can_be_removed_only_if_the_others_hold_the_same_data(
+    case: str, answer: Callable[[str], View], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hashes, words = DIFFER[case]
+    holding(monkeypatch, **hashes)
+    if words:
+        with pytest.raises(Refused) as refused:
+            look(answer)
+        assert str(refused.value).removeprefix("refused: ").startswith(words)
+    else:
+        assert look(answer).healthy_ids == {1, 2}
+
+
+@pytest.mark.parametrize("answer", [view, full, corrupt])
+def test_change_of_the_member_list_is_complete_under_any_alarm(
+    answer: Callable[[str], View],
+) -> None:
+    run = run_of({name: answer(name) for name in NAMES})
+    members = member_list.change(
+        run, NAMES, ("remove", "9"), lambda members: len(members) == 3, "does not"
+    )
+    assert members == tuple(map(member, NAMES))
+    member_list.wait_until_known(
+        run, NAMES, lambda members: len(members) == 3, "it has left"
+    )
+    with pytest.raises(Unhealthy):
+        member_list.wait_until_known(
+            run_of({"etcd01": answer("etcd01"), "etcd02": DOWN}),
+            NAMES[:2],
+            bool,
+            "it has left",
+        )
+
+
+@pytest.mark.parametrize("answer", [view, full])
+def test_others_keep_their_quorum_without_a_moved_member_while_the_quota_is_full(
+    answer: Callable[[str], View],
+) -> None:
+    facts = three(
+        lambda name: serving(name, view=answer(name)), serving("etcd03", view=DOWN)
+    )
+    run: Any = run_of(facts)
+    there = run.config.member("etcd03")
+    assert move._find_listed(run, there, there, facts) == (member("etcd03"), False)
+
+
+def test_member_can_be_added_only_to_a_healthy_cluster() -> None:
+    base: Any = run_of(dict.fromkeys(NAMES))
+
+    def said(answer: Callable[[str], View | OpsError]) -> str:
+        views = Answers({name: answer(name) for name in NAMES})
+        survey = Survey(views.map(lambda view: serving(view=view)), ())
+        join: Any = SimpleNamespace(
+            entry=Entry(), name="etcd04", run=base, survey=survey
+        )
+        try:
+            add._require_healthy(join)
+        except Refused as refused:
+            return str(refused.hint)
+        return ""
+
+    assert said(full) == ""
+    assert said(corrupt) == "inv status"
+    assert (
+        said(lambda name: full(name) if name != "etcd03" else AWAY)
+        == "inv start; if etcd03 is lost: inv replace-member etcd03"
+    )
+
+
+# space
+
+
+def test_space_is_refused_until_a_lost_member_is_replaced_or_removed() -> None:
+    def hint(facts: Mapping[str, HostFacts | OpsError]) -> str:
+        with pytest.raises(Refused) as refused:
+            defrag.read_databases(run_of(facts))
+        return str(refused.value.hint)
+
+    lost = (
+        "inv start; if etcd03 is lost: inv replace-member etcd03, or inv remove-member"
+        " etcd03, first"
+    )
+    assert (
+        hint({"etcd01": serving("etcd01"), "etcd02": serving("etcd02"), "etcd03": AWAY})
+        == lost
+    )
+    without_quorum = serving("etcd02", view=DOWN)
+    assert (
+        hint({"etcd01": serving("etcd01"), "etcd02": without_quorum, "etcd03": AWAY})
+        == "inv status"
+    )  # no quorum: recover's
+
+
+# backup
+
+
+@pytest.mark.parametrize("answer", [corrupt, old_corrupt])
+@pytest.mark.parametrize(
+    ("hashes", "taken"),
+    [
+        ({"e1": 7, "e2": 8, "e3": 7}, "etcd03"),
+        ({"e1": 8, "e2": 7, "e3": 7}, "etcd02"),
+        ({"e1": 7, "e2": 7, "e3": None}, "etcd02"),
+        ({"e1": 7, "e2": None, "e3": None}, ""),  # it may be the one that is wrong
+        ({"e1": 7, "e2": 8, "e3": 9}, ""),
+    ],
+)
+def test_with_corrupt_raised_a_backup_is_taken_from_the_majority(
+    hashes: dict[str, int | None],
+    taken: str,
+    answer: Callable[[str], View],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    holding(monkeypatch, **hashes)
+    monkeypatch.setattr(
+        create,
+        "snapshot_member",
+        lambda run, views, name, path, quorum: SimpleNamespace(
+            cluster_id="c1", model_copy=lambda update: name
+        ),
+    )
+    monkeypatch.setattr(create, "_recorded_times", lambda *_: [])
+    monkeypatch.setattr(create.revision_times, "completed", lambda *_: ())
+    views = Answers({name: answer(name) for name in NAMES})
+    run = run_of(views)
+    if taken:
+        # a follower, as ever
+        assert create.snapshot_cluster(run, views, Path("x")) == taken
+        assert (
+            "the alarm CORRUPT is raised, and is also in the backup, which has the"
+            " data of " in run.ui.said[0]
+        )
+    else:
+        with pytest.raises(Unhealthy, match="no majority has the same data"):
+            create.snapshot_cluster(run, views, Path("x"))
+
+
+@pytest.mark.parametrize(
+    ("answer", "pruned"),
+    [(view, ["old"]), (full, ["old"]), (corrupt, []), (old_corrupt, [])],
+)
+def test_with_corrupt_raised_no_old_backup_is_deleted(
+    answer: Callable[[str], View],
+    pruned: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+) -> None:
+    document: dict[str, Any] = {}
+    run: Any = run_of({name: asked(answer(name), *PROBES) for name in NAMES})
+    run.config = config().model_copy()
+    run.ui.transfer = lambda what: nullcontext()
+    run.emit = lambda shown, text: document.update(shown)
+    manifest = SimpleNamespace(
+        name="new", file="new.db", cluster_id="c1", taken=datetime.now(UTC), fields=dict
+    )
+    store = SimpleNamespace(
+        where="there", add=lambda path, manifest, progress: manifest, files=dict
+    )
+    monkeypatch.setattr(create.last_backup, "remember", lambda *_: None)
+    monkeypatch.setattr(backup, "open_store", lambda config: nullcontext(store))
+    monkeypatch.setattr(
+        create.workspace, "workspace", lambda folder: nullcontext(tmp_path)
+    )
+    monkeypatch.setattr(create, "snapshot_cluster", lambda run, views, path: manifest)
+    monkeypatch.setattr(backup, "read_catalog", lambda *_: catalog())
+    monkeypatch.setattr(backup, "expire", lambda *_: iter(["old"]))
+    run.now = lambda: manifest.taken
+    manifest.model_copy = lambda update: manifest
+    backup.backup(run)
+    assert document["pruned"] == pruned
+
+
+@pytest.mark.parametrize(
+    ("answer", "ends"),
+    [(view, True), (full, True), (corrupt, False), (old_corrupt, False)],
+)
+def test_restore_needs_a_last_snapshot_unless_data_differs(
+    answer: Callable[[str], View],
+    ends: bool,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+) -> None:
+    path = tmp_path / "last-snapshot.db"
+
+    def fails(*known: Any, **words: Any) -> None:
+        path.touch()
+        raise HostError("no room", host="etcd02")
+
+    monkeypatch.setattr(create, "snapshot_cluster", fails)
+    monkeypatch.setattr(create, "snapshot_member", fails)
+    views = {name: answer(name) for name in NAMES}
+    state = OldCluster(
+        Answers({name: serving(name, view=view) for name, view in views.items()})
+    )
+    run = run_of(views)
+    store: Any = None
+    backups = Backups(run, store, tmp_path)
+    if ends:
+        with pytest.raises(HostError):
+            restore.save_last_snapshot(backups, state)
+    else:
+        restore.save_last_snapshot(backups, state)
+        assert run.ui.said[-1].startswith("no last snapshot: etcd02: no room")
+    # it is taken once more where the old data had to be put back first
+    assert not path.exists()

@@ -1,0 +1,40 @@
+"""When space asks before it drops the history."""
+
+from __future__ import annotations
+
+import sys
+from inspect import unwrap
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from etcdops.cli.tasks.space import space as task
+from etcdops.tasks.space import space
+
+
+@pytest.mark.parametrize(
+    ("share", "alarms", "is_terminal", "expected"),
+    [
+        (0.5, [], True, []),
+        (0.9, [], True, ["confirm", "make_room"]),
+        (0.9, [], False, ["make_room"]),
+        (1.0, ["NOSPACE"], True, ["make_room"]),
+    ],
+)
+def test_it_asks_on_a_terminal_while_clients_can_still_write(
+    monkeypatch: pytest.MonkeyPatch,
+    share: float,
+    alarms: list[str],
+    is_terminal: bool,
+    expected: list[str],
+) -> None:
+    run = Mock()
+    databases = {"etcd01": SimpleNamespace(share=share)}
+    monkeypatch.setattr(space, "_look", lambda run: (databases, alarms))
+    monkeypatch.setattr(space, "in_order", lambda run, names: names)
+    monkeypatch.setattr(space, "carry_out", run.make_room)
+    monkeypatch.setattr(sys, "stdin", SimpleNamespace(isatty=lambda: is_terminal))
+    unwrap(task.body)(run)
+    calls = [name for name, _, _ in run.mock_calls if not name.startswith("ui.")]
+    assert calls == expected

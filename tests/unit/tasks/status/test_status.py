@@ -1,0 +1,209 @@
+"""status: what it shows to a user who may not read everything on this machine."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import HostError, OpsError
+from etcdops.formats.etcd import quota_and_defrag
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.pki import ca_rollover
+from etcdops.pki.ca import CA
+from etcdops.recovery.store.folder import FolderStore
+from etcdops.tasks.status import status
+from tests.unit import snapshots
+from tests.unit.build import NAMES, config, silent, view
+from tests.unit.fake_host import FakeHosts
+from tests.unit.fleet import Fleet, ended, run_of
+from tests.unit.probes import answer_lines, asked
+from tests.unit.stored_log import HOUR, base, health
+
+NOW = datetime.now(UTC)
+
+
+@pytest.mark.parametrize(
+    ("authority", "days", "reasons"),
+    [
+        (30, 12, []),
+        (30, -1, ["etcd01: its certificate has expired; inv distribute"]),
+        (-2, 364, ["ca.pem has expired; inv rotate-ca"]),
+        (None, -1, ["etcd01: its certificate has expired; inv distribute"]),
+    ],
+    ids=["valid", "a member's", "the CA's", "no pki folder"],
+)
+def test_expired_certificate_is_named(
+    tmp_path: Path, authority: int | None, days: int, reasons: list[str]
+) -> None:
+    run = run_of(Fleet(ended("")))
+    run.config._path = tmp_path / "config.yaml"
+    if authority is not None:
+        (tmp_path / "pki").mkdir()
+        made = CA.create(
+            "ca",
+            "ecdsa-p256",
+            timedelta(days=30),
+            datetime.now(UTC) + timedelta(days=authority - 30),
+        )
+        (tmp_path / "pki/ca.pem").write_bytes(made.certificate_pem)
+    assert [
+        str(reason)
+        for reason in status._expired_certificates(
+            run, [{"member": "etcd01", "certificate_days_left": days}]
+        )
+    ] == reasons
+
+
+def test_pki_folder_that_this_user_may_not_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def denied(folder: Path) -> str:
+        raise PermissionError(13, "Permission denied", str(folder))
+
+    monkeypatch.setattr(ca_rollover, "current_stage", denied)
+    assert status._ca_rotation(run_of(Fleet(ended("")))) is None
+
+
+@pytest.mark.parametrize(
+    ("quota", "size", "shown"),
+    [
+        (2 << 30, 20480, "20 KiB (0 %)"),
+        (2 << 30, 2040 << 20, "2.0 GiB (100 %)"),
+        (0, 20480, "20 KiB"),
+    ],
+)
+def test_size_of_the_database_and_its_share_of_the_quota(
+    quota: int, size: int, shown: str
+) -> None:
+    row = {
+        "member": "etcd01",
+        "role": "leader",
+        "healthy": True,
+        "errors": [],
+        "db_size": size,
+        "db_in_use": size,
+    }
+    assert status._status_cells(row, quota)[4] == shown
+
+
+@pytest.mark.parametrize(
+    ("value", "quota"), [(None, 2 << 30), (8589934592, 8 << 30), (-1, 0), ("much", 0)]
+)
+def test_quota_in_config(value: object, quota: int) -> None:
+    assert (
+        quota_and_defrag.quota_in_config(
+            {} if value is None else {"quota-backend-bytes": value}
+        )
+        == quota
+    )
+
+
+def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
+    report = answer_lines(
+        certificate="-----BEGIN CERTIFICATE-----\nMIIB",
+        listens="ETCD_LISTEN_CLIENT_URLS=https://192.0.2.11:2379",
+    )
+    cut = asked(view("etcd01"), *status.PROBES, report=report)
+    row = status._status_row(
+        config().member("etcd01"), Answers({"etcd01": cut}), 0, NOW
+    )
+    assert row["errors"] == ["its certificate is damaged; inv distribute"]
+    assert "certificate_days_left" not in row
+
+
+def test_a_host_that_does_not_answer_has_a_row() -> None:
+    views = Answers({"etcd01": AWAY})
+    row = status._status_row(config().member("etcd01"), views, 0, NOW)
+    assert (row["role"], row["healthy"]) == ("unreachable", False)
+
+
+AWAY = HostError("cannot be reached: no answer")
+NO_QUORUM = View(healthy=False, error="context deadline exceeded")
+
+
+@pytest.mark.parametrize(
+    ("answers", "age", "line"),
+    [
+        (
+            [view(name) for name in NAMES],
+            timedelta(hours=2),
+            "prod is healthy: 3 of 3 members, etcd 3.7.4, last backup 2 h ago",
+        ),
+        (
+            [view("etcd01"), view("etcd02"), AWAY],
+            None,
+            "prod serves, but is not healthy: 2 of 3 members, etcd 3.7.4, no backup yet",
+        ),
+        (
+            [NO_QUORUM] * 3,
+            None,
+            "prod is down: nobody can write: 0 of 3 members, no backup yet",
+        ),
+        (
+            [View(healthy=False, error="Active Alarm(s): NOSPACE")] * 3,
+            timedelta(hours=2),
+            "prod refuses all writes, because its quota is full: 0 of 3 members, last"
+            " backup 2 h ago",
+        ),
+        ([AWAY] * 3, None, "prod does not answer: 0 of 3 members, no backup yet"),
+        (
+            [silent(is_new=True), silent(), silent()],
+            None,
+            "prod is down: nobody can write: 0 of 3 members, no backup yet",
+        ),
+        (
+            [silent(is_new=True)] * 3,
+            None,
+            "prod is not deployed on these hosts: 0 of 3 members, no backup yet",
+        ),
+    ],
+)
+def test_the_answer_comes_first(
+    answers: Sequence[View | OpsError], age: timedelta | None, line: str
+) -> None:
+    healthy = sum(
+        isinstance(answer, View) and bool(answer.healthy) for answer in answers
+    )
+    rows = [{"healthy": True, "version": "3.7.4"}] * healthy
+    rows += [{"healthy": False}] * (3 - healthy)
+    document = {"cluster": "prod", "healthy": healthy == 3, "members": rows}
+    views = Answers(dict(zip(NAMES, answers, strict=True)))
+    store = health([], [base(5, age / HOUR)] if age else [])
+    assert status.headline(document, views, status._last_backup(store, None)) == line
+
+
+def test_a_backup_of_a_replaced_timeline_is_not_the_last_one() -> None:
+    store = health([], [base(5, 1)])
+    store.catalog.history.chosen = ["c2"]
+    assert status._last_backup(store, None) == "no backup yet"
+
+
+def test_a_host_that_answers_only_the_second_question_stays_silent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(
+        status.refusals.member_list,
+        "hosts_of_older_cluster",
+        lambda facts: ["etcd02", "etcd03"],
+    )
+    silent_host = HostError("no route to host")
+    views = Answers({"etcd01": view(), "etcd02": view(), "etcd03": silent_host})
+    marked = status._with_older_clusters(views, {})
+    assert [marked[name].error for name in marked] == ["", status.OLDER]
+    assert marked.errors == {"etcd03": silent_host}
+
+
+def test_a_new_folder_learns_of_the_last_backup_from_the_store(
+    tmp_path: Path, fake_hosts: FakeHosts, capsys: pytest.CaptureFixture[str]
+) -> None:
+    data = snapshots.content("3.6.16")
+    backup = snapshots.manifest(data, taken=datetime.now(UTC) - timedelta(hours=5))
+    source = snapshots.put(tmp_path / "source", data)
+    FolderStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
+    with pytest.raises(OpsError):  # nothing is deployed
+        status.status(fake_hosts.run(snapshots.config(tmp_path)))
+    assert "last backup 5 h ago" in capsys.readouterr().out

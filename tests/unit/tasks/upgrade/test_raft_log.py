@@ -1,0 +1,251 @@
+"""What an upgrade reads of each member's raft log, and which members write a new
+snapshot."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops import programs
+from etcdops.answers import Answers
+from etcdops.errors import HostError, HostsFailed
+from etcdops.remote.cluster import compare_data, health_gate, rolling_restart
+from etcdops.remote.hosts import apply
+from etcdops.remote.ssh.host import Completed
+from etcdops.tasks.upgrade import raft_log
+from etcdops.tasks.upgrade.raft_log import RaftLog
+from tests.unit.build import NAMES, config, view
+from tests.unit.fleet import Answering, FakeFleet
+
+pytestmark = pytest.mark.linux
+
+USUAL = RaftLog(
+    started=1000, snapshot=None, removed=(), cluster_version="3.5", unknown_settings=""
+)
+
+
+def test_answer_of_the_script_is_parsed() -> None:
+    text = "started\t72\nsnapshot\t40\nremoved\t9b4ae030705854cf f6a7f77cc860ac5f \n"
+    log = raft_log.parse(f"{text}cluster\t3.5\nunknown\tETCD_X \n")
+    assert log == RaftLog(
+        72, 40, ("9b4ae030705854cf", "f6a7f77cc860ac5f"), "3.5", "ETCD_X"
+    )
+    assert raft_log.parse(
+        "started\t5\nsnapshot\t\nremoved\t\ncluster\t\nunknown\t\n"
+    ) == RaftLog(5, None, (), "", "")
+
+
+def test_snapshot_must_be_newer_than_the_last_start_of_a_member() -> None:
+    """By a minute: the answers of the hosts do not come at the same moment."""
+    logs = {
+        "etcd01": replace(USUAL, snapshot=639),
+        "etcd02": replace(USUAL, snapshot=640),
+        "etcd03": replace(USUAL, started=700),
+    }
+    assert raft_log.without_new_snapshot(logs) == ["etcd02", "etcd03"]
+
+
+def test_current_member_that_is_noted_as_removed_is_refused() -> None:
+    logs = {
+        "etcd01": replace(USUAL, removed=("00000000000000aa", "00000000000000bb")),
+        "etcd02": replace(USUAL, removed=("00000000000000cc",)),  # this one was removed
+    }
+    run: Any = SimpleNamespace(fleet=Answering(logs))
+    (reason,) = raft_log.members_noted_as_removed(run, {0xAA, 0xDD})
+    assert reason.host == "etcd01"
+    assert reason.message.startswith("its data lists 00000000000000aa as removed")
+
+
+@pytest.mark.parametrize(
+    ("rc", "stderr", "refused"),  # as etcdutl prints them
+    [
+        (0, "No custom content found in v2store.", False),
+        (1, "Error: detected custom content in v2store\n", True),
+        (1, "Error: detected custom v2 content in WAL records\n", True),
+        (1, 'Error: unknown command "check" for "etcdutl"\n', False),  # before 3.5.18
+    ],
+)
+def test_data_of_the_old_api_is_refused(rc: int, stderr: str, refused: bool) -> None:
+    run: Any = SimpleNamespace(
+        fleet=Answering({"etcd01": Completed(rc, "", stderr, 0.1)})
+    )
+    assert [reason.host for reason in raft_log.members_with_v2_data(run)] == [
+        "etcd01"
+    ] * refused
+
+
+class Hosts(FakeFleet):
+    """Hosts that only record the scripts in their order; ``fails``: the argument of a
+    script that fails."""
+
+    def __init__(self, fails: str = "") -> None:
+        self.done: list[str] = []
+        # how many scripts had run when the data was compared
+        self.compared: list[int] = []
+        self.fails = fails
+        super().__init__(
+            lambda name: SimpleNamespace(
+                name=name, run=self._note(name), run_with_credentials=self._note(name)
+            )
+        )
+
+    def _note(self, name: str) -> Callable[..., None]:
+        def note(script: str, word: str) -> None:
+            self.done.append(f"{name} {word}")
+            if word == self.fails:
+                raise HostError("gone", host=name)
+
+        return note
+
+
+@pytest.fixture
+def work(monkeypatch: pytest.MonkeyPatch) -> Callable[..., Any]:
+    def make(hosts: Hosts) -> Any:
+        """A run on these hosts, where only etcd02 needs a new snapshot."""
+        monkeypatch.setattr(
+            health_gate,
+            "wait_healthy",
+            lambda run, **_: Answers({name: view(name) for name in NAMES}),
+        )
+        monkeypatch.setattr(
+            compare_data,
+            "check_same",
+            lambda run, views: hosts.compared.append(len(hosts.done)),
+        )
+        monkeypatch.setattr(
+            apply,
+            "control_etcd",
+            lambda host, verb, **_: hosts.done.append(f"{host.name} {verb}"),
+        )
+        monkeypatch.setattr(
+            raft_log,
+            "read",
+            lambda host: replace(USUAL, snapshot=None if host.name == "etcd02" else 9),
+        )
+        said: list[str] = []
+        return SimpleNamespace(
+            fleet=hosts,
+            config=config(),
+            timeout=9,
+            check_canary=lambda: None,
+            said=said,
+            interrupts=SimpleNamespace(one_by_one=lambda names, done: iter(names)),
+            announce=lambda *effects: None,
+            ui=SimpleNamespace(step=lambda text: None, warn=said.append),
+        )
+
+    return make
+
+
+def test_restart_first_resets_the_snapshot_count_of_a_killed_upgrade(work: Any) -> None:
+    hosts = Hosts()
+    rolling_restart.restart_member(
+        work(hosts), "etcd02", (), lambda: hosts.done.append("prepare")
+    )
+    assert hosts.done == ["etcd02 end", "prepare", "etcd02 restart"]
+
+
+def test_new_snapshot_takes_one_restart(work: Any) -> None:
+    hosts = Hosts()
+    run = work(hosts)
+    with raft_log.new_snapshots(run, NAMES):
+        pass
+    assert hosts.done == ["etcd02 end", "etcd02 begin", "etcd02 restart", "etcd02 wait"]
+    assert run.said == []
+    assert hosts.compared == [0], "a member was touched before all data was compared"
+
+
+def test_member_that_is_not_restarted_afterwards_writes_no_new_snapshot(
+    work: Any,
+) -> None:
+    """Without a later restart it would write a snapshot for each entry for ever."""
+    hosts = Hosts()
+    with raft_log.new_snapshots(work(hosts), ["etcd01", "etcd03"]):
+        pass
+    assert hosts.done == []
+
+
+@pytest.mark.parametrize("fails", ["wait", "later"])
+def test_interrupted_run_warns_about_members_that_write_a_snapshot_for_each_entry(
+    work: Any, fails: str
+) -> None:
+    run = work(Hosts(fails))
+    with (
+        pytest.raises((HostsFailed, KeyboardInterrupt)),
+        raft_log.new_snapshots(run, NAMES),
+    ):
+        raise KeyboardInterrupt
+    (line,) = run.said
+    assert line.startswith("etcd02 may be slow until the next restart")
+    assert line.endswith("inv restart")
+
+
+# when etcd was started: in seconds since 1970, and since boot
+STARTED, UP = 1787392800, 5000
+SYSTEMCTL = f"""#!/bin/sh
+case "$*" in
+*-P*) echo "systemctl: invalid option -- 'P'" >&2 && exit 1 ;; # before systemd 246
+*=ExecMainStartTimestamp' --value')
+    # The host is in Shanghai. Elsewhere CST is the time of Chicago.
+    [ -z "$SINCE" ] || [ "${{TZ:-}}" = UTC ] || SINCE='Sat 2026-08-22 18:00:00 CST'
+    echo "$SINCE" ;;
+*=ExecMainStartTimestampMonotonic' --value') echo {UP}000000 ;;
+esac
+"""
+
+
+def ask_script(
+    place: Path, word: str, since: str = "Sat 2026-08-22 10:00:00 UTC", ahead: int = 0
+) -> Any:
+    """The script 100 s after the start of etcd and 40 s after a raft snapshot.
+
+    ``ahead``: by how many seconds the clock has been set forward after that.
+    """
+    now = (
+        f'#!/bin/sh\n[ "$*" != +%s ] || {{ echo {STARTED + 100 + ahead}; exit; }}\nexec'
+        ' /bin/date "$@"\n'
+    )
+    cut = f"#!/bin/sh\necho {UP + 100}\n"
+    fakes = {
+        "systemctl": SYSTEMCTL,
+        "stat": f"#!/bin/sh\necho {STARTED + 60}\n",
+        "date": now,
+        "cut": cut,
+    }
+    for name, text in fakes.items():
+        (place / name).write_text(text)
+        (place / name).chmod(0o755)
+    script = programs.RAFT_SNAPSHOT.text + '\n: "${started:-}"'
+    argv = ["sh", "-c", "client() { :; }; rm() { :; }\n" + script, "sh", word]
+    environment = {
+        **os.environ,
+        "PATH": f"{place}:{os.environ['PATH']}",
+        "SINCE": since,
+    }
+    return subprocess.run(
+        argv, env=environment, capture_output=True, text=True, timeout=60
+    )
+
+
+@pytest.mark.parametrize("word", ["look", "wait"])
+def test_start_time_of_etcd_is_read_or_an_error(tmp_path: Path, word: str) -> None:
+    assert ask_script(tmp_path, word).returncode == 0
+    done = ask_script(tmp_path, word, since="")
+    assert done.returncode == 1
+    assert "systemd does not tell when etcd was started" in done.stderr
+
+
+@pytest.mark.parametrize(("ahead", "age"), [(0, 40), (30, 100), (-30, 40)])
+def test_snapshot_is_older_if_the_clock_was_set_since(
+    tmp_path: Path, ahead: int, age: int
+) -> None:
+    """Nobody knows whether that was before the snapshot or after it."""
+    log = raft_log.parse(ask_script(tmp_path, "look", ahead=ahead).stdout)
+    assert (log.started, log.snapshot) == (100, age)

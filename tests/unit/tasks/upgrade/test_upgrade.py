@@ -1,0 +1,286 @@
+"""An upgrade that was interrupted near its end, and refusals between two steps."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.answers import Answers
+from etcdops.errors import OpsError, Refused, Unhealthy
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.upgrade_path import VersionStep
+from etcdops.remote.cluster import compare_data, health_gate, host_changes
+from etcdops.remote.hosts.facts import HostFacts, UnitFact, read_facts
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
+from etcdops.tasks.upgrade import downgrade_state, upgrade
+from etcdops.tasks.upgrade.other_release import facts_with_release
+from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
+from tests.unit.build import (
+    NAMES,
+    VERSION,
+    config,
+    fresh,
+    path,
+    serving,
+    status,
+    three,
+    view,
+)
+from tests.unit.fleet import Answering, FakeFleet, run_of
+
+DOWN = serving(
+    "etcd02",
+    unit=UnitFact(),
+    running={},
+    executable="",
+    listeners=(),
+    view=View(),
+    paths={"/opt/etcd/current": path("link", target=VERSION)},
+)
+
+
+@pytest.fixture
+def again(monkeypatch: pytest.MonkeyPatch) -> Any:
+    def run_again(
+        facts: Mapping[str, HostFacts], views: Mapping[str, View]
+    ) -> list[str]:
+        """What is done, in order."""
+        done: list[str] = []
+        now = [0.0]
+        sleep = lambda seconds: now.__setitem__(0, now[0] + seconds)  # noqa: E731
+        monkeypatch.setattr(
+            health_gate, "time", SimpleNamespace(monotonic=lambda: now[0], sleep=sleep)
+        )
+        monkeypatch.setattr(
+            compare_data, "check_same", lambda run, views: done.append("compared")
+        )
+        monkeypatch.setattr(
+            upgrade,
+            "write_version",
+            lambda run, now, version: Step(
+                [], lambda: done.append(f"config.yaml: {version}")
+            ),
+        )
+        fleet = FakeFleet()
+        monkeypatch.setattr(
+            fleet,
+            "_result",
+            lambda work, name: (facts if work is read_facts else views)[name],
+        )
+        run = Run(Path("config.yaml"), command="inv upgrade --to=X", _fleet=fleet)
+        run.config = config("3.5.35")
+        upgrade.upgrade(run, VERSION, plan=False)
+        return done
+
+    return run_again
+
+
+WELL = {name: view(name) for name in NAMES}
+
+
+def test_data_is_compared_before_the_version_is_written_to_config_yaml(
+    again: Any,
+) -> None:
+    assert again(three(serving), WELL) == ["compared", f"config.yaml: {VERSION}"]
+
+
+def test_member_that_is_down_with_the_new_release_is_an_error(again: Any) -> None:
+    with pytest.raises(
+        Unhealthy, match=f"^etcd02 is down, with etcd {VERSION} installed$"
+    ) as caught:
+        again(three(serving, DOWN), WELL)
+    assert caught.value.hint.startswith("on that host: systemctl start etcd")
+    assert caught.value.hint.endswith("then inv upgrade --to=X")
+
+
+def test_member_that_is_not_healthy_is_an_error(again: Any) -> None:
+    with pytest.raises(Unhealthy, match="etcd02: etcd does not answer"):
+        again(three(serving), {**WELL, "etcd02": View()})
+
+
+@pytest.mark.parametrize(
+    ("in_config", "installed", "release"),
+    [
+        ("3.6.14", ["3.6.14", "3.6.14"], VERSION),
+        # somebody has written it, and deploy has named inv upgrade
+        ("3.7.1", ["3.6.14", "3.6.14"], "3.7.1"),
+        ("3.6.16", ["3.6.16", "3.6.14"], "3.6.16"),
+        (VERSION, ["3.6.14"], VERSION),
+        (VERSION, [VERSION], ""),
+        ("3.6.14", [], VERSION),  # no host answers: the next step says that
+    ],
+)
+def test_the_release_if_none_is_named(
+    in_config: str, installed: list[str], release: str
+) -> None:
+    facts = {
+        f"etcd0{number}": SimpleNamespace(installed_version=version)
+        for number, version in enumerate(installed)
+    }
+    run = run_of(Answering(facts))  # type: ignore[arg-type]
+    run.config = config(in_config)
+    assert upgrade._next_release(run) == release
+
+
+TWO_STEPS = [VersionStep("3.5.35", "3.6.16"), VersionStep("3.6.16", "3.7.3")]
+
+
+@pytest.fixture
+def planning(monkeypatch: pytest.MonkeyPatch) -> Run:
+    """A run on a cluster without TLS that was deployed with 3.5.35."""
+    monkeypatch.setattr(upgrade, "edit_version", lambda *known: None)
+    monkeypatch.setattr(RollingUpgrade, "check_start", lambda self: None)
+    monkeypatch.setattr(host_changes, "fetch_archives", lambda *known: {})
+    monkeypatch.setattr(host_changes, "test_config", lambda *known: None)
+    run = Run(Path("config.yaml"))
+    settings = {"experimental-compaction-batch-limit": 500}
+    run.config = config("3.5.35", tls=False, settings=settings)
+    return run
+
+
+def deployed(run: Run) -> Mapping[str, HostFacts]:
+    plain = {"ETCD_LISTEN_CLIENT_URLS": "http://127.0.0.1:2379"}
+    hosts = three(lambda name: serving(name, running=plain, has_user=True))
+    return facts_with_release(run, hosts)
+
+
+@pytest.mark.parametrize(("at", "code"), [(0, 3), (1, 1)])
+def test_refusal_at_a_later_step_says_which_release_all_members_run(
+    monkeypatch: pytest.MonkeyPatch, planning: Run, at: int, code: int
+) -> None:
+    def refuse() -> None:
+        raise Refused(
+            "no member was changed",
+            reasons=[Refused("unknown flag", host="etcd01", kind="config-rejected")],
+            hint="mend it",
+            kind="summary",
+        )
+
+    monkeypatch.setattr(
+        RollingUpgrade,
+        "steps",
+        lambda self: [Step([], refuse)] if self.step == TWO_STEPS[at] else [],
+    )
+    with pytest.raises(OpsError) as caught:
+        upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+    assert caught.value.exit_code == code
+    if at:
+        assert (
+            caught.value.message
+            == "all members run 3.6.16 now, and the next step was refused: etcd01:"
+            " unknown flag"
+        )
+        assert caught.value.hint == "mend it"
+
+
+def test_plan_has_the_steps_and_no_changes_of_hosts(
+    planning: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """A setting is translated once."""
+    planning.json = True
+    upgrade._change(planning, three(serving), "3.7.3", TWO_STEPS, plan=True)
+    document = json.loads(capsys.readouterr().out)
+    assert [*document] == ["hops"]
+    first, second = document["hops"]
+    assert (first["to"], second["to"]) == ("3.6.16", "3.7.3")
+    assert "becomes compaction-batch-limit" in " ".join(first["notes"])
+    assert "compaction-batch-limit" not in " ".join(second["notes"])
+
+
+def test_dry_run_has_the_changes_of_every_step(
+    planning: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    planning.json = planning.dry_run = True
+    upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+    document = json.loads(capsys.readouterr().out)
+    assert [hop["to"] for hop in document["hops"]] == ["3.6.16", "3.7.3"]
+    lines = [line for line in document["plan"] if line.startswith(("etcd02", "here"))]
+    assert lines[1] == "etcd02  /opt/etcd/current -> 3.6.16  (pointed to 3.5.35)"
+    assert "(compaction-batch-limit 500, " in lines[2]
+    assert lines[5:] == [
+        "etcd02  systemctl restart etcd  (etcd 3.5.35 -> 3.6.16)",
+        "here  config.yaml: cluster.version 3.6.16",
+        "etcd02  /opt/etcd/3.7.3/  (new)",
+        "here  inv backup",
+        "etcd02  systemctl restart etcd  (to begin a new WAL, if it has an old one)",
+        "etcd02  /opt/etcd/current -> 3.7.3  (pointed to 3.6.16)",
+        "etcd02  /etc/etcd/etcd.conf  (changed)",
+        "etcd02  /etc/systemd/system/etcd.service  (changed)",
+        "etcd02  systemctl daemon-reload  (units changed)",
+        "etcd02  systemctl restart etcd  (etcd 3.6.16 -> 3.7.3)",
+        "here  config.yaml: cluster.version 3.7.3",
+    ]
+
+
+def test_dry_run_looks_for_the_archive_of_every_step(
+    monkeypatch: pytest.MonkeyPatch, planning: Run
+) -> None:
+    wanted: list[str] = []
+    monkeypatch.setattr(
+        host_changes,
+        "fetch_archives",
+        lambda run, facts, changes: wanted.append(run.config.cluster.version),
+    )
+    planning.dry_run = True
+    upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+    assert wanted == ["3.6.16", "3.7.3"]
+
+
+def test_every_release_on_the_way_is_named(
+    monkeypatch: pytest.MonkeyPatch, planning: Run, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(RollingUpgrade, "steps", lambda self: [])
+    upgrade._change(planning, deployed(planning), "3.7.3", TWO_STEPS, plan=False)
+    way = "etcd 3.5.35 -> 3.6.16 -> 3.7.3 on 3 members, in "
+    assert capsys.readouterr().out.startswith(way)
+
+
+def test_an_upgrade_that_has_begun_is_finished_or_taken_back(again: Any) -> None:
+    """A restore with a backup from before it would lose writes."""
+    ahead = serving("etcd01", executable="/opt/etcd/3.7.3/etcd")
+    with pytest.raises(Refused, match=r"some members run 3\.7\.3 already") as caught:
+        again(three(serving, ahead), WELL)
+    assert caught.value.hint == "inv upgrade --to=3.7.3, or inv downgrade"
+
+
+def test_without_a_cluster_there_is_nothing_to_upgrade(again: Any) -> None:
+    installed = {"/opt/etcd/current": path("link", target=VERSION)}
+    facts = {name: fresh(name, paths=installed) for name in NAMES}
+    with pytest.raises(Refused, match="there is no cluster here yet") as caught:
+        again(facts, {})
+    assert caught.value.hint == "inv deploy creates one"
+
+
+def test_a_member_without_a_release_is_refused(again: Any) -> None:
+    facts = three(serving, replace(DOWN, paths={}))
+    with pytest.raises(Refused) as caught:
+        again(facts, {name: view(name) for name in NAMES})
+    assert [str(reason) for reason in caught.value.reasons] == [
+        "etcd02: /opt/etcd/current is missing"
+    ]
+
+
+def test_an_enabled_downgrade_is_cancelled_in_the_plan_too(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    on_its_way = {
+        name: view(name, status=status(name, downgrade="3.5.0")) for name in NAMES
+    }
+    assert downgrade_state.in_the_way(Answers(on_its_way), "3.6.16") == "3.5.0"
+    assert downgrade_state.in_the_way(Answers(on_its_way), "3.5.30") == ""
+    run = Run(Path("config.yaml"), dry_run=True)
+    run.config = config("3.6.16")
+    enabled = three(serving, serving(view=on_its_way["etcd01"]))
+    upgrade._change(run, enabled, "3.6.16", [], plan=False)
+    upgrade._change(run, three(serving), "3.6.16", [], plan=False)
+    assert capsys.readouterr().out.splitlines() == [
+        "cancel the downgrade to 3.5.0",
+        "nothing to do",
+    ]

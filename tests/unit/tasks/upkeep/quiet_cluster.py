@@ -1,0 +1,45 @@
+"""What `upkeep` sees of a cluster in which no job is due."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+from etcdops.answers import Answers
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.upkeep.due_jobs import UpkeepState
+from tests.unit.build import NAMES, config, examined, serving
+from tests.unit.snapshots import NOW, manifest
+from tests.unit.stored_log import ID, health
+
+HOUR, MIB = timedelta(hours=1), 1 << 20
+
+
+def at(hours: float) -> Manifest:
+    """A backup that is so many hours old."""
+    return manifest(taken=NOW - hours * HOUR, cluster_id=ID)
+
+
+def look(
+    sections: dict[str, Any] | None = None,
+    cluster: dict[str, Any] | None = None,
+    **known: Any,
+) -> UpkeepState:
+    """A cluster in which nothing is due; ``known`` says what differs."""
+    usual = config()
+    changed = {
+        name: type(getattr(usual, name)).model_validate(section)
+        for name, section in (sections or {}).items()
+    }
+    settings = usual.model_copy(update=changed)
+    hosts = Answers({name: examined(serving(name)) for name in NAMES})
+    state = Checkup(settings, **{"hosts": hosts, "now": NOW, **(cluster or {})})
+    backups = known.get("backups", [at(1)])
+    done = {"drill": NOW - HOUR}
+    known = {"stored": [backup.name for backup in backups], "done": done, **known}
+    if not state.store_health and "store_error" not in known:
+        stored = [backup for backup in backups if backup.name in known["stored"]]
+        known["store_health"] = health([], stored)
+    known["stored"] = {name: at(1) for name in known["stored"]}
+    return UpkeepState(**{**vars(state), "backups": backups, **known})

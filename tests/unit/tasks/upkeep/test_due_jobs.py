@@ -1,0 +1,333 @@
+"""When each job of upkeep is due, and that a job is not due right after it was done."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+
+from etcdops import paths
+from etcdops.answers import Answers
+from etcdops.errors import OpsError, Reason, Unhealthy
+from etcdops.pki.ca import CA
+from etcdops.pki.keystore import FileAction
+from etcdops.recovery.plan.catalog import Listing
+from etcdops.recovery.snapshots.missing_writes import FellBehind, Reached
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.certificates.rotate_ca import CaRotation
+from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.space.space import STILL_FULL
+from etcdops.tasks.upkeep import due_jobs
+from etcdops.tasks.upkeep.due_jobs import (
+    JOBS,
+    ROUTINE,
+    UpkeepState,
+    drill_due,
+    old_names,
+)
+from tests.unit.build import NAMES, config, examined, serving, status, view
+from tests.unit.fleet import FakeFleet, run_of
+from tests.unit.snapshots import NOW, manifest
+from tests.unit.tasks.upkeep.quiet_cluster import HOUR, MIB, at, look
+
+RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
+KEEP_TWO: dict[str, Any] = {"backup": {"keep": {"last": 2}}}
+
+
+def sized(size: int, used: int) -> dict[str, Any]:
+    """Databases of so many MiB, with etcd's usual quota of 2048 MiB."""
+    of = {
+        name: view(name, status=status(name, db_size=size * MIB, db_in_use=used * MIB))
+        for name in NAMES
+    }
+    return {
+        "hosts": Answers(
+            {name: examined(serving(name, view=of[name])) for name in NAMES}
+        )
+    }
+
+
+EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
+    "nothing": (look(), {}),
+    "a certificate ends": (
+        look(
+            cluster={
+                "pki_items": [
+                    FileAction(
+                        "client.pem",
+                        "renew",
+                        "only valid until 2026-12-01, days left: 9",
+                    )
+                ]
+            }
+        ),
+        {"certificates": "client.pem: only valid until 2026-12-01, days left: 9"},
+    ),
+    "a member is new in config.yaml": (
+        look(
+            cluster={
+                "pki_items": [
+                    FileAction("members/etcd04/peer.pem", "make", "there is none yet")
+                ]
+            }
+        ),
+        {},
+    ),
+    "the CAs are being replaced": (
+        look(cluster={"ca_rotation": CaRotation("trust", {})}),
+        {},
+    ),
+    "that of an application": (
+        look(
+            cluster={
+                "client_items": {
+                    "shop": [
+                        FileAction(
+                            "clients/shop/client.pem", "renew", "the CA has changed"
+                        )
+                    ]
+                }
+            }
+        ),
+        {"clients": "clients/shop/client.pem: the CA has changed"},
+    ),
+    "half empty": (
+        look(cluster=sized(300, 140)),
+        {"defrag": "etcd01: 300.0 MiB, 160.0 MiB of it unused, and 2 more"},
+    ),
+    "little to free": (look(cluster=sized(100, 10)), {}),
+    "free pages fill the quota": (
+        look(cluster=sized(1700, 1400)),
+        {"defrag": "etcd01: 1.7 GiB, 300.0 MiB of it unused, and 2 more"},
+    ),
+    "data fills the quota": (
+        look(cluster=sized(1800, 1740)),
+        {"space": "etcd01 uses 85 % of its quota, and 2 more"},
+    ),
+    "data still fills the quota": (
+        look(cluster=sized(1800, 1740), done={"space": NOW - HOUR, "drill": NOW}),
+        {},
+    ),
+    "no backup": (look(backups=[]), {"backup": "there is none yet"}),
+    "an old backup": (look(backups=[at(22)]), {"backup": "the newest is 22 h old"}),
+    "a backup that the next run makes": (look(backups=[at(20)]), {}),
+    "a backup on a host": (
+        look(
+            backups=[at(1), at(30)],
+            stored=[at(30).name],
+            on_hosts={"etcd02": [at(1)]},
+        ),
+        {"collect": f"1 backup on the hosts, the newest {at(1).name}"},
+    ),
+    "backups on hosts, of which the store would keep one": (
+        look(
+            KEEP_TWO,
+            backups=[at(1), at(2), at(3)],
+            stored=[at(1).name],
+            on_hosts={"etcd02": [at(2)], "etcd03": [at(3)]},
+        ),
+        {"collect": f"1 backup on the hosts, the newest {at(2).name}"},
+    ),
+    "too many backups": (
+        look(KEEP_TWO, backups=[at(1), at(2), at(3)]),
+        {"prune": at(3).name},
+    ),
+    "no drill for long": (
+        look(done={"drill": NOW - 31 * 24 * HOUR}),
+        {"drill": "the last one was 31 d ago"},
+    ),
+    "no drill without the secret key": (
+        look({"backup": {"age": {"recipients": [RECIPIENT]}}}, done={}),
+        {"drill-key": "it is the first one by upkeep on this machine"},
+    ),
+    "old data that nobody wants to lose": (
+        look(old_data={"x": NOW - 999 * 24 * HOUR}),
+        {},
+    ),
+    "old data": (
+        look(
+            {"upkeep": {"delete_old_data": "30d"}},
+            old_data={"x": NOW - 31 * 24 * HOUR, "y": NOW - HOUR},
+        ),
+        {"old-data": "x"},
+    ),
+}
+
+
+@pytest.mark.parametrize(("state", "expected"), EXAMPLES.values(), ids=EXAMPLES)
+def test_what_is_due(state: UpkeepState, expected: dict[str, str]) -> None:
+    assert {
+        job.name: why for job in JOBS if (why := job.due(state)) not in ("", ROUTINE)
+    } == expected
+
+
+def test_a_store_that_cannot_be_read_is_an_error_once() -> None:
+    state, errors = (
+        look(backups=[], stored=(), store_error=OpsError("no such bucket")),
+        [],
+    )
+    for job in JOBS:
+        try:
+            assert not job.due(state)
+        except OpsError as error:
+            errors.append((job.name, str(error)))
+    assert errors == [("backup", "no such bucket")]
+
+
+def test_without_the_secret_key_somebody_is_told() -> None:
+    state = look({"backup": {"age": {"recipients": [RECIPIENT]}}}, done={})
+    assert [
+        "backup.age.identity" in job.left
+        for job in JOBS
+        if job.due(state) not in ("", ROUTINE)
+    ] == [True]
+
+
+def test_one_of_two_backups_of_the_same_second_is_enough(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    twins = [
+        manifest(cluster="etcd-cluster", cluster_id="c1", sha256=digit * 64)
+        for digit in "ab"
+    ]
+    store = Listing(backups=twins[:1])
+    hosts = Answers({"etcd01": examined(serving())})
+    state = Checkup(config(), hosts, NOW)
+    monkeypatch.setattr(due_jobs.checkup, "collect", lambda *_: state)
+    monkeypatch.setattr(due_jobs.checkup, "list_store", lambda config: store)
+    monkeypatch.setattr(
+        due_jobs,
+        "manifests_by_host",
+        lambda run: {"etcd01": twins[:1], "etcd02": twins[1:]},
+    )
+    seen = due_jobs.read_state(run_of(FakeFleet()))  # type: ignore[arg-type]
+    assert (len(seen.backups), due_jobs.collect_due(seen)) == (1, "")
+
+
+def test_somebody_is_reminded_of_a_ca_that_ends_and_of_a_certificate_that_only_others_can_renew() -> (
+    None
+):
+    year = timedelta(days=365)
+    old = CA.create(
+        "old", "ecdsa-p256", year, NOW - 0.95 * year
+    ).certificate_pem.decode()
+    new = CA.create("new", "ecdsa-p256", year, NOW).certificate_pem.decode()
+    for certificate, authority, path in (
+        (new, old, paths.CLIENT_CA),
+        (old, new, paths.SERVER),
+    ):
+        host = examined(
+            serving(
+                ca_files={paths.CLIENT_CA: authority},
+                certificates={paths.SERVER: certificate},
+            )
+        )
+        known = {"hosts": Answers({"etcd01": host})}
+        assert due_jobs.expiring_due(look(cluster=known)).startswith(
+            f"etcd01: {path} ends on 2026-12-"
+        )
+        assert (
+            due_jobs.expiring_due(
+                look(cluster=known, done={"expiring": NOW - 6 * 24 * HOUR})
+            )
+            == ""
+        )
+        renewed = [FileAction("members/etcd01/server.pem", "renew", "days left: 18")]
+        assert (
+            due_jobs.expiring_due(look(cluster={**known, "pki_items": renewed})) == ""
+        )
+
+
+def full(
+    size: int, used: int, tried: timedelta, left: str, *, quota: int = 2048
+) -> UpkeepState:
+    """Databases of so many MiB under the alarm NOSPACE, and what the last try at making
+    space has left."""
+    alarm = status(
+        db_size=size * MIB, db_in_use=used * MIB, errors=("alarm NOSPACE on etcd01",)
+    )
+    running = {"ETCD_QUOTA_BACKEND_BYTES": str(quota * MIB)}
+    hosts = Answers(
+        {
+            "etcd01": examined(
+                serving(view=view("etcd01", status=alarm), running=running)
+            )
+        }
+    )
+    last = LastRun(
+        began=NOW, ended=NOW, exit_code=5, failed={"space": f"error: {left}"}
+    )
+    return look(
+        cluster={"hosts": hosts, "last_upkeep": last},
+        done={"space": NOW - tried, "drill": NOW},
+    )
+
+
+KEYS_FILL_IT = f"{STILL_FULL}, so the alarm NOSPACE stays; delete some keys"
+
+
+def test_nothing_is_backed_up_and_defragmented_again_while_the_keys_themselves_fill_the_quota() -> (
+    None
+):
+    with pytest.raises(Unhealthy) as caught:
+        due_jobs.space_due(full(2047, 2040, HOUR, KEYS_FILL_IT))
+    assert str(caught.value) == KEYS_FILL_IT
+
+
+@pytest.mark.parametrize(
+    "state",
+    [
+        full(2047, 2040, 25 * HOUR, KEYS_FILL_IT),
+        full(2047, 1700, HOUR, KEYS_FILL_IT),  # somebody has deleted keys since
+        full(2047, 2040, HOUR, KEYS_FILL_IT, quota=4096),
+        full(2047, 2040, HOUR, "etcd02: no answer within 10 s"),
+    ],
+    ids=["a day later", "some are deleted", "the quota is larger", "another error"],
+)
+def test_space_is_made_if_that_may_help(state: UpkeepState) -> None:
+    assert due_jobs.space_due(state) == "the alarm NOSPACE is raised"
+
+
+def test_the_backup_with_writes_that_are_missing_is_collected(tmp_path, monkeypatch):
+    """The host deletes it after a few more backups."""
+    monkeypatch.setattr(FellBehind, "path", lambda *_: tmp_path / "behind.json")
+    good = manifest(taken=NOW - 3 * HOUR, revision=200, cluster_id="c1")
+    later = manifest(taken=NOW - HOUR, revision=400, cluster_id="c1")
+    state = look(
+        backups=[later, good], stored=[later.name], on_hosts={"etcd02": [good]}
+    )
+    assert due_jobs.to_collect(state) == []
+    lost = Reached(0xC1, 200, "a backup", behind_since=NOW - 2 * HOUR, fell_to=100)
+    FellBehind(furthest=lost).write(state.config)
+    assert due_jobs.to_collect(state) == [("etcd02", good)]
+
+
+def test_clocks_that_were_ahead_put_off_no_job() -> None:
+    state = look(done={"drill": NOW + timedelta(days=365)})
+    assert not state.was_done("drill", within=HOUR)
+    assert drill_due(state, "drill") == "the last one is dated in the future"
+
+
+def test_clocks_that_jump_ahead_delete_no_old_data() -> None:
+    now = datetime.now(UTC)
+    state = look(
+        {"upkeep": {"delete_old_data": "7d"}},
+        {"now": now + timedelta(days=365)},
+        old_data={"recent": now - HOUR, "old": now - timedelta(days=8)},
+    )
+    assert old_names(state) == ["old"]
+
+
+def test_what_upkeep_has_left_is_said_once() -> None:
+    failed = {
+        "scrub": "error: a.db is damaged; delete it; then inv upkeep",
+        "follower": "error: it does not run: the WAL archive ends 70 s ago; start it",
+    }
+    last = LastRun(began=NOW, ended=NOW, exit_code=5, failed=failed)
+    behind = Reason("the WAL archive ends 3 min ago")
+    (left,) = last.reasons(NOW, [behind])
+    assert left.text == (
+        "the last upkeep left scrub to you: a.db is damaged; delete it; then inv upkeep"
+    )
+    assert not [*last.reasons(NOW, [behind, Reason("a.db is damaged")])]

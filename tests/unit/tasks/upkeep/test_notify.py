@@ -1,0 +1,189 @@
+"""Notifications of upkeep: text stays text, and what goes wrong is a warning without
+the secret in the URL."""
+
+from __future__ import annotations
+
+import email.message
+import http.client
+import json
+import os
+import re
+import shutil
+import socket
+import sys
+import threading
+import urllib.error
+import urllib.request
+from concurrent.futures import wait
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any, ClassVar
+
+import pytest
+
+from etcdops.config.settings import NotifySection
+from etcdops.remote.runs import notify
+from etcdops.remote.ssh.background import in_background
+from tests.hosts import install
+from tests.unit.build import config
+from tests.unit.fleet import Fleet, ended, run_of
+
+URL = "https://h.example/SECRET"
+TEXT = 'it\'s "full": $(touch ran) `id`\nGröße\udcff\x1b 100 %'
+SHOWN = 'it\'s "full": $(touch ran) `id`\nGröße\\xff\\x1b 100 %'
+
+
+def tell(event: Any, job: Any = "upkeep", **section: str) -> list[str]:
+    """Send a notice; returns the warnings."""
+    warnings: list[str] = []
+    run: Any = run_of(Fleet(ended("")))
+    run.config = config().model_copy(update={"notify": NotifySection(**section)})
+    run.ui.warn = warnings.append
+    notify.notify(run, event, TEXT, job=job)
+    return warnings
+
+
+def test_command_gets_a_failure_only_and_as_text(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    for event in ("start", "success"):
+        assert tell(event, command="cat >mail") == []
+    assert [*tmp_path.iterdir()] == []
+    assert tell("fail", command="cat >mail") == []
+    assert [(path.name, path.read_text()) for path in tmp_path.iterdir()] == [
+        ("mail", SHOWN)
+    ]
+    assert tell("fail", command="exit 3") == ["notify.command ended with exit code 3"]
+
+
+class Chat(BaseHTTPRequestHandler):
+    """Takes what Mattermost takes."""
+
+    messages: ClassVar[list[str]] = []
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        is_json = self.headers["Content-Type"] == "application/json"
+        if is_json:
+            self.messages.append(json.loads(body)["text"])
+        self.send_response(200 if is_json else 400)
+        self.end_headers()
+
+    def log_message(self, *args: object) -> None:
+        """Print nothing."""
+
+
+@pytest.mark.parametrize(
+    # only root can install it
+    "program",
+    [pytest.param("curl", marks=() if shutil.which("curl") else pytest.mark.root)],
+)
+def test_the_command_for_a_chat_in_the_manual(
+    program: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not shutil.which(program):
+        install([program])
+    page = Path("docs/upkeep.md").read_text()
+    (command,) = re.findall(r"^    (jq .*)https://hooks\S+$", page, re.MULTILINE)
+    (tmp_path / "jq").write_text(
+        f"#!{sys.executable}\n"
+        "import json, sys\n"
+        "print(json.dumps({'text': sys.stdin.read()}))\n"
+    )
+    (tmp_path / "jq").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    with HTTPServer(("127.0.0.1", 0), Chat) as server:
+        thread = threading.Thread(target=server.handle_request)
+        thread.start()
+        url = f"http://127.0.0.1:{server.server_port}"
+        assert tell("fail", command=command + url) == []
+        thread.join(20)
+    assert Chat.messages == [SHOWN]
+
+
+def answer(request: str, body: bytes, timeout: float) -> Any:
+    """A service that fails in the way that the end of its URL says."""
+    assert body.decode() == SHOWN
+    match request.removeprefix(f"{URL}/").removesuffix("/fail"):
+        case "404":
+            raise urllib.error.HTTPError(
+                request, 404, f"no {request}", email.message.Message(), None
+            )
+        case "refuses":
+            raise urllib.error.URLError(
+                ConnectionRefusedError(111, "Connection refused")
+            )
+        case "babbles":
+            raise http.client.BadStatusLine(request)
+        case "silent":
+            threading.Event().wait(3)  # its thread must not live on in later tests
+            raise TimeoutError
+
+
+@pytest.mark.parametrize(
+    ("service", "problem"),
+    [
+        ("404", "HTTP 404"),
+        ("refuses", "[Errno 111] Connection refused"),
+        ("babbles", "BadStatusLine"),
+        ("silent", "no answer within 1 s"),
+    ],
+)
+def test_service_that_fails_is_a_warning(
+    service: str, problem: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(urllib.request, "urlopen", answer)
+    monkeypatch.setattr(notify, "ANSWER_TIMEOUT", 1.0)
+    assert tell("fail", url=f"{URL}/{service}") == [
+        f"notify.url was not reached: {problem}"
+    ]
+
+
+def test_the_warning_is_the_same_if_the_socket_times_out_first(monkeypatch) -> None:
+    def as_on_a_busy_machine(work):
+        calling = in_background(work)
+        wait([calling], timeout=30)
+        return calling
+
+    monkeypatch.setattr(notify, "in_background", as_on_a_busy_machine)
+    monkeypatch.setattr(notify, "ANSWER_TIMEOUT", 1.0)
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        warnings = tell("fail", url=f"http://127.0.0.1:{silent.getsockname()[1]}/key")
+    assert warnings == ["notify.url was not reached: no answer within 1 s"]
+
+
+@pytest.fixture
+def called(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The URLs that would have been called."""
+    urls: list[str] = []
+    monkeypatch.setattr(notify, "_call", lambda url, body: urls.append(url))
+    return urls
+
+
+@pytest.mark.parametrize("in_file", [True, False])
+def test_a_url_outside_of_the_configuration(
+    in_file, called, tmp_path, monkeypatch
+) -> None:
+    def store(text: str) -> None:
+        (tmp_path / "url").write_text(text)
+        monkeypatch.setenv("URL_OF_TEST", text)
+
+    where = f"file:{tmp_path}/url" if in_file else "env:URL_OF_TEST"
+    (missing,) = tell("fail", url=where, command=f"cat >{tmp_path}/mail")
+    assert where.partition(":")[2] in missing
+    assert (tmp_path / "mail").read_text() == SHOWN
+    store(f'{URL}"')
+    (invalid,) = tell("fail", url=where)
+    assert "no valid URL" in invalid
+    assert "SECRET" not in invalid
+    store(f"{URL}/{{job}}\r\n")
+    assert tell("fail", url=where) == []
+    assert called == [f"{URL}/upkeep/fail"]
+
+
+def test_the_log_reports_success_only_to_a_url_of_its_own(called) -> None:
+    tell("success", "log", url=URL)
+    tell("success", "log", url=f"{URL}/{{job}}")
+    assert called == [f"{URL}/log"]

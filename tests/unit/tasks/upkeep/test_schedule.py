@@ -1,0 +1,45 @@
+"""What the timer of upkeep starts, and the same for cron."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from etcdops.tasks.upkeep import schedule
+from etcdops.tasks.upkeep.schedule import Units, cron_line, unit_files
+from tests.unit.build import config
+from tests.unit.fleet import FakeFleet, run_of
+from tests.unit.snapshots import config as config_with
+
+COMMAND = ["/srv/100% of $HOME/inv", "-f", '/srv/a "b"\\c.yaml', "upkeep"]
+
+
+def test_any_path_reaches_the_program_as_it_is() -> None:
+    units = Units(Path("service"), Path("timer"), Path("archiver"), ())
+    file, _ = unit_files(config(), COMMAND, units)
+    service = file.data.decode()
+    start = next(line for line in service.splitlines() if line.startswith("ExecStart="))
+    words = r'"/srv/100%% of $$HOME/inv" "-f" "/srv/a \"b\"\\c.yaml" "upkeep"'
+    assert "\nAfter=network-online.target\n" in service
+    assert start == rf'ExecStart=/bin/sh -c "exec \"$$0\" \"$$@\"" {words}'
+
+
+def test_cron_line() -> None:
+    line = cron_line(config(), COMMAND)
+    minute, hours, *days, rest = line.split(" ", 5)
+    assert (minute.isdigit(), len(hours.split(",")), days) == (True, 4, ["*", "*", "*"])
+    assert rest.startswith(r"'/srv/100\% of $HOME/inv' -f ")
+    assert shlex.split(rest.replace(r"\%", "%")) == [*COMMAND, ">/dev/null"]
+
+
+def test_warns_of_a_store_that_only_grows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(schedule, "SYSTEMD", tmp_path / "none")
+    run = run_of(FakeFleet())  # type: ignore[arg-type]
+    for keep in ({}, {"last": 7}):
+        run.config = config_with(tmp_path, keep=keep)
+        schedule.schedule(run)
+        assert ("backup.keep is not set" in capsys.readouterr().err) == (not keep)

@@ -1,0 +1,188 @@
+"""How upkeep ends when another run has the lock all the time, and when a job fails."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from etcdops.errors import Locked, OpsError, Refused, Unhealthy, UsageError
+from etcdops.output import Reporter
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.upkeep import upkeep
+from etcdops.tasks.upkeep.due_jobs import Job, UpkeepState
+from tests.unit.build import config
+from tests.unit.snapshots import NOW
+from tests.unit.tasks.upkeep.quiet_cluster import look
+
+
+class LockedRun:
+    """The cluster of this run is locked by another one."""
+
+    ui, tries = Reporter(), 0
+
+    def connect(self) -> None:
+        self.tries += 1
+        raise Locked("another run has locked etcd01", kind="locked")
+
+    def close(self) -> None: ...
+
+
+def test_leaves_when_another_run_keeps_the_lock(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    clock = iter(range(1000))
+    monkeypatch.setattr(
+        upkeep,
+        "time",
+        SimpleNamespace(monotonic=lambda: 60 * next(clock), sleep=lambda seconds: None),
+    )
+    run: Any = LockedRun()
+    with pytest.raises(Locked) as error:
+        upkeep._wait_for_lock(run)
+    assert (run.tries, error.value.exit_code) == (6, 3)
+
+
+def test_somebody_is_told_if_it_cannot_begin(monkeypatch: pytest.MonkeyPatch) -> None:
+    def connect() -> None:
+        raise errors.pop()
+
+    told: list[tuple[str, str]] = []
+    monkeypatch.setattr(
+        upkeep,
+        "notify",
+        lambda run, event, text: told.append((event, text.partition("\n")[2])),
+    )
+    run: Any = SimpleNamespace(dry_run=False, config=config(), connect=connect)
+    errors = [
+        UsageError("etcd wants a password for root"),
+        Refused("config.yaml was changed", kind="config-changed"),
+    ]
+    for _ in range(2):
+        with pytest.raises(OpsError):
+            upkeep.upkeep(run)
+    assert told == [("fail", "etcd wants a password for root")]
+
+
+def test_a_job_that_is_refused_is_a_result(capsys: pytest.CaptureFixture[str]) -> None:
+    def refuse(run: Any, state: UpkeepState) -> None:
+        print("some progress")
+        raise Refused("the disk is full", hint="free some space", kind="no-space")
+
+    run: Any = SimpleNamespace(ui=Reporter(), json=True)
+    result = upkeep._do_if_due(
+        run, Job("defrag", lambda state: "half empty", refuse), look()
+    )
+    assert result
+    assert (result.result, result.exit_code) == ("failed", 5)
+    assert result.left == "refused: the disk is full; free some space"
+    assert (run.json, capsys.readouterr().out) == (True, "")
+
+
+def test_a_file_of_root_does_not_stop_the_other_jobs() -> None:
+    def fail(run: Any, state: UpkeepState) -> None:
+        Path("/").read_bytes()
+
+    run: Any = SimpleNamespace(ui=Reporter(), json=False)
+    result = upkeep._do_if_due(run, Job("clients", lambda state: "shop", fail), look())
+    assert result
+    assert (result.result, result.exit_code, "'/'" in result.left) == (
+        "failed",
+        1,
+        True,
+    )
+
+
+def test_a_file_of_root_does_not_stop_the_plan(monkeypatch):
+    jobs = [
+        Job("clients", lambda state: Path("/").read_text(), print),
+        Job("backup", lambda state: "there is none yet", print),
+    ]
+    monkeypatch.setattr(upkeep, "JOBS", jobs)
+    lines = []
+    upkeep._plan(SimpleNamespace(record_plan=lines.extend), look())
+    assert lines == [
+        "clients  cannot be done: [Errno 21] Is a directory: '/'",
+        "backup  there is none yet",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("error", "last_line"),
+    [
+        (KeyboardInterrupt(), "interrupted"),
+        (OpsError("the store is full"), "the store is full"),
+    ],
+)
+def test_a_notice_says_why_the_run_has_ended(
+    error: BaseException, last_line: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    told: list[str] = []
+    monkeypatch.setattr(
+        upkeep, "notify", lambda run, event, text="": told.append(f"{event} {text}")
+    )
+    monkeypatch.setattr(upkeep, "record", lambda *known: None)
+    monkeypatch.setattr(LastRun, "read", lambda config: None)
+    monkeypatch.setattr(LastRun, "write", lambda *known: None)
+    run: Any = SimpleNamespace(config=config(), now=lambda: NOW)
+    with pytest.raises(type(error)), upkeep._recorded(run):
+        raise error
+    assert [told[0], told[1].partition(" ")[0], told[1].splitlines()[-1]] == [
+        "start ",
+        "fail",
+        last_line,
+    ]
+
+
+@pytest.fixture
+def written(monkeypatch: pytest.MonkeyPatch) -> list[LastRun]:
+    """The records of runs, instead of files."""
+    records: list[LastRun] = []
+    monkeypatch.setattr(upkeep, "notify", lambda *known: None)
+    monkeypatch.setattr(upkeep, "record", lambda *known: None)
+    monkeypatch.setattr(LastRun, "read", lambda config: None)
+    monkeypatch.setattr(LastRun, "write", lambda run, config: records.append(run))
+    return records
+
+
+def test_a_try_at_making_space_counts_for_a_day(written: list[LastRun]) -> None:
+    run: Any = SimpleNamespace(config=config(), now=lambda: NOW)
+    with upkeep._recorded(run) as results:
+        results += [
+            upkeep.JobResult(job, "due", "failed", "no room", 5)
+            for job in ("space", "drill")
+        ]
+    assert written[0].done == {"space": NOW}
+    assert set(written[0].failed) == {"space", "drill"}
+
+
+def test_that_nothing_can_be_freed_is_no_try(written: list[LastRun]) -> None:
+    """Else nobody would ever try again."""
+
+    def full(state: UpkeepState) -> str:
+        raise Unhealthy("there is still not enough space")
+
+    run: Any = SimpleNamespace(
+        config=config(), ui=Reporter(), json=False, now=lambda: NOW
+    )
+    with upkeep._recorded(run) as results:
+        result = upkeep._do_if_due(
+            run, Job("space", full, lambda run, state: None), look()
+        )
+        assert result
+        results.append(result)
+    assert written[0].done == {}
+    assert written[0].failed == {"space": "error: there is still not enough space"}
+
+
+def test_a_rehearsal_without_a_cluster_fails_as_the_run_would(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Else upkeep.schedule would call a timer good whose every run fails."""
+    empty: Any = SimpleNamespace(is_new=True)
+    monkeypatch.setattr(upkeep, "read_state", lambda run: empty)
+    run: Any = SimpleNamespace(dry_run=True)
+    with pytest.raises(Unhealthy, match="there is no cluster on these hosts"):
+        upkeep.upkeep(run)
