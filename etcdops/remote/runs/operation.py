@@ -5,19 +5,18 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
 from etcdops import __version__
 from etcdops.errors import OpsError, exit_code, refusal_kinds
-from etcdops.output import error_lines
+from etcdops.output import Reporter, error_lines
 from etcdops.programs import ShellProgram
+from etcdops.remote.runs.interrupts import Interrupts
 from etcdops.remote.runs.lock import Lock
 from etcdops.remote.runs.lock_owner import Owner, minority_warning
 from etcdops.remote.runs.record import RunRecord, folder_of
 from etcdops.remote.ssh import Completed, Fleet, Host, Session
-
-if TYPE_CHECKING:
-    from etcdops.remote.runs.run import Run
 
 # the exit code of a script when another run has the lock (check-lock.sh)
 LOCK_LOST = 75
@@ -30,39 +29,50 @@ class Operation:
     Its id names the run in its record, on the hosts and in their journals.
     """
 
-    def __init__(self, run: Run, task: str, *, break_lock: bool = False) -> None:
-        """``break_lock``: take the lock from a run that has it."""
+    def __init__(
+        self,
+        task: str,
+        command: str,
+        config: Path,
+        cluster_name: Callable[[], str],
+        ui: Reporter,
+        interrupts: Interrupts,
+        *,
+        break_lock: bool = False,
+    ) -> None:
+        """``cluster_name`` is called late, because it reads the ``config``.
+        ``break_lock``: take the lock from a run that has it."""
         began = datetime.now(UTC)
         run_id = f"{began:%Y%m%dT%H%M%SZ}-{task}-{secrets.token_hex(2)}"
         owner = Owner.of_this_process(run_id, task)
-        self._ui = run.ui
-        self._interrupts = run.interrupts
-        self.stop_if_interrupted = run.interrupts.stop_if_interrupted
+        self._ui = ui
+        self._interrupts = interrupts
+        self.stop_if_interrupted = interrupts.stop_if_interrupted
 
         def describe() -> dict[str, Any]:
             return {
                 "at": round(began.timestamp(), 3),
                 "run": run_id,
                 "task": task,
-                "command": run.command,
+                "command": command,
                 "who": owner.who,
                 "pid": owner.pid,
-                "config": str(run.path),
+                "config": str(config),
                 "etcdops": __version__,
-                "cluster": run.cluster_name,
+                "cluster": cluster_name(),
             }
 
-        self.record = RunRecord(folder_of(run.path), run_id, describe, run.ui.warn)
+        self.record = RunRecord(folder_of(config), run_id, describe, ui.warn)
         self.record_call = self.record.call
         self.record_event = self.record.write
         self.lock = Lock(
             owner,
             self.record,
-            run.ui.line,
-            command=run.command,
+            ui.line,
+            command=command,
             break_lock=break_lock,
         )
-        run.ui.on_line = lambda text: self.record.write("said", text=text)
+        ui.on_line = lambda text: self.record.write("said", text=text)
 
     def take_lock(self, fleet: Fleet, names: Sequence[str]) -> None:
         """Take the lock on every host of ``fleet`` that answers; ``Refused`` if another

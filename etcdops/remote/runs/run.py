@@ -257,7 +257,15 @@ class Run:
 
         ``break_lock``: take it from a run that has it.
         """
-        self.operation = Operation(self, task, break_lock=break_lock)
+        self.operation = Operation(
+            task,
+            self.command,
+            self.path,
+            lambda: self.cluster_name,
+            self.ui,
+            self.interrupts,
+            break_lock=break_lock,
+        )
         error: BaseException | None = None
         try:
             with self.interrupts:

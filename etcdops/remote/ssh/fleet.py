@@ -15,7 +15,7 @@ from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, LockLost, OpsError, WrongRuntime
 from etcdops.formats.etcd.credentials import Credentials, Denied
 from etcdops.remote.ssh.clock import Clock
-from etcdops.remote.ssh.host import CommandHooks, Host
+from etcdops.remote.ssh.host import Access, CommandHooks, Host
 
 if TYPE_CHECKING:
     from etcdops.remote.ssh.connect import Connector
@@ -62,8 +62,6 @@ class Fleet:
         self.ssh = ssh
         self.credentials = credentials
         self.hooks = hooks
-        self.task = task
-        self.clock = clock or Clock()
         self.password = Password(ask)
         self.dns_names = frozenset(
             name for member in members for name in member.dns_names
@@ -73,6 +71,15 @@ class Fleet:
         self._resolve = resolve
         self._connector: Connector | None = None
         self._lock = threading.Lock()
+        self._access = Access(
+            self.connect,
+            self.password.of,
+            ssh.command_timeout,
+            credentials,
+            hooks,
+            clock or Clock(),
+            task,
+        )
         self._hosts = {member.name: self._host(member) for member in members}
 
     def __getitem__(self, name: str) -> Host:
@@ -171,7 +178,7 @@ class Fleet:
             if host and host.member == member:
                 host.dns_names |= self.dns_names  # it must resolve new ones, too
                 return host
-        return Host(member, self)
+        return Host(member, self.dns_names, self._access)
 
     def connect(self, member: Member) -> Link:
         """Connect to a member; ``HostError`` says why that is not possible."""

@@ -7,20 +7,21 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from etcdops import programs
+from etcdops.config.settings import Member
 from etcdops.errors import ConnectionLost, HostError
+from etcdops.formats.etcd.credentials import Credentials
 from etcdops.programs import ShellProgram
+from etcdops.remote.ssh.clock import Clock
 from etcdops.remote.ssh.completed import Completed, last_words, saying
 from etcdops.remote.ssh.sudo import Session, become_root
 
 if TYPE_CHECKING:
-    from etcdops.config.settings import Member
-    from etcdops.formats.etcd.credentials import Credentials
-    from etcdops.remote.ssh.fleet import Fleet
-    from etcdops.remote.ssh.link import Relay
+    from etcdops.remote.ssh.link import Link, Relay
 
 T = TypeVar("T")
 
@@ -67,23 +68,38 @@ class Stream(Protocol):
         """End it."""
 
 
+@dataclass(frozen=True)
+class Access:
+    """What all hosts of a fleet share. ``Fleet`` says what each part is."""
+
+    connect: Callable[[Member], Link]
+    sudo_password: Callable[[str, str], str]  # by host and user
+    command_timeout: float
+    credentials: Credentials
+    hooks: CommandHooks | None
+    clock: Clock
+    task: str
+
+
 class Host:
-    """The host of a member of ``fleet``.
+    """The host of a member.
 
     It connects when it is first used, and again if the connection was lost.
     """
 
-    def __init__(self, member: Member, fleet: Fleet) -> None:
+    def __init__(
+        self, member: Member, dns_names: frozenset[str], access: Access
+    ) -> None:
         self.member = member
         self.name = member.name
         # identifies the machine if two members of different names share it
         self.key = f"{member.ssh or member.address}:{member.port}"
         # of all members, which this host must be able to resolve
-        self.dns_names = fleet.dns_names
-        self.credentials = fleet.credentials
-        self.task = fleet.task
-        self._fleet = fleet
-        self._hooks = fleet.hooks
+        self.dns_names = dns_names
+        self.credentials = access.credentials
+        self.task = access.task
+        self._access = access
+        self._hooks = access.hooks
         self._lock = threading.Lock()
         self._open: Session | None = None
         # when and why the last attempt to connect failed
@@ -115,7 +131,7 @@ class Host:
         breaks, or time runs out. With ``check`` also for an exit status other than 0,
         with the last lines that the script wrote.
         """
-        limit = timeout or self._fleet.ssh.command_timeout
+        limit = timeout or self._access.command_timeout
         program = ShellProgram().then(script) if isinstance(script, str) else script
         with self._name_in_errors():
             session = self.open()
@@ -219,7 +235,7 @@ class Host:
 
     def record_time(self, ahead: float) -> None:
         """Tell the run by how many seconds the clock here is ahead of ours."""
-        self._fleet.clock.compare(self.name, ahead)
+        self._access.clock.compare(self.name, ahead)
 
     def _call(self, what: str) -> AbstractContextManager[object]:
         if self._hooks:
@@ -229,13 +245,13 @@ class Host:
     def _connected(self) -> Session:
         try:
             with self._call("connect"):
-                link = self._fleet.connect(self.member)
+                link = self._access.connect(self.member)
         except HostError as error:
             self._failed = time.monotonic(), error
             raise
         try:
-            password = partial(self._fleet.password.of, self.name)
-            return become_root(link, password, self._fleet.ssh.command_timeout)
+            password = partial(self._access.sudo_password, self.name)
+            return become_root(link, password, self._access.command_timeout)
         except BaseException:
             link.close()
             raise
