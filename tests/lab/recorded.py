@@ -20,7 +20,7 @@ from etcdops.recovery.replay.recording import Recording
 from etcdops.recovery.replay.replay import END, Replayer, WalReplay
 from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.replay.temporary_etcd import Gauges
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.lab.archives import RELEASES

@@ -12,10 +12,10 @@ import pytest
 from etcdops.answers import Answers
 from etcdops.recovery.repository import expire
 from etcdops.recovery.repository.known_window import forget_window
+from etcdops.recovery.repository.last_backup import LastBackup
 from etcdops.recovery.repository.listing import read_listing
 from etcdops.recovery.repository.look_at_store import health_of, list_store
 from etcdops.recovery.store.choose import open_store
-from etcdops.recovery.store.last_backup import LastBackup
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.archiver_record import LastTry
 from etcdops.tasks.backup.prune import prune

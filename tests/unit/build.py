@@ -17,8 +17,8 @@ from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus, V
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.runtime import OWN
 from etcdops.formats.etcd.why_down import ServiceFacts
+from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS
-from etcdops.recovery.snapshots import missing_writes
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.remote.hosts.facts import HostFacts, Listener, PathFact, UnitFact
 from etcdops.remote.hosts.next_start import NextStart
@@ -189,7 +189,7 @@ def examined(
 ) -> HostCheckup:
     """A host that has answered all that doctor, check and upkeep ask."""
     answers = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
-    answered = asked(facts.view, *missing_writes.PROBES, WALS, API_SERVER, CONNECTED)
+    answered = asked(facts.view, *rollback.PROBES, WALS, API_SERVER, CONNECTED)
     answered = replace(answered, probed={**answered.probed, **answers})
     return HostCheckup(**vars(replace(facts, view=answered)), **known)
 

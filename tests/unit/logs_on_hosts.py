@@ -31,7 +31,7 @@ def set_members(monkeypatch: pytest.MonkeyPatch, *members: View) -> None:
         return Answers(dict(zip(NAMES, views, strict=False)))
 
     monkeypatch.setattr(executor, "ask_members", ask)
-    monkeypatch.setattr(executor.missing_writes, "find", lambda *_: None)
+    monkeypatch.setattr(executor.rollback, "find", lambda *_: None)
 
 
 def put(index: int, term: int = 1) -> Record:

@@ -21,6 +21,7 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
 from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.catalog import Catalog, catalog_of, with_hosts
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
@@ -34,9 +35,10 @@ from etcdops.recovery.plan.recovery_target import (
 )
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.replay.sites import Sites
+from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.listing import read_listing
-from etcdops.recovery.snapshots import create, missing_writes
-from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots import create
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader
@@ -78,17 +80,17 @@ class Executor:
         """Ask the store, and every host that answers."""
         run = backups.run
         run.announce_look()
-        views = ask_members(run, also=(WALS, TIMES, *missing_writes.PROBES))
+        views = ask_members(run, also=(WALS, TIMES, *rollback.PROBES))
         for line in reason_lines(views.errors.values()):
             run.ui.warn(f"the WAL and the backups of a host cannot be used: {line}")
         stored = cls.of_store(backups, *ids, *cluster_ids_of(views).values()).stored
         on_hosts = list(chain(*backups.on_hosts.values()))
-        if missing := missing_writes.find(run, views, [*on_hosts, *stored.own_backups]):
+        if missing := rollback.find(run, views, [*on_hosts, *stored.own_backups]):
             run.ui.warn(
                 f"{missing.reason.message}; a backup with those writes is used only if"
                 " you name it"
             )
-        loss = missing_writes.known_loss(run.config)
+        loss = rollback.known_loss(run.config)
         catalog = with_hosts(stored, views, on_hosts, loss, run.now())
         return cls(backups, stored, replace(catalog, silent=list(views.errors)))
 

@@ -9,11 +9,12 @@ from typing import TypeVar
 from etcdops.errors import OpsError
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.plan import planner
-from etcdops.recovery.plan.left_out import backups_passed_over
+from etcdops.recovery.plan.omitted_writes import backups_passed_over
 from etcdops.recovery.plan.planner import Plan, Refusal
-from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.repository import last_backup
+from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, Latest, Stored
-from etcdops.recovery.store import last_backup
 from etcdops.recovery.store.manifest import Manifest, describe_age
 from etcdops.remote.runs.run import Run
 

@@ -11,7 +11,6 @@ from typing import TypeVar
 from etcdops.formats.etcd.releases import saves_index_too_early
 from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.recovery.execution.executor import Executor, PlanFailed
-from etcdops.recovery.execution.wal_reader import WalReader
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import END, AtRevision, command_for
@@ -20,7 +19,8 @@ from etcdops.recovery.replay import replay
 from etcdops.recovery.replay.by_etcd import EtcdReplayer
 from etcdops.recovery.replay.recording import Recording
 from etcdops.recovery.replay.replay import Replayer, WalReplay
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.repository.wal_reader import WalReader
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import entry_of, is_stopped
 from etcdops.recovery.store.archive.segments import RELEASE

@@ -17,8 +17,8 @@ from etcdops.output import count, printable
 from etcdops.recovery.execution.executor import Executor, has_keys_of
 from etcdops.recovery.execution.latest import carry_out_latest, warn_of_doubts
 from etcdops.recovery.execution.plan_replay import PlanReplay
-from etcdops.recovery.plan.left_out import backups_passed_over, writes_left_out
 from etcdops.recovery.plan.member_wal import FOREVER
+from etcdops.recovery.plan.omitted_writes import backups_passed_over, writes_left_out
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import EndOfWal, RecoveryPoint, Wanted
 from etcdops.recovery.plan.timeline import Timeline
@@ -27,7 +27,8 @@ from etcdops.recovery.replay.edit import editing
 from etcdops.recovery.replay.replay import WalReplay
 from etcdops.recovery.replay.rewind import LEASE_SECONDS, rewind
 from etcdops.recovery.replay.sites import EtcdFailed
-from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.manifest import Manifest

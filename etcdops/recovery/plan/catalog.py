@@ -15,6 +15,7 @@ from etcdops.config.settings import Config
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
+from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.plan.timeline_history import (
     OVERLAP,
@@ -22,7 +23,6 @@ from etcdops.recovery.plan.timeline_history import (
     TimelineRecord,
     history_of,
 )
-from etcdops.recovery.snapshots.missing_writes import Reached
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import ArchiveFile, is_stopped
 from etcdops.recovery.store.key_fit import KeyFit

@@ -19,7 +19,7 @@ from etcdops.recovery.replay import temporary_etcd
 from etcdops.recovery.replay.etcd_requests import own_request, with_checked_gets
 from etcdops.recovery.replay.recording import MAY_WRITE, Logged
 from etcdops.recovery.replay.sites import EtcdFailed, Site, Sites
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 
 # A database that has grown by less than this is not worth a defragmentation.
 GROWTH = 1.02

@@ -14,7 +14,7 @@ from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.operations import check_envelope
 from etcdops.formats.etcd_state.state import State
 from etcdops.recovery.replay.recording import Logged
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 
 
 @dataclass

@@ -14,7 +14,7 @@ from etcdops.formats.etcd_state.state import DISARM, RAISE
 from etcdops.recovery.replay.by_etcd import EtcdReplayer, SavedData, etcd_replayer
 from etcdops.recovery.replay.etcd_requests import own_request
 from etcdops.recovery.replay.sites import Sites
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 
 
 class SnapshotEditor:

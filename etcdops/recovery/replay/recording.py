@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from etcdops.formats.etcd_files.wal_entries import Request, WalEntry
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import AuthWitness, Witness
 
 MAY_WRITE = {"put", "delete", "txn", "lease revoke"}  # these raise the revision by one

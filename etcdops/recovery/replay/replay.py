@@ -23,7 +23,7 @@ from etcdops.recovery.replay.etcd_requests import LEFT_OUT, new_cluster_version
 from etcdops.recovery.replay.first_entry import first_entries
 from etcdops.recovery.replay.recording import MAY_WRITE, Logged, Recording
 from etcdops.recovery.replay.sites import Sites
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.witnesses import Contradiction, Witness, Witnesses
 from etcdops.remote.runs.run import Run
 

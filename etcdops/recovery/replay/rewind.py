@@ -17,7 +17,7 @@ from etcdops.formats.etcd_state.keys import place_of
 from etcdops.recovery.replay.by_etcd import SavedData
 from etcdops.recovery.replay.edit import editing
 from etcdops.recovery.replay.sites import EtcdFailed, Sites
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import require_free_space
 
 # that a lease lives which is added again, unless its application renews it

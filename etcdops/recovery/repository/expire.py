@@ -8,13 +8,13 @@ from datetime import UTC, datetime, timedelta
 
 from etcdops.config.settings import Config, KeepSection
 from etcdops.output import count
+from etcdops.recovery.lost_writes.rollback import backups_to_keep
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.repository.known_window import forget_expired, shortfall
 from etcdops.recovery.repository.retention import Retention, retention_of
 from etcdops.recovery.repository.scrub import check_files, known_damage
 from etcdops.recovery.repository.shared_retention import longest_retention
 from etcdops.recovery.repository.unreadable_files import for_other_keys, in_cold_storage
-from etcdops.recovery.snapshots.missing_writes import backups_to_keep
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run

@@ -15,7 +15,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.recovery_window import Span, stored_window
-from etcdops.recovery.store import last_backup
+from etcdops.recovery.repository import last_backup
 from etcdops.remote.runs.local_record import LocalRecord
 from etcdops.remote.runs.typed_times import show
 

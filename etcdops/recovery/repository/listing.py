@@ -18,7 +18,7 @@ from etcdops.recovery.plan.timeline_history import (
     UNREADABLE,
     TimelineRecord,
 )
-from etcdops.recovery.store import last_backup
+from etcdops.recovery.repository import last_backup
 from etcdops.recovery.store.archive.wal_archive import archive_files
 from etcdops.recovery.store.key_fit import fit_keys
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest

@@ -11,6 +11,7 @@ from etcdops.formats.etcd.quorum_and_leader import cluster_id_of
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.recovery_target import command_for
 from etcdops.recovery.plan.timeline_history import FOLDER, TimelineRecord
+from etcdops.recovery.repository import last_backup
 from etcdops.recovery.repository.listing import UnsentRecords, read_catalog
 from etcdops.recovery.repository.store_health import (
     KEEP_RUNNING,
@@ -18,7 +19,6 @@ from etcdops.recovery.repository.store_health import (
     unchosen,
 )
 from etcdops.recovery.snapshots.stored import Latest
-from etcdops.recovery.store import last_backup
 from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store

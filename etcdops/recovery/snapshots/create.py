@@ -1,12 +1,11 @@
-"""Saves a verified snapshot of the cluster, with its manifest, in the store."""
+"""Takes a verified snapshot of the cluster, from the member that suits best."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from etcdops import programs
-from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.errors import (
     HostError,
     HostsFailed,
@@ -19,61 +18,16 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, quorum
 from etcdops.formats.etcd.separate_clusters import find_split
 from etcdops.recovery.snapshots.take_snapshot import take
-from etcdops.recovery.store import last_backup, revision_times, workspace
-from etcdops.recovery.store.age_keys import key_misfit
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.fetch_file import require_free_space
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.retention_settings import RetentionSettings
-from etcdops.recovery.store.store import Store, part_of
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.runs.run import Run
-
-
-def backup_without_pruning(run: Run, views: Views) -> Manifest:
-    """Store a snapshot of the cluster before a change that may only be undone with
-    it."""
-    with open_store(run.config) as store:
-        last_backup.refuse_other_store(run.config, store)
-        return store_snapshot(run, views, store)
-
-
-def _copy(content: Iterable[bytes], target: Path) -> None:
-    """Write the user's own copy, whole or not at all."""
-    part = part_of(target)
-    with file_errors(target):
-        part.unlink(missing_ok=True)  # of a killed run
-        try:
-            with create_private(part) as stream:
-                stream.writelines(content)
-            part.rename(target)
-        finally:
-            part.unlink(missing_ok=True)
 
 
 def warn_of_v2_keys(run: Run) -> None:
     if v2 := api_v2.not_in_backups(run.config.cluster.settings):
         run.ui.warn(v2.text)
-
-
-def store_snapshot(
-    run: Run, views: Views, store: Store, copy: Path | None = None
-) -> Manifest:
-    warn_of_v2_keys(run)
-    if misfit := key_misfit(run.config):
-        run.ui.warn(misfit.message)
-    with workspace.workspace_for(run.config) as work:
-        run.ui.step(f"Back up {run.config.cluster.name} to {store.where}")
-        path = work / "snapshot.db"
-        manifest = snapshot_cluster(run, views, path)
-        with run.ui.transfer("store") as progress:
-            retention = {"retention": RetentionSettings.of(run.config)}
-            stored = store.add(path, manifest.model_copy(update=retention), progress)
-        if copy:
-            own = store.read(stored.file) if stored.encrypted else read_chunks(path)
-            _copy(own, copy)
-    last_backup.remember(run.config, store, stored)
-    return stored
 
 
 def snapshot_cluster(run: Run, views: Views, path: Path) -> Manifest:

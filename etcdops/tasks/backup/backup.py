@@ -12,20 +12,21 @@ from etcdops.errors import (
 )
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.output import format_size
+from etcdops.recovery.lost_writes import rollback
+from etcdops.recovery.repository import last_backup
 from etcdops.recovery.repository.expire import expire, retention_here
 from etcdops.recovery.repository.known_window import forget_window
 from etcdops.recovery.repository.listing import read_catalog
 from etcdops.recovery.repository.metric import record_recovery_point
+from etcdops.recovery.repository.new_backup import store_snapshot
 from etcdops.recovery.repository.store_health import unchosen
 from etcdops.recovery.repository.timeline_switch import (
     choose_timeline,
     require_chosen,
     send_records,
 )
-from etcdops.recovery.snapshots import missing_writes
-from etcdops.recovery.snapshots.create import require_one_cluster, store_snapshot
+from etcdops.recovery.snapshots.create import require_one_cluster
 from etcdops.recovery.snapshots.record_metrics import exporting, record
-from etcdops.recovery.store import last_backup
 from etcdops.recovery.store.choose import open_store
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.runs.run import Run
@@ -49,10 +50,10 @@ def backup(
     copy = _new_file(run, file) if file else None
     began = time.monotonic()
     run.announce_look()
-    views = ask_members(run, also=missing_writes.PROBES)
+    views = ask_members(run, also=rollback.PROBES)
     require_one_cluster(views)
     # before the new backup replaces the last one, which may be all that shows it
-    if missing := missing_writes.find(run, views):
+    if missing := rollback.find(run, views):
         run.ui.warn(missing.reason.text)
     with open_store(run.config) as store:
         if not new_store:

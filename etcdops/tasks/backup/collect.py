@@ -7,9 +7,10 @@ from collections.abc import Iterable
 
 from etcdops.errors import HostsFailed, OpsError, raise_local
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
+from etcdops.recovery.repository import last_backup
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots import backups_on_hosts
-from etcdops.recovery.store import last_backup, workspace
+from etcdops.recovery.store import workspace
 from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.retention_settings import RetentionSettings

@@ -17,8 +17,8 @@ from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.atomic_file import read_chunks
 from etcdops.errors import DamagedData, OpsError, Unhealthy
-from etcdops.recovery.snapshots.find import Snapshot
 from etcdops.recovery.snapshots.record_metrics import record
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.temporary_certificates import (
     START_TIMEOUT,
     certificates,

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 from etcdops.errors import OpsError
 from etcdops.output import format_duration, format_size
+from etcdops.recovery.lost_writes.rollback import known_loss
 from etcdops.recovery.plan.catalog import Catalog, with_hosts
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.recovery_window import (
@@ -19,7 +20,6 @@ from etcdops.recovery.plan.recovery_window import (
 from etcdops.recovery.repository.listing import read_catalog
 from etcdops.recovery.repository.scrub import known_damage
 from etcdops.recovery.repository.unreadable_files import describe_cold, for_other_keys
-from etcdops.recovery.snapshots.missing_writes import known_loss
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest, describe_age

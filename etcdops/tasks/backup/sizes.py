@@ -18,7 +18,7 @@ from etcdops.formats.etcd_files.read_keys import sized_revisions
 from etcdops.formats.kubernetes.keys import place_of
 from etcdops.output import format_size
 from etcdops.recovery.execution.latest import find_snapshot
-from etcdops.recovery.snapshots import find
+from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.stored import parse_stored
 from etcdops.remote.runs.run import Run
 

@@ -10,8 +10,8 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.output import count, format_size
 from etcdops.recovery.execution.latest import find_snapshot
-from etcdops.recovery.snapshots import find
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.repository import find
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import parse_stored
 from etcdops.recovery.store.manifest import describe_age
 from etcdops.remote.runs.run import Run

@@ -29,12 +29,11 @@ from etcdops.formats.etcd.runtime import OWN, Runtime
 from etcdops.pki import ca_rollover, revocation
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.keystore import FileAction
-from etcdops.recovery.execution import unique_writes
+from etcdops.recovery.lost_writes import diverged_member, rollback
+from etcdops.recovery.lost_writes.rollback import MissingWrites
+from etcdops.recovery.repository import last_backup
 from etcdops.recovery.repository.look_at_store import health_of, list_store
 from etcdops.recovery.repository.store_health import StoreHealth
-from etcdops.recovery.snapshots import missing_writes
-from etcdops.recovery.snapshots.missing_writes import MissingWrites
-from etcdops.recovery.store import last_backup
 from etcdops.recovery.store.manifest import Manifest, is_ahead
 from etcdops.remote.cluster import certificates, host_changes
 from etcdops.remote.cluster.handshake import (
@@ -374,8 +373,8 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
         why_gone=last_backup.why_gone(
             run.config, state.store, [f"{name}.json" for name in state.stored]
         ),
-        missing_writes=missing_writes.find(run, state.answers, stored),
-        unique_writes=[*unique_writes.of_former_members(run, state.answers)],
+        missing_writes=rollback.find(run, state.answers, stored),
+        unique_writes=[*diverged_member.of_former_members(run, state.answers)],
     )
 
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from etcdops import paths
 from etcdops.config.settings import Member
+from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.repository.store_health import lost_cluster
-from etcdops.recovery.snapshots import missing_writes
 from etcdops.remote.cluster.handshake import Served
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.remote.runs.run import Run
@@ -65,7 +65,7 @@ OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 def doctor(run: Run) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
     cluster = checkup.collect(
-        run, *missing_writes.PROBES, WALS, SLOW_REQUESTS, API_SERVER, CONNECTED
+        run, *rollback.PROBES, WALS, SLOW_REQUESTS, API_SERVER, CONNECTED
     )
     cluster = checkup.with_patroni(run, cluster)
     cluster = checkup.with_newest_backup(run, cluster)

@@ -12,7 +12,8 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd_files.bbolt import PAGE_SIZES
 from etcdops.formats.etcd_files.verify import AGE, verify_snapshot
 from etcdops.recovery.execution.latest import find_snapshot
-from etcdops.recovery.snapshots.find import Snapshot, folder_error, open_backups
+from etcdops.recovery.repository.find import folder_error, open_backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, LocalFile, parse_stored
 from etcdops.recovery.store import unpack
 from etcdops.remote.runs.run import Run

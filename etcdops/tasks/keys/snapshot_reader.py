@@ -14,7 +14,7 @@ from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.kubernetes.encryption import EncryptionKey, decrypt, parse_keys
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.key_tasks import refuse_negative
 from etcdops.tasks.keys.snapshot_file import open_snapshot

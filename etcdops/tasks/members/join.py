@@ -21,7 +21,7 @@ from etcdops.errors import HostError, HostsFailed, OpsError, cause
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus
 from etcdops.formats.etcd.known_bugs import known_bugs
-from etcdops.recovery.execution import unique_writes
+from etcdops.recovery.lost_writes import diverged_member
 from etcdops.remote.cluster import (
     certificates,
     health_gate,
@@ -129,9 +129,9 @@ class Join:
         )
 
     def look_at_old_data(self) -> str:
-        """``unique_writes.look``, if its host has data that will be set aside."""
+        """``diverged_member.look``, if its host has data that will be set aside."""
         is_set_aside = self.entry.clean_first and self.survey.facts[self.name].has_data
-        return unique_writes.look(self.run, self.name) if is_set_aside else ""
+        return diverged_member.look(self.run, self.name) if is_set_aside else ""
 
     def changes(self) -> Sequence[Change]:
         """What its host needs before etcd starts.

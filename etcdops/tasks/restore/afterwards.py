@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator, Sequence
 from etcdops import paths
 from etcdops.errors import OpsError, Reason
 from etcdops.recovery.plan.catalog import Catalog
+from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.timeline_switch import send_records
-from etcdops.recovery.snapshots import create
 from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.ask_members import ask_members
@@ -57,7 +57,7 @@ def steps(
 
     def back_up() -> None:
         restored = run.without_password()
-        manifest = create.backup_without_pruning(restored, ask_members(restored))
+        manifest = new_backup.backup_without_pruning(restored, ask_members(restored))
         run.ui.line(manifest.file)
         with open_store(run.config) as store:  # it may have been empty until now
             send_records(run, store)

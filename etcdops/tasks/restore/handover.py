@@ -16,7 +16,7 @@ from etcdops.formats.etcd_state import snapshots
 from etcdops.recovery.execution.restored_snapshot import rewritten
 from etcdops.recovery.replay.edit import editing
 from etcdops.recovery.replay.sites import Sites
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications import own_keys, watch
 from etcdops.tasks.applications.known import KeysByName

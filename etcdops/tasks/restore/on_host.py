@@ -10,7 +10,7 @@ from etcdops import programs
 from etcdops.atomic_file import read_chunks
 from etcdops.formats.etcd.releases import parse_version
 from etcdops.output import Progress
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host
 

@@ -36,9 +36,10 @@ from etcdops.formats.etcd.runtime import OWN, Runtime
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.output import format_size
+from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.recovery.snapshots.create import warn_of_v2_keys
-from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.take_snapshot import save_stopped_member
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.recovery.store.manifest import Manifest

@@ -15,13 +15,14 @@ from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.output import count
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.execution.restored_snapshot import end_of_wal
-from etcdops.recovery.plan.left_out import writes_left_out
+from etcdops.recovery.plan.omitted_writes import writes_left_out
 from etcdops.recovery.plan.planner import Refusal, describe
 from etcdops.recovery.plan.recovery_target import END, command_for
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.snapshots.find import Backups, Snapshot, open_backups
+from etcdops.recovery.repository import last_backup
+from etcdops.recovery.repository.find import Backups, open_backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Latest
-from etcdops.recovery.store import last_backup
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest

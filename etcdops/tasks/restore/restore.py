@@ -18,20 +18,22 @@ from etcdops.formats.etcd.separate_clusters import parts_of
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.output import count, format_size
-from etcdops.recovery.execution import unique_writes
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.execution.restored_snapshot import (
     latest_in_store,
     snapshot_at,
     without_wal,
 )
+from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
+from etcdops.recovery.repository import find
+from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.timeline_switch import (
     begin_timeline,
     warn_of_cluster_elsewhere,
 )
-from etcdops.recovery.snapshots import create, find, missing_writes
-from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.snapshots import create
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile
 from etcdops.recovery.store.manifest import by_age, describe_age
 from etcdops.remote.cluster import auth_state, certificates, host_changes
@@ -81,7 +83,7 @@ def restore(
     source = parse_source(run, which, at, revision, raw, timeline)
     old = hosts_with_old_data.read(run)
     if old.with_quorum and not isinstance(source, OfMember):
-        unique_writes.warn(run, old.stopped)
+        diverged_member.warn(run, old.stopped)
     _refuse_other_time(old, source)
     finished = _finish_interrupted(run, old)
     if finished and run.dry_run:
@@ -574,8 +576,8 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
 def _has_gone_back(run: Run) -> bool:
     """Whether old data has come back. The cluster has then used the same revisions
     again, for other writes than a backup has."""
-    views = ask_members(run, also=missing_writes.PROBES)
-    return missing_writes.find(run, views) is not None
+    views = ask_members(run, also=rollback.PROBES)
+    return rollback.find(run, views) is not None
 
 
 def _undo_changes(old: OldCluster) -> Iterator[str]:

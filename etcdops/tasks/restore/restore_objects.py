@@ -14,7 +14,7 @@ from etcdops.formats.kubernetes.target import Target
 from etcdops.formats.kubernetes.way_back import Relations
 from etcdops.output import count
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, parse_wanted
-from etcdops.recovery.snapshots import find
+from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.stored import parse_stored
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run

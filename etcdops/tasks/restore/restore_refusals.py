@@ -13,7 +13,7 @@ from etcdops.formats.etcd.releases import parse_version
 from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.read_certificate import PemError, inspect
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import refusals

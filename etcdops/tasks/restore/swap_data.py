@@ -26,7 +26,7 @@ from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.output import count
 from etcdops.recovery.repository.timeline_switch import begin_timeline
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
 from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
 from etcdops.remote.cluster.ask_members import ask_members

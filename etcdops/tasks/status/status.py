@@ -40,7 +40,8 @@ from etcdops.formats.etcd.separate_clusters import find_split
 from etcdops.formats.etcd.why_unhealthy import OLDER, is_no_member, why_unhealthy
 from etcdops.output import Style, format_duration, format_size
 from etcdops.pki import ca_rollover, read_certificate
-from etcdops.recovery.execution import unique_writes
+from etcdops.recovery.lost_writes import diverged_member, rollback
+from etcdops.recovery.lost_writes.rollback import known_loss
 from etcdops.recovery.plan.catalog import Listing, with_hosts
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.recovery_window import (
@@ -51,8 +52,7 @@ from etcdops.recovery.plan.recovery_window import (
 )
 from etcdops.recovery.repository import look_at_store
 from etcdops.recovery.repository.store_health import StoreHealth, lost_cluster
-from etcdops.recovery.snapshots import missing_writes, schedule_status
-from etcdops.recovery.snapshots.missing_writes import known_loss
+from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.firewall import ports
@@ -93,7 +93,7 @@ def _parse_certificate(report: Report) -> bytes:
 
 
 CERTIFICATE = Probe(_parse_certificate, query="certificate")
-PROBES = (*missing_writes.PROBES, WALS, STAGE, CERTIFICATE, NEXT_START)
+PROBES = (*rollback.PROBES, WALS, STAGE, CERTIFICATE, NEXT_START)
 
 
 def status(run: Run) -> None:
@@ -198,10 +198,10 @@ def _reasons(
     names = run.config.names
     risks = [*refusals.next_start.risks(views.map(NEXT_START.of), len(names))]
     yield from (risk.reason for risk in risks if risk.endangers_data)
-    if missing := missing_writes.find(run, views):
+    if missing := rollback.find(run, views):
         yield missing.reason
     else:
-        yield from unique_writes.of_former_members(run, views)
+        yield from diverged_member.of_former_members(run, views)
     yield from _expired_certificates(run, rows)
     yield from check_health(names, views).reasons
     yield from _unfinished_restores(views)

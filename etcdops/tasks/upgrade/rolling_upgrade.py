@@ -19,7 +19,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd.upgrade_path import VersionStep
-from etcdops.recovery.snapshots import create
+from etcdops.recovery.repository import new_backup
 from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
 from etcdops.remote.cluster.ask_members import ask_member, ask_members
 from etcdops.remote.cluster.host_changes import Changes
@@ -206,7 +206,7 @@ class RollingUpgrade:
 
     def _back_up(self) -> None:
         run = self.run
-        backup = create.backup_without_pruning(run, health_gate.wait_healthy(run))
+        backup = new_backup.backup_without_pruning(run, health_gate.wait_healthy(run))
         run.ui.line(f"backup from before the change: {backup.file}")
 
     def _other_changes(self, facts: Facts) -> Iterator[Refused]:

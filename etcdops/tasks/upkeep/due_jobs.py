@@ -19,6 +19,7 @@ from etcdops.formats.etcd.quota_and_defrag import NEARLY_FULL, too_full
 from etcdops.output import count, format_duration
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
+from etcdops.recovery.lost_writes.rollback import RECORD, backups_to_keep
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.expire import retention_here
@@ -29,7 +30,6 @@ from etcdops.recovery.repository.scrub import scrub
 from etcdops.recovery.repository.store_health import FOLLOW, patience
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
-from etcdops.recovery.snapshots.missing_writes import RECORD, backups_to_keep
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.age_keys import IDENTITY
 from etcdops.recovery.store.choose import open_store

@@ -17,6 +17,7 @@ from etcdops.formats.etcd.releases import minor, saves_index_too_early
 from etcdops.formats.etcd.separate_clusters import find_split
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.timeline_history import FOLDER as TIMELINES
+from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.listing import read_catalog
 from etcdops.recovery.repository.metric import objective
 from etcdops.recovery.repository.timeline_switch import (
@@ -24,7 +25,6 @@ from etcdops.recovery.repository.timeline_switch import (
     require_chosen,
     send_records,
 )
-from etcdops.recovery.snapshots import create
 from etcdops.recovery.store.archive.file_names import (
     STOP,
     ArchiveFile,
@@ -273,7 +273,7 @@ def back_up(run: Run, look: Look) -> End:
         for name, status in statuses_of(views).items()
         if (status.cluster_id, minor(status.version)) != kind
     ]
-    backup = create.backup_without_pruning(run, views.without(others))
+    backup = new_backup.backup_without_pruning(run, views.without(others))
     end = end_of(backup)
     if saves_index_too_early(backup.etcd_version):  # so the archive needs that entry
         return replace(end, entry=end.entry - 1)

@@ -10,8 +10,8 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd import api_v2
 from etcdops.output import count, format_duration
 from etcdops.recovery.plan.recovery_window import describe_window
+from etcdops.recovery.repository import last_backup
 from etcdops.recovery.snapshots import schedule_status
-from etcdops.recovery.store import last_backup
 from etcdops.recovery.store.age_keys import key_misfit
 from etcdops.remote.hosts import backup_units
 from etcdops.tasks.doctor.checkup import Checkup

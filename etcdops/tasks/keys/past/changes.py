@@ -27,7 +27,7 @@ from etcdops.formats.kubernetes.deletions import (
 )
 from etcdops.program_name import with_typed_name
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, Wanted
-from etcdops.recovery.snapshots import find
+from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.stored import parse_stored
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.manifest import Manifest, by_age

@@ -16,7 +16,7 @@ from etcdops.atomic_file import create_private, file_errors, sync_file
 from etcdops.errors import DamagedData
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.output import MIB
-from etcdops.recovery.snapshots.find import Backups
+from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.store.workspace import KEPT_CHANGES
 
 MAX_SIZE = 256 * MIB  # of a longer WAL nothing is kept

@@ -27,8 +27,8 @@ from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import AtRevision, Wanted, parse_wanted
 from etcdops.recovery.replay.replay import Replayer, WalReplay
-from etcdops.recovery.snapshots import find
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.repository import find
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Latest, Stored
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run

@@ -24,7 +24,8 @@ from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import END, AtTime, ChangesSince, Wanted
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.replay.replay import Replayer, WalReplay
-from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Latest, Stored
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.revision_times import RevisionTime

@@ -27,7 +27,7 @@ from etcdops.formats.etcd_files.wal_entries import (
     read_entries,
 )
 from etcdops.formats.etcd_files.wal_revisions import find_revisions
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.ask_members import ask_members

@@ -8,7 +8,7 @@ import pytest
 
 from etcdops.errors import HostError, exit_code
 from etcdops.recovery.execution.restored_snapshot import latest_in_store
-from etcdops.recovery.snapshots.find import open_backups
+from etcdops.recovery.repository.find import open_backups
 from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store.folder import FolderStore
 from tests.stores.conftest import age

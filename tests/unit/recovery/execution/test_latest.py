@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdops.errors import Refused
-from etcdops.recovery.plan.left_out import backups_passed_over
+from etcdops.recovery.plan.omitted_writes import backups_passed_over
 from etcdops.recovery.plan.planner import plan
 from etcdops.recovery.repository.listing import read_catalog
 from etcdops.recovery.snapshots.stored import Latest

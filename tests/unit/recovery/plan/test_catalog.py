@@ -15,6 +15,7 @@ from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS, MemberWal, WalFile
 from etcdops.recovery.plan.planner import backup_after, plan
+from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.plan.recovery_target import (
     AtPoint,
     AtRevision,
@@ -23,7 +24,6 @@ from etcdops.recovery.plan.recovery_target import (
 )
 from etcdops.recovery.plan.recovery_window import how_far_back
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.snapshots.missing_writes import Reached
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest
 from tests.unit.probes import answer_lines, asked

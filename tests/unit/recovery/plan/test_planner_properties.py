@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from etcdops.config.settings import KeepSection
 from etcdops.recovery.plan.coverage import NO_DAMAGE
-from etcdops.recovery.plan.left_out import writes_left_out
+from etcdops.recovery.plan.omitted_writes import writes_left_out
 from etcdops.recovery.plan.planner import Plan, Refusal, plan
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.plan.recovery_window import stored_window

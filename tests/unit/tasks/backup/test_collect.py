@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
+from etcdops.recovery.repository.last_backup import LastBackup
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.store.fetch_file import MIN_FREE
-from etcdops.recovery.store.last_backup import LastBackup
 from etcdops.remote.ssh import Completed
 from etcdops.tasks.backup import collect
 from tests.unit.fleet import FakeFleet, run_of

@@ -16,7 +16,7 @@ import pytest
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData

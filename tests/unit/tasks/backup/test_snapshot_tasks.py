@@ -15,9 +15,9 @@ from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.cluster_health import RAISED
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.execution.restored_snapshot import latest_in_store, without_wal
+from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.timeline_switch import warn_of_lost_cluster
 from etcdops.recovery.snapshots import create
-from etcdops.recovery.snapshots.find import Backups
 from etcdops.recovery.snapshots.stored import Backup, Latest, parse_stored
 from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.folder import FolderStore

@@ -24,7 +24,8 @@ from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction, MemberPki
 from etcdops.pki.read_certificate import inspect
-from etcdops.recovery.snapshots.missing_writes import MissingWrites, Reached
+from etcdops.recovery.lost_writes.rollback import MissingWrites
+from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.remote.cluster.handshake import Served
 from etcdops.remote.hosts import backup_units

@@ -19,7 +19,8 @@ from etcdops.recovery.execution import executor, restored_snapshot
 from etcdops.recovery.execution.restored_snapshot import snapshot_at
 from etcdops.recovery.plan.recovery_target import AtRevision
 from etcdops.recovery.replay.by_etcd import SavedData
-from etcdops.recovery.snapshots.find import Backups, Snapshot
+from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, Latest
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.facts import HostFacts, PathFact

@@ -14,7 +14,7 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.errors import HostError, HostsFailed, OpsError
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.restore import on_host, swap_data
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster

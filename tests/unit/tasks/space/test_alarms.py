@@ -17,9 +17,9 @@ from etcdops.errors import HostError, OpsError, Refused, Unhealthy, Unreachable
 from etcdops.formats.etcd import etcdctl_output, messages
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.recovery.lost_writes.rollback import PROBES
+from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots import create
-from etcdops.recovery.snapshots.find import Backups
-from etcdops.recovery.snapshots.missing_writes import PROBES
 from etcdops.remote.cluster import compare_data, health_gate, host_changes
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.hosts.facts import HostFacts

@@ -12,8 +12,9 @@ from etcdops.answers import Answers
 from etcdops.errors import OpsError, Reason, Unhealthy
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction
+from etcdops.recovery.lost_writes.rollback import FellBehind
 from etcdops.recovery.plan.catalog import Listing
-from etcdops.recovery.snapshots.missing_writes import FellBehind, Reached
+from etcdops.recovery.plan.reached import Reached
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.certificates.rotate_ca import CaRotation
 from etcdops.tasks.doctor.checkup import Checkup

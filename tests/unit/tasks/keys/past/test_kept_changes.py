@@ -9,7 +9,7 @@ import pytest
 
 from etcdops.errors import DamagedData
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.recovery.snapshots.find import open_backups
+from etcdops.recovery.repository.find import open_backups
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.past import kept_changes
 from tests.unit import snapshots

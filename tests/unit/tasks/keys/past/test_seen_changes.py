@@ -7,11 +7,11 @@ import pytest
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.wal_entries import HEADER, WalEntry
 from etcdops.recovery.execution.executor import Executor
-from etcdops.recovery.execution.wal_reader import WalReader
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import END, RecoveryPoint
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.snapshots.find import open_backups
+from etcdops.recovery.repository.find import open_backups
+from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.past import kept_changes, seen_changes
 from tests.unit import snapshots

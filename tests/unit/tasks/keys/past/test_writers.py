@@ -11,7 +11,7 @@ import pytest
 from etcdops.answers import Answers
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.formats.etcd_files.wal_entries import Request, last_entry_in
-from etcdops.recovery.snapshots.find import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Completed
 from etcdops.tasks.keys.past.writers import (

@@ -6,7 +6,7 @@ import pytest
 
 from etcdops.formats.etcd.cluster_health import RAISED
 from etcdops.recovery.plan.coverage import NO_DAMAGE
-from etcdops.recovery.plan.left_out import backups_passed_over, writes_left_out
+from etcdops.recovery.plan.omitted_writes import backups_passed_over, writes_left_out
 from etcdops.recovery.plan.planner import OTHERS
 from etcdops.recovery.plan.recovery_target import END
 from tests.unit.recovery.plan.situations import (

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from etcdops import programs
-from etcdops.recovery.execution import unique_writes
+from etcdops.recovery.lost_writes import diverged_member
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host
@@ -54,6 +54,6 @@ def test_find(
         logs = WALS.parse(Report(host.run(programs.MEMBER_WALS).stdout))
         return replace(answers[host.name], probed={WALS: logs})
 
-    reason = unique_writes.find(run, run.fleet.all(with_log, answers), "etcd02")
+    reason = diverged_member.find(run, run.fleet.all(with_log, answers), "etcd02")
     assert bool(reason) is bool(lacking)
     assert not reason or lacking in reason.message

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from etcdops.recovery.store.last_backup import LastBackup, why_gone
+from etcdops.recovery.repository.last_backup import LastBackup, why_gone
 from etcdops.recovery.store.manifest import Manifest
 from tests.unit.build import config
 from tests.unit.snapshots import manifest

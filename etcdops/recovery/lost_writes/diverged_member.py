@@ -19,10 +19,10 @@ from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of
 from etcdops.formats.etcd.why_unhealthy import is_no_member
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
 from etcdops.output import count
-from etcdops.recovery.execution.wal_reader import FILE_SIZE, WalReader, fetch_wal_file
+from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS, MemberWal
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.snapshots import missing_writes
+from etcdops.recovery.repository.wal_reader import FILE_SIZE, WalReader, fetch_wal_file
 from etcdops.recovery.store.fetch_file import require_free_space
 from etcdops.recovery.store.workspace import workspace
 from etcdops.remote.cluster.ask_members import ask_members
@@ -43,7 +43,7 @@ def look(run: Run, name: str) -> str:
     If its data is from before a restore or recovery, and has writes that no backup has,
     this warns and returns the words for that; else ''.
     """
-    missing_writes.refuse_to_set_aside(run, name)
+    rollback.refuse_to_set_aside(run, name)
     views = ask_members(run, queries="health status", also=[WALS])
     if reason := find(run, views, name):
         raise Refused(
@@ -183,12 +183,12 @@ def _beyond_backups(run: Run, name: str) -> str:
     """What the data of an older cluster has beyond its newest backup; '' if nothing."""
     from etcdops.recovery.store.choose import open_store  # `inv status` is faster so
 
-    data = run.fleet.try_all(missing_writes.data_of, [name]).get(name)
+    data = run.fleet.try_all(rollback.data_of, [name]).get(name)
     if not data:
         return ""
     saved = 0
     with suppress(OpsError), open_store(run.config) as store:
-        backups = map(missing_writes.of_backup, store.manifests())
+        backups = map(rollback.of_backup, store.manifests())
         ours = (one.revision for one in backups if one.cluster_id == data.cluster_id)
         saved = max(ours, default=0)
     if data.revision <= saved:

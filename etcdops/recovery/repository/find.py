@@ -3,7 +3,6 @@ host."""
 
 from __future__ import annotations
 
-import hashlib
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,8 +14,9 @@ from pathlib import Path
 from etcdops.answers import Answers
 from etcdops.atomic_file import read_chunks
 from etcdops.errors import OpsError, UsageError
-from etcdops.formats.etcd_files.verify import AGE, SnapshotInfo, verify_snapshot
+from etcdops.formats.etcd_files.verify import AGE, verify_snapshot
 from etcdops.recovery.snapshots import backups_on_hosts
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, LocalFile
 from etcdops.recovery.store import unpack
 from etcdops.recovery.store.choose import open_store
@@ -31,27 +31,6 @@ from etcdops.recovery.store.manifest import (
 from etcdops.recovery.store.store import Store
 from etcdops.recovery.store.workspace import workspace_for
 from etcdops.remote.runs.run import Run
-
-
-@dataclass(frozen=True)
-class Snapshot:
-    """A verified snapshot in a local file. It matches its manifest, if there is one."""
-
-    name: str
-    path: Path
-    info: SnapshotInfo
-    manifest: Manifest | None
-    # if an etcd has made it in this run: for which revision and auth revision
-    made_for: tuple[int, int] | None = None
-    last_entry: int = 0  # up to which a restore has replayed the WAL for it
-
-    @property
-    def fingerprint(self) -> str:
-        """The same in each run. But no etcd writes the same bytes twice."""
-        if not self.made_for:
-            return self.info.sha256[:8]
-        origin = self.manifest.cluster_id if self.manifest else self.name
-        return hashlib.sha256(f"{origin} {self.made_for}".encode()).hexdigest()[:8]
 
 
 @dataclass

@@ -12,10 +12,10 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.wal_entries import WalEntry
-from etcdops.recovery.execution.wal_reader import WalReader
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
 from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, add_segment
 from etcdops.recovery.store.folder import FolderStore
 from tests.unit.fake_host import FakeHosts

@@ -13,9 +13,8 @@ from etcdops.config.settings import KeepSection
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.verify import RecordedMember
-from etcdops.recovery.repository.expire import retention_here
-from etcdops.recovery.snapshots import missing_writes
-from etcdops.recovery.snapshots.missing_writes import (
+from etcdops.recovery.lost_writes import rollback
+from etcdops.recovery.lost_writes.rollback import (
     PROBES,
     FellBehind,
     MissingWrites,
@@ -25,6 +24,7 @@ from etcdops.recovery.snapshots.missing_writes import (
     of_members_ahead,
     of_records,
 )
+from etcdops.recovery.repository.expire import retention_here
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import backup as backup_task
 from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
@@ -215,9 +215,9 @@ def test_data_that_nobody_can_read_is_not_set_aside(
         "etcdops.remote.cluster.ask_members.ask_member",
         lambda host, *_: views[host.name],
     )
-    monkeypatch.setattr(missing_writes, "data_of", lambda host: None)
+    monkeypatch.setattr(rollback, "data_of", lambda host: None)
     with pytest.raises(Refused, match="its data may be all that is left"):
-        missing_writes.refuse_to_set_aside(run, "etcd03")
+        rollback.refuse_to_set_aside(run, "etcd03")
 
 
 def test_records_that_nobody_has_asked_for_are_no_empty_records(tmp_path: Path) -> None:

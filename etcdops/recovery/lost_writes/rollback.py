@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import datetime
 from operator import attrgetter
 from typing import ClassVar
 
@@ -20,8 +19,9 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, statuses_of
+from etcdops.recovery.plan.reached import Reached
+from etcdops.recovery.repository.last_backup import LastBackup
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
-from etcdops.recovery.store.last_backup import LastBackup
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.hosts.probe import Probe
@@ -32,28 +32,6 @@ from etcdops.remote.ssh import Host
 
 # seconds to read the database of a member that does not run
 DATA_SECONDS = "5"
-
-
-@dataclass(frozen=True)
-class Reached:
-    """The ``source`` shows that the cluster with this id was at ``revision``.
-
-    ``behind_since``: when it was first seen to have fallen behind that; it may have
-    come further again since, with other writes.
-    """
-
-    cluster_id: int
-    revision: int
-    source: str
-    behind_since: datetime | None = None
-    command: str = ""  # the command that brings this revision back
-    taken: datetime | None = None  # if it is a backup
-    fell_to: int = 0  # the revision at which it was first seen behind that, if known
-
-    def was_lost_with(self, taken: datetime, revision: int) -> bool:
-        """Whether a backup of this time and revision has some of the lost writes."""
-        since = self.behind_since
-        return since is not None and taken < since and revision > self.fell_to
 
 
 class FellBehind(LocalRecord):

@@ -1,0 +1,59 @@
+"""Adds a verified snapshot of the cluster, with its manifest, to the store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from etcdops.atomic_file import create_private, file_errors, read_chunks
+from etcdops.formats.etcd.quorum_and_leader import Views
+from etcdops.recovery.repository import last_backup
+from etcdops.recovery.snapshots.create import snapshot_cluster, warn_of_v2_keys
+from etcdops.recovery.store import workspace
+from etcdops.recovery.store.age_keys import key_misfit
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.retention_settings import RetentionSettings
+from etcdops.recovery.store.store import Store, part_of
+from etcdops.remote.runs.run import Run
+
+
+def backup_without_pruning(run: Run, views: Views) -> Manifest:
+    """Store a snapshot of the cluster before a change that may only be undone with
+    it."""
+    with open_store(run.config) as store:
+        last_backup.refuse_other_store(run.config, store)
+        return store_snapshot(run, views, store)
+
+
+def _copy(content: Iterable[bytes], target: Path) -> None:
+    """Write the user's own copy, whole or not at all."""
+    part = part_of(target)
+    with file_errors(target):
+        part.unlink(missing_ok=True)  # of a killed run
+        try:
+            with create_private(part) as stream:
+                stream.writelines(content)
+            part.rename(target)
+        finally:
+            part.unlink(missing_ok=True)
+
+
+def store_snapshot(
+    run: Run, views: Views, store: Store, copy: Path | None = None
+) -> Manifest:
+    warn_of_v2_keys(run)
+    if misfit := key_misfit(run.config):
+        run.ui.warn(misfit.message)
+    with workspace.workspace_for(run.config) as work:
+        run.ui.step(f"Back up {run.config.cluster.name} to {store.where}")
+        path = work / "snapshot.db"
+        manifest = snapshot_cluster(run, views, path)
+        with run.ui.transfer("store") as progress:
+            retention = {"retention": RetentionSettings.of(run.config)}
+            stored = store.add(path, manifest.model_copy(update=retention), progress)
+        if copy:
+            own = store.read(stored.file) if stored.encrypted else read_chunks(path)
+            _copy(own, copy)
+    last_backup.remember(run.config, store, stored)
+    return stored
