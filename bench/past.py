@@ -238,7 +238,6 @@ def measure_all(bench: Past, folder: Path, times: int) -> None:
     before = f"--revision={bench.fill(times, archive)}"
     compare_with_etcd(run, store, folder)
     measure("snapshot.changes", "--since=2")
-    measure("restore-keys", "/fill/0000", before, "--dry-run")
     measure("restore-keys", "/fill/0000", before, "--yes")
     bench.write(in_transactions(0, LARGE_VALUES), VALUE * 18)
     archive()

@@ -65,6 +65,6 @@ def width_of(text: str) -> int:
     text = re.sub("\x1b[^m]*m", "", text)
     if text.isascii():
         return len(text)
-    from rich.cells import cell_len
+    from wcwidth import wcswidth
 
-    return cell_len(text)
+    return max(wcswidth(text), 0) or len(text)  # -1 with a control character

@@ -132,7 +132,8 @@ MATRIX = {
         "the second one is refused, and told who has it",
         (
             *_tests(
-                "unit/runs", lock="second_run_is_refused_until_the_first_has_ended"
+                "unit/remote/runs",
+                lock="second_run_is_refused_until_the_first_has_ended",
             ),
             *_tests(
                 "lab", operation="of_two_that_begin_in_the_same_instant_one_goes_on"

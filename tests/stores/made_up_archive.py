@@ -7,9 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from etcdops.answers import Answers
-from etcdops.recovery.repository.listing import read_catalog
-from etcdops.recovery.repository.look_at_store import health_of, list_store
+from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.scrub import scrub
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.archive.wal_archive import (
@@ -61,13 +59,12 @@ class Archive:
         tidy(self.run, SimpleNamespace(cluster_id=ID, status=status, time=NOW))
 
     def scrub(self) -> None:
-        run = self.run
-        with open_store(run.config) as store:
-            scrub(run, store, read_catalog(run, store))
+        with open_repository(self.run) as repository:
+            scrub(repository)
 
     def health(self) -> StoreHealth:
-        run = self.run
-        return health_of(run, list_store(run.config), Answers({}))
+        with open_repository(self.run) as repository:
+            return repository.health()
 
     def findings(self) -> str:
         """What status complains of."""

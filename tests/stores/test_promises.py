@@ -9,13 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdops.answers import Answers
 from etcdops.recovery.repository import expire
-from etcdops.recovery.repository.known_window import forget_window
-from etcdops.recovery.repository.last_backup import LastBackup
-from etcdops.recovery.repository.listing import read_listing
-from etcdops.recovery.repository.look_at_store import health_of, list_store
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.seen_here import LastBackup
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.archiver_record import LastTry
 from etcdops.tasks.backup.prune import prune
@@ -80,13 +76,13 @@ def test_the_last_backup_is_gone(archive: Archive) -> None:
 
 
 def test_a_backup_ends_while_status_looks(archive: Archive) -> None:
-    config = archive.run.config
-    with open_store(config) as store:
-        listed = store.manifests()
-        listing = list_store(config)
-        LastBackup(store=store.where, manifest=archive.back_up(0)).write(config)
-        for seen in (listing, read_listing(config, store, listed)):
-            assert not health_of(archive.run, seen, Answers({})).shortfall
+    listed = Repository(archive.run)
+    half_listed = Repository(archive.run)
+    listed.listing()
+    half_listed.manifests()
+    listed.remember_backup(archive.back_up(0))
+    assert not listed.health().shortfall
+    assert not half_listed.health().shortfall
 
 
 def test_a_machine_without_the_secret_key(archive: Archive) -> None:
@@ -128,7 +124,7 @@ def test_the_old_key_is_not_here(archive: Archive, is_lost: bool) -> None:
     assert archive.health().window == [(new.taken, NOW)]
     if is_lost:
         delete(archive, old)
-        forget_window(archive.run.config, str(archive.folder / "backups"))
+        Repository(archive.run).forget_window()
     else:
         add_key(archive, key)
     archive.scrub()

@@ -11,7 +11,7 @@ from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of
 from etcdops.recovery.plan.coverage import NO_DAMAGE
-from etcdops.recovery.plan.timeline_history import TimelineRecord
+from etcdops.recovery.plan.timeline_record import TimelineRecord
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.archive.file_names import ArchiveFile, End
 from etcdops.recovery.store.archive.segments import Segment

@@ -30,8 +30,9 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd import releases
 from etcdops.remote.ssh import Clock
 from etcdops.tasks.status.health import health
+from etcdops.tasks.status.look import PROBES
 from etcdops.tasks.status.members import members
-from etcdops.tasks.status.status import PROBES, status
+from etcdops.tasks.status.status import status
 from tests import tutorial
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering
@@ -301,7 +302,7 @@ def test_examples_of_config_yaml_load(text: str) -> None:
 def test_refusals_are_worded_as_in_the_code() -> None:
     """A message of docs/checks.md, less what stands for something, occurs in the
     source."""
-    sources = [*ROOT.glob("etcdops/**/*.py"), *ROOT.glob("files/*.sh")]
+    sources = [*ROOT.glob("etcdops/**/*.py"), *ROOT.glob("files/*/*.sh")]
     code = re.sub(r'"\s*\n\s*f?"', "", "".join(path.read_text() for path in sources))
     rows = re.findall(
         r"^\| (`[^|]*`)[^|]*\|", (ROOT / "docs/checks.md").read_text(), re.MULTILINE

@@ -247,13 +247,13 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
         run.task = "deploy --from-kubeadm"
         leave_kubeadm(run)
     elif deploy(run, before_first=_warn_of_lost_cluster):
-        from etcdops.recovery.repository.timeline_switch import begin_timeline
+        from etcdops.tasks.deploy.new_cluster import record_timeline
 
-        begin_timeline(run, "deploy")
+        record_timeline(run)
 
 
 def _warn_of_lost_cluster(run: Run) -> None:
-    from etcdops.recovery.repository.timeline_switch import warn_of_lost_cluster
+    from etcdops.tasks.deploy.new_cluster import warn_of_lost_cluster
 
     warn_of_lost_cluster(run)
 

@@ -3,11 +3,11 @@ file turns out to be damaged, it plans again without that file."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import chain
-from typing import TypeVar
 
 from etcdops.answers import Answers
 from etcdops.errors import (
@@ -23,7 +23,7 @@ from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan import planner
-from etcdops.recovery.plan.catalog import Catalog, catalog_of, with_hosts
+from etcdops.recovery.plan.catalog import Catalog, with_hosts
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
 from etcdops.recovery.plan.member_wal import TIMES, WALS
 from etcdops.recovery.plan.planner import Plan, Refusal
@@ -36,7 +36,9 @@ from etcdops.recovery.plan.recovery_target import (
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.repository.find import Backups
-from etcdops.recovery.repository.listing import read_listing
+from etcdops.recovery.repository.seen_here import (
+    known_loss,
+)
 from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup
@@ -44,8 +46,6 @@ from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.ask_members import ask_members
-
-T = TypeVar("T")
 
 
 class PlanFailed(Exception):
@@ -70,9 +70,7 @@ class Executor:
     @classmethod
     def of_store(cls, backups: Backups, *ids: str) -> Executor:
         """``ids``: of timelines that belong to this cluster."""
-        run = backups.run
-        listing = read_listing(run.config, backups.store, backups.manifests)
-        catalog = catalog_of(listing, run.config, run.now(), [backups.id_, *ids])
+        catalog = backups.repository.catalog(*ids)
         return cls(backups, catalog, catalog)
 
     @classmethod
@@ -83,46 +81,48 @@ class Executor:
         views = ask_members(run, also=(WALS, TIMES, *rollback.PROBES))
         for line in reason_lines(views.errors.values()):
             run.ui.warn(f"the WAL and the backups of a host cannot be used: {line}")
-        stored = cls.of_store(backups, *ids, *cluster_ids_of(views).values()).stored
+        repository = backups.repository
+        stored = repository.catalog(*ids, *cluster_ids_of(views).values())
         on_hosts = list(chain(*backups.on_hosts.values()))
-        if missing := rollback.find(run, views, [*on_hosts, *stored.own_backups]):
+        known = [*on_hosts, *stored.own_backups]
+        if missing := rollback.find(repository, views, known):
             run.ui.warn(
                 f"{missing.reason.message}; a backup with those writes is used only if"
                 " you name it"
             )
-        loss = rollback.known_loss(run.config)
+        loss = known_loss(run.config)
         catalog = with_hosts(stored, views, on_hosts, loss, run.now())
         return cls(backups, stored, replace(catalog, silent=list(views.errors)))
 
-    def carry_out(self, target: Target, work: Callable[[Plan], T]) -> T:
-        """Do ``work`` with the plan for a target; ``Refusal`` if none is left."""
+    def plan(self, target: Target) -> Plan:
+        """The best one without the known damage; ``Refusal`` if none is left."""
         if isinstance(target, AtTime):
             self.read_times_around(target)
         if isinstance(target, Wanted) and target.backup:
-            target = self._in_named_backup(target, self.backups.find(target.backup))
-        return self._until_undamaged(lambda: work(self._plan(target)))
-
-    def _until_undamaged(self, attempt: Callable[[], T]) -> T:
-        while True:  # each turn rules out a backup, or the WAL after one
-            try:
-                return attempt()
-            except PlanFailed as failed:
-                self.learn(failed.damage)
-
-    def learn(self, damage: Damage) -> None:
-        if any(gap in self.damage.gaps for gap in damage.gaps):
-            raise Refused(damage.gaps[0].why, kind="log-does-not-reach")
-        for name, why in damage.files.items():
-            self.backups.run.ui.warn(f"{why}; going on without {name}")
-        self.damage |= damage
-
-    def _plan(self, target: Target) -> Plan:
+            named = self.named or self.backups.find(target.backup)
+            target = self._in_named_backup(target, named)
         try:
             return planner.plan(self.catalog, target, self.damage)
         except Refusal as why:
             if self.named and isinstance(target, AtPoint):
                 return Plan(target.timeline, target.point, no_wal=why)
             raise
+
+    @contextmanager
+    def attempt(self) -> Iterator[None]:
+        """If the block meets damage, it ends without an error, so that a loop around it
+        can plan again. Each turn rules out a backup, or the WAL after one."""
+        try:
+            yield
+        except PlanFailed as failed:
+            self._learn(failed.damage)
+
+    def _learn(self, damage: Damage) -> None:
+        if any(gap in self.damage.gaps for gap in damage.gaps):
+            raise Refused(damage.gaps[0].why, kind="log-does-not-reach")
+        for name, why in damage.files.items():
+            self.backups.run.ui.warn(f"{why}; going on without {name}")
+        self.damage |= damage
 
     def _in_named_backup(self, target: Wanted, named: Snapshot) -> AtPoint:
         self.named = named
@@ -160,12 +160,10 @@ class Executor:
 
     def snapshot_after(self, timeline: Timeline, revision: int) -> Snapshot | None:
         """A backup that has reached ``revision``; else one of the running cluster."""
-
-        def attempt() -> Snapshot | None:
-            backup = planner.backup_after(Coverage(timeline, self.damage), revision)
-            return self.fetch(backup) if backup else None
-
-        return self._until_undamaged(attempt) or self._snapshot_of_running(timeline)
+        while backup := planner.backup_after(Coverage(timeline, self.damage), revision):
+            with self.attempt():
+                return self.fetch(backup)
+        return self._snapshot_of_running(timeline)
 
     def _snapshot_of_running(self, timeline: Timeline) -> Snapshot | None:
         run = self.backups.run

@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from etcdops.errors import OpsError
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.omitted_writes import backups_passed_over
 from etcdops.recovery.plan.planner import Plan, Refusal
-from etcdops.recovery.repository import last_backup
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, Latest, Stored
 from etcdops.recovery.store.manifest import Manifest, describe_age
 from etcdops.remote.runs.run import Run
-
-T = TypeVar("T")
 
 
 def find_snapshot(backups: Backups, stored: Stored) -> Snapshot:
@@ -31,7 +27,7 @@ def find_snapshot(backups: Backups, stored: Stored) -> Snapshot:
 
 def latest_backup(executor: Executor) -> Manifest:
     catalog = executor.stored
-    with _explained(executor):
+    with explaining_refusals(executor):
         backup = planner.latest_backup(catalog, planner.chosen_timeline(catalog))
     _require_last_backup(executor, None)
     for why in backups_passed_over(catalog, backup):
@@ -39,20 +35,15 @@ def latest_backup(executor: Executor) -> Manifest:
     return backup
 
 
-def carry_out_latest(
-    executor: Executor, target: Latest, work: Callable[[Plan], T]
-) -> T:
-    def checked(plan: Plan) -> T:
-        if not target.timeline:
-            _require_last_backup(executor, plan)
-        return work(plan)
-
-    with _explained(executor):
-        return executor.carry_out(target, checked)
+def plan_latest(executor: Executor, target: Latest) -> Plan:
+    plan = executor.plan(target)
+    if not target.timeline:
+        _require_last_backup(executor, plan)
+    return plan
 
 
 @contextmanager
-def _explained(executor: Executor) -> Iterator[None]:
+def explaining_refusals(executor: Executor) -> Iterator[None]:
     """A backup that is missing or damaged is an error (exit code 1), not a refusal."""
     run = executor.backups.run
     for what in executor.backups.store.damaged:
@@ -72,11 +63,11 @@ def _explained(executor: Executor) -> Iterator[None]:
 def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
     """``OpsError`` if the last backup of this machine is gone, unless the ``plan`` has
     all of its writes."""
-    config = executor.backups.run.config
-    listing = executor.stored.listing
-    files = [backup.document for backup in listing.backups]
-    why = last_backup.why_gone(config, listing.where, files)
-    last = last_backup.LastBackup.read(config)
+    last = executor.backups.repository.last_backup
+    # It also counts as gone if it is damaged.
+    why = last and last.why_gone(
+        one.document for one in executor.stored.listing.backups
+    )
     if not why or not last:
         return
     is_same = plan and plan.timeline.id == last.manifest.cluster_id

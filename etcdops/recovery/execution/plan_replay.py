@@ -16,7 +16,7 @@ from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import END, AtRevision, command_for
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.replay import replay
-from etcdops.recovery.replay.by_etcd import EtcdReplayer
+from etcdops.recovery.replay.by_etcd import EtcdReplayer, SavedData
 from etcdops.recovery.replay.recording import Recording
 from etcdops.recovery.replay.replay import Replayer, WalReplay
 from etcdops.recovery.repository.wal_reader import WalReader
@@ -52,6 +52,30 @@ class PlanReplay:
         ]
         files = [*before, *plan.segments]
         self._archive = replace(executor.archive_of(plan.timeline), files=files)
+
+    def save(self) -> SavedData:
+        """The cluster at the end of the plan, as a real etcd makes it."""
+        return self.by_etcd(self._save)
+
+    def _save(self, wal: WalReplay[EtcdReplayer]) -> SavedData:
+        end = self._plan.end
+        self.go_to_end(wal)
+        path = self._executor.backups.work / f"revision-{wal.revision}.db"
+        saved = wal.replayer.save(path, goes_on=not end.is_end)
+        saved = replace(saved, last_entry=wal.next_entry - 1)
+        self.confirm(wal)
+        base = wal.base and wal.base.info
+        if (
+            base
+            and base.auth_enabled
+            and base.revision == end.revision
+            and not end.time
+        ):
+            self._run.ui.warn(
+                f"users and roles are those of {wal.origin}: they change without a new"
+                " revision; for an earlier time, use --at"
+            )
+        return saved
 
     def by_etcd(self, work: Callable[[WalReplay[EtcdReplayer]], T]) -> T:
         """For all that a cluster gets, or a test restore judges. ``work`` may be called

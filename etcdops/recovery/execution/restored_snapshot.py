@@ -15,12 +15,16 @@ from etcdops.formats.etcd_state import snapshots
 from etcdops.formats.etcd_state.users import Users
 from etcdops.output import count, printable
 from etcdops.recovery.execution.executor import Executor, has_keys_of
-from etcdops.recovery.execution.latest import carry_out_latest, warn_of_doubts
+from etcdops.recovery.execution.latest import (
+    explaining_refusals,
+    plan_latest,
+    warn_of_doubts,
+)
 from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.plan.member_wal import FOREVER
 from etcdops.recovery.plan.omitted_writes import backups_passed_over, writes_left_out
 from etcdops.recovery.plan.planner import Plan
-from etcdops.recovery.plan.recovery_target import EndOfWal, RecoveryPoint, Wanted
+from etcdops.recovery.plan.recovery_target import EndOfWal, Wanted
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.replay.by_etcd import EtcdReplayer, SavedData
 from etcdops.recovery.replay.edit import editing
@@ -44,7 +48,10 @@ NEARLY_FULL = 0.8  # of the quota
 def snapshot_at(backups: Backups, target: Wanted) -> Snapshot:
     """All of the cluster as it was at a time or right after a revision."""
     executor = Executor.with_hosts(backups, target.timeline)
-    snapshot = executor.carry_out(target, partial(_at_point, executor))
+    while True:
+        with executor.attempt():
+            snapshot = _at_point(executor, executor.plan(target))
+            break
     _show_left_out(executor, snapshot, backups.run.ui.line)
     return snapshot
 
@@ -59,7 +66,11 @@ def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
     """The cluster after the last write that the store has."""
     run = backups.run
     executor = Executor.of_store(backups, target.timeline)
-    snapshot = carry_out_latest(executor, target, partial(_at_end, executor))
+    with explaining_refusals(executor):
+        while True:
+            with executor.attempt():
+                snapshot = _at_end(executor, plan_latest(executor, target))
+                break
     assert snapshot.manifest  # it is from the store
     for why in backups_passed_over(executor.stored, snapshot.manifest):
         run.ui.warn(why)
@@ -86,7 +97,7 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
     assert plan.base and plan.end.time
     ui = executor.backups.run.ui
     if plan.replays:
-        saved = _replayed(executor, plan, None)
+        saved = _within_quota(executor, PlanReplay(executor, plan).save())
         name = _name_at_end(plan.base.name, saved)
         snapshot = _described(name, saved, plan.base, plan.end.time)
     else:
@@ -99,32 +110,6 @@ def _at_end(executor: Executor, plan: Plan) -> Snapshot:
             f" the last one was made by {typed_times.show(written or plan.end.time)}"
         )
     return snapshot
-
-
-def _replayed(executor: Executor, plan: Plan, later: Snapshot | None) -> SavedData:
-    """The cluster at the end of a plan, as a real etcd makes it."""
-    backups = executor.backups
-    replay = PlanReplay(executor, plan, later)
-
-    def work(wal: WalReplay[EtcdReplayer]) -> SavedData:
-        replay.go_to_end(wal)
-        path = backups.work / f"revision-{wal.revision}.db"
-        saved = wal.replayer.save(path, goes_on=not plan.end.is_end)
-        saved = replace(saved, last_entry=wal.next_entry - 1)
-        replay.confirm(wal)
-        if wal.base and _may_have_later_users(wal.base, plan.end):
-            backups.run.ui.warn(
-                f"users and roles are those of {wal.origin}: they change without a new"
-                " revision; for an earlier time, use --at"
-            )
-        return saved
-
-    return _within_quota(executor, replay.by_etcd(work))
-
-
-def _may_have_later_users(base: Snapshot, end: RecoveryPoint) -> bool:
-    info = base.info
-    return info.auth_enabled and info.revision == end.revision and not end.time
 
 
 def _within_quota(executor: Executor, saved: SavedData) -> SavedData:
@@ -146,7 +131,7 @@ def _at_point(executor: Executor, plan: Plan) -> Snapshot:
     end = plan.end
     later = executor.later(plan)  # first, so that the WAL has all of it
     try:
-        saved = _replayed(executor, plan, later)
+        saved = _within_quota(executor, PlanReplay(executor, plan, later).save())
     except EtcdFailed:
         raise
     except OpsError as why:
@@ -241,15 +226,16 @@ def end_of_wal(executor: Executor, id_: str, survivor: Snapshot | None) -> Snaps
         saved = wal.replayer.save(executor.backups.work / "end-of-wal.db")
         return _name_at_end(wal.origin, saved), saved
 
-    def work(plan: Plan) -> Snapshot:
-        replay = PlanReplay(executor, plan)
-        name, saved = replay.by_etcd(partial(to_end, replay))
-        source = plan.base or _manifest_of(run, timeline)
-        times = revision_times.as_lines(known[-MOST_TIMES:])
-        source = source.model_copy(update={"times": times})
-        return _described(name, _within_quota(executor, saved), source, max(written))
-
-    return executor.carry_out(EndOfWal(timeline), work)
+    while True:
+        with executor.attempt():
+            plan = executor.plan(EndOfWal(timeline))
+            replay = PlanReplay(executor, plan)
+            name, saved = replay.by_etcd(partial(to_end, replay))
+            break
+    source = plan.base or _manifest_of(run, timeline)
+    times = revision_times.as_lines(known[-MOST_TIMES:])
+    source = source.model_copy(update={"times": times})
+    return _described(name, _within_quota(executor, saved), source, max(written))
 
 
 def _warn_of_lost_writes(

@@ -1,5 +1,4 @@
-"""Looks whether the data of a member has writes that the cluster lacks, before a task
-sets that data aside.
+"""Finds out whether the data of a member has writes that the cluster lacks.
 
 Revisions show that only until the cluster has come as far with other writes. The WALs
 show it for good: two members that have the same entry have all entries before it, too.
@@ -8,18 +7,16 @@ show it for good: two members that have the same entry have all entries before i
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import suppress
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
 
 from etcdops import paths
-from etcdops.errors import HostsFailed, OpsError, Reason, Refused, cause, raise_local
+from etcdops.errors import HostsFailed, OpsError, Reason, cause, raise_local
 from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of
 from etcdops.formats.etcd.why_unhealthy import is_no_member
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry, parse_request
 from etcdops.output import count
-from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.plan.member_wal import WALS, MemberWal
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.wal_reader import FILE_SIZE, WalReader, fetch_wal_file
@@ -33,28 +30,12 @@ from etcdops.remote.ssh import Host
 WRITES = ("put", "delete", "txn", "user ", "role ", "auth enable", "auth disable")
 READS = (" get", " list")
 FILES = 3  # of a member's WAL, in which its newest writes are searched
+GIVE_UP = (
+    "or, if nobody needs these writes, on that host: systemctl stop etcd; mv"
+    f" {paths.DATA_DIR} {paths.DATA_DIR}.old"
+)
 
 Writes = dict[int, int]  # a hash of each request, by its index in the WAL
-
-
-def look(run: Run, name: str) -> str:
-    """``Refused`` if only the member ``name`` has some writes of this cluster.
-
-    If its data is from before a restore or recovery, and has writes that no backup has,
-    this warns and returns the words for that; else ''.
-    """
-    rollback.refuse_to_set_aside(run, name)
-    views = ask_members(run, queries="health status", also=[WALS])
-    if reason := find(run, views, name):
-        raise Refused(
-            reason.message, host=name, hint=reason.hint, kind="last-copy-of-writes"
-        )
-    wal = _own_wal(views, name)
-    is_older = wal and _serving(views, name) and not _timeline(views, name, wal).running
-    if is_older and (loss := _beyond_backups(run, name)):
-        run.ui.warn(loss)
-        return loss
-    return ""
 
 
 def warn(run: Run, names: Collection[str]) -> None:
@@ -103,10 +84,17 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
         f" them: its WAL has {count(lacking, 'acknowledged write')} or more that the"
         " cluster lacks",
         f"inv restore {name} goes on with its data, and first saves what the cluster"
-        " has instead in a backup; or, if nobody needs these writes, on that host:"
-        f" systemctl stop etcd; mv {paths.DATA_DIR} {paths.DATA_DIR}.old",
+        f" has instead in a backup; {GIVE_UP}",
         name,
     )
+
+
+def is_of_older_cluster(views: Views, name: str) -> bool:
+    """Whether its data is from before a restore or a recovery."""
+    wal = _own_wal(views, name)
+    if not wal or not _serving(views, name):
+        return False
+    return not _timeline(views, name, wal).running
 
 
 def _own_wal(views: Views, name: str) -> MemberWal | None:
@@ -177,23 +165,3 @@ def _lacking(run: Run, timeline: Timeline, work: Path, writes: Writes) -> int:
     end = chain.next_entry if chain.trouble else last + 1  # a gap ends the count
     known = [index for index in writes if begin <= index < end]
     return max(1, sum(theirs.get(index) != writes[index] for index in known))
-
-
-def _beyond_backups(run: Run, name: str) -> str:
-    """What the data of an older cluster has beyond its newest backup; '' if nothing."""
-    from etcdops.recovery.store.choose import open_store  # `inv status` is faster so
-
-    data = run.fleet.try_all(rollback.data_of, [name]).get(name)
-    if not data:
-        return ""
-    saved = 0
-    with suppress(OpsError), open_store(run.config) as store:
-        backups = map(rollback.of_backup, store.manifests())
-        ours = (one.revision for one in backups if one.cluster_id == data.cluster_id)
-        saved = max(ours, default=0)
-    if data.revision <= saved:
-        return ""
-    return (
-        f"{name} has data from before a restore or recovery, at revision"
-        f" {data.revision}, and no backup here has its last writes"
-    )

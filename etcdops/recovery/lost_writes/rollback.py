@@ -12,21 +12,19 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from operator import attrgetter
-from typing import ClassVar
 
 from etcdops import programs
-from etcdops.config.settings import Config
-from etcdops.errors import OpsError, Reason, Refused
+from etcdops.errors import OpsError, Reason
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, statuses_of
 from etcdops.recovery.plan.reached import Reached
-from etcdops.recovery.repository.last_backup import LastBackup
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.seen_here import FellBehind, LastBackup
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report, optional_time
-from etcdops.remote.runs.local_record import LocalRecord
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
@@ -34,23 +32,13 @@ from etcdops.remote.ssh import Host
 DATA_SECONDS = "5"
 
 
-class FellBehind(LocalRecord):
-    """What the cluster was seen to have lost. Clients go on writing, so its revision
-    shows that only for a while."""
-
-    kind: ClassVar = "behind"
-    furthest: Reached
-
-
 @dataclass(frozen=True)
-class MissingWrites:
+class Rollback:
     """The cluster is at ``revision``, and was at that of ``furthest`` before."""
 
     revision: int
     furthest: Reached
-    command: (
-        str  # what brings back most of the missing writes; '' if there is no backup
-    )
+    command: str  # brings back most of the missing writes; '' if there is no backup
 
     @property
     def reason(self) -> Reason:
@@ -138,7 +126,7 @@ def of_members_ahead(views: Mapping[str, View]) -> dict[str, Reached]:
 
 def compare(
     views: Mapping[str, View], reached: Sequence[Reached], own: Iterable[Manifest] = ()
-) -> MissingWrites | None:
+) -> Rollback | None:
     """None if the cluster is as far as it has ever been, or if nobody can tell: without
     a quorum, the members that are away may have the rest.
 
@@ -177,7 +165,7 @@ def compare(
     newest = max(useful, key=lambda one: (one.revision, bool(one.taken)), default=None)
     if not newest or newest.taken:  # what a member has now is newer than any backup
         newest = _under_later_id(newest or furthest, own) or newest
-    return MissingWrites(revision, furthest, newest.command if newest else "")
+    return Rollback(revision, furthest, newest.command if newest else "")
 
 
 def _under_later_id(best: Reached, own: Iterable[Manifest]) -> Reached | None:
@@ -199,8 +187,8 @@ def _under_later_id(best: Reached, own: Iterable[Manifest]) -> Reached | None:
 
 
 def find(
-    run: Run, views: Views, backups: Sequence[Manifest] = ()
-) -> MissingWrites | None:
+    repository: Repository, views: Views, backups: Sequence[Manifest] = ()
+) -> Rollback | None:
     """Compare the cluster with its ``backups``, the last one that this machine has
     made, the hosts' records, the data of members that do not serve, and what an earlier
     run has found.
@@ -208,6 +196,7 @@ def find(
     ``views`` must have the answers to ``PROBES``. Without ``backups``, the store is
     read only if writes seem to be missing.
     """
+    run = repository.run
     last = LastBackup.read(run.config)
     seen = FellBehind.read(run.config)
     known = [*backups, *([last.manifest] if last else []), *_scheduled(views)]
@@ -223,12 +212,8 @@ def find(
     # successful health check, a member has everything from before that.
     ask_members(run, list(views))
     if not backups:
-        from etcdops.recovery.store.choose import (
-            open_store,  # `inv status` is faster so
-        )
-
-        with suppress(OpsError), open_store(run.config) as store:
-            known += store.manifests()
+        with suppress(OpsError):
+            known += repository.manifests()
     reached = [*map(of_backup, known), *reached]
     own = [
         backup
@@ -242,59 +227,12 @@ def find(
     return missing
 
 
-def _remember(run: Run, missing: MissingWrites) -> None:
+def _remember(run: Run, missing: Rollback) -> None:
     # Its way may no longer work later: the backup may be deleted.
     furthest = replace(missing.furthest, command="")
     if not furthest.behind_since:
         furthest = replace(furthest, behind_since=run.now(), fell_to=missing.revision)
-    with suppress(OpsError):  # not everybody may write beside config.yaml
-        FellBehind(furthest=furthest).write(run.config)
-
-
-def known_loss(config: Config) -> Reached | None:
-    """How far the cluster had come when it was last found to have lost writes."""
-    seen = FellBehind.read(config)
-    return seen.furthest if seen else None
-
-
-def backups_to_keep(config: Config, backups: Iterable[Manifest]) -> list[Manifest]:
-    """The backup that has most of the missing writes, if there is one: it must not be
-    deleted."""
-    seen = FellBehind.read(config)
-    if not seen:
-        return []
-    useful = [
-        backup
-        for backup in backups
-        if backup.cluster_id == f"{seen.furthest.cluster_id:x}"
-        and seen.furthest.was_lost_with(backup.taken, backup.revision)
-    ]
-    return sorted(useful, key=attrgetter("revision"))[-1:]
-
-
-def refuse_to_set_aside(run: Run, name: str) -> None:
-    """``Refused`` if the cluster lacks writes that the data of the member ``name`` may
-    have."""
-    views = ask_members(run, queries="health status", also=PROBES)
-    view = views.get(name)
-    if not view or (view.has_quorum and not of_members_ahead(views)):
-        return  # its host cannot be changed now, or it has the same as the others
-    data = run.fleet.try_all(data_of, [name]).get(name)
-    # an etcd that hangs does not tell what it has
-    missing = find(run, views) if data or view.hangs else None
-    if not missing or (data and data.cluster_id != missing.furthest.cluster_id):
-        return
-    reason = missing.reason
-    raise Refused(
-        f"its data may be all that is left of them: {reason.message}",
-        host=name,
-        hint=(
-            f"{reason.hint}; or, if nobody needs these writes, on that host:"
-            " systemctl stop etcd; mv /var/lib/etcd/default.etcd"
-            " /var/lib/etcd/default.etcd.old; then the same command again"
-        ),
-        kind="last-copy-of-writes",
-    )
+    FellBehind(furthest=furthest).try_to_write(run.config)
 
 
 def _silent_members(run: Run, views: Views) -> list[Reached]:

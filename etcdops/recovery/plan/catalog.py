@@ -17,12 +17,8 @@ from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
 from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.plan.timeline_history import (
-    OVERLAP,
-    TimelineHistory,
-    TimelineRecord,
-    history_of,
-)
+from etcdops.recovery.plan.timeline_history import TimelineHistory, history_of
+from etcdops.recovery.plan.timeline_record import OVERLAP, TimelineRecord
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.file_names import ArchiveFile, is_stopped
 from etcdops.recovery.store.key_fit import KeyFit
@@ -42,6 +38,10 @@ class Listing:
     archived: Mapping[str, str] = field(default_factory=dict)  # as ``Store.archived``
     keys: KeyFit = field(default_factory=KeyFit)
     why_gone: str = ""  # the last backup of the control machine, if the store lacks it
+
+    def with_records(self, more: Iterable[TimelineRecord]) -> Listing:
+        by_name = {record.name: record for record in (*more, *self.records)}
+        return replace(self, records=[*by_name.values()])
 
     @property
     def unreadable_backups(self) -> list[RevisionTime]:
@@ -83,6 +83,14 @@ class Catalog:
             if backup.cluster == self.cluster and backup.cluster_id in self.timelines
         ]
         return sorted(own, key=by_age, reverse=True)
+
+    @cached_property
+    def own_files(self) -> dict[str, Manifest | ArchiveFile]:
+        """The ``own_backups`` and the segments of all timelines, by name."""
+        files: list[Manifest | ArchiveFile] = [*self.own_backups]
+        for timeline in self.timelines.values():
+            files += timeline.archive
+        return {file.name: file for file in files}
 
     @cached_property
     def periods(self) -> list[Period]:

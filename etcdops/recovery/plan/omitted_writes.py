@@ -11,7 +11,7 @@ from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.planner import OTHERS, Refusal, describe, plan
 from etcdops.recovery.plan.recovery_target import command_for
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.plan.timeline_history import LONGEST_RESTORE
+from etcdops.recovery.plan.timeline_record import LONGEST_RESTORE
 from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store.manifest import Manifest, describe_other
 

@@ -1,58 +1,24 @@
 """Which timeline has replaced which, and which one the operator has chosen.
 
-deploy, restore and recover leave a record in the store. For a timeline without one,
-such as that of an earlier release, the record is inferred from its backups.
+deploy, restore and recover leave a record in the store. older_stores.py has the rules
+for a timeline without one.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime, timedelta
+from datetime import datetime
 from operator import attrgetter
 
-from pydantic import BaseModel, ConfigDict
-
-from etcdops.formats.etcd.cluster_health import RAISED
+from etcdops.recovery.plan import older_stores
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.store.manifest import Hex, UtcTime
-from etcdops.remote.hosts.refusals.member_list import token_time
-
-FOLDER = "timelines"
-RECORD_NAME = re.compile(
-    r"(?P<cluster>.+)-(?P<order>\d{8}T\d{6}Z)-(?P<id>[0-9a-f]{1,16})\.json"
+from etcdops.recovery.plan.timeline_record import (
+    INFERRED,
+    OVERLAP,
+    UNREADABLE,
+    TimelineRecord,
 )
-# Causes of records that are not in the store
-INFERRED = "inferred"
-UNREADABLE = "unreadable"
-# The time of a segment is rounded up, and the clocks of members differ a little.
-OVERLAP = timedelta(seconds=2)
-LONGEST_RESTORE = timedelta(hours=1)
-
-
-class TimelineRecord(BaseModel):
-    """Says that a timeline has begun, or that the operator has chosen it."""
-
-    model_config = ConfigDict(frozen=True, extra="ignore")
-
-    format: int = 1
-    cluster: str
-    cluster_id: Hex
-    cause: str  # the task that wrote it
-    chosen: bool = False
-    parent: Hex = ""  # the timeline whose data it begins with
-    fork_revision: int = 0  # the revision of that data
-    # Its last entry, if a restore has replayed it: users change without a new revision.
-    fork_entry: int = 0
-    began: UtcTime
-    # Records count in this order. It is later than ``began`` if a clock was wrong.
-    order: UtcTime
-    addresses: tuple[str, ...] = ()
-
-    @property
-    def name(self) -> str:
-        return f"{self.cluster}-{self.order:%Y%m%dT%H%M%SZ}-{self.cluster_id}.json"
 
 
 @dataclass
@@ -92,12 +58,13 @@ def history_of(
     """
     recorded = {record.cluster_id for record in records if record.cause != "backup"}
     unrecorded = (stored[id_] for id_ in stored.keys() - recorded)
-    inferred = [_infer(timeline) for timeline in unrecorded if timeline.backups]
+    inferred = [older_stores.inferred_record(one) for one in unrecorded if one.backups]
     ordered = sorted([*records, *inferred], key=attrgetter("order", "cluster_id"))
     clusters = _by_cluster(ordered, stored)
     ours = [one for marks, one in clusters if not marks.isdisjoint(own_marks)]
     is_ours = any(
-        _is_established(one, stored) and not _may_stand_in(one, stored) for one in ours
+        _is_established(one, stored) and not older_stores.may_stand_in(one, stored)
+        for one in ours
     )
     possible = ours if is_ours else [one for _, one in clusters]
     established = [one for one in possible if _is_established(one, stored)]
@@ -110,18 +77,6 @@ def history_of(
         history.has_data |= part.has_data
     history.switches.sort(key=attrgetter("order"))
     return history
-
-
-def _infer(timeline: Timeline) -> TimelineRecord:
-    first = timeline.backups[0]
-    made = token_time(first.token)
-    return TimelineRecord(
-        cluster=first.cluster,
-        cluster_id=timeline.id,
-        cause=INFERRED,
-        began=timeline.began,
-        order=datetime.fromisoformat(made) if made else timeline.began,
-    )
 
 
 def _by_cluster(
@@ -155,22 +110,6 @@ def _is_established(
         record.chosen or (record.cause != "deploy" and _has_data(record, stored))
         for record in records
     )
-
-
-def _may_stand_in(
-    records: Sequence[TimelineRecord], stored: Mapping[str, Timeline]
-) -> bool:
-    """Whether an earlier release has deployed this cluster after the last file of
-    another one, which may have been lost."""
-    if any(
-        one.cause != INFERRED or stored[one.cluster_id].revision >= RAISED
-        for one in records
-    ):
-        return False
-    others = (
-        stored[id_] for id_ in stored.keys() - {one.cluster_id for one in records}
-    )
-    return any(one.has_data and one.last_stored < records[0].order for one in others)
 
 
 def _has_data(record: TimelineRecord, stored: Mapping[str, Timeline]) -> bool:
@@ -208,18 +147,7 @@ def _rivals_of(
     if record.cause != INFERRED or not _has_data(record, stored):
         return None
     earlier = [stored[id_] for id_ in before.chosen if id_ in stored]
-    # A restore raises the revisions if etcd can, and saves the data before it.
-    if stored[record.cluster_id].revision >= RAISED or _has_rescue(earlier, record):
+    if older_stores.was_restored(record, stored[record.cluster_id], earlier):
         # Old hosts have come back, or the restore was undone: the files look the same.
         return [one.id for one in earlier if one.last_stored > record.began + OVERLAP]
     return None if before.switches and before.switches[-1].chosen else before.chosen
-
-
-def _has_rescue(earlier: Iterable[Timeline], record: TimelineRecord) -> bool:
-    """It goes by ``order``, which stays when retention deletes the first backups."""
-    return any(
-        abs(record.order - backup.taken) <= LONGEST_RESTORE
-        for timeline in earlier
-        for backup in timeline.backups
-        if backup.purpose == "rescue"
-    )

@@ -17,15 +17,12 @@ from etcdops.formats.etcd_files.wal_entries import Request
 from etcdops.formats.etcd_state import snapshots
 from etcdops.recovery.replay import temporary_etcd
 from etcdops.recovery.replay.etcd_requests import own_request, with_checked_gets
-from etcdops.recovery.replay.recording import MAY_WRITE, Logged
+from etcdops.recovery.replay.recording import Logged
 from etcdops.recovery.replay.sites import EtcdFailed, Site, Sites
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
 # A database that has grown by less than this is not worth a defragmentation.
 GROWTH = 1.02
-# To tell who has written what, etcd is stopped between two clients. Each stop takes
-# some milliseconds.
-MOST_STOPS = 2000
 
 
 @dataclass(frozen=True)
@@ -51,8 +48,6 @@ class EtcdReplayer:
         self._added_keys = 0
         self._has_compacted = False
         self._told = base.info.revision if base else 1  # by ``writes``
-        self._writers: list[tuple[int, Request | None]] = []  # each up to a revision
-        self._stops = 0
 
     def start(self, site: Site, snapshot: Path | None) -> None:
         self._sites.run.ui.line(f"with {site}")
@@ -110,36 +105,22 @@ class EtcdReplayer:
     def writes(
         self, batch: Sequence[Logged]
     ) -> Iterator[tuple[Request | None, list[KeyValue]]]:
-        """The changes are read from the database, before a compaction drops them."""
-        for _, same in groupby(batch, self._writer_of):
-            part = list(same)
-            request = part[0].request
-            if request.kind == "compact":
-                yield from self.untold_writes()
-            self.apply(part)
-            is_known = len({one.request[:3] for one in part}) == 1
-            self._writers.append((self.revision, request if is_known else None))
-            self._stops += 1
-
-    def _writer_of(self, logged: Logged) -> object:
-        kind, client, member, _, _ = logged.request
-        if kind in MAY_WRITE and self._stops < MOST_STOPS:
-            return kind, client, member
-        return kind == "compact"
+        """The changes are read from the database, before a compaction drops them. That
+        does not tell which request has made them."""
+        if batch and batch[-1].request.kind == "compact":
+            self.apply(batch[:-1])
+            yield from self.untold_writes()
+            batch = batch[-1:]
+        self.apply(batch)
 
     def untold_writes(self) -> Iterator[tuple[Request | None, list[KeyValue]]]:
-        writers = iter(self._writers)
-        self._writers = []
-        told = last = self._told
+        told = self._told
         self._told = self.revision
         if told == self.revision:
             return
-        request = None
         changes = dropwhile(lambda one: one.changed <= told, self.changes_below(b""))
-        for revision, written in groupby(changes, attrgetter("changed")):
-            while last < revision:
-                last, request = next(writers)
-            yield request, list(written)
+        for _, written in groupby(changes, attrgetter("changed")):
+            yield None, list(written)
 
     def hash(self) -> int | None:
         # Without any key, a member also hashes what its compaction has yet to delete.

@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import chain
 from pathlib import Path
@@ -15,11 +15,11 @@ from etcdops.answers import Answers
 from etcdops.atomic_file import read_chunks
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd_files.verify import AGE, verify_snapshot
+from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, LocalFile
 from etcdops.recovery.store import unpack
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.compressed import CompressedStore
 from etcdops.recovery.store.folder import FolderStore, keep
 from etcdops.recovery.store.manifest import (
@@ -35,22 +35,24 @@ from etcdops.remote.runs.run import Run
 
 @dataclass
 class Backups:
-    """The backups in ``store``. ``work`` is a private folder for the snapshots that a
-    run uses. ``id_`` is the id of this cluster, if known.
+    """The backups in the store and on the hosts. ``work`` is a private folder for the
+    snapshots that a run uses.
 
     ``of_running``: by its id, the snapshot that this run took of a running cluster.
     It serves again, because a new one means to copy the whole database.
     """
 
-    run: Run
-    store: Store
+    repository: Repository
     work: Path
-    id_: str = ""
     of_running: dict[str, Snapshot] = field(default_factory=dict)
 
-    @cached_property
-    def manifests(self) -> list[Manifest]:
-        return self.store.manifests()
+    @property
+    def run(self) -> Run:
+        return self.repository.run
+
+    @property
+    def store(self) -> Store:
+        return self.repository.store
 
     @cached_property
     def on_hosts(self) -> Answers[list[Manifest]]:
@@ -60,7 +62,7 @@ class Backups:
     @property
     def everywhere(self) -> list[Manifest]:
         """Those in the store and those on the hosts."""
-        return [*self.manifests, *chain(*self.on_hosts.values())]
+        return [*self.repository.manifests(), *chain(*self.on_hosts.values())]
 
     def find(self, stored: LocalFile | Backup) -> Snapshot:
         """Fetch a snapshot if necessary, and verify it."""
@@ -76,15 +78,14 @@ class Backups:
         deleted."""
         manifest = manifest.model_copy(update={"purpose": "rescue"})
         with self.run.ui.transfer("store") as progress:
-            manifest = self.store.add(path, manifest, progress)
-        self.manifests.insert(0, manifest)
+            manifest = self.repository.add(path, manifest, progress)
         self.run.ui.line(f"{manifest.file} in {self.store.where}")
         return manifest
 
     def _by_name(self, name: str) -> Snapshot:
-        for manifest in self.manifests:
+        for manifest in self.repository.manifests():
             if name in (manifest.name, manifest.file):
-                return self._from_store(manifest)
+                return self._from_store(self.store, manifest)
         for what in self.store.damaged:
             if name in what:
                 raise OpsError(f"{self.store.where}: {what}", hint="inv snapshot.list")
@@ -126,7 +127,7 @@ class Backups:
             store = CompressedStore(
                 FolderStore(self.work), config.backup, config.resolve
             )
-            return replace(self, store=store)._from_store(manifest)
+            return self._from_store(store, manifest)
         return self._verified(path.name, path, manifest, raw)
 
     def _from_compressed(self, packed: Path, raw: bool) -> Snapshot:
@@ -157,7 +158,7 @@ class Backups:
             self.run.ui.warn(f"{error.message}; ignored")
             return None
 
-    def _from_store(self, manifest: Manifest) -> Snapshot:
+    def _from_store(self, store: Store, manifest: Manifest) -> Snapshot:
         backup = self.run.config.backup
         path = self.run.config.resolve(backup.dir) / manifest.file
         is_plain = not (manifest.compressed or manifest.encrypted)
@@ -165,7 +166,7 @@ class Backups:
             path = self.work / f"{manifest.name}.db"
             if not path.exists():  # a run may need the same backup twice
                 with self.run.ui.transfer("fetch") as progress:
-                    self.store.fetch(manifest, path, progress)
+                    store.fetch(manifest, path, progress)
         return self._verified(manifest.name, path, manifest)
 
     def _verified(
@@ -211,5 +212,5 @@ def folder_error(word: str, folder: Path) -> UsageError:
 @contextmanager
 def open_backups(run: Run, id_: str = "") -> Iterator[Backups]:
     """The backups in the store that config.yaml describes."""
-    with open_store(run.config) as store, workspace_for(run.config) as work:
-        yield Backups(run, store, work, id_)
+    with open_repository(run, id_) as repository, workspace_for(run.config) as work:
+        yield Backups(repository, work)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
 from typing import ClassVar
@@ -11,20 +11,21 @@ from pydantic import ValidationError
 
 from etcdops import file_encoding
 from etcdops.config.settings import Config
-from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of
-from etcdops.recovery.plan.timeline_history import (
+from etcdops.recovery.plan.catalog import Listing
+from etcdops.recovery.plan.timeline_record import (
     FOLDER,
     RECORD_NAME,
     UNREADABLE,
     TimelineRecord,
 )
-from etcdops.recovery.repository import last_backup
+from etcdops.recovery.repository.seen_here import (
+    LastBackup,
+)
 from etcdops.recovery.store.archive.wal_archive import archive_files
 from etcdops.recovery.store.key_fit import fit_keys
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import NO_MANIFEST, Store
 from etcdops.remote.runs.local_record import LocalRecord
-from etcdops.remote.runs.run import Run
 
 MAX_SIZE = 65536  # bytes of a timeline record
 
@@ -40,17 +41,10 @@ class UnsentRecords(LocalRecord):
         return (cls.read(config) or cls()).records
 
 
-def read_catalog(run: Run, store: Store, ids: Collection[str] = ()) -> Catalog:
-    """The catalog of the store alone. ``ids``: of this cluster, as far as known."""
-    listing = read_listing(run.config, store, store.manifests())
-    return catalog_of(listing, run.config, run.now(), ids)
-
-
 def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listing:
     """``backups`` is what ``store.manifests`` has returned last."""
     cluster = config.cluster.name
     stored = list(_read_records(store, cluster))
-    records = {record.name: record for record in (*UnsentRecords.of(config), *stored)}
     unreadable = [why for why in store.damaged if _is_backup_of(cluster, why)]
     unreadable += [
         f"{FOLDER}/{record.name}: is not a timeline record"
@@ -62,7 +56,7 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
         store.where,
         backups,
         archive,
-        [*records.values()],
+        stored,
         unreadable,
         dict(store.archived),
         fit_keys(config, store, backups),
@@ -73,10 +67,10 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
 def _why_gone(config: Config, store: Store, backups: list[Manifest]) -> str:
     """The store is asked again: the last backup may only be damaged, or another run may
     have stored it after the ``backups`` were listed."""
-    files = [backup.document for backup in backups]
-    if not last_backup.why_gone(config, store.where, files):
+    last = LastBackup.of(config, store.where)
+    if not last or not last.why_gone(backup.document for backup in backups):
         return ""
-    return last_backup.why_gone(config, store.where, store.files())
+    return last.why_gone(store.files())
 
 
 def _is_backup_of(cluster: str, why: str) -> bool:

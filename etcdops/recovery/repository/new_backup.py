@@ -7,23 +7,20 @@ from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.formats.etcd.quorum_and_leader import Views
-from etcdops.recovery.repository import last_backup
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.create import snapshot_cluster, warn_of_v2_keys
 from etcdops.recovery.store import workspace
 from etcdops.recovery.store.age_keys import key_misfit
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.retention_settings import RetentionSettings
-from etcdops.recovery.store.store import Store, part_of
+from etcdops.recovery.store.store import part_of
 from etcdops.remote.runs.run import Run
 
 
-def backup_without_pruning(run: Run, views: Views) -> Manifest:
-    """Store a snapshot of the cluster before a change that may only be undone with
-    it."""
-    with open_store(run.config) as store:
-        last_backup.refuse_other_store(run.config, store)
-        return store_snapshot(run, views, store)
+def backup_without_pruning(run: Run, views: Views, repository: Repository) -> Manifest:
+    """Store a snapshot of the cluster, for a task that is not `backup`."""
+    repository.refuse_other_store()
+    return store_snapshot(run, views, repository)
 
 
 def _copy(content: Iterable[bytes], target: Path) -> None:
@@ -40,8 +37,9 @@ def _copy(content: Iterable[bytes], target: Path) -> None:
 
 
 def store_snapshot(
-    run: Run, views: Views, store: Store, copy: Path | None = None
+    run: Run, views: Views, repository: Repository, copy: Path | None = None
 ) -> Manifest:
+    store = repository.store
     warn_of_v2_keys(run)
     if misfit := key_misfit(run.config):
         run.ui.warn(misfit.message)
@@ -51,9 +49,10 @@ def store_snapshot(
         manifest = snapshot_cluster(run, views, path)
         with run.ui.transfer("store") as progress:
             retention = {"retention": RetentionSettings.of(run.config)}
-            stored = store.add(path, manifest.model_copy(update=retention), progress)
+            manifest = manifest.model_copy(update=retention)
+            stored = repository.add(path, manifest, progress)
         if copy:
             own = store.read(stored.file) if stored.encrypted else read_chunks(path)
             _copy(own, copy)
-    last_backup.remember(run.config, store, stored)
+    repository.remember_backup(stored)
     return stored

@@ -5,9 +5,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from contextlib import suppress
-from datetime import datetime, timedelta
-from typing import ClassVar
+from datetime import timedelta
 
 from etcdops.config.settings import Config
 from etcdops.errors import HostError, OpsError, UsageError
@@ -15,10 +13,11 @@ from etcdops.output import MIB, count
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
 from etcdops.recovery.plan.planner import plan_or_none
-from etcdops.recovery.repository.known_window import remember_window
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.seen_here import (
+    Scrubbed,
+)
 from etcdops.recovery.repository.unreadable_files import (
-    for_other_keys,
-    in_cold_storage,
     present_key_since,
 )
 from etcdops.recovery.snapshots.stored import Latest
@@ -26,61 +25,28 @@ from etcdops.recovery.store.archive.file_names import STOP, ArchiveFile
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, archive_files
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store, checked
-from etcdops.remote.runs.local_record import LocalRecord
-from etcdops.remote.runs.run import Run
 
 File = Manifest | ArchiveFile
 READ_AGAIN = 256 * MIB  # bytes that one scrub reads of files that were whole before
 LARGE_AGAIN = timedelta(days=7)
 
 
-class Scrubbed(LocalRecord):
-    """By the name of each backup and segment in ``store``: when it was last found
-    whole, or how it is damaged."""
-
-    kind: ClassVar = "scrub"
-    store: str
-    whole: dict[str, datetime] = {}
-    damaged: dict[str, str] = {}
-
-    @classmethod
-    def of(cls, config: Config, where: str) -> Scrubbed:
-        last = cls.read(config)
-        return last if last and last.store == where else cls(store=where)
-
-    def save(self, config: Config) -> None:
-        with suppress(OpsError):  # not everybody may write beside config.yaml
-            self.write(config)
-
-
-def known_damage(config: Config, catalog: Catalog) -> Damage:
-    """The files of the store that this machine is known not to be able to read."""
-    whole = for_other_keys(catalog) | in_cold_storage(catalog)
-    return Damage(_found_damaged(config, catalog) | whole)
-
-
-def _found_damaged(config: Config, catalog: Catalog) -> dict[str, str]:
-    """What this machine has found of the files that the store still has."""
-    damaged = Scrubbed.of(config, catalog.listing.where).damaged
-    files = _own_files(catalog) if damaged else {}
-    return {name: why for name, why in damaged.items() if name in files}
-
-
-def scrub(run: Run, store: Store, catalog: Catalog) -> None:
+def scrub(repository: Repository) -> None:
     """Read all segments that are new or were damaged, and the backups under them. Then
     read some of the others again, beginning with those that have waited longest."""
-    config = run.config
-    remember_window(config, catalog, run.now())
-    present = _own_files(catalog)
-    last = Scrubbed.of(config, store.where)
+    run = repository.run
+    catalog = repository.catalog()
+    repository.remember_window(catalog)
+    present = catalog.own_files
+    last = repository.scrubbed
     whole = {name: time for name, time in last.whole.items() if name in present}
-    damaged = _found_damaged(config, catalog)
-    Scrubbed(store=store.where, whole=whole, damaged=damaged).save(config)
+    damaged = last.damaged_in(catalog)
+    Scrubbed(store=last.store, whole=whole, damaged=damaged).try_to_write(run.config)
     seen: set[str] = set()
     budget = READ_AGAIN
     read = 0
     # Another backup takes the place of a damaged one, and is read in the next turn.
-    while names := {*_needed(catalog, known_damage(config, catalog)), *damaged} - seen:
+    while names := {*_needed(catalog, repository.damage(catalog)), *damaged} - seen:
         seen |= names
         files = [present[name] for name in sorted(names - whole.keys())]
         for name in sorted(names & whole.keys(), key=whole.__getitem__):
@@ -89,16 +55,9 @@ def scrub(run: Run, store: Store, catalog: Catalog) -> None:
             if present[name].size <= budget or is_overdue:
                 files.append(present[name])
                 budget -= present[name].size
-        check_files(run, store, files, catalog)
+        check_files(repository, files, catalog)
         read += len(files)
     run.ui.line(f"{count(read, 'file')} of the store read")
-
-
-def _own_files(catalog: Catalog) -> dict[str, File]:
-    files: list[File] = [*catalog.own_backups]
-    for timeline in catalog.timelines.values():
-        files += timeline.archive
-    return {file.name: file for file in files}
 
 
 def _needed(catalog: Catalog, damage: Damage) -> set[str]:
@@ -113,19 +72,21 @@ def _needed(catalog: Catalog, damage: Damage) -> set[str]:
 
 
 def check_files(
-    run: Run, store: Store, files: Iterable[File], catalog: Catalog | None = None
+    repository: Repository, files: Iterable[File], catalog: Catalog | None = None
 ) -> dict[str, str]:
     """Read these files. Returns how each damaged one is damaged, by its name.
 
     The ``catalog`` tells which segments are from before a change of the key.
     """
+    run = repository.run
+    store = repository.store
     key_since = present_key_since(catalog) if catalog else {}
     whole = {}
     damaged = {}
     no_key = ""
     for file in files:
         if (file.file if isinstance(file, Manifest) else file.path) in store.archived:
-            continue  # it is not damaged, and ``known_damage`` names it
+            continue  # it is not damaged, and ``Repository.damage`` names it
         try:
             _read(run.config, store, file, key_since.get(file.cluster_id, -1))
         except HostError:
@@ -138,14 +99,14 @@ def check_files(
             whole[file.name] = run.now()
     if no_key:
         run.ui.warn(f"encrypted segments cannot be checked here: {no_key}")
-    last = Scrubbed.of(run.config, store.where)
+    last = repository.scrubbed
     Scrubbed(
         store=store.where,
         whole={n: time for n, time in (last.whole | whole).items() if n not in damaged},
         damaged={
             n: why for n, why in (last.damaged | damaged).items() if n not in whole
         },
-    ).save(run.config)
+    ).try_to_write(run.config)
     return damaged
 
 

@@ -89,7 +89,7 @@ class StoreHealth:
     damage: Damage
     running: Mapping[str, str]
     now: datetime
-    shortfall: Reason | None = None  # see known_window.py
+    shortfall: Reason | None = None  # what it has lost since this machine saw it
     last_try: LastTry | None = None  # of the archiver on this machine
 
     @cached_property

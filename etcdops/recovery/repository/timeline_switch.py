@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import timedelta
 from operator import attrgetter
@@ -10,16 +11,18 @@ from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.quorum_and_leader import cluster_id_of
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.recovery_target import command_for
-from etcdops.recovery.plan.timeline_history import FOLDER, TimelineRecord
-from etcdops.recovery.repository import last_backup
-from etcdops.recovery.repository.listing import UnsentRecords, read_catalog
+from etcdops.recovery.plan.timeline_history import TimelineHistory
+from etcdops.recovery.plan.timeline_record import FOLDER, TimelineRecord
+from etcdops.recovery.repository.listing import UnsentRecords
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.seen_here import (
+    MOUNT_IT,
+)
 from etcdops.recovery.repository.store_health import (
     KEEP_RUNNING,
-    lost_cluster,
     unchosen,
 )
 from etcdops.recovery.snapshots.stored import Latest
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.ask_members import ask_members
@@ -36,14 +39,6 @@ def require_chosen(catalog: Catalog, id_: str) -> None:
         raise NotChosen(reason.message, hint=reason.hint, kind="timeline-not-chosen")
 
 
-def warn_of_lost_cluster(run: Run) -> None:
-    """Name the restore before deploy makes an empty cluster."""
-    # ``begin_timeline`` reports a store that is away
-    with suppress(OpsError), open_store(run.config) as store:
-        if reason := lost_cluster(read_catalog(run, store)):
-            run.ui.warn(f"{reason.message}; {reason.hint}")
-
-
 def warn_of_cluster_elsewhere(run: Run, catalog: Catalog) -> None:
     """A restore on other hosts may be a rehearsal, while production goes on."""
     for timeline in map(catalog.timeline, catalog.history.chosen):
@@ -58,13 +53,17 @@ def warn_of_cluster_elsewhere(run: Run, catalog: Catalog) -> None:
 
 
 def begin_timeline(
-    run: Run, cause: str, source: Manifest | None = None, last_entry: int = 0
+    repository: Repository,
+    cause: str,
+    source: Manifest | None = None,
+    last_entry: int = 0,
 ) -> None:
     """Record that the task ``cause`` has just started a cluster with a new id.
 
     ``source`` describes the data with which it began. The cluster runs already, so an
     error is only a warning.
     """
+    run = repository.run
     id_ = cluster_id_of(ask_members(run.without_password(), queries="status"))
     if not id_:
         run.ui.warn(f"no member tells the id of the new timeline; {KEEP_RUNNING}")
@@ -78,8 +77,7 @@ def begin_timeline(
         }
         record = record.model_copy(update=fork)
     try:
-        with open_store(run.config) as store:
-            catalog = _add_record(run, store, record)
+        catalog = _add_record(repository, record)
     except OpsError as error:
         run.ui.warn(
             f"the store has no record of the new timeline {id_} yet: {error}; the next"
@@ -92,10 +90,11 @@ def begin_timeline(
         run.ui.warn(unchosen(catalog, id_).text)
 
 
-def choose_timeline(run: Run, store: Store, id_: str) -> None:
+def choose_timeline(repository: Repository, id_: str) -> None:
     """Make this timeline the one that is backed up and restored."""
-    before = read_catalog(run, store, [id_]).history.chosen
-    _add_record(run, store, _new_record(run, "backup", id_))
+    run = repository.run
+    before = repository.catalog(id_).history.chosen
+    _add_record(repository, _new_record(run, "backup", id_))
     for other in sorted(set(before) - {id_}):
         run.ui.line(
             f"timeline {id_} replaces {other}; until retention deletes it, this brings"
@@ -116,13 +115,14 @@ def _new_record(run: Run, cause: str, id_: str) -> TimelineRecord:
     )
 
 
-def _add_record(run: Run, store: Store, record: TimelineRecord) -> Catalog:
+def _add_record(repository: Repository, record: TimelineRecord) -> Catalog:
     """Store a record so that it comes after all others. Returns the catalog with it."""
-    before = read_catalog(run, store, [record.cluster_id, record.parent])
+    before = repository.catalog(record.cluster_id, record.parent)
     later = [other.order + timedelta(seconds=1) for other in before.history.records]
-    _queue(run, record.model_copy(update={"order": max([record.order, *later])}))
-    send_records(run, store)
-    return read_catalog(run, store, [record.cluster_id])
+    order = max([record.order, *later])
+    _queue(repository.run, record.model_copy(update={"order": order}))
+    send_records(repository)
+    return repository.catalog(record.cluster_id)
 
 
 def _queue(run: Run, record: TimelineRecord) -> None:
@@ -132,30 +132,38 @@ def _queue(run: Run, record: TimelineRecord) -> None:
         UnsentRecords(records=(*records, record)).write(run.config)
 
 
-def send_records(run: Run, store: Store) -> None:
+def send_records(repository: Repository) -> None:
     """Store the records that wait on this machine.
 
     They go on waiting while the store has no backup: it may be an empty folder on which
     the real store is not mounted.
     """
-    records = UnsentRecords.of(run.config)
+    config = repository.run.config
+    records = UnsentRecords.of(config)
     if not records:
         return
-    if why := last_backup.why_gone(run.config, store.where, store.files()):
-        raise OpsError(why, hint=last_backup.WAY)
-    catalog = read_catalog(run, store, [record.cluster_id for record in records])
+    catalog = repository.catalog(*(record.cluster_id for record in records))
+    if catalog.listing.why_gone:
+        raise OpsError(catalog.listing.why_gone, hint=MOUNT_IT)
     if not catalog.listing.backups:
         return
+    with repository.writing() as store:
+        _put_records(store, records, catalog.history)
+    newer = [one for one in UnsentRecords.of(config) if one not in records]
+    UnsentRecords(records=tuple(newer)).write(config)
+
+
+def _put_records(
+    store: Store, records: Sequence[TimelineRecord], history: TimelineHistory
+) -> None:
     names = tuple(record.name for record in records)
     present = store.files(FOLDER)
     for record in records:
         # A deploy is chosen if it replaces nothing, whatever is stored afterwards.
-        is_chosen = record.chosen or record in catalog.history.switches
+        is_chosen = record.chosen or record in history.switches
         text = record.model_copy(update={"chosen": is_chosen}).model_dump_json(indent=2)
         if record.name not in present:
             store.put(f"{FOLDER}/{record.name}", f"{text}\n".encode())
     for name in present:  # of a run that was killed
         if name.endswith(".part") and name.startswith(names):
             store.delete(f"{FOLDER}/{name}")
-    newer = [one for one in UnsentRecords.of(run.config) if one not in records]
-    UnsentRecords(records=tuple(newer)).write(run.config)

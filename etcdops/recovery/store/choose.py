@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing
 
 from etcdops.config.settings import Config
 from etcdops.recovery.store.compressed import CompressedStore
@@ -13,8 +12,11 @@ from etcdops.recovery.store.sftp import SftpStore
 from etcdops.recovery.store.store import Store
 
 
-@contextmanager
-def open_store(config: Config) -> Iterator[Store]:
+def open_store(config: Config) -> closing[Store]:
+    return closing(store_of(config))
+
+
+def store_of(config: Config) -> Store:
     """The store that config.yaml describes.
 
     It connects, and creates its folder, only when that is needed.
@@ -27,8 +29,4 @@ def open_store(config: Config) -> Iterator[Store]:
         store = SftpStore(backup.sftp, config.ssh, config.resolve)
     else:
         store = FolderStore(config.resolve(backup.dir))
-    store = CompressedStore(store, backup, config.resolve)
-    try:
-        yield store
-    finally:
-        store.close()
+    return CompressedStore(store, backup, config.resolve)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -15,8 +14,6 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError
 
 WORKSPACE = ".work-"
-KEPT_CHANGES = ".changes-"  # past/kept_changes.py
-KEPT_SECONDS = 3600
 LOCK_TIMEOUT = 60.0  # seconds; another run may be copying its backup to this disk
 
 _in_use: set[Path] = set()  # the workspaces of this process
@@ -62,10 +59,6 @@ def delete_own_workspaces() -> None:
 
 
 def _delete_unused(folder: Path) -> None:
-    for kept in folder.glob(f"{KEPT_CHANGES}*"):
-        with suppress(OSError):  # another run may delete it now
-            if abs(time.time() - kept.stat().st_mtime) > KEPT_SECONDS:
-                kept.unlink()
     for old in folder.glob(f"{WORKSPACE}*"):
         # a run that is alive holds the lock
         with suppress(OpsError), atomic_file.locked(old, 0):

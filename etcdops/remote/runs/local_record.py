@@ -41,6 +41,11 @@ class LocalRecord(BaseModel):
             # root may write it, from a timer or cron, and the user of the folder reads
             atomic_file.write([atomic_file.NewFile(path, data, 0o644)])
 
+    def try_to_write(self, config: Config) -> None:
+        """Who may not write beside config.yaml can run the task nevertheless."""
+        with suppress(OpsError):
+            self.write(config)
+
 
 def delete_unfinished(config: Config) -> None:
     """Delete the temporary files of records whose runs were killed."""

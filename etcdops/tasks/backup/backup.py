@@ -13,12 +13,10 @@ from etcdops.errors import (
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.output import format_size
 from etcdops.recovery.lost_writes import rollback
-from etcdops.recovery.repository import last_backup
 from etcdops.recovery.repository.expire import expire, retention_here
-from etcdops.recovery.repository.known_window import forget_window
-from etcdops.recovery.repository.listing import read_catalog
 from etcdops.recovery.repository.metric import record_recovery_point
 from etcdops.recovery.repository.new_backup import store_snapshot
+from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.store_health import unchosen
 from etcdops.recovery.repository.timeline_switch import (
     choose_timeline,
@@ -27,7 +25,6 @@ from etcdops.recovery.repository.timeline_switch import (
 )
 from etcdops.recovery.snapshots.create import require_one_cluster
 from etcdops.recovery.snapshots.record_metrics import exporting, record
-from etcdops.recovery.store.choose import open_store
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.runs.run import Run
 
@@ -52,22 +49,24 @@ def backup(
     run.announce_look()
     views = ask_members(run, also=rollback.PROBES)
     require_one_cluster(views)
-    # before the new backup replaces the last one, which may be all that shows it
-    if missing := rollback.find(run, views):
-        run.ui.warn(missing.reason.text)
-    with open_store(run.config) as store:
+    id_ = quorum_and_leader.cluster_id_of(views)
+    with open_repository(run, id_) as repository:
+        store = repository.store
+        # before the new backup replaces the last one, which may be all that shows it
+        if missing := rollback.find(repository, views):
+            run.ui.warn(missing.reason.text)
         if not new_store:
-            last_backup.refuse_other_store(run.config, store)
-        id_ = quorum_and_leader.cluster_id_of(views)
+            repository.refuse_other_store()
         if id_ and not (new_timeline or any_timeline or copy):
-            require_chosen(read_catalog(run, store, [id_]), id_)
-        manifest = store_snapshot(run, views, store, copy)
+            require_chosen(repository.catalog(), id_)
+        manifest = store_snapshot(run, views, repository, copy)
         if new_timeline:
-            choose_timeline(run, store, manifest.cluster_id)
+            choose_timeline(repository, manifest.cluster_id)
         if new_store:
-            forget_window(run.config, store.where)
-        send_records(run, store)
-        catalog = read_catalog(run, store, [manifest.cluster_id])
+            repository.forget_window()
+        send_records(repository)
+        health = repository.health({manifest.member: manifest.cluster_id})
+        catalog = health.catalog
         deleted: list[str] = []
         prune_error = None
         if not catalog.history.accepts(manifest.cluster_id):
@@ -82,9 +81,8 @@ def backup(
             )
         else:
             try:
-                keep = run.config.backup.keep
-                retention = retention_here(run.config, catalog, keep, run.now())
-                for name in expire(run, store, retention, manifest.name):
+                retention = retention_here(run.config, health, run.config.backup.keep)
+                for name in expire(repository, retention, manifest.name):
                     # one by one, to report what was deleted before an error
                     deleted.append(name)
                     run.ui.line(f"{name} deleted, as backup.keep says")

@@ -7,11 +7,13 @@ from collections.abc import Iterable
 
 from etcdops.errors import HostsFailed, OpsError, raise_local
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
-from etcdops.recovery.repository import last_backup
+from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.seen_here import (
+    LastBackup,
+)
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.store import workspace
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.remote.runs.run import Run
@@ -24,8 +26,8 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
     these at the end. A full disk of the control machine does.
     """
     failed: list[OpsError] = []
-    with open_store(run.config) as store, run.ui.transfer("store") as progress:
-        last_backup.refuse_other_store(run.config, store)
+    with open_repository(run) as repository, run.ui.transfer("store") as progress:
+        repository.refuse_other_store()
         for name, manifest in wanted:
             with workspace.workspace_for(run.config) as work:
                 try:
@@ -38,11 +40,12 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
                     "entry": last_entry_in(path),  # which a host cannot read
                     "retention": RetentionSettings.of(run.config),
                 }
-                stored = store.add(path, manifest.model_copy(update=added), progress)
-                last = last_backup.LastBackup.read(run.config)
+                manifest = manifest.model_copy(update=added)
+                stored = repository.add(path, manifest, progress)
+                last = LastBackup.read(run.config)
                 if not last or last.manifest.taken < stored.taken:
-                    last_backup.remember(run.config, store, stored)
+                    repository.remember_backup(stored)
                 run.ui.line(f"{stored.name}, from {name}")
-        send_records(run, store)
+        send_records(repository)
     if failed:
         raise HostsFailed(failed)

@@ -34,7 +34,7 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     executor = Executor.of_store(backups, manifest.cluster_id)
     timeline = executor.catalog.timeline(manifest.cluster_id)
     segments = [file for file in timeline.archive if file.kind != STOP]
-    damaged = check_files(backups.run, backups.store, segments, executor.catalog)
+    damaged = check_files(backups.repository, segments, executor.catalog)
     _refuse_damage([*damaged.values()])
     # Status names the backups for an earlier key. Only the present key is tested.
     bases = bases_for_present_key(executor.catalog, timeline.id)
@@ -71,10 +71,14 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
     only_later = replace(timeline, backups=[later])
     if earlier:
         point = RecoveryPoint(later.revision, entry=witness_of(later).entry)
-        executor.carry_out(AtPoint(replace(timeline, backups=earlier), point), compare)
+        target = AtPoint(replace(timeline, backups=earlier), point)
+        with executor.attempt():
+            compare(executor.plan(target))
+        _refuse_damage(executor.damage.reasons)
     if until_it == bases:
-        executor.carry_out(Latest(timeline.id), to_end)
-    _refuse_damage(executor.damage.reasons)
+        with executor.attempt():
+            to_end(executor.plan(Latest(timeline.id)))
+        _refuse_damage(executor.damage.reasons)
     return result
 
 

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 
 from etcdops.errors import OpsError
 from etcdops.output import format_duration, format_size
-from etcdops.recovery.lost_writes.rollback import known_loss
 from etcdops.recovery.plan.catalog import Catalog, with_hosts
+from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.recovery_window import (
     describe_begin,
@@ -17,11 +17,10 @@ from etcdops.recovery.plan.recovery_window import (
     stored_window,
     window_document,
 )
-from etcdops.recovery.repository.listing import read_catalog
-from etcdops.recovery.repository.scrub import known_damage
+from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.seen_here import known_loss
 from etcdops.recovery.repository.unreadable_files import describe_cold, for_other_keys
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest, describe_age
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.runs.run import Run
@@ -30,14 +29,16 @@ from etcdops.remote.runs.run import Run
 def list_(run: Run) -> None:
     """Show every backup in the store, newest first, and warn of damaged ones."""
     now = datetime.now(UTC)
-    with open_store(run.config) as store:
-        catalog = read_catalog(run, store)
+    with open_repository(run) as repository:
+        store = repository.store
+        catalog = repository.catalog()
+        damage = repository.damage(catalog)
     manifests = catalog.listing.backups
     cold = [describe_cold(path, store.archived) for path in store.archived]
     for what in (*store.damaged, *for_other_keys(catalog).values(), *cold):
         run.ui.warn(what)
     own_names = {one.name for timeline in catalog.followed for one in timeline.backups}
-    window = stored_window(catalog, known_damage(run.config, catalog))
+    window = stored_window(catalog, damage)
     backups = [
         {
             **manifest.fields(),
@@ -50,7 +51,7 @@ def list_(run: Run) -> None:
         _show(run, store.where, manifests, own_names, now)
         if window or run.config.backup.continuous:
             run.ui.result(describe_window(window))
-    back_to = _back_to(run, catalog)
+    back_to = _back_to(run, catalog, damage)
     document = {
         "store": store.where,
         "backups": backups,
@@ -69,13 +70,12 @@ def list_(run: Run) -> None:
     run.emit(document, show_begin)
 
 
-def _back_to(run: Run, catalog: Catalog) -> datetime | None:
+def _back_to(run: Run, catalog: Catalog, damage: Damage) -> datetime | None:
     """How far back a restore can go; None if no host answers."""
     try:
         views = ask_members(run, queries="status", also=(SCHEDULE, WALS))
     except OpsError:  # such as a password that is wrong: it was not needed for the list
         return None
-    damage = known_damage(run.config, catalog)
     catalog = with_hosts(catalog, views, [], known_loss(run.config), run.now())
     return how_far_back(catalog, views, damage)
 

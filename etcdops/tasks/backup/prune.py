@@ -7,9 +7,8 @@ from etcdops.config.settings import KeepSection
 from etcdops.errors import UsageError
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.repository.expire import expire, retention_here
-from etcdops.recovery.repository.listing import read_catalog
+from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.retention import Retention
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest, describe_other
 from etcdops.remote.runs.run import Run
 
@@ -24,14 +23,15 @@ def prune(run: Run, id_: str = "", *, keep: int = 0) -> None:
     if keep < 0:
         raise UsageError("--keep must be a number of backups")
     rule = KeepSection(last=keep) if keep else run.config.backup.keep
-    with open_store(run.config) as store:
-        catalog = read_catalog(run, store, [id_])
-        retention = retention_here(run.config, catalog, rule, run.now(), bool(keep))
+    with open_repository(run, id_) as repository:
+        health = repository.health()
+        catalog = health.catalog
+        retention = retention_here(run.config, health, rule, bool(keep))
         deleted = []
-        for name in expire(run, store, retention):
+        for name in expire(repository, retention):
             deleted.append(name)
             run.ui.result(f"{name}  {'would be deleted' if run.dry_run else 'deleted'}")
-    for what in store.damaged:
+    for what in repository.store.damaged:
         run.ui.warn(f"{what}; not deleted")
     for backup in catalog.listing.backups:
         is_ours = (backup.cluster, backup.purpose) == (catalog.cluster, "backup")

@@ -23,16 +23,15 @@ from etcdops.config.types import HostPort
 from etcdops.errors import HostError, OpsError, Reason
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
-from etcdops.formats.etcd.quorum_and_leader import statuses_of
+from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of, statuses_of
 from etcdops.formats.etcd.releases import architecture
 from etcdops.formats.etcd.runtime import OWN, Runtime
 from etcdops.pki import ca_rollover, revocation
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.keystore import FileAction
 from etcdops.recovery.lost_writes import diverged_member, rollback
-from etcdops.recovery.lost_writes.rollback import MissingWrites
-from etcdops.recovery.repository import last_backup
-from etcdops.recovery.repository.look_at_store import health_of, list_store
+from etcdops.recovery.lost_writes.rollback import Rollback
+from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.manifest import Manifest, is_ahead
 from etcdops.remote.cluster import certificates, host_changes
@@ -211,9 +210,8 @@ class Checkup:
     stored: Mapping[str, Manifest] = field(default_factory=dict)  # by name
     store_health: StoreHealth | None = None  # None: the store was not read
     store_error: OpsError | None = None
-    why_gone: str = ""  # the last backup that this machine has made
-    missing_writes: MissingWrites | None = None
-    unique_writes: Sequence[Reason] = ()  # of members that were thrown out
+    rollback: Rollback | None = None
+    diverged_members: Sequence[Reason] = ()  # those that were thrown out
     release_errors: Sequence[OpsError] = ()
     postgres: Sequence[Postgres] | None = None  # None: no member has told
 
@@ -339,15 +337,15 @@ def with_patroni(run: Run, state: Checkup) -> Checkup:
     return replace(state, postgres=[*clusters_in(reading.keys).values()])
 
 
-def with_store(run: Run, state: Checkup) -> Checkup:
+def with_store(repository: Repository, state: Checkup) -> Checkup:
     """Add what the backup store has."""
     try:
-        listing = list_store(run.config)
+        listing = repository.listing()
         return replace(
             state,
             store=listing.where,
             stored={backup.name: backup for backup in listing.backups},
-            store_health=health_of(run, listing, state.answers),
+            store_health=repository.health(cluster_ids_of(state.answers)),
         )
     except OpsError as error:
         return replace(state, store_error=error)
@@ -358,8 +356,9 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
     there."""
     if refusals.split.of_hosts(state.hosts):  # their revisions cannot be compared
         return state
-    state = with_store(run, state)
-    stored = [*state.stored.values()]
+    with open_repository(run) as repository:
+        state = with_store(repository, state)
+        missing = rollback.find(repository, state.answers, [*state.stored.values()])
     timelines = state.store_health.catalog.followed if state.store_health else []
     backups = [
         backup
@@ -370,11 +369,8 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
     return replace(
         state,
         newest_backup=max(backups, key=attrgetter("taken"), default=None),
-        why_gone=last_backup.why_gone(
-            run.config, state.store, [f"{name}.json" for name in state.stored]
-        ),
-        missing_writes=rollback.find(run, state.answers, stored),
-        unique_writes=[*diverged_member.of_former_members(run, state.answers)],
+        rollback=missing,
+        diverged_members=[*diverged_member.of_former_members(run, state.answers)],
     )
 
 

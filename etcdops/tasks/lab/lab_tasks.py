@@ -14,6 +14,7 @@ from etcdops.atomic_file import NewFile
 from etcdops.config.load import load_config
 from etcdops.errors import Refused
 from etcdops.program_name import remember_config
+from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import LastRun
@@ -165,7 +166,8 @@ def demo(run: Run, engine: str = "") -> None:
     with cluster.changing("lab.demo"):
         if deploy.deploy(cluster):
             # It replaces the cluster of an earlier lab, which may have left backups.
-            begin_timeline(cluster, "lab.demo")
+            with open_repository(cluster) as repository:
+                begin_timeline(repository, "lab.demo")
         health.status(cluster)
         cluster.ui.step("Write a key, and read it")
         key_tasks.put(cluster, "/demo/hello", "world")

@@ -21,7 +21,7 @@ from etcdops.errors import HostError, HostsFailed, OpsError, cause
 from etcdops.formats.etcd import messages
 from etcdops.formats.etcd.etcdctl_output import ClusterMember, EndpointStatus
 from etcdops.formats.etcd.known_bugs import known_bugs
-from etcdops.recovery.lost_writes import diverged_member
+from etcdops.recovery.lost_writes import last_copy
 from etcdops.remote.cluster import (
     certificates,
     health_gate,
@@ -129,9 +129,11 @@ class Join:
         )
 
     def look_at_old_data(self) -> str:
-        """``diverged_member.look``, if its host has data that will be set aside."""
+        """Refuse if its host has the last copy of writes, and would set it aside."""
         is_set_aside = self.entry.clean_first and self.survey.facts[self.name].has_data
-        return diverged_member.look(self.run, self.name) if is_set_aside else ""
+        return (
+            last_copy.refuse_to_set_aside(self.run, self.name) if is_set_aside else ""
+        )
 
     def changes(self) -> Sequence[Change]:
         """What its host needs before etcd starts.

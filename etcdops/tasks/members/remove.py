@@ -16,7 +16,7 @@ from etcdops.errors import Refused, UsageError
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.output import count
-from etcdops.recovery.lost_writes import diverged_member
+from etcdops.recovery.lost_writes import last_copy
 from etcdops.remote.cluster import host_changes, revoke_member
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.firewall import ports
@@ -126,12 +126,12 @@ def remove_member(run: Run, name: str) -> None:
     if unknown and unknown.name in run.names:
         name = unknown.name
     if name in run.names:
-        diverged_member.look(run, name)
+        last_copy.refuse_to_set_aside(run, name)
         removal = _plan(run, name)
     elif unknown:
         removal = _plan_unknown(run, unknown)
         if not removal.why_not_clean:
-            diverged_member.look(removal.run, removal.name)
+            last_copy.refuse_to_set_aside(removal.run, removal.name)
     elif nameless := _nameless(run.config, members):
         place = f"{nameless.id:x} at {', '.join(nameless.peer_urls)}"
         raise Refused(

@@ -20,7 +20,7 @@ from etcdops.errors import HostsFailed, Refused
 from etcdops.formats.etcd import why_unhealthy
 from etcdops.formats.etcd.etcdctl_output import ClusterMember
 from etcdops.formats.etcd.releases import adds_members_only_if_all_run
-from etcdops.recovery.lost_writes import diverged_member
+from etcdops.recovery.lost_writes import last_copy
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import refusals
@@ -181,7 +181,7 @@ def replace_member(run: Run, old: str, new: str, address: str, ssh: str) -> None
             hint="inv restore latest",
             kind="only-member",
         )
-    diverged_member.look(run, old)
+    last_copy.refuse_to_set_aside(run, old)
     new_run = run.with_config(edit.config) if edit else run
     _replace(_plan(new_run, run, known, member, edit))
 

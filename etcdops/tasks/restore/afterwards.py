@@ -12,8 +12,9 @@ from etcdops import paths
 from etcdops.errors import OpsError, Reason
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.repository import new_backup
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import send_records
-from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store import older_backups
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.hosts.facts import Facts
@@ -34,7 +35,7 @@ NO_SCHEDULE = Reason("not all hosts make backups again", "inv snapshot.schedule"
 
 
 def steps(
-    run: Run,
+    repository: Repository,
     facts: Facts,
     stored: Catalog,
     hand_over: Callable[[], Sequence[Reason]],
@@ -45,6 +46,7 @@ def steps(
     ``facts``: of the hosts before it. ``stored``: the store before it.
     ``hand_over`` returns what is left to do for the applications.
     """
+    run = repository.run
     lacking = [name for name in facts if paths.BACKUP_TIMER not in facts[name].paths]
     had_schedule = len(lacking) < len(facts)
     if not any(fact.identity for fact in facts.values()):  # the hosts are new
@@ -57,10 +59,11 @@ def steps(
 
     def back_up() -> None:
         restored = run.without_password()
-        manifest = new_backup.backup_without_pruning(restored, ask_members(restored))
+        manifest = new_backup.backup_without_pruning(
+            restored, ask_members(restored), repository
+        )
         run.ui.line(manifest.file)
-        with open_store(run.config) as store:  # it may have been empty until now
-            send_records(run, store)
+        send_records(repository)  # the store may have been empty until now
 
     def attempt(work: Callable[[], object], missing: Reason) -> None:
         try:
@@ -88,14 +91,11 @@ def steps(
 
 
 def was_scheduled(backups: Sequence[Manifest]) -> bool:
-    """Whether the hosts made backups by themselves when the newest one was taken.
-
-    Before manifests said it, those that they made had neither digits nor a hash.
-    """
+    """Whether the hosts made backups by themselves when the newest one was taken."""
     newest = next((backup for backup in backups if backup.purpose == "backup"), None)
     if newest is None:
         return False
-    return newest.scheduled or (not newest.digits and newest.hash is None)
+    return newest.scheduled or older_backups.was_made_by_host(newest)
 
 
 def _left_to_do(run: Run, had_schedule: bool) -> Iterator[Reason]:

@@ -37,6 +37,7 @@ from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.output import format_size
 from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.recovery.snapshots.create import warn_of_v2_keys
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -88,13 +89,18 @@ def recover(run: Run) -> None:
     firewall = ports.for_restore(run, hosts.facts)
     _show(run, hosts)
     host_changes.warn_of_hand_edits(part, hosts.facts)
-    with recover_from_wal.open_store_or_spare(part, hosts.recorded_id) as executor:
+    with (
+        open_repository(part, hosts.recorded_id) as repository,
+        recover_from_wal.open_store_or_spare(repository) as executor,
+    ):
         backups = executor.backups
         recover_from_wal.show_stored(executor, hosts)
-        recovery = Recovery(run, part, hosts, backups)
+        recovery = Recovery(run, part, hosts, repository, backups)
         if not hosts.survivors:
             recovery.read_wals()
-        later = afterwards.steps(part, hosts.facts, executor.stored, recovery.hand_over)
+        later = afterwards.steps(
+            repository, hosts.facts, executor.stored, recovery.hand_over
+        )
         steps = [firewall.add, *recovery.steps(), *later, firewall.remove]
         # the handover asks the applications
         carry_out(run, steps, recovery.ask, effects=())
@@ -143,7 +149,8 @@ class Recovery:
     run: Run
     part: Run  # on the hosts that can be reached
     hosts: OldCluster
-    backups: Backups
+    repository: Repository
+    backups: Backups  # in a spare folder while the store is away
     from_wals: Snapshot | None = None  # if there is no survivor
     began: float = 0.0  # when the user had agreed
     _handover: Handover = field(init=False)  # when the data is known
@@ -219,7 +226,7 @@ class Recovery:
             ):
                 restart_survivors(self.part, self.hosts)
             raise
-        swap.commit("recover")
+        swap.commit(self.repository, "recover")
         seconds = time.monotonic() - self.began
         self.run.ui.result(f"recovered in {seconds:.1f} s: {swap.result}")
         hosts_with_old_data.warn_of_given_up(self.run, self.hosts)
@@ -255,7 +262,7 @@ class Recovery:
         refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
         do_all(new_keys)
         old = replace(hosts, facts=part.fleet.all(read_facts))
-        seen = swap_data.newest_revision(run, self.backups.manifests, [])
+        seen = swap_data.newest_revision(run, self.backups.repository.manifests(), [])
         self._handover = Handover.plan(part, hosts, snapshot)
         data = self._handover.data(self.backups.work)
         swap = DataSwap.plan(part, old, snapshot, seen, data)
@@ -340,7 +347,8 @@ def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
         swap_data.record_joined(part, hosts.facts, views, token)
     swap_data.set_old_data_aside(part, id_, part.names)
     if hosts.with_quorum:
-        begin_timeline(part, "recover")
+        with open_repository(part) as repository:
+            begin_timeline(repository, "recover")
         run.ui.result(
             f"recovery {id_} was interrupted in its last step, and is complete now"
         )

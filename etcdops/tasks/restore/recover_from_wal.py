@@ -19,29 +19,30 @@ from etcdops.recovery.plan.omitted_writes import writes_left_out
 from etcdops.recovery.plan.planner import Refusal, describe
 from etcdops.recovery.plan.recovery_target import END, command_for
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.repository import last_backup
 from etcdops.recovery.repository.find import Backups, open_backups
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store.age_keys import AgeKeys
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.runs.run import Run
+from etcdops.recovery.store.workspace import workspace_for
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster
 
 SPARE = {"dir": ".etcdops/rescues", "s3": None, "sftp": None}
 
 
 @contextmanager
-def open_store_or_spare(run: Run, id_: str) -> Iterator[Executor]:
+def open_store_or_spare(repository: Repository) -> Iterator[Executor]:
     """The store; while that is away, a folder beside config.yaml."""
+    run = repository.run
+    id_ = repository.id_
     config = run.config
     with ExitStack() as stack:
         try:
-            with open_store(config) as store:
-                if why := last_backup.why_gone(config, store.where, store.files()):
-                    raise OpsError(why)
-            executor = Executor.of_store(stack.enter_context(open_backups(run, id_)))
+            if why := repository.listing().why_gone:
+                raise OpsError(why)
+            work = stack.enter_context(workspace_for(config))
+            executor = Executor.of_store(Backups(repository, work))
         except OpsError as error:
             run.ui.warn(
                 f"going on without the store, which may have later writes: {error};"

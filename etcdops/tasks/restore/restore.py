@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from itertools import chain, filterfalse
 
@@ -18,7 +17,6 @@ from etcdops.formats.etcd.separate_clusters import parts_of
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.output import count, format_size
-from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.execution.restored_snapshot import (
     latest_in_store,
     snapshot_at,
@@ -28,6 +26,7 @@ from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.repository import find
 from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.timeline_switch import (
     begin_timeline,
     warn_of_cluster_elsewhere,
@@ -88,40 +87,50 @@ def restore(
     finished = _finish_interrupted(run, old)
     if finished and run.dry_run:
         return
-    with ExitStack() as stack:
-        if finished:  # last, so that `latest` means what it meant to the first run
-            stack.callback(begin_timeline, run, "restore")
-        backups = stack.enter_context(find.open_backups(run, old.recorded_id))
+    with find.open_backups(run, old.recorded_id) as backups:
+        if finished:
+            _complete(backups, old, source, finished)
+            return
 
-        def restore_from(snapshot: Snapshot) -> None:
-            if finished:
-                # Clients may have written to the restored cluster for hours: its data
-                # is not replaced before the user knows of it.
-                _check_is_restored(run, finished, snapshot)
-                run.ui.line(afterwards.NOT_DONE)
-            else:
-                handover = Handover.plan(run, old, snapshot, as_it_is=as_it_is)
-                _replace_data(backups, handover, of_cluster)
+        def replace_data() -> None:
+            snapshot = _snapshot_of(backups, old, source)
+            handover = Handover.plan(run, old, snapshot, as_it_is=as_it_is)
+            _replace_data(backups, handover, of_cluster)
 
-        match source:
-            case LocalFile() | Backup():
-                restore_from(without_wal(backups, backups.find(source)))
-            case Latest():
-                restore_from(_latest_backup(backups, source))
-            case OfMember(name):
-                _with_data_of_member(backups, old, name, restore_from)
-            case AtTime() | AtRevision():
-                restore_from(snapshot_at(backups, source))
+        if isinstance(source, OfMember):
+            _after_saving_member(run, old, source.name, replace_data)
+        else:
+            replace_data()
 
 
-def _with_data_of_member(
-    backups: Backups, old: OldCluster, name: str, then: Callable[[Snapshot], None]
-) -> None:
-    """Save what one member holds, and ``then`` restore that.
+def _snapshot_of(backups: Backups, old: OldCluster, source: Source) -> Snapshot:
+    match source:
+        case LocalFile() | Backup():
+            return without_wal(backups, backups.find(source))
+        case Latest():
+            return _latest_backup(backups, source)
+        case OfMember(name):
+            return without_wal(backups, _data_of_member(backups, old, name))
+        case AtTime() | AtRevision():
+            return snapshot_at(backups, source)
 
-    A dry run ends before the snapshot, for which etcd might have to stop.
-    """
+
+def _complete(backups: Backups, old: OldCluster, source: Source, id_: str) -> None:
+    """After restore ``id_`` was finished by this run. Clients may have written to the
+    restored cluster for hours: its data is not replaced before the user knows of it."""
     run = backups.run
+    try:
+        _check_is_restored(run, id_, _snapshot_of(backups, old, source))
+        run.ui.line(afterwards.NOT_DONE)
+    finally:  # last, so that `latest` means what it meant to the first run
+        begin_timeline(backups.repository, "restore")
+
+
+def _after_saving_member(
+    run: Run, old: OldCluster, name: str, work: Callable[[], None]
+) -> None:
+    """``work`` saves what one member holds, and restores that. A dry run ends before
+    it, because etcd might have to stop for the snapshot."""
     other = old.restores.get(name, NO_RESTORE).blocked_by
     # After its data is saved, the member would be allowed to start again.
     if other not in ("", paths.RECOVERY):
@@ -135,16 +144,7 @@ def _with_data_of_member(
     lines = [f"{name}  {change}" for change in _before_saving(run, old, name)]
     lines += [f"{name}  save its data, and restore that everywhere"]
     lines += [f"{host}  {replace_data}" for host in run.names]
-    carry_out(
-        run,
-        [
-            Step(
-                lines,
-                lambda: then(without_wal(backups, _data_of_member(backups, old, name))),
-            )
-        ],
-        effects=(),
-    )
+    carry_out(run, [Step(lines, work)], effects=())
 
 
 def _before_saving(run: Run, old: OldCluster, name: str) -> list[str]:
@@ -182,8 +182,9 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     restore_refusals.check(run, old, snapshot, of_cluster)
     refusals.refuse(handover.reasons_against())
     firewall = ports.for_restore(run, old.facts)
-    _show(run, old, snapshot)
-    stored = Executor.of_store(backups).stored
+    repository = backups.repository
+    _show(repository, old, snapshot)
+    stored = repository.catalog()
     warn_of_cluster_elsewhere(run, stored)
     for line in handover.lines:
         run.ui.line(f"it will {line}")
@@ -191,7 +192,7 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     restoration = Restoration(backups, old, snapshot, handover)
     is_copy = of_cluster not in ("", run.config.cluster.name)
     later = afterwards.steps(
-        run,
+        repository,
         old.facts,
         stored,
         lambda: restoration.handover.finish(waits=not is_copy),
@@ -261,7 +262,9 @@ class Restoration:
         if old.unfinished:  # it is undone now
             old = hosts_with_old_data.read(run)
         seen = swap_data.newest_revision(
-            run, self.backups.manifests, [] if old.statuses else old.stopped
+            run,
+            self.backups.repository.manifests(),
+            [] if old.statuses else old.stopped,
         )
         # the question may have been open for long
         self.handover = self.handover.after_look_at(old)
@@ -273,7 +276,7 @@ class Restoration:
                 swap = replace(swap, old=self._save_old_cluster())
             swap.start_new_cluster()
         with self.handover.when_restored():
-            swap.commit("restore")
+            swap.commit(self.backups.repository, "restore")
         seconds = time.monotonic() - self.began
         run.ui.result(f"restored in {seconds:.1f} s: {swap.result}")
         hosts_with_old_data.warn_of_given_up(run, self.old)
@@ -322,7 +325,8 @@ def undo(run: Run) -> None:
     if _is_sealed(old):
         _finish_interrupted(run, old)
         if not run.dry_run:
-            begin_timeline(run, "restore")
+            with open_repository(run) as repository:
+                begin_timeline(repository, "restore")
             run.ui.result(
                 "it cannot be undone any more; to go back, restore the -rescue"
                 " snapshot: inv snapshot.list"
@@ -509,8 +513,9 @@ def _wait(run: Run, hint: str) -> None:
         raise Unhealthy(error.message, hint=hint) from None
 
 
-def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
+def _show(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
     """Show what is restored and what is lost, for the user who has to confirm it."""
+    run = repository.run
     info = snapshot.info
     manifest = snapshot.manifest
     head = f"{snapshot.name}: revision {info.revision}, {format_size(info.size)}"
@@ -568,16 +573,16 @@ def _show(run: Run, old: OldCluster, snapshot: Snapshot) -> None:
         and int(manifest.cluster_id, 16) not in old.cluster_ids
     )
     # a restore has raised them, so they do not count writes
-    if is_of_other or newer >= on_host.BUMP or _has_gone_back(run):
+    if is_of_other or newer >= on_host.BUMP or _has_gone_back(repository):
         lost = "; everything that is not in this snapshot will be lost"
     run.ui.line(f"the running cluster: revision {old.revision}, {connected}{lost}")
 
 
-def _has_gone_back(run: Run) -> bool:
+def _has_gone_back(repository: Repository) -> bool:
     """Whether old data has come back. The cluster has then used the same revisions
     again, for other writes than a backup has."""
-    views = ask_members(run, also=rollback.PROBES)
-    return rollback.find(run, views) is not None
+    views = ask_members(repository.run, also=rollback.PROBES)
+    return rollback.find(repository, views) is not None
 
 
 def _undo_changes(old: OldCluster) -> Iterator[str]:

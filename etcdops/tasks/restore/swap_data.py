@@ -25,6 +25,7 @@ from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of, without_q
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.output import count
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest, check_restored_data
@@ -267,12 +268,12 @@ class DataSwap:
 
         self.run.fleet.all(record)
 
-    def commit(self, task: str) -> None:
+    def commit(self, repository: Repository, task: str) -> None:
         """Set the old data aside, and record the new timeline. After this the swap
         cannot be undone."""
         try:
             record = partial(
-                begin_timeline, self.run, task, self.source, self.last_entry
+                begin_timeline, repository, task, self.source, self.last_entry
             )
             set_old_data_aside(self.run, self.id, self.run.names, record)
         except HostsFailed as error:

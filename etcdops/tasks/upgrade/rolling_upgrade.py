@@ -20,6 +20,7 @@ from etcdops.formats.etcd.quorum_and_leader import Views
 from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.recovery.repository import new_backup
+from etcdops.recovery.repository.repository import open_repository
 from etcdops.remote.cluster import auth_state, compare_data, health_gate, host_changes
 from etcdops.remote.cluster.ask_members import ask_member, ask_members
 from etcdops.remote.cluster.host_changes import Changes
@@ -206,7 +207,9 @@ class RollingUpgrade:
 
     def _back_up(self) -> None:
         run = self.run
-        backup = new_backup.backup_without_pruning(run, health_gate.wait_healthy(run))
+        views = health_gate.wait_healthy(run)
+        with open_repository(run) as repository:
+            backup = new_backup.backup_without_pruning(run, views, repository)
         run.ui.line(f"backup from before the change: {backup.file}")
 
     def _other_changes(self, facts: Facts) -> Iterator[Refused]:

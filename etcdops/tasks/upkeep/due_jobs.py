@@ -14,25 +14,29 @@ from itertools import chain, pairwise
 
 from etcdops.config.settings import Config, KeepSection
 from etcdops.errors import Refused, Unhealthy, join_reasons
-from etcdops.formats.etcd.quorum_and_leader import cluster_id_of, is_corrupt
+from etcdops.formats.etcd.quorum_and_leader import (
+    cluster_id_of,
+    cluster_ids_of,
+    is_corrupt,
+)
 from etcdops.formats.etcd.quota_and_defrag import NEARLY_FULL, too_full
 from etcdops.output import count, format_duration
 from etcdops.pki.read_certificate import inspect
 from etcdops.pki.renewal import renew_from
-from etcdops.recovery.lost_writes.rollback import RECORD, backups_to_keep
+from etcdops.recovery.lost_writes.rollback import RECORD
 from etcdops.recovery.plan.member_wal import WALS
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.repository.expire import retention_here
-from etcdops.recovery.repository.listing import UnsentRecords, read_catalog
-from etcdops.recovery.repository.look_at_store import health_of, list_store
+from etcdops.recovery.repository.expire import backups_with_lost_writes, retention_here
+from etcdops.recovery.repository.listing import UnsentRecords
+from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.retention import kept_by_rule
 from etcdops.recovery.repository.scrub import scrub
+from etcdops.recovery.repository.seen_here import known_loss
 from etcdops.recovery.repository.store_health import FOLLOW, patience
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.age_keys import IDENTITY
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
 from etcdops.remote.hosts import desired, hand_made, task_table
 from etcdops.remote.hosts.resources import diff
@@ -99,8 +103,10 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
     Without ``backups_on_hosts``, only those in the store count.
     """
     cluster = checkup.collect(run, SCHEDULE, WALS, RECORD)
+    with open_repository(run) as repository:
+        cluster = checkup.with_store(repository, cluster)
     state = UpkeepState(
-        **vars(checkup.with_store(run, cluster)),
+        **vars(cluster),
         old_data=set_aside.newest(run) if run.config.upkeep.delete_old_data else {},
         done=cluster.last_upkeep.done if cluster.last_upkeep else {},
     )
@@ -139,8 +145,8 @@ def _require_choice(state: UpkeepState) -> None:
 
 
 def _send_records(run: Run, state: UpkeepState) -> None:
-    with open_store(run.config) as store:
-        send_records(run, store)
+    with open_repository(run) as repository:
+        send_records(repository)
     _require_choice(state)
 
 
@@ -264,7 +270,8 @@ def to_collect(state: UpkeepState) -> list[tuple[str, Manifest]]:
     if not keep.deletes:
         keep = KeepSection(last=1)
     wanted = {*kept_by_rule(state.backups, keep, state.now)}
-    wanted |= {backup.name for backup in backups_to_keep(state.config, state.backups)}
+    lost = backups_with_lost_writes(known_loss(state.config), state.backups)
+    wanted |= {backup.name for backup in lost}
     return [
         (name, backup)
         for backup in state.backups
@@ -338,12 +345,14 @@ def scrub_due(state: UpkeepState) -> str:
 
 def _scrub(run: Run, state: UpkeepState) -> None:
     """If the newest writes cannot be restored any more, it makes a backup at once."""
-    with open_store(run.config) as store:
-        scrub(run, store, read_catalog(run, store, [state.cluster_id]))
-    health = health_of(run, list_store(run.config), state.answers)
-    if health.why_backup_is_due and health.timeline:
-        back_up(run)
-        health = health_of(run, list_store(run.config), state.answers)
+    running = cluster_ids_of(state.answers)
+    with open_repository(run, state.cluster_id) as repository:
+        scrub(repository)
+        health = repository.health(running)
+        if health.why_backup_is_due and health.timeline:
+            back_up(run)
+            repository.forget_listing()
+            health = repository.health(running)
     if reasons := list(health.damage_reasons()):
         raise Unhealthy(join_reasons(reasons))
 
@@ -361,7 +370,7 @@ def prune_due(state: UpkeepState) -> str:
     if not health or state.waits_for_choice or is_corrupt(state.answers):
         return ""
     keep = state.config.backup.keep
-    retention = retention_here(state.config, health.catalog, keep, state.now)
+    retention = retention_here(state.config, health, keep)
     return first_and_count([backup.name for backup in retention.expired_backups])
 
 

@@ -23,10 +23,11 @@ from etcdops.errors import (
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.output import error_lines
 from etcdops.recovery.lost_writes import rollback
-from etcdops.recovery.lost_writes.rollback import known_loss
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.recovery_window import describe_begin, how_far_back
 from etcdops.recovery.repository.metric import record_recovery_point
+from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.seen_here import known_loss
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.record_metrics import exporting, record
 from etcdops.remote.hosts import refusals
@@ -263,7 +264,9 @@ def _report(run: Run, state: UpkeepState, results: Sequence[JobResult]) -> None:
     run.emit(document, show)
     if not health:
         raise Unhealthy(f"the cluster is not healthy: {health}", hint="inv status")
-    if missing := rollback.find(run, views, stored):
+    with open_repository(run) as repository:
+        missing = rollback.find(repository, views, stored)
+    if missing:
         raise Unhealthy(missing.reason.message, hint=missing.reason.hint)
     if risks := refusals.next_start.of_hosts(state.hosts):
         raise Unhealthy(join_reasons(risk.reason for risk in risks))

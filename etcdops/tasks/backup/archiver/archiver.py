@@ -15,11 +15,10 @@ from etcdops.errors import HostError, HostsFailed, OpsError, Refused
 from etcdops.formats.etcd.quorum_and_leader import quorum, statuses_of
 from etcdops.formats.etcd.releases import minor, saves_index_too_early
 from etcdops.formats.etcd.separate_clusters import find_split
-from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.plan.timeline_history import FOLDER as TIMELINES
+from etcdops.recovery.plan.timeline_record import FOLDER as TIMELINES
 from etcdops.recovery.repository import new_backup
-from etcdops.recovery.repository.listing import read_catalog
 from etcdops.recovery.repository.metric import objective
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import (
     NotChosen,
     require_chosen,
@@ -56,6 +55,7 @@ class Archiver:
         self.look: Look | None = None
         self._run = run
         self._store = store
+        self._repository = Repository(run, store=store)
         self._on_gap = on_gap
         self._names = list(run.names)  # one that has failed goes to the end
         self._tail: WalTail | None = None
@@ -68,7 +68,6 @@ class Archiver:
         self._next_backup = 0.0
         self._next_listing = 0.0
         self._listed: set[str] = set()
-        self._catalogs: dict[str, Catalog] = {}  # by cluster id
 
     def copy(self) -> list[ArchiveFile]:
         """Store all that was acknowledged until now. It can be called again after an
@@ -93,6 +92,7 @@ class Archiver:
         """Go on with new connections, after ``close``."""
         self._run = run
         self._store = store
+        self._repository = Repository(run, store=store)
         if segment := self._unsent:
             # Only the answer may have been lost. Some buckets refuse to overwrite, and
             # age makes a file of another size each time.
@@ -182,7 +182,7 @@ class Archiver:
         if self._not_split != (remote.name, look.status.term):
             _refuse_split_off(self._run, remote, look)
             self._not_split = (remote.name, look.status.term)
-        self._require_chosen(look.cluster_id)
+        require_chosen(self._repository.catalog(look.cluster_id), look.cluster_id)
         return look
 
     def _refuse_passwords(self, look: Look) -> None:
@@ -203,7 +203,7 @@ class Archiver:
         """Where the WAL archive of this cluster ends; without one, at a new backup."""
         id_ = look.cluster_id
         if not files and id_ not in self._begins:
-            self._begins[id_] = back_up(self._run, look)
+            self._begins[id_] = back_up(self._repository, look)
         ends = [file.end for file in files]
         if id_ in self._begins:
             ends.append(self._begins[id_])
@@ -213,16 +213,11 @@ class Archiver:
         """Notice that another timeline has been chosen, perhaps on another machine."""
         self._next_listing = time.monotonic() + LIST_EVERY
         self._not_split = None  # another host may have started since
-        send_records(self._run, self._store)
         before = self._listed
         self._listed = {*self._store.files(TIMELINES), *self._store.files()}
         if self._listed != before:
-            self._catalogs.clear()
-
-    def _require_chosen(self, id_: str) -> None:
-        if id_ not in self._catalogs:
-            self._catalogs[id_] = read_catalog(self._run, self._store, [id_])
-        require_chosen(self._catalogs[id_], id_)
+            self._repository.forget_listing()
+        send_records(self._repository)
 
     def _go_on_after_gap(self, look: Look, errors: list[OpsError]) -> None:
         id_ = look.cluster_id
@@ -236,7 +231,9 @@ class Archiver:
             raise HostsFailed(errors, hint="inv backup lets the WAL begin again")
         if not later:
             self._next_backup = time.monotonic() + BACKUP_PAUSE
-        self._begins[id_] = begin = min(later) if later else back_up(self._run, look)
+        self._begins[id_] = begin = (
+            min(later) if later else back_up(self._repository, look)
+        )
         self._on_gap(
             f"the WAL archive has a gap from {show(end.time)} to {show(begin.time)},"
             f" and goes on from a backup: {'; '.join(map(str, errors))}"
@@ -263,9 +260,10 @@ def _refuse_split_off(run: Run, remote: RemoteWal, look: Look) -> None:
         )
 
 
-def back_up(run: Run, look: Look) -> End:
+def back_up(repository: Repository, look: Look) -> End:
     """From a member like the one that has answered ``look``: others may be on an old
     timeline, or in the middle of an upgrade."""
+    run = repository.run
     views = ask_members(run)
     kind = look.status.cluster_id, minor(look.status.version)
     others = [
@@ -273,7 +271,7 @@ def back_up(run: Run, look: Look) -> End:
         for name, status in statuses_of(views).items()
         if (status.cluster_id, minor(status.version)) != kind
     ]
-    backup = new_backup.backup_without_pruning(run, views.without(others))
+    backup = new_backup.backup_without_pruning(run, views.without(others), repository)
     end = end_of(backup)
     if saves_index_too_early(backup.etcd_version):  # so the archive needs that entry
         return replace(end, entry=end.entry - 1)

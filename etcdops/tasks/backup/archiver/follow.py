@@ -100,7 +100,7 @@ class Loop:
     def until_config_changes(self, start: Start) -> None:
         while True:
             try:
-                self._connect_and_store()
+                self._connect_and_store(start)
                 return
             except Exception as error:
                 self._notifications.failed(_as_expected(error))
@@ -110,7 +110,7 @@ class Loop:
             if not self._tidying.is_running:  # it may be in the middle of a backup
                 start.repeat_if_outdated(self._run)
 
-    def _connect_and_store(self) -> None:
+    def _connect_and_store(self, start: Start) -> None:
         """Read credentials, keys and known hosts as a new start does. Then store the
         WAL until something fails, or config.yaml changes."""
         self._began = steady()
@@ -127,6 +127,8 @@ class Loop:
                 self._tidying.go_on(archiver.look, files)
                 if not self._tidying.has_failed:  # else a backup may be missing
                     archiver.record_recovery_point(files[-1])
+                elif not self._tidying.is_running:  # an update may have moved a script
+                    start.repeat_if_outdated(self._run)
                 if not self._pause(self._every.total_seconds()):
                     return
                 self._began = steady()

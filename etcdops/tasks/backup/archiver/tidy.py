@@ -9,13 +9,10 @@ from etcdops.config.settings import KeepSection
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Coverage, Damage
 from etcdops.recovery.repository.expire import expire, retention_here
-from etcdops.recovery.repository.known_window import remember_window
-from etcdops.recovery.repository.listing import read_catalog
+from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.retention import why_backup_is_due
-from etcdops.recovery.repository.scrub import known_damage
 from etcdops.recovery.store.archive.bundles import bundle_segments
 from etcdops.recovery.store.archive.file_names import FOLDER, unfinished_in
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.store import DeletionRefused, Store
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver.archiver import back_up
@@ -29,20 +26,20 @@ def tidy(run: Run, look: Look) -> None:
 
     ``DeletionRefused`` comes after all else is done.
     """
-    with open_store(run.config) as store:
-        config = run.config
-        id_ = look.cluster_id
-        catalog = read_catalog(run, store, [id_])
-        damage = known_damage(config, catalog)
+    id_ = look.cluster_id
+    with open_repository(run, id_) as repository:
+        catalog = repository.catalog()
+        damage = repository.damage(catalog)
         if why := why_backup_is_due(catalog, damage, id_, look.status.version):
             run.ui.line(f"a backup is due: {why}")
-            back_up(run, look)
+            back_up(repository, look)
         try:
-            _bundle(store, catalog, damage, look)
+            with repository.writing() as store:
+                _bundle(store, catalog, damage, look)
         except DeletionRefused:
-            _expire(run, store, id_)  # the locks of old files may have ended
+            _expire(repository)  # the locks of old files may have ended
             raise
-        _expire(run, store, id_)
+        _expire(repository)
 
 
 def _bundle(store: Store, catalog: Catalog, damage: Damage, look: Look) -> None:
@@ -56,9 +53,10 @@ def _bundle(store: Store, catalog: Catalog, damage: Damage, look: Look) -> None:
         store.delete(path)
 
 
-def _expire(run: Run, store: Store, id_: str) -> None:
-    catalog = read_catalog(run, store, [id_])
-    remember_window(run.config, catalog, run.now())
+def _expire(repository: Repository) -> None:
+    repository.remember_window(repository.catalog())
     # An empty rule keeps all backups: only backup and upkeep delete those.
-    retention = retention_here(run.config, catalog, KeepSection(), run.now())
-    list(expire(run, store, retention))
+    retention = retention_here(
+        repository.run.config, repository.health(), KeepSection()
+    )
+    list(expire(repository, retention))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 
 from etcdops import paths
@@ -10,7 +11,6 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd import api_v2
 from etcdops.output import count, format_duration
 from etcdops.recovery.plan.recovery_window import describe_window
-from etcdops.recovery.repository import last_backup
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.store.age_keys import key_misfit
 from etcdops.remote.hosts import backup_units
@@ -84,12 +84,14 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
     if newest := cluster.newest_backup:
         age = cluster.now - newest.taken
         summary.append(f"{format_duration(age)} ago in {cluster.store}")
+    health = cluster.store_health
     if error := cluster.store_error:
         yield Finding(
             "warning", f"the backup store cannot be read: {error}", hint=error.hint
         )
-    elif cluster.why_gone:
-        yield Finding("error", cluster.why_gone, hint=last_backup.WAY)
+    elif health and health.catalog.listing.why_gone:
+        yield from findings(filter(None, [health.shortfall]), level="error")
+        health = replace(health, shortfall=None)
     elif not summary:
         yield Finding(
             "warning", f"there is no backup in {cluster.store}", hint=MAKE_ONE
@@ -100,10 +102,9 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
             f"the newest backup in {cluster.store} is {format_duration(age)} old",
             hint=MAKE_ONE,
         )
-    if health := cluster.store_health:
+    if health:
         reasons = health.reasons(cluster.config.backup.continuous)
-        others = (reason for reason in reasons if reason.message != cluster.why_gone)
-        yield from findings(others, level="warning")
+        yield from findings(reasons, level="warning")
         archived = health.catalog.listing.archived
         if cold := [one for one in health.catalog.own_backups if one.file in archived]:
             yield Finding(

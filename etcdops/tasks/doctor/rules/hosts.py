@@ -113,10 +113,10 @@ def data(cluster: Checkup) -> FindingsAndSummary:
     come back."""
     config = cluster.config
     facts = cluster.hosts
-    if cluster.missing_writes:
-        yield from findings([cluster.missing_writes.reason])
+    if cluster.rollback:
+        yield from findings([cluster.rollback.reason])
     else:
-        yield from findings(cluster.unique_writes)
+        yield from findings(cluster.diverged_members)
     for name, fact in facts.items():
         if fact.has_kubeadm and not fact.runtime.in_container:
             yield Finding(

@@ -78,7 +78,7 @@ def changes(
             seen = seen_in_backup(backups, named, wanted, keys)
         else:
             seen = seen_until_now(backups, wanted, keys)
-        manifests = backups.manifests
+        manifests = backups.repository.manifests()
     _refuse_unreached(wanted, seen)
     groups = seen.groups
     known = seen.known

@@ -21,7 +21,7 @@ from etcdops.formats.etcd.key_format import (
 )
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.output import MIB
-from etcdops.recovery.execution.executor import Executor, PlanFailed, has_keys_of
+from etcdops.recovery.execution.executor import Executor, has_keys_of
 from etcdops.recovery.execution.latest import latest_backup, warn_of_doubts
 from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.plan.planner import Plan
@@ -33,7 +33,6 @@ from etcdops.recovery.snapshots.stored import Latest, Stored
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.key_tasks import may_be_binary, show_all, show_value
-from etcdops.tasks.keys.past import kept_changes
 from etcdops.tasks.keys.past.changes import (
     find_mistake,
     largest_changes,
@@ -152,7 +151,7 @@ def read_from(
         return *_keys_at(
             Executor.with_hosts(backups), source, prefix, collect
         ), ELSEWHERE
-    if not source and not backups.manifests:
+    if not source and not backups.repository.manifests():
         raise OpsError(
             f"{backups.store.where}: there is no backup",
             hint=(
@@ -166,10 +165,9 @@ def read_from(
         executor = Executor.of_store(backups)
         latest = latest_backup(executor)
         warn_of_doubts(backups.run, latest.name, latest)
-        try:
+        with executor.attempt():
             snapshot = executor.fetch(latest)
-        except PlanFailed as failed:  # an older backup and the WAL may have the same
-            executor.learn(failed.damage)
+        if executor.damage.files:  # an older backup and the WAL may have the same
             same = AtRevision(latest.revision, timeline=latest.cluster_id)
             return *_keys_at(executor, same, prefix, collect), ELSEWHERE
     keys = collect(read_changes(snapshot.path))
@@ -184,10 +182,10 @@ def _keys_at(
     collect: Callable[[Iterable[KeyValue]], dict[bytes, KeyValue]],
 ) -> tuple[str, dict[bytes, KeyValue]]:
     """The keys at a time or revision, and in words where they are from."""
-    backups = executor.backups
+    run = executor.backups.run
     # A later snapshot cannot prove a value that was replaced before it. So a value that
     # goes into a cluster never comes from the replay in Python.
-    only_looks = backups.run.task == "get" or backups.run.dry_run
+    only_looks = run.task == "get" or run.dry_run
 
     def read(replay: PlanReplay, wal: WalReplay[Replayer]) -> dict[bytes, KeyValue]:
         replay.go_to_end(wal)
@@ -198,10 +196,7 @@ def _keys_at(
     def work(plan: Plan) -> tuple[str, dict[bytes, KeyValue]]:
         revision = plan.end.revision
         origin = "the WAL"
-        kept = kept_changes.find(backups, plan.timeline.id, revision)
-        if kept and only_looks and not (executor.named or plan.timeline.rolled_back):
-            keys = collect(_up_to(kept_changes.read(kept, prefix), revision))
-        elif (later := executor.later(plan)) and has_keys_of(later, revision):
+        if (later := executor.later(plan)) and has_keys_of(later, revision):
             is_stored = executor.named or plan.later
             origin = later.name if is_stored else "the running cluster"
             keys = collect(_up_to(read_changes(later.path), revision))
@@ -212,7 +207,9 @@ def _keys_at(
         executor.warn_of_old_timeline(plan)
         return f"{origin} at {plan.end.words}", keys
 
-    return executor.carry_out(target, work)
+    while True:
+        with executor.attempt():
+            return work(executor.plan(target))
 
 
 def _up_to(changes: Iterable[KeyValue], revision: int) -> Iterable[KeyValue]:

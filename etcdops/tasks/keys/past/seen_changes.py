@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cache, partial
+from functools import cache
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -29,7 +29,6 @@ from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Latest, Stored
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.revision_times import RevisionTime
-from etcdops.tasks.keys.past import kept_changes
 from etcdops.tasks.keys.past.writers import (
     UNKNOWN,
     Writer,
@@ -103,7 +102,7 @@ def seen_in_backup(
 ) -> Seen:
     """All that one backup has in its own history."""
     snapshot = find_snapshot(backups, stored)
-    known = revision_times.recorded(snapshot.manifest, backups.manifests)
+    known = revision_times.recorded(snapshot.manifest, backups.repository.manifests())
     after = since.revision_before(known) if since else 0
     return _in_snapshot(backups, snapshot, known, after, keys)
 
@@ -143,12 +142,17 @@ def _in_timeline(
     target = ChangesSince(timeline, after, END, END)
     if last and not timeline.ends_in_wal:
         target = ChangesSince(timeline, after, before, last.info.revision)
-    in_wal = partial(_in_wal, executor, last, after, keys)
+
+    def in_wal() -> Seen:
+        while True:
+            with executor.attempt():
+                return _in_wal(executor, last, after, keys, executor.plan(target))
+
     if not last:
-        return executor.carry_out(target, in_wal)
+        return in_wal()
     if after < target.before:
         try:
-            return executor.carry_out(target, in_wal)
+            return in_wal()
         except Refused as why:
             if why.kind != "no-earlier-backup" or executor.damage.files:
                 backups.run.ui.warn(f"{why}; this is all that {last.name} has")
@@ -175,7 +179,9 @@ def _in_snapshot(
         after,
         lambda revision: writers.get(revision, UNKNOWN),
     )
-    stored = snapshot.name if snapshot.manifest in backups.manifests else ""
+    stored = (
+        snapshot.name if snapshot.manifest in backups.repository.manifests() else ""
+    )
     revision = snapshot.info.revision
     seen = Seen(snapshot.name, stored, after, revision, groups, known, bool(writers))
     return replace(seen, deletions=deletions)
@@ -185,8 +191,7 @@ def _in_wal(
     executor: Executor, last: Snapshot | None, after: int, keys: KeyFilter, plan: Plan
 ) -> Seen:
     """The changes in the history of the plan's base, and those in the WAL after it."""
-    backups = executor.backups
-    run = backups.run
+    run = executor.backups.run
     timeline = plan.timeline
     members = member_names(timeline.running, timeline.backups)
     end = plan.end.revision
@@ -201,8 +206,8 @@ def _in_wal(
         oldest = (base and base.info.compact_revision) or 0
         first = max(after, oldest)
         newest = wal.revision
-        # of the newest revisions: those that were read ahead, and the one before them
-        writers: deque[Writer] = deque(maxlen=kept_changes.BATCH + 1)
+        # of the two newest revisions: a revision is known to end when the next begins
+        writers: deque[Writer] = deque(maxlen=2)
 
         def writer_of(revision: int) -> Writer:
             age = newest - revision
@@ -221,11 +226,10 @@ def _in_wal(
                 )
                 yield from written
 
-        noted = kept_changes.noting(changes(), backups)
-        groups, deletions = sort_out(noted, keys, first, writer_of)
+        groups, deletions = sort_out(changes(), keys, first, writer_of)
         replay.go_to_end(wal)
-        if last and wal.compare(last) and not timeline.rolled_back:
-            kept_changes.keep(backups, timeline.id, oldest, wal.revision)
+        if last:
+            wal.compare(last)
         if trouble := end == END and replay.trouble:
             run.ui.warn(f"later changes may be missing: {trouble}")
         name = last.name if last else wal.origin

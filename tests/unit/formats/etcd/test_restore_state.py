@@ -6,7 +6,7 @@ from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd.why_down import ServiceFacts, find_cause
 from etcdops.remote.hosts.facts import parse_answers
 from etcdops.remote.hosts.script_report import Report
-from etcdops.tasks.status import status
+from etcdops.tasks.status import verdict
 from tests.unit.build import view
 
 
@@ -73,5 +73,5 @@ def test_status_names_what_was_cut_short_where_etcd_serves(
     fact: str, said: str
 ) -> None:
     views = {"etcd01": view(restore=parse(fact)), "etcd02": view("etcd02")}
-    (reason,) = status._unfinished_restores(views)
+    (reason,) = verdict._unfinished_restores(views)
     assert str(reason).startswith(f"etcd01: {said}")

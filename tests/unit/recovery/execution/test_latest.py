@@ -11,7 +11,7 @@ import pytest
 from etcdops.errors import Refused
 from etcdops.recovery.plan.omitted_writes import backups_passed_over
 from etcdops.recovery.plan.planner import plan
-from etcdops.recovery.repository.listing import read_catalog
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.remote.runs.run import Run
@@ -88,5 +88,5 @@ def test_a_backup_is_from_the_future_only_by_the_clocks_of_the_hosts(
         manifests=lambda: [backup],
         files=lambda folder: {},
     )
-    warnings = list(backups_passed_over(read_catalog(run, store), backup))
+    warnings = list(backups_passed_over(Repository(run, store=store).catalog(), backup))
     assert len(warnings) == (not hours)

@@ -13,18 +13,21 @@ from etcdops.config.settings import KeepSection
 from etcdops.errors import OpsError, Refused
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.verify import RecordedMember
-from etcdops.recovery.lost_writes import rollback
+from etcdops.recovery.lost_writes import last_copy, rollback
 from etcdops.recovery.lost_writes.rollback import (
     PROBES,
-    FellBehind,
-    MissingWrites,
+    Rollback,
     compare,
     find,
     of_backup,
     of_members_ahead,
     of_records,
 )
+from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.repository.expire import retention_here
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.seen_here import FellBehind
+from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import backup as backup_task
 from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
@@ -53,7 +56,7 @@ def backup(revision: int, cluster: int = CLUSTER_ID, hours: int = 1) -> str:
     return f"{revision} {cluster:x} {hours}"
 
 
-def found(views: dict[str, View], *backups: str) -> MissingWrites | None:
+def found(views: dict[str, View], *backups: str) -> Rollback | None:
     manifests = []
     for text in backups:
         revision, cluster, hours = text.split()
@@ -136,9 +139,9 @@ def run_with(folder: Path, views: dict[str, View]) -> Run:
 def test_missing_writes_stay_missing_when_clients_go_on(tmp_path: Path) -> None:
     newer = [manifest(revision=200, cluster_id=f"{CLUSTER_ID:x}")]
     behind, further = Answers(at(*SAME)), Answers(at(*[(250, 900)] * 3))
-    assert find(run_with(tmp_path, further), further, newer) is None
-    assert find(run_with(tmp_path, behind), behind, newer)
-    missing = find(run_with(tmp_path, further), further, newer)
+    assert find(Repository(run_with(tmp_path, further)), further, newer) is None
+    assert find(Repository(run_with(tmp_path, behind)), behind, newer)
+    missing = find(Repository(run_with(tmp_path, further)), further, newer)
     assert missing
     assert (
         f"the cluster was at revision 200 before (backup {newer[0].name}), and had"
@@ -159,14 +162,13 @@ def test_the_backup_with_the_missing_writes_is_kept_and_no_older_one_is_advised(
         )
     )
     behind, further = Answers(at(*SAME)), Answers(at(*[(450, 900)] * 3))
-    assert find(run_with(tmp_path, behind), behind, [older, good])
+    assert find(Repository(run_with(tmp_path, behind)), behind, [older, good])
     backups = [older, good, later]
     keep = KeepSection(last=1)
     store = catalog([], backups, ids=[later.cluster_id])
-    assert retention_here(
-        config(tmp_path), store, keep, later.taken
-    ).expired_backups == [older]
-    missing = find(run_with(tmp_path, further), further, [older, later])
+    health = StoreHealth(store, NO_DAMAGE, {}, later.taken)
+    assert retention_here(config(tmp_path), health, keep).expired_backups == [older]
+    missing = find(Repository(run_with(tmp_path, further)), further, [older, later])
     assert missing
     assert missing.reason.hint.endswith("inv snapshot.list")
 
@@ -189,7 +191,7 @@ def test_the_newest_backup_is_advised_whatever_id_the_cluster_had(
     )
     empty = Answers(at(*[(12, 20)] * 3))
     for _ in ("seen first", "remembered"):
-        missing = find(run_with(tmp_path, empty), empty, [first, other])
+        missing = find(Repository(run_with(tmp_path, empty)), empty, [first, other])
         assert missing
         assert missing.command == f"inv restore {(other if is_advised else first).name}"
 
@@ -217,13 +219,13 @@ def test_data_that_nobody_can_read_is_not_set_aside(
     )
     monkeypatch.setattr(rollback, "data_of", lambda host: None)
     with pytest.raises(Refused, match="its data may be all that is left"):
-        rollback.refuse_to_set_aside(run, "etcd03")
+        last_copy.refuse_to_set_aside(run, "etcd03")
 
 
 def test_records_that_nobody_has_asked_for_are_no_empty_records(tmp_path: Path) -> None:
     views = Answers({name: view(name) for name in NAMES})
     with pytest.raises(KeyError):
-        find(run_with(tmp_path, views), views)
+        find(Repository(run_with(tmp_path, views)), views)
 
 
 def test_backup_notices_what_only_the_record_of_a_host_shows(

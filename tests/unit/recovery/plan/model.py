@@ -12,7 +12,7 @@ from etcdops.formats.etcd.cluster_health import RAISED
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.planner import Plan
-from etcdops.recovery.plan.timeline_history import TimelineRecord
+from etcdops.recovery.plan.timeline_record import TimelineRecord
 from etcdops.recovery.store.archive.file_names import ArchiveFile, End
 from etcdops.recovery.store.manifest import Manifest
 from tests.unit.snapshots import NOW

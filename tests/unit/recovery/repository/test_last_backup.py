@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from etcdops.recovery.repository.last_backup import LastBackup, why_gone
+from etcdops.recovery.repository.seen_here import LastBackup
 from etcdops.recovery.store.manifest import Manifest
 from tests.unit.build import config
 from tests.unit.snapshots import manifest
@@ -38,5 +38,6 @@ def test_last_backup_is_gone(
     files = [f"{backup.name}.json" for backup in backups]
     last = LastBackup(store=NAS, manifest=LAST)
     monkeypatch.setattr(LastBackup, "read", lambda config: last)
-    why = why_gone(config(), where, files)
+    known = LastBackup.of(config(), where)
+    why = known.why_gone(files) if known else ""
     assert why.endswith("is no longer in /mnt/nas") is is_gone

@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from etcdops.config.settings import KeepSection
+from etcdops.recovery.plan.coverage import NO_DAMAGE
 from etcdops.recovery.repository.expire import retention_here
+from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.store.retention_settings import RetentionSettings
 from tests.unit.snapshots import NOW, config
 from tests.unit.stored_log import HOUR, base, catalog, file
@@ -26,12 +28,13 @@ def test_shorter_settings(tmp_path, folder, days_later, deletes):
     )
     short = config(tmp_path / folder, **SHORT)
     now = NOW + 24 * days_later * HOUR
-    retention = retention_here(short, store, short.backup.keep, now)
+    health = StoreHealth(store, NO_DAMAGE, {}, now)
+    retention = retention_here(short, health, short.backup.keep)
     assert (
         bool(retention.expired_backups) is bool(retention.expired_segments) is deletes
     )
     # snapshot.prune --keep=2
-    assert retention_here(short, store, KeepSection(last=2), now, True).expired_backups
+    assert retention_here(short, health, KeepSection(last=2), True).expired_backups
 
 
 def test_a_machine_without_settings_does_not_begin_to_delete(tmp_path):

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 
 from etcdops.errors import HostError
-from etcdops.recovery.repository import timeline_switch
-from etcdops.recovery.repository.listing import MAX_SIZE, UnsentRecords, read_catalog
+from etcdops.recovery.repository import repository, timeline_switch
+from etcdops.recovery.repository.listing import MAX_SIZE, UnsentRecords
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import (
     NotChosen,
     choose_timeline,
     require_chosen,
     send_records,
-    warn_of_lost_cluster,
 )
 from etcdops.recovery.store.folder import FolderStore
+from etcdops.tasks.deploy.new_cluster import warn_of_lost_cluster
 from tests.unit.recovery.plan.situations import NEW, ago
 from tests.unit.snapshots import NOW, config
 from tests.unit.stored_log import ID, base, record
@@ -37,7 +37,7 @@ class Desk:
         self.said = []
         self.ui = SimpleNamespace(warn=self.said.append, line=self.said.append)
         self.patch = monkeypatch.setattr
-        self.patch(timeline_switch, "open_store", lambda _: nullcontext(self.store))
+        self.patch(repository, "store_of", lambda _: self.store)
         self.patch(timeline_switch, "ask_members", lambda *_, **__: {})
 
     def now(self):
@@ -52,11 +52,11 @@ class Desk:
 
     def begin(self, id_, cause, source=None):
         self.patch(timeline_switch, "cluster_id_of", lambda _: id_)
-        timeline_switch.begin_timeline(self, cause, source)
+        timeline_switch.begin_timeline(Repository(self), cause, source)
 
     @property
     def catalog(self):
-        return read_catalog(self, self.store)
+        return Repository(self).catalog()
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def test_an_empty_cluster_is_backed_up_only_when_the_operator_says_so(desk):
     assert ["inv restore latest" in line for line in desk.said] == [True, True]
     with pytest.raises(NotChosen, match="this cluster is new"):
         require_chosen(desk.catalog, "c2")
-    choose_timeline(desk, desk.store, "c2")
+    choose_timeline(Repository(desk), "c2")
     require_chosen(desk.catalog, "c2")
     assert desk.said[-1].endswith("inv restore latest --timeline=c1")
 
@@ -107,7 +107,7 @@ def test_a_record_waits_while_the_store_is_away(desk, failing):
     assert len(UnsentRecords.of(desk.config)) == 1
     delattr(desk.store, failing)
     assert desk.catalog.history.chosen == ["c2"]
-    send_records(desk, desk.store)
+    send_records(Repository(desk))
     assert UnsentRecords.of(desk.config) == ()
     assert desk.catalog.history.chosen == ["c2"]
 
@@ -120,7 +120,7 @@ def test_a_deploy_waits_for_a_backup_because_the_store_may_not_be_mounted(
     desk.begin("c2", "deploy")
     assert (desk.said, desk.store.files("timelines")) == ([], {})
     desk.add(base(5, 1, cluster_id=id_))
-    send_records(desk, desk.store)
+    send_records(Repository(desk))
     assert [one.chosen for one in desk.catalog.listing.records] == [is_chosen]
 
 

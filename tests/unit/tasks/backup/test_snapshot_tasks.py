@@ -15,9 +15,9 @@ from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.cluster_health import RAISED
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.execution.restored_snapshot import latest_in_store, without_wal
+from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.find import Backups
-from etcdops.recovery.repository.timeline_switch import warn_of_lost_cluster
-from etcdops.recovery.snapshots import create
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.stored import Backup, Latest, parse_stored
 from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.folder import FolderStore
@@ -28,6 +28,7 @@ from etcdops.tasks.backup.backup import backup as back_up
 from etcdops.tasks.backup.list_backups import list_
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
+from etcdops.tasks.deploy.new_cluster import warn_of_lost_cluster
 from tests.unit import snapshots
 from tests.unit.fleet import Answering
 from tests.unit.json_manual import documented
@@ -66,7 +67,7 @@ def store(run: Run, hours: float = 0, data: bytes = WHOLE, **known: Any) -> Mani
 
 def backups(run: Run, id_: str = "") -> Backups:
     folder = run.config.resolve("store")
-    return Backups(run, FolderStore(folder), folder.parent, id_)
+    return Backups(Repository(run, id_), folder.parent)
 
 
 def printed(capsys: pytest.CaptureFixture[str]) -> list[str]:
@@ -372,7 +373,7 @@ def test_a_backup_in_use_stays_when_another_run_deletes_it(
     if not has_links:
         monkeypatch.setattr("os.link", Mock(side_effect=OSError(errno.EPERM, "")))
     with open_store(run.config) as store_, workspace(run.config.resolve(at)) as work:
-        chosen = Backups(run, store_, work).find(
+        chosen = Backups(Repository(run, store=store_), work).find(
             parse_stored(which.format(old=old.name))
         )
         store_.remove(old)
@@ -383,7 +384,7 @@ def test_a_run_can_fetch_a_backup_twice(run: Run, tmp_path: Path) -> None:
     old = store(run, 30)
     elsewhere = FolderStore(run.config.resolve("store").rename(tmp_path / "elsewhere"))
     with workspace(tmp_path / "work") as work:
-        same = Backups(run, elsewhere, work)
+        same = Backups(Repository(run, store=elsewhere), work)
         for _ in range(2):
             assert same.find(parse_stored(old.name)).path.read_bytes() == WHOLE
 
@@ -567,7 +568,7 @@ def test_deleted_backups_are_reported_if_the_next_cannot_be_deleted(
 
     run = Run(config, json=True, _fleet=Answering({}))
     oldest, older = (store(run, hours, members=at("192.0.2.1")) for hours in (50, 40))
-    monkeypatch.setattr(create, "snapshot_cluster", from_cluster)
+    monkeypatch.setattr(new_backup, "snapshot_cluster", from_cluster)
     monkeypatch.setattr(FolderStore, "remove", remove)
     with pytest.raises(
         OpsError,

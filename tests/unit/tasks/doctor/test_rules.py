@@ -16,7 +16,7 @@ import pytest
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.config.settings import Config, NotifySection
-from etcdops.errors import HostError, OpsError, UsageError
+from etcdops.errors import HostError, OpsError, Reason, UsageError
 from etcdops.formats.etcd import runtime
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import View
@@ -24,8 +24,9 @@ from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction, MemberPki
 from etcdops.pki.read_certificate import inspect
-from etcdops.recovery.lost_writes.rollback import MissingWrites
+from etcdops.recovery.lost_writes.rollback import Rollback
 from etcdops.recovery.plan.reached import Reached
+from etcdops.recovery.repository.seen_here import MOUNT_IT
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.remote.cluster.handshake import Served
 from etcdops.remote.hosts import backup_units
@@ -41,7 +42,7 @@ from etcdops.tasks.doctor.doctor import DOCTOR
 from etcdops.tasks.doctor.etcd_metrics import Metrics
 from etcdops.tasks.doctor.findings_table import apply
 from etcdops.tasks.doctor.rules.rule import Finding, NotKnownYet, Rule
-from tests.unit import snapshots
+from tests.unit import snapshots, stored_log
 from tests.unit.build import (
     ACTIVE,
     NAMES,
@@ -89,6 +90,15 @@ OTHER = CA.create("etcd client CA", "ecdsa-p256", 3650 * DAY, NOW - DAY).certifi
 OLD = CA.create(
     "etcd client CA", "ecdsa-p256", 3650 * DAY, NOW - 3500 * DAY
 ).certificate_pem.decode()
+
+
+def without_last_backup():
+    why = "the last backup is no longer in /mnt/nas"
+    health = stored_log.health()
+    catalog = replace(
+        health.catalog, listing=replace(health.catalog.listing, why_gone=why)
+    )
+    return replace(health, catalog=catalog, shortfall=Reason(why, MOUNT_IT))
 
 
 def host(facts: HostFacts, **known: Any) -> HostCheckup:
@@ -1507,7 +1517,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     ),
     "the last backup is gone": (
         "backup",
-        cluster(why_gone="the last backup is no longer in /mnt/nas"),
+        cluster(store_health=without_last_backup()),
         [
             "error -: the last backup is no longer in /mnt/nas; mount its disk; or, if"
             " the backups were moved or deleted on purpose: inv backup --new-store"
@@ -1516,7 +1526,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     "old data has come back": (
         "data",
         cluster(
-            missing_writes=MissingWrites(
+            rollback=Rollback(
                 106, Reached(1, 211, "data of etcd03"), "inv restore etcd03"
             )
         ),

@@ -10,7 +10,8 @@ from etcdops import paths
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_state.users import READ, WRITE, StoredRight, Users
 from etcdops.recovery.execution.restored_snapshot import later_changes
-from etcdops.recovery.snapshots import create
+from etcdops.recovery.repository import new_backup
+from etcdops.recovery.repository.repository import Repository
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import do_all, lines_of
 from etcdops.tasks.restore import afterwards
@@ -53,7 +54,9 @@ def test_the_schedule_comes_back_where_it_was_lost(
     run, hosts, backups, scheduled_again
 ):
     facts = {str(number): fact for number, fact in enumerate(hosts)}
-    _, *lines = lines_of(afterwards.steps(run, facts, catalog([], backups), list))
+    _, *lines = lines_of(
+        afterwards.steps(Repository(run), facts, catalog([], backups), list)
+    )
     assert [line.split()[0] for line in lines] == scheduled_again
 
 
@@ -61,8 +64,8 @@ def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
     def fail(*_):
         raise OpsError("the store is read-only")
 
-    monkeypatch.setattr(create, "backup_without_pruning", fail)
-    do_all(afterwards.steps(run, {"etcd01": host()}, catalog(), list))
+    monkeypatch.setattr(new_backup, "backup_without_pruning", fail)
+    do_all(afterwards.steps(Repository(run), {"etcd01": host()}, catalog(), list))
     warning, title, *left = capsys.readouterr().err.splitlines()
     assert (warning, title) == ("warning: the store is read-only", "==> Left to do")
     assert [line.rpartition("inv ")[2].split()[0] for line in left] == [

@@ -71,10 +71,10 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
         prepare=lambda: output.append("prepared"),
         discard_on_error=discard_on_error,
         start_new_cluster=lambda: output.append("swapped"),
-        commit=lambda task: None,
+        commit=lambda repository, task: None,
         result="",
     )
-    backups = SimpleNamespace(work=tmp_path, manifests=[])
+    backups = SimpleNamespace(work=tmp_path, repository=SimpleNamespace(manifests=list))
     store = nullcontext(SimpleNamespace(backups=backups, stored=None))
     monkeypatch.setattr(recover_from_wal, "open_store_or_spare", lambda *_: store)
     monkeypatch.setattr(recover.afterwards, "steps", lambda *_: [])

@@ -20,8 +20,10 @@ from etcdops.recovery.execution.restored_snapshot import snapshot_at
 from etcdops.recovery.plan.recovery_target import AtRevision
 from etcdops.recovery.replay.by_etcd import SavedData
 from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, Latest
+from etcdops.recovery.store.folder import FolderStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.hosts.facts import HostFacts, PathFact
 from etcdops.remote.runs.run import Run
@@ -32,7 +34,6 @@ from tests.unit import snapshots
 from tests.unit.build import NAMES, config, serving, status, three, view, with_restores
 from tests.unit.fleet import Answering
 from tests.unit.logs_on_hosts import set_members
-from tests.unit.stored_log import catalog
 from tests.unit.tasks.restore.failing_hosts import Fleet
 from tests.unit.tasks.restore.no_applications import NoApplications
 
@@ -99,7 +100,7 @@ def restore_again(
         monkeypatch.setattr(swap_data, "set_old_data_aside", set_old_data_aside)
         backups = SimpleNamespace(
             run=run,
-            manifests=[],
+            repository=Repository(run, store=FolderStore(Path("/nowhere"))),
             on_hosts={},
             work=Path(),
             find=lambda stored: source,
@@ -107,8 +108,6 @@ def restore_again(
         monkeypatch.setattr(restore, "latest_in_store", lambda *_: source)
         monkeypatch.setattr(restore, "without_wal", lambda *_: source)
         monkeypatch.setattr(restore, "begin_timeline", lambda *_: None)
-        stored = SimpleNamespace(stored=catalog())
-        monkeypatch.setattr(restore.Executor, "of_store", lambda _: stored)
         monkeypatch.setattr(
             restore.find, "open_backups", lambda run, id_: nullcontext(backups)
         )
@@ -392,12 +391,11 @@ def test_what_may_have_been_served_is_saved_before_it_is_undone(
     old = OldCluster(
         with_restores(three(serving), dict(zip(NAMES, states, strict=True)))
     )
-    nothing: Any = None
     monkeypatch.setattr(
         restore, "save_last_snapshot", lambda *_: output.append("saved")
     )
     monkeypatch.setattr(restore, "_undo", lambda run, id_: ([], None))
-    restore._undo_before_restore(Backups(run, nothing, Path()), old)
+    restore._undo_before_restore(Backups(Repository(run), Path()), old)
     assert output == (["saved"] if saved else [])
 
 
@@ -480,7 +478,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             archived={},
         )
         (tmp_path / "work").mkdir()
-        chosen = Backups(run, store, tmp_path / "work", "b")
+        chosen = Backups(Repository(run, "b", store), tmp_path / "work")
         moment = AtRevision(wanted, Backup("source") if raw else None)
         snapshot = snapshot_at(chosen, moment)
         return asked[0], snapshot

@@ -122,7 +122,7 @@ def test_every_host_is_sealed_before_the_first_commit(
     swap: DataSwap, calls: list[str]
 ) -> None:
     with patch("etcdops.tasks.restore.swap_data.begin_timeline"):
-        swap.commit("restore")
+        swap.commit(None, "restore")
     assert calls == [*on_each("seal"), *on_each("commit")]
 
 

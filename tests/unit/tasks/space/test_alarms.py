@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
-from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -18,7 +17,9 @@ from etcdops.formats.etcd import etcdctl_output, messages
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.recovery.lost_writes.rollback import PROBES
+from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots import create
 from etcdops.remote.cluster import compare_data, health_gate, host_changes
 from etcdops.remote.cluster.compare_data import MemberData
@@ -30,6 +31,7 @@ from etcdops.tasks.members.member_list import Survey
 from etcdops.tasks.restore import recover, restore
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster
 from etcdops.tasks.space import defrag
+from tests.unit import snapshots
 from tests.unit.build import (
     NAMES,
     config,
@@ -42,7 +44,6 @@ from tests.unit.build import (
 )
 from tests.unit.fleet import Answering
 from tests.unit.probes import asked
-from tests.unit.stored_log import catalog
 
 AWAY = Unreachable("no answer within 10 s", host="etcd03")
 DOWN = View(healthy=False, error=messages.TIMED_OUT)
@@ -410,25 +411,16 @@ def test_with_corrupt_raised_no_old_backup_is_deleted(
 ) -> None:
     document: dict[str, Any] = {}
     run: Any = run_of({name: asked(answer(name), *PROBES) for name in NAMES})
-    run.config = config().model_copy()
-    run.ui.transfer = lambda what: nullcontext()
+    run.ui.transfer = lambda what: nullcontext(snapshots.no_progress)
     run.emit = lambda shown, text: document.update(shown)
-    manifest = SimpleNamespace(
-        name="new", file="new.db", cluster_id="c1", taken=datetime.now(UTC), fields=dict
-    )
-    store = SimpleNamespace(
-        where="there", add=lambda path, manifest, progress: manifest, files=dict
-    )
-    monkeypatch.setattr(create.last_backup, "remember", lambda *_: None)
-    monkeypatch.setattr(backup, "open_store", lambda config: nullcontext(store))
-    monkeypatch.setattr(
-        create.workspace, "workspace", lambda folder: nullcontext(tmp_path)
-    )
-    monkeypatch.setattr(create, "snapshot_cluster", lambda run, views, path: manifest)
-    monkeypatch.setattr(backup, "read_catalog", lambda *_: catalog())
+    run.config = snapshots.config(tmp_path)
+
+    def take(run, views, path):
+        return snapshots.make(path, cluster_id="c1")
+
+    monkeypatch.setattr(new_backup, "snapshot_cluster", take)
     monkeypatch.setattr(backup, "expire", lambda *_: iter(["old"]))
-    run.now = lambda: manifest.taken
-    manifest.model_copy = lambda update: manifest
+    run.now = lambda: snapshots.NOW
     backup.backup(run)
     assert document["pruned"] == pruned
 
@@ -456,8 +448,7 @@ def test_restore_needs_a_last_snapshot_unless_data_differs(
         Answers({name: serving(name, view=view) for name, view in views.items()})
     )
     run = run_of(views)
-    store: Any = None
-    backups = Backups(run, store, tmp_path)
+    backups = Backups(Repository(run), tmp_path)
     if ends:
         with pytest.raises(HostError):
             restore.save_last_snapshot(backups, state)

@@ -15,7 +15,7 @@ from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.pki import ca_rollover
 from etcdops.pki.ca import CA
 from etcdops.recovery.store.folder import FolderStore
-from etcdops.tasks.status import status
+from etcdops.tasks.status import look, status, verdict
 from tests.unit import snapshots
 from tests.unit.build import NAMES, config, silent, view
 from tests.unit.fake_host import FakeHosts
@@ -52,8 +52,8 @@ def test_expired_certificate_is_named(
         (tmp_path / "pki/ca.pem").write_bytes(made.certificate_pem)
     assert [
         str(reason)
-        for reason in status._expired_certificates(
-            run, [{"member": "etcd01", "certificate_days_left": days}]
+        for reason in verdict._expired_certificates(
+            look._expired_ca(run), [{"member": "etcd01", "certificate_days_left": days}]
         )
     ] == reasons
 
@@ -65,7 +65,7 @@ def test_pki_folder_that_this_user_may_not_read(
         raise PermissionError(13, "Permission denied", str(folder))
 
     monkeypatch.setattr(ca_rollover, "current_stage", denied)
-    assert status._ca_rotation(run_of(Fleet(ended("")))) is None
+    assert look._ca_rotation(run_of(Fleet(ended("")))) is None
 
 
 @pytest.mark.parametrize(
@@ -107,8 +107,8 @@ def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
         certificate="-----BEGIN CERTIFICATE-----\nMIIB",
         listens="ETCD_LISTEN_CLIENT_URLS=https://192.0.2.11:2379",
     )
-    cut = asked(view("etcd01"), *status.PROBES, report=report)
-    row = status._status_row(
+    cut = asked(view("etcd01"), *look.PROBES, report=report)
+    row = verdict._status_row(
         config().member("etcd01"), Answers({"etcd01": cut}), 0, NOW
     )
     assert row["errors"] == ["its certificate is damaged; inv distribute"]
@@ -117,7 +117,7 @@ def test_a_damaged_certificate_is_an_error_of_its_member() -> None:
 
 def test_a_host_that_does_not_answer_has_a_row() -> None:
     views = Answers({"etcd01": AWAY})
-    row = status._status_row(config().member("etcd01"), views, 0, NOW)
+    row = verdict._status_row(config().member("etcd01"), views, 0, NOW)
     assert (row["role"], row["healthy"]) == ("unreachable", False)
 
 
@@ -186,14 +186,14 @@ def test_a_host_that_answers_only_the_second_question_stays_silent(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(
-        status.refusals.member_list,
+        look.refusals.member_list,
         "hosts_of_older_cluster",
         lambda facts: ["etcd02", "etcd03"],
     )
     silent_host = HostError("no route to host")
     views = Answers({"etcd01": view(), "etcd02": view(), "etcd03": silent_host})
-    marked = status._with_older_clusters(views, {})
-    assert [marked[name].error for name in marked] == ["", status.OLDER]
+    marked = look._with_older_clusters(views, {})
+    assert [marked[name].error for name in marked] == ["", look.OLDER]
     assert marked.errors == {"etcd03": silent_host}
 
 

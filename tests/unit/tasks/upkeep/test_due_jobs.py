@@ -12,9 +12,10 @@ from etcdops.answers import Answers
 from etcdops.errors import OpsError, Reason, Unhealthy
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction
-from etcdops.recovery.lost_writes.rollback import FellBehind
 from etcdops.recovery.plan.catalog import Listing
 from etcdops.recovery.plan.reached import Reached
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.seen_here import FellBehind
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.certificates.rotate_ca import CaRotation
 from etcdops.tasks.doctor.checkup import Checkup
@@ -196,7 +197,7 @@ def test_one_of_two_backups_of_the_same_second_is_enough(
     hosts = Answers({"etcd01": examined(serving())})
     state = Checkup(config(), hosts, NOW)
     monkeypatch.setattr(due_jobs.checkup, "collect", lambda *_: state)
-    monkeypatch.setattr(due_jobs.checkup, "list_store", lambda config: store)
+    monkeypatch.setattr(Repository, "listing", lambda _: store)
     monkeypatch.setattr(
         due_jobs,
         "manifests_by_host",

@@ -119,9 +119,9 @@ def cluster(
     monkeypatch.setattr(archiver_module, "GAP_PATIENCE", 0)
     monkeypatch.setattr(archiver_module, "ask_members", lambda run: Answers({}))
     monkeypatch.setattr(
-        archiver_module.create,
+        archiver_module.new_backup,
         "backup_without_pruning",
-        lambda run, views: cluster.back_up(cluster.applied),
+        lambda *_: cluster.back_up(cluster.applied),
     )
     return cluster
 

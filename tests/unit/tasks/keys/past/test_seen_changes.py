@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from etcdops.formats.etcd_files.protobuf import message
 from etcdops.formats.etcd_files.wal_entries import HEADER, WalEntry
 from etcdops.recovery.execution.executor import Executor
@@ -13,7 +11,7 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.find import open_backups
 from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.keys.past import kept_changes, seen_changes
+from etcdops.tasks.keys.past import seen_changes
 from tests.unit import snapshots
 
 
@@ -23,9 +21,7 @@ def written_by_its_own_client(revision: int) -> WalEntry:
     return WalEntry(revision, 1, message((4, put), (HEADER, header)))
 
 
-@pytest.mark.parametrize("batch", [1, 3, 500])
-def test_the_writers_of_changes_that_were_read_ahead(batch, tmp_path, monkeypatch):
-    monkeypatch.setattr(kept_changes, "BATCH", batch)
+def test_each_revision_has_its_writer(tmp_path, monkeypatch):
     run = Run(tmp_path / "config.yaml")
     run.config = snapshots.config(tmp_path)
     revisions = range(2, 12)

@@ -1,0 +1,217 @@
+"""What status makes of a situation. This asks no host and reads no file."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from typing import TYPE_CHECKING, Any
+
+from etcdops import paths
+from etcdops.config.settings import Member
+from etcdops.errors import (
+    Reason,
+    reason_lines,
+)
+from etcdops.formats.etcd import restore_state
+from etcdops.formats.etcd.cluster_health import (
+    check_health,
+    has_missed_election,
+)
+from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.quorum_and_leader import (
+    Views,
+    is_without_quorum,
+    statuses_of,
+)
+from etcdops.formats.etcd.why_unhealthy import why_unhealthy
+from etcdops.pki import read_certificate
+from etcdops.recovery.plan.catalog import with_hosts
+from etcdops.recovery.plan.recovery_window import (
+    how_far_back,
+)
+from etcdops.recovery.repository.store_health import lost_cluster
+from etcdops.recovery.snapshots import schedule_status
+from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
+from etcdops.remote.firewall import ports
+from etcdops.remote.firewall.closed_ports import ClosedPort
+from etcdops.remote.hosts import refusals, tls_stage
+from etcdops.remote.hosts.next_start import NEXT_START
+from etcdops.remote.hosts.tls_stage import STAGE
+from etcdops.tasks.status import quota
+from etcdops.tasks.status.health import with_fitting_advice
+
+if TYPE_CHECKING:
+    pass
+
+
+from dataclasses import dataclass
+
+from etcdops.tasks.status.look import CERTIFICATE, Situation
+
+Row = dict[str, Any]  # of one member, as --json prints it
+
+
+@dataclass(frozen=True)
+class Verdict:
+    """``reasons``: why the cluster is not healthy. ``backup_reasons``: what else makes
+    status fail. ``has_cost``: it is known what the loss of all hosts would cost."""
+
+    rows: Sequence[Row]
+    reasons: Sequence[Reason]
+    backup_reasons: Sequence[Reason]
+    warnings: Sequence[str]
+    scheduled: ScheduleStatus | None
+    back_to: datetime | None
+    has_cost: bool
+
+
+def judge(situation: Situation) -> Verdict:
+    views = situation.views
+    store = situation.store
+    rows = _rows(situation)
+    reasons = [
+        with_fitting_advice(reason, views)
+        for reason in situation.split or _reasons(situation, rows)
+    ]
+    is_empty = bool(views) and all(view.is_new for view in views.values())
+    lost = lost_cluster(store.catalog) if is_empty else None
+    if lost:
+        reasons = _advise_restore(views, lost, rows)
+    warnings = [*_warnings(views)]
+    scheduled = schedule_status.summarize(views)
+    backup_reasons = [*scheduled.reasons] if scheduled else []
+    continuous = situation.config.backup.continuous
+    if error := situation.store_error:
+        unknown = Reason(f"it is not known what the store has: {error}", error.hint)
+        # Only with continuous backups does the store have to answer all the time.
+        if continuous:
+            backup_reasons.append(unknown)
+        else:
+            warnings.append(unknown.text)
+    elif not lost:
+        backup_reasons += store.reasons(continuous)
+    catalog = with_hosts(store.catalog, views, [], situation.known_loss, situation.now)
+    return Verdict(
+        rows=rows,
+        reasons=reasons,
+        backup_reasons=backup_reasons,
+        warnings=warnings,
+        scheduled=scheduled,
+        back_to=how_far_back(catalog, views, store.damage),
+        has_cost=not error and (bool(lost) or not is_empty),
+    )
+
+
+def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:
+    """Why the cluster is not healthy, or would not stay so. What endangers data comes
+    first: it says what not to do."""
+    views = situation.views
+    names = situation.config.names
+    risks = [*refusals.next_start.risks(views.map(NEXT_START.of), len(names))]
+    yield from (risk.reason for risk in risks if risk.endangers_data)
+    yield from situation.lost_writes
+    yield from _expired_certificates(situation.expired_ca, rows)
+    yield from check_health(names, views).reasons
+    yield from _unfinished_restores(views)
+    yield from (risk.reason for risk in risks if not risk.endangers_data)
+    yield from quota.too_full(views)
+    yield from ports.harmful(situation.closed_ports)
+
+
+def _warnings(views: Views) -> Iterator[str]:
+    yield from reason_lines(quota.nearly_full(views))
+    if is_without_quorum(views):
+        yield "there is no quorum, so nobody can write; docs/night.md says what to do"
+
+
+def _unfinished_restores(views: Views) -> Iterator[Reason]:
+    """On the hosts where etcd serves; elsewhere that is the reason why it does not."""
+    for name, view in views.items():
+        id_ = view.restore.unfinished
+        if not id_ or view.service:
+            continue
+        if id_ == paths.RECOVERY:
+            yield Reason("inv recover was interrupted", "inv recover again", name)
+        else:
+            yield Reason(
+                f"restore {id_} was interrupted", restore_state.WAY_TO_END, name
+            )
+
+
+def _expired_certificates(expired_ca: str, rows: Sequence[Row]) -> Iterator[Reason]:
+    """etcd's own error is only a timeout.
+
+    With an expired CA, no certificate helps, however long it is valid.
+    """
+    if expired_ca:
+        yield Reason(f"{expired_ca} has expired", "inv rotate-ca")
+        return
+    for row in rows:
+        if row.get("certificate_days_left", 0) < 0:
+            yield Reason("its certificate has expired", "inv distribute", row["member"])
+
+
+def _rows(situation: Situation) -> list[Row]:
+    views = situation.views
+    newest_index = max((one.index for one in statuses_of(views).values()), default=0)
+    rows = [
+        _status_row(member, views, newest_index, situation.now)
+        for member in situation.config.members
+    ]
+    _mark_closed_ports(rows, situation.closed_ports)
+    if situation.split:
+        return [row | {"healthy": False, "lag": 0, "errors": []} for row in rows]
+    return rows
+
+
+def _status_row(member: Member, views: Views, newest_index: int, now: datetime) -> Row:
+    view = views.get(member.name, View())
+    reason = why_unhealthy(member.name, views)
+    errors = [with_fitting_advice(reason, views).text] if reason else []
+    row: Row = {
+        "member": member.name,
+        "address": member.address,
+        "healthy": bool(view.healthy),
+        "role": "down" if member.name in views else "unreachable",
+        "errors": errors,
+    }
+    if status := view.status:
+        errors += [error for error in status.errors if error not in errors]
+        is_former = status.is_leader and has_missed_election(member.name, views)
+        row |= {
+            "role": "no leader" if is_former else status.role,
+            "version": status.version,
+            "member_id": f"{status.member_id:x}",
+            "cluster_id": f"{status.cluster_id:x}",
+            "db_size": status.db_size,
+            "db_in_use": status.db_in_use,
+            "revision": status.revision,
+            "raft_term": status.term,
+            "raft_index": status.index,
+            "lag": max(0, newest_index - status.applied),
+        }
+    pem = CERTIFICATE.of(view) if member.name in views else b""
+    if pem and STAGE.of(view) is not tls_stage.TlsStage.PLAIN:
+        try:
+            row["certificate_days_left"] = read_certificate.inspect(pem).days_left(now)
+        except read_certificate.PemError:
+            errors.append("its certificate is damaged; inv distribute")
+    return row
+
+
+def _mark_closed_ports(rows: Sequence[Row], closed: Sequence[ClosedPort]) -> None:
+    """A member that clients cannot reach is not healthy, whatever it says itself."""
+    row_of = {row["member"]: row for row in rows}
+    for port in closed:
+        row = row_of[port.reason.host]
+        row["errors"].append(port.reason.message)
+        if port.does_harm and not port.is_for_peers:
+            row["healthy"] = False
+
+
+def _advise_restore(views: Views, lost: Reason, rows: Sequence[Row]) -> list[Reason]:
+    """For empty hosts, instead of the advice to deploy."""
+    for row in rows:
+        if row["member"] in views:
+            row["errors"] = ["nothing is deployed here; inv restore latest"]
+    return [lost]

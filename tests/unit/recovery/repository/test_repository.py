@@ -1,0 +1,66 @@
+"""A task lists the store once, unless it has written to it since."""
+
+from __future__ import annotations
+
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from etcdops.recovery.execution.restored_snapshot import latest_in_store
+from etcdops.recovery.repository.find import open_backups
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.folder import FolderStore
+from etcdops.tasks.backup.list_backups import list_
+from etcdops.tasks.backup.prune import prune
+from etcdops.tasks.status.look import look
+from tests.unit import snapshots
+
+ONCE = {"": 1, "log": 1, "timelines": 1}
+
+
+@pytest.fixture
+def listings(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    """How often each folder of the store was listed."""
+    counted: Counter[str] = Counter()
+    files = FolderStore.files
+
+    def count(store: FolderStore, folder: str = ""):
+        counted[folder] += 1
+        return files(store, folder)
+
+    monkeypatch.setattr(FolderStore, "files", count)
+    return counted
+
+
+@pytest.fixture
+def run(tmp_path: Path, fake_hosts):
+    run = fake_hosts.run(snapshots.config(tmp_path))
+    data = snapshots.content("3.6.16")
+    source = snapshots.put(tmp_path / "source", data)
+    manifest = snapshots.manifest(data, members=snapshots.info().members)
+    with open_store(run.config) as store:
+        store.add(source, manifest, snapshots.no_progress)
+    return run
+
+
+def find_latest(run) -> None:
+    with open_backups(run) as backups:
+        latest_in_store(backups, Latest())
+        backups.repository.health()
+
+
+@pytest.mark.parametrize("task", [find_latest, look, list_, prune])
+def test_a_task_that_does_not_write_lists_once(run, listings, task) -> None:
+    task(run)
+    assert listings == ONCE
+
+
+def test_what_was_written_is_listed(run) -> None:
+    repository = Repository(run)
+    (backup,) = repository.catalog().own_backups
+    with repository.writing() as store:
+        store.remove(backup)
+    assert repository.catalog().own_backups == []
