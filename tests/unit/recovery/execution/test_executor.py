@@ -2,17 +2,52 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from etcdops.errors import HostError, exit_code
+from etcdops.answers import Answers
+from etcdops.errors import (
+    HostError,
+    HostsFailed,
+    Reason,
+    Refused,
+    Unreachable,
+    exit_code,
+)
+from etcdops.recovery.execution import executor as module
+from etcdops.recovery.execution.executor import Executor, PlanFailed, has_keys_of
 from etcdops.recovery.execution.restored_snapshot import latest_in_store
-from etcdops.recovery.repository.find import open_backups
-from etcdops.recovery.snapshots.stored import Latest
+from etcdops.recovery.plan.coverage import Damage, Gap
+from etcdops.recovery.plan.planner import Plan, Refusal
+from etcdops.recovery.plan.reached import Reached
+from etcdops.recovery.plan.recovery_target import AtRevision, AtTime, RecoveryPoint
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.repository.find import Backups, open_backups
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.seen_here import FellBehind
+from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile
+from etcdops.recovery.store.archive.wal_archive import add_segment
 from etcdops.recovery.store.folder import FolderStore
 from tests.stores.conftest import age
 from tests.stores.made_up_archive import Archive
+from tests.unit import build, snapshots
+from tests.unit.probes import asked
+from tests.unit.snapshots import NOW
+from tests.unit.stored_log import (
+    HOUR,
+    ID,
+    THERE,
+    at,
+    base,
+    catalog,
+    end_at,
+    piece,
+    record,
+)
 
 
 def test_an_outage_of_the_store_is_no_reason_to_take_an_older_backup(
@@ -32,3 +67,193 @@ def test_an_outage_of_the_store_is_no_reason_to_take_an_older_backup(
     with open_backups(archive.run) as backups, pytest.raises(HostError) as failure:
         latest_in_store(backups, Latest())
     assert exit_code(failure.value) == 4
+
+
+WHOLE = snapshots.content("3.6.16")  # revision 36
+COMPACTED = snapshots.info().compact_revision
+RUNNING = {"etcd01": build.view(status=build.status(cluster_id=int(ID, 16)))}
+
+
+@pytest.fixture
+def backups(tmp_path: Path) -> Backups:
+    (tmp_path / "work").mkdir()
+    return Backups(Repository(Archive(tmp_path, {}).run), tmp_path / "work")
+
+
+def store(backups: Backups, hours_ago: float, *, is_damaged=False, **known):
+    source = snapshots.put(backups.work / "source", WHOLE)
+    members = snapshots.info().members
+    manifest = base(36, hours_ago, data=WHOLE, members=members, **known)
+    stored = backups.repository.add(source, manifest, snapshots.no_progress)
+    if is_damaged:
+        Path(backups.store.where, stored.file).write_bytes(bytes(len(WHOLE)))
+    return stored
+
+
+def test_a_damaged_backup_is_ruled_out(backups: Backups, capsys) -> None:
+    whole = store(backups, 3)
+    damaged = [store(backups, hours, is_damaged=True) for hours in (1, 2)]
+    executor = Executor.of_store(backups)
+    for backup in damaged:
+        assert executor.plan(Latest()).base == backup
+        with executor.attempt():
+            executor.fetch(backup)
+        why = executor.damage.files[backup.name]
+        assert backup.file in why
+        assert f"{why}; going on without {backup.name}" in capsys.readouterr().err
+    assert executor.plan(Latest()).base == whole
+
+
+def test_the_same_gap_twice_ends_the_attempts(backups: Backups) -> None:
+    executor = Executor.of_store(backups)
+    gap = Damage(gaps=[Gap(ID, end_at(5, 1), "no entry 6")])
+    with executor.attempt():
+        raise PlanFailed(gap)
+    with pytest.raises(Refused, match="no entry 6") as refusal, executor.attempt():
+        raise PlanFailed(gap)
+    assert refusal.value.kind == "log-does-not-reach"
+
+
+def test_an_id_tells_which_cluster_of_this_name_is_ours(backups: Backups) -> None:
+    store(backups, 1, cluster_id="a")
+    ours = base(5, 2, members=at(THERE))
+    backups.repository._manifests = [*backups.repository.manifests(), ours]
+    assert Executor.of_store(backups, ID).stored.own_backups == [ours]
+
+
+@pytest.mark.parametrize("has_manifest", [True, False])
+def test_a_named_snapshot_has_its_history_without_wal(backups, has_manifest) -> None:
+    backup = store(backups, 1)
+    file = snapshots.put(backups.work / "file.db", WHOLE)
+    named = Backup(backup.name) if has_manifest else LocalFile("file.db", file)
+    executor = Executor.of_store(backups)
+    plan = executor.plan(AtRevision(COMPACTED, named))
+    assert plan.timeline.id == (ID if has_manifest else "unknown")
+    assert plan.end == RecoveryPoint(COMPACTED)
+    assert has_manifest or plan.no_wal.kind == "no-earlier-backup"
+    assert executor.later(plan) is executor.named
+    for outside in (COMPACTED - 1, 37):
+        with pytest.raises(Refused, match="is not in this history"):
+            executor.plan(AtRevision(outside, named))
+
+
+def test_a_named_backup_has_the_times_of_the_others_too(backups: Backups) -> None:
+    lines = [f"{NOW - hours * HOUR:%FT%T}Z 35" for hours in (3, 2.99)]
+    store(backups, 2, times=lines)
+    named = Backup(store(backups, 1).name)
+    plan = Executor.of_store(backups).plan(AtTime(NOW - 2.995 * HOUR, named))
+    assert plan.end.revision == 35
+
+
+def test_without_a_named_snapshot_a_refusal_stays(backups: Backups) -> None:
+    with pytest.raises(Refusal):
+        Executor.of_store(backups).plan(module.AtPoint(Timeline(ID), RecoveryPoint(5)))
+
+
+@pytest.mark.parametrize(("hours_ago", "is_read"), [(4, 0), (3, 1), (1, 1), (0, 0)])
+def test_the_times_in_the_segments_around_a_time_are_read(
+    backups: Backups, hours_ago: int, is_read: int
+) -> None:
+    store(backups, 3)
+    segment = piece(37, 40, 1)
+    with backups.repository.writing() as files:
+        add_segment(backups.run.config, files, segment)
+    executor = Executor.of_store(backups)
+    with suppress(Refused):
+        executor.plan(AtTime(NOW - hours_ago * HOUR))
+    assert executor.catalog.timeline(ID).archived_times == set(segment.times * is_read)
+
+
+def test_the_snapshot_after_a_revision_is_the_first_whole_one(backups) -> None:
+    store(backups, 3, is_damaged=True)
+    whole = store(backups, 2)
+    executor = Executor.of_store(backups)
+    timeline = executor.catalog.timeline(ID)
+    assert executor.snapshot_after(timeline, 36).manifest == whole
+    assert executor.snapshot_after(timeline, 37) is None
+    plan = Plan(timeline, RecoveryPoint(36), later=whole)
+    assert executor.later(plan).manifest == whole
+
+
+def test_a_running_cluster_gives_one_snapshot(backups, monkeypatch, capsys) -> None:
+    manifest = snapshots.manifest()
+
+    def take(run, views, path):
+        assert (run, dict(views), path.exists()) == (backups.run, RUNNING, False)
+        snapshots.put(path, WHOLE)
+        return manifest
+
+    monkeypatch.setattr(module.create, "snapshot_as_it_is", take)
+    executor = Executor.of_store(backups)
+    timeline = Timeline(ID, running=RUNNING)
+    snapshot = executor.later(Plan(timeline, RecoveryPoint(5)))
+    assert (snapshot.name, snapshot.manifest) == (manifest.name, manifest)
+    assert (snapshot.path.parent, snapshot.info.revision) == (backups.work, 36)
+    assert executor.snapshot_after(timeline, 5) is snapshot
+    said = "==> Take a snapshot of the running cluster: no backup is as new\n"
+    assert capsys.readouterr().err == said
+
+
+@pytest.mark.parametrize(
+    ("error", "why"),
+    [(HostError("a"), "a"), (HostsFailed([HostError("a"), HostError("b")]), "a; b")],
+)
+def test_a_plan_goes_on_without_that_snapshot(backups, monkeypatch, capsys, error, why):
+    monkeypatch.setattr(module.create, "snapshot_as_it_is", Mock(side_effect=error))
+    plan = Plan(Timeline(ID, running=RUNNING), RecoveryPoint(5))
+    assert Executor.of_store(backups).later(plan) is None
+    assert capsys.readouterr().err.endswith(f"warning: no snapshot: {why}\n")
+
+
+def test_the_hosts_add_their_members_and_backups(backups, monkeypatch, capsys) -> None:
+    stored = store(backups, 3)
+    on_host = base(38, 2)
+    lost = base(90, 1)
+    backups.on_hosts = Answers({"etcd01": [on_host, lost]})
+    loss = Reached(int(ID, 16), 90, "", behind_since=NOW, fell_to=40)
+    FellBehind(furthest=loss).write(backups.run.config)
+
+    def ask(run, also):
+        assert run is backups.run
+        away = Unreachable("is off", host="etcd02")
+        return Answers({"etcd01": asked(RUNNING["etcd01"], *also), "etcd02": away})
+
+    def find(repository, views, known):
+        assert (repository, [*views]) == (backups.repository, ["etcd01"])
+        assert known == [on_host, lost, stored]
+        return SimpleNamespace(reason=Reason("writes are missing"))
+
+    monkeypatch.setattr(module, "ask_members", ask)
+    monkeypatch.setattr(module.rollback, "find", find)
+    executor = Executor.with_hosts(backups)
+    timeline = executor.catalog.timeline(ID)
+    assert (timeline.backups, [*timeline.running]) == ([stored, on_host], ["etcd01"])
+    assert timeline.member_times[-1].time == NOW
+    assert executor.catalog.silent == ["etcd02"]
+    assert executor.stored.timeline(ID).backups == [stored]
+    assert (executor.sites.run, executor.sites.work) == (backups.run, backups.work)
+    assert capsys.readouterr().err.splitlines()[1:] == [
+        "warning: the WAL and the backups of a host cannot be used: etcd02: is off",
+        "warning: writes are missing; a backup with those writes is used only if you name it",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("id_", "named", "warns"), [("c2", None, False), (ID, None, True), (ID, 1, False)]
+)
+def test_an_old_timeline_is_named(backups, capsys, id_, named, warns) -> None:
+    restore = record("c2", "restore", NOW - 2 * HOUR, parent=ID)
+    both = catalog([], [base(5, 3), base(9, 1, cluster_id="c2")], [restore])
+    executor = Executor(backups, both, both, named=named)
+    executor.warn_of_old_timeline(Plan(Timeline(id_), RecoveryPoint(5)))
+    warning = (
+        f"warning: that is on timeline {ID}, which is not the present one: a restore, a"
+        " recovery or a deploy lies in between\n"
+    )
+    assert capsys.readouterr().err == (warning if warns else "")
+
+
+def test_the_history_of_a_snapshot_begins_with_its_compaction() -> None:
+    snapshot = SimpleNamespace(info=snapshots.info())
+    inside = [revision for revision in range(40) if has_keys_of(snapshot, revision)]
+    assert inside == [*range(COMPACTED, 37)]

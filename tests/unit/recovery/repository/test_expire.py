@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from etcdops.config.settings import KeepSection
+from etcdops.errors import Reason
+from etcdops.recovery.plan.coverage import Damage
+from etcdops.recovery.plan.reached import Reached
+from etcdops.recovery.repository import expire
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.retention import Retention
+from etcdops.recovery.repository.seen_here import FellBehind
+from etcdops.recovery.store.key_fit import KeyFit
 from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.retention_settings import RetentionSettings
 from etcdops.tasks.backup.prune import prune
 from tests.stores.made_up_archive import Archive
-from tests.unit.stored_log import ID
+from tests.unit.snapshots import NOW, config
+from tests.unit.stored_log import HOUR, ID, base, file, health
 
 
 @pytest.fixture
@@ -42,3 +55,110 @@ def test_old_segments_stay_if_the_backup_after_them_is_damaged(
     assert (
         f"nothing old is deleted from the store: {file.name}" in capsys.readouterr().err
     )
+
+
+@pytest.mark.parametrize("is_dry", [False, True])
+def test_a_dry_run_deletes_and_reads_nothing(
+    archive: Archive, successor: Manifest, is_dry: bool, capsys
+) -> None:
+    run = archive.run
+    run.dry_run = is_dry
+    repository = Repository(run, ID)
+    retention = expire.retention_here(run.config, repository.health(), LAST)
+    (old,) = expire.expire(repository, retention)
+    assert old == retention.expired_backups[0].name
+    assert len(repository.manifests()) == (2 if is_dry else 1)
+    assert (2 in archive.stored_entries()) is is_dry
+    assert (successor.name in repository.scrubbed.whole) is not is_dry
+    done = "would be deleted" if is_dry else "deleted"
+    assert capsys.readouterr().err == f"    1 old file of the WAL archive {done}\n"
+
+
+def test_a_doubt_stops_every_deletion(archive: Archive, successor, capsys) -> None:
+    repository = Repository(archive.run)
+    retention = Retention(expired_backups=[successor], doubt="who knows")
+    assert [*expire.expire(repository, retention)] == []
+    assert successor in repository.manifests()
+    assert capsys.readouterr().err.endswith("from the store: who knows\n")
+
+
+def test_nothing_is_read_or_noted_if_nothing_expires(archive, successor) -> None:
+    repository = Repository(archive.run)
+    assert [*expire.expire(repository, Retention(successors=[successor]))] == []
+    assert not (archive.folder / ".etcdops").exists()
+
+
+LAST = KeepSection(last=1)
+OLD, MIDDLE, NEW = base(1, 9), base(5, 6), base(9, 1)
+SEGMENTS = [file(2, 5, 7), file(6, 9, 2), file(10, 12, 0)]
+
+
+def retention(folder: Path, store=None, **backup) -> Retention:
+    store = store or health(SEGMENTS, [OLD, MIDDLE, NEW])
+    return expire.retention_here(config(folder, **backup), store, LAST)
+
+
+def with_listing(**known):
+    store = health(SEGMENTS, [OLD, MIDDLE, NEW])
+    listing = replace(store.catalog.listing, **known)
+    return replace(store, catalog=replace(store.catalog, listing=listing))
+
+
+def test_a_store_that_falls_short_keeps_everything(tmp_path: Path) -> None:
+    store = replace(with_listing(), shortfall=Reason("gone", "put it back"))
+    assert retention(tmp_path, store) == Retention(doubt="gone; put it back")
+
+
+def test_without_continuous_the_archive_keeps_its_first_backup(tmp_path: Path) -> None:
+    result = retention(tmp_path)
+    assert (result.expired_backups, result.expired_segments) == ([MIDDLE], [])
+
+
+@pytest.mark.parametrize(("hours_ahead", "expired"), [(0, 2), (3, 1)])
+def test_hosts_whose_clocks_are_ahead_expire_nothing_early(
+    tmp_path: Path, monkeypatch, hours_ahead: int, expired: int
+) -> None:
+    here = SimpleNamespace(now=lambda zone: NOW - hours_ahead * HOUR)
+    monkeypatch.setattr(expire, "datetime", here)
+    result = retention(tmp_path, continuous={"keep": "1h"})
+    assert result.expired_segments == SEGMENTS[:expired]
+
+
+@pytest.mark.parametrize(("locked", "is_stopped"), [(OLD, False), (NEW, True)])
+def test_a_backup_for_another_key_stops_it_until_it_expires(
+    tmp_path: Path, locked: Manifest, is_stopped: bool
+) -> None:
+    store = with_listing(keys=KeyFit(for_other_keys={locked.name}))
+    store = replace(store, damage=Damage({locked.name: "another key"}))
+    result = retention(tmp_path, store, continuous={"keep": "2h"})
+    why = f"{NEW.file} is encrypted for another key"
+    assert result.doubt == (why if is_stopped else "")
+    assert [*result.expired_backups] == ([] if is_stopped else [OLD])
+
+
+@pytest.mark.parametrize(("cold", "is_stopped"), [(0, False), (2, True)])
+def test_a_segment_in_cold_storage_stops_it_until_it_expires(
+    tmp_path: Path, cold: int, is_stopped: bool
+) -> None:
+    store = with_listing(archived={SEGMENTS[cold].path: "order it"})
+    result = retention(tmp_path, store, continuous={"keep": "2h"})
+    assert ("cold storage" in result.doubt) is is_stopped
+
+
+def test_the_backup_with_most_of_the_lost_writes_stays(tmp_path: Path) -> None:
+    loss = Reached(int(ID, 16), 7, "", behind_since=NOW - 3 * HOUR)
+    FellBehind(furthest=loss).write(config(tmp_path))
+    stranger = base(6, 5, cluster_id="ff")
+    backups = [MIDDLE, stranger, NEW, OLD]
+    assert expire.backups_with_lost_writes(loss, backups) == [MIDDLE]
+    result = retention(tmp_path, health([], [OLD, MIDDLE, NEW]))
+    assert result.expired_backups == [OLD]
+    assert result.kept[MIDDLE.name] == "it has writes that the cluster has lost"
+
+
+def test_the_backup_of_a_folder_that_keeps_more_stays(tmp_path: Path) -> None:
+    more = RetentionSettings.of(config(tmp_path / "other", keep={"last": 2}))
+    theirs = base(1, 9, retention=more)
+    result = retention(tmp_path, health([], [theirs, base(3, 8), MIDDLE, NEW]))
+    assert [backup.revision for backup in result.expired_backups] == [3]
+    assert result.kept[theirs.name] == "its folder keeps more than this one"
