@@ -10,15 +10,17 @@ from __future__ import annotations
 
 import gzip
 import json
+import zlib
 from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.formats.etcd_files.protobuf import message
+from etcdops.formats.etcd_files.protobuf import message, varint
 from etcdops.formats.etcd_files.read_keys import read_changes
-from etcdops.formats.kubernetes.objects import PROTOBUF, read_objects
+from etcdops.formats.kubernetes.encodings import PROTOBUF
+from etcdops.formats.kubernetes.objects import read_objects
 from etcdops.formats.kubernetes.way_back import Relations
 from etcdops.tasks.keys.past.past_keys import newest
 from tests.unit import snapshots
@@ -63,6 +65,12 @@ def with_spec(path: str, kind: bytes, *spec: tuple[int, bytes]) -> KeyValue:
     body = message((1, message((5, path.encode()))), (2, message(*spec)))
     value = PROTOBUF + message((1, message((2, kind))), (2, body))
     return KeyValue(f"/registry/{path}".encode(), value, 0)
+
+
+def compressed(value: bytes) -> bytes:
+    """As Kubernetes 1.38 stores it, but for the checksum."""
+    deflated = zlib.compress(value, wbits=-zlib.MAX_WBITS)
+    return b"\0k8s\1" + bytes(4) + varint(len(value)) + deflated
 
 
 def gone(path: str) -> KeyValue:

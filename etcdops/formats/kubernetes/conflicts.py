@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.kubernetes.encodings import decompress
 from etcdops.formats.kubernetes.keys import NAMESPACES, ONLY_DATA
 from etcdops.formats.kubernetes.objects import Object, read_object
 from etcdops.formats.kubernetes.way_back import Relations
@@ -30,7 +31,7 @@ class Overwrite(NamedTuple):
 
     @property
     def is_hidden(self) -> bool:
-        return self.old.is_encrypted or self.now.is_encrypted
+        return bool(self.old.opaque or self.now.opaque)
 
     @property
     def may_change_uid(self) -> bool:
@@ -67,13 +68,14 @@ class Living:
             self._by_namespace[one.place.namespace].append(one)
             if one.uid:
                 self.by_uid[one.uid] = one
-            contained = {*map(bytes.decode, UID.findall(entry.value)), *one.references}
+            in_value = UID.findall(decompress(entry.value))
+            contained = {*map(bytes.decode, in_value), *one.references}
             for uid in contained - {one.uid}:
                 if uid in uids:
                     self.holders[uid].append(one)
 
-    def encrypted_as_in(self, old: Relations) -> set[bytes]:
-        """The keys of the encrypted objects that have their old values."""
+    def opaque_as_in(self, old: Relations) -> set[bytes]:
+        """The keys of the opaque objects that have their old values."""
         before = {(one.key, one.digest) for one in old.objects.values() if one.digest}
         return {one.key for one in self._all if (one.key, one.digest) in before}
 
@@ -93,7 +95,7 @@ def harmful(
 ) -> dict[Object, str]:
     """The old objects that must not replace the present ones, and why. ``coming``: all
     that are written together."""
-    keys = {one.key for one in coming} | living.encrypted_as_in(old)
+    keys = {one.key for one in coming} | living.opaque_as_in(old)
     uids = {one.uid for one in coming} | living.by_uid.keys()
 
     def reasons(replacement: Overwrite) -> Iterator[str]:
@@ -127,11 +129,11 @@ def _users_of_uid(
         if other.revision < replacement.created:
             continue
         owners = [(owner.kind, owner.name) for owner in other.owners]
-        if now.is_encrypted:
+        if now.opaque:
             if (now.kind, now.place.name) in owners:
                 yield f"it owns {other}"
-        elif other.is_encrypted:
-            yield f"{other}, which is encrypted, may refer to its new UID"
+        elif other.opaque:
+            yield f"{other}, which is {other.opaque}, may refer to its new UID"
         elif (now.kind, other.kind) == ("ServiceAccount", "Pod"):
             yield f"{other} may have a token with its new UID"
 
@@ -139,10 +141,10 @@ def _users_of_uid(
 def _hidden_harm(
     one: Object, old: Relations, living: Living, uids: Collection[str]
 ) -> Iterator[str]:
-    """The doubts about an encrypted object that was made anew. ``uids``: those that
+    """The doubts about an opaque object that was made anew. ``uids``: those that
     exist afterwards."""
     if one.place.resource not in ONLY_DATA:
-        yield "it was made anew, and is encrypted, so its UID cannot be looked for"
+        yield "it was made anew, and its UID cannot be read"
     for owner in old.seeming_owners(one):
         if owner.uid not in uids:
             yield f"its old owner seems to be {owner}, which is gone or was made anew"

@@ -37,7 +37,7 @@ class Deletion(Group):
     ``objects``: these, and all that went with them, without noise.
 
     ``has_begin``: ``first`` is the revision of the request. Otherwise that is before
-    the changes that were read, or in an encrypted value.
+    the changes that were read, or in an opaque value.
 
     ``row``: all deletions that have followed each other closely, with this one.
     """
@@ -86,6 +86,7 @@ class Deletions:
         self.all: list[Deletion] = []
         self._objects: dict[bytes, Object] = {}
         self._with_noise = with_noise
+        self._has_seen_kubernetes = False
         self._by_uid: dict[str, Deletion] = {}
         self._by_container: dict[bytes, Deletion] = {}  # while that is being deleted
 
@@ -131,9 +132,11 @@ class Deletions:
             self._by_container.pop(change.key, None)
             return before, False
         one = read_object(change.key, change.value)
-        if one:
-            self._objects[one.key] = one
-        if one and not one.deletion and (earlier := self._by_uid.pop(one.uid, None)):
+        if not one or (one.may_be_foreign and not self._has_seen_kubernetes):
+            return None, not before
+        self._has_seen_kubernetes = True
+        self._objects[one.key] = one
+        if not one.deletion and (earlier := self._by_uid.pop(one.uid, None)):
             self._by_container.pop(one.key, None)
             earlier.is_undone |= earlier.prefix == one.key
         return one, not before
@@ -157,7 +160,7 @@ class Deletions:
                 deletion = Deletion("deleted", False, revision, revision, 0, one.key, 1)
                 deletion.requested.append(one)
                 deletion.writers.add(writer)
-                is_hidden = one.is_container and one.is_encrypted
+                is_hidden = one.is_container and one.opaque
                 deletion.has_begin = not (is_new or is_hidden)
                 self.all.append(deletion)
             if not one.is_noise:
@@ -184,7 +187,7 @@ class Deletions:
         for deletion in self.all[-SERIES:]:
             if revision - deletion.last > GAP:
                 continue
-            owners = deletion.objects if one.is_encrypted else ()
+            owners = deletion.objects if one.opaque else ()
             is_owned = any(owner.seems_to_own(one) for owner in owners)
             if is_owned or deletion.requested[0].is_served_by(one):
                 return deletion

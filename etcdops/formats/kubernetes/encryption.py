@@ -25,7 +25,7 @@ from ruamel.yaml.error import YAMLError
 
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.key_format import KeyValue, on_one_line
-from etcdops.formats.kubernetes.objects import PROTOBUF
+from etcdops.formats.kubernetes.encodings import PLAIN
 
 # After a rotation, k3s and RKE2 have a time with colons in the name of the key.
 HEADER = re.compile(rb"k8s:enc:(?P<provider>\w+):v\d+:(?P<name>[^:]*(:\d\d[-+Z\d]*)*):")
@@ -63,7 +63,7 @@ def _decrypt_cbc(secret: bytes, data: bytes) -> bytes:
     unpadder = PKCS7(algorithms.AES.block_size).unpadder()
     plain = unpadder.update(padded) + unpadder.finalize()
     # CBC has no checksum, and one of 256 wrong secrets gives a valid padding.
-    if not plain.startswith((PROTOBUF, b'{"')):
+    if not plain.startswith(PLAIN):
         raise ValueError("this is no object")
     return plain
 

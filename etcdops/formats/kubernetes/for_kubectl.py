@@ -14,7 +14,7 @@ from ruamel.yaml import YAML
 from ruamel.yaml.representer import SafeRepresenter
 
 from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
-from etcdops.formats.kubernetes.objects import PROTOBUF
+from etcdops.formats.kubernetes.encodings import PROTOBUF, decompress
 
 Document = dict[str, Any]
 
@@ -43,6 +43,7 @@ NEEDS_NO_QUOTES = re.compile(
 
 def to_document(value: bytes) -> Document | None:
     """The object in a plain value; None if it cannot be read without its schema."""
+    value = decompress(value)
     is_protobuf = value.startswith(PROTOBUF)
     document = _from_protobuf(value) if is_protobuf else json.loads(value)
     if not document:

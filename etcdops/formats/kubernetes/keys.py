@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 REGISTRY = b"/registry/"
+DEFAULT_NAMESPACE = b"/registry/namespaces/default"  # every cluster has it
 EVENT_KEYS = b"/registry/events/"
 NODE_KEYS = b"/registry/minions/"
 SERVICE_KEYS = b"/registry/services/specs/"
@@ -66,3 +67,9 @@ def container_keys(place: Place) -> list[bytes]:
     if "." in place.resource:
         keys.append(f"apiextensions.k8s.io/customresourcedefinitions/{place.resource}")
     return [REGISTRY + key.encode() for key in keys]
+
+
+def is_plural(resource: str, kind: str) -> bool:
+    """Whether ``resource`` is a usual name for the objects of ``kind``. Both are in
+    small letters, and have no group."""
+    return resource in (kind, f"{kind}s", f"{kind}es", f"{kind.removesuffix('y')}ies")

@@ -16,7 +16,8 @@ def place_in_any_cluster(key: bytes) -> Place | None:
 
 
 def object_in_any_cluster(entry: KeyValue) -> Object | None:
-    return read_object(OPENSHIFT.sub(REGISTRY, entry.key), entry.value)
+    one = read_object(OPENSHIFT.sub(REGISTRY, entry.key), entry.value)
+    return one if one and not one.may_be_foreign else None
 
 
 def name_of(place: Place, entry: KeyValue) -> str:

@@ -1,7 +1,7 @@
 """Reads what all objects of Kubernetes share: kind, name, owners and time of deletion.
 
-The API server stores its own kinds as protobuf, and custom ones as JSON. Of an object
-that is encrypted at rest, only its key tells anything.
+The API server stores its own kinds as protobuf, and custom ones as JSON. An object that
+is encrypted at rest, or has any other encoding, is opaque: only its key tells anything.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
+from etcdops.formats.kubernetes.encodings import CBOR, ENCRYPTED, PROTOBUF, decompress
 from etcdops.formats.kubernetes.keys import (
     API_SERVICES,
     DEFINITIONS,
@@ -25,13 +26,14 @@ from etcdops.formats.kubernetes.keys import (
     SERVICE_KEYS,
     VOLUMES,
     Place,
+    is_plural,
     place_of,
 )
 
-PROTOBUF = b"k8s\0"
-ENCRYPTED = b"k8s:enc:"
-BINARY = (PROTOBUF, ENCRYPTED)
-# for objects that are encrypted; other resources stand for their kind
+# Why an object is opaque, by the beginning of its value
+OPAQUE = {ENCRYPTED: "encrypted at rest", CBOR: "stored as CBOR"}
+UNKNOWN = "stored in an unknown encoding"
+# for objects that are opaque; other resources stand for their kind
 KINDS = {"secrets": "Secret", "configmaps": "ConfigMap", NAMESPACES: "Namespace"}
 # Kubernetes writes these all the time, and makes them again by itself.
 NOISE = {
@@ -61,7 +63,8 @@ class Object(NamedTuple):
     ``deletion``: its deletionTimestamp. Kubernetes sets it when the deletion begins,
     and deletes the key when all is cleaned up. ``addresses``: what only one Service or
     Node may have, such as 'port 30519'. ``revision``: of its last change, 0 if unknown.
-    ``digest``: of an encrypted value, to compare it with another.
+    ``opaque``: why its value cannot be read, '' if it can. ``digest``: of such a value,
+    to compare it with another.
     """
 
     key: bytes
@@ -73,7 +76,7 @@ class Object(NamedTuple):
     claim: str = ""  # of a volume: the UID of its claim
     needs_claim: bool = False  # without it, Kubernetes deletes the volume's data
     stored_versions: tuple[str, ...] = ()  # of a CustomResourceDefinition
-    is_encrypted: bool = False
+    opaque: str = ""
     addresses: tuple[str, ...] = ()
     revision: int = 0
     digest: int = 0
@@ -95,6 +98,12 @@ class Object(NamedTuple):
     def is_custom(self) -> bool:
         """Whether it may be of a kind that an operator has defined."""
         return "." in self.place.resource
+
+    @property
+    def may_be_foreign(self) -> bool:
+        """Whether nothing in its value shows that Kubernetes has written it. Other
+        programs may have keys below /registry/, too."""
+        return self.opaque == UNKNOWN
 
     @property
     def is_container(self) -> bool:
@@ -121,29 +130,35 @@ class Object(NamedTuple):
     def seems_to_own(self, other: Object) -> bool:
         """Whether ``other`` hides its owners, and is named as operators name what they
         make: the Secret db-password for the Database db."""
+        may_own = not self.opaque or (self.is_custom and not other.is_custom)
         return (
-            other.is_encrypted
-            and not self.is_encrypted
+            bool(other.opaque)
+            and may_own
             and other.place.namespace == self.place.namespace
             and other.place.name.startswith(self.place.name)
         )
 
+    def is_named_by(self, owner: OwnerReference) -> bool:
+        """Whether it has the name of this owner, and the resource of its kind."""
+        resource, _, _ = self.place.resource.partition(".")
+        return self.place.name == owner.name and is_plural(resource, owner.kind.lower())
+
 
 def read_object(key: bytes, value: bytes, revision: int = 0) -> Object | None:
-    """None if this is no object of Kubernetes."""
+    """None if no object of Kubernetes can have this key."""
     place = place_of(key)
     if not place:
         return None
-    if value.startswith(ENCRYPTED):
-        kind = KINDS.get(place.resource, place.resource)
-        return Object(
-            key, place, kind, is_encrypted=True, revision=revision, digest=hash(value)
-        )
+    value = decompress(value)
     read = _from_protobuf if value.startswith(PROTOBUF) else _from_json
     try:
         return read(key, place, value)._replace(revision=revision)
     except (ValueError, LookupError, TypeError, OverflowError, OSError, RecursionError):
-        return None
+        kind = KINDS.get(place.resource, place.resource)
+        why = next((OPAQUE[mark] for mark in OPAQUE if value.startswith(mark)), UNKNOWN)
+        return Object(
+            key, place, kind, opaque=why, revision=revision, digest=hash(value)
+        )
 
 
 def read_objects(entries: Iterable[KeyValue]) -> dict[bytes, Object]:
@@ -157,6 +172,8 @@ def _from_protobuf(key: bytes, place: Place, value: bytes) -> Object:
     OwnerReference in k8s.io/apimachinery."""
     _, envelope = read_fields(value.removeprefix(PROTOBUF))
     _, type_ = read_fields(envelope[1])
+    if not type_[2] or envelope[3]:
+        raise ValueError("it has no kind, or a contentEncoding")
     _, body = read_fields(envelope[2])
     uid = ""
     deletion = None
@@ -237,8 +254,8 @@ def names_routine(prefix: bytes) -> bool:
 def describe(one: Object) -> str:
     """Such as 'Pod shop/web-0, uid 5c1f..., owned by StatefulSet web'."""
     parts = [str(one)]
-    if one.is_encrypted:
-        parts.append("encrypted at rest")
+    if one.opaque:
+        parts.append(one.opaque)
     if one.uid:
         parts.append(f"uid {one.uid}")
     parts += [f"owned by {owner.kind} {owner.name}" for owner in one.owners]
@@ -249,7 +266,8 @@ def describe(one: Object) -> str:
 
 def count_of_kind(number: int, kind: str) -> str:
     """Such as '1 Secret', '2 Ingresses' or '1,200 NetworkPolicies'."""
-    if number > 1 and not re.search("[^su]s$", kind):  # as Endpoints
+    # Endpoints is a plural already, and so is a resource such as widgets.example.com.
+    if number > 1 and not re.search("[^su]s$|^[a-z]", kind):
         kind = re.sub("(?<=[^aeo])y$", "ie", kind)
         kind += "es" if kind.endswith(("s", "x", "ch")) else "s"
     return f"{number:,} {kind}"

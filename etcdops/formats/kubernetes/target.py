@@ -14,6 +14,7 @@ from etcdops.formats.kubernetes.keys import (
     NAMESPACES,
     VOLUMES,
     Place,
+    is_plural,
     place_of,
 )
 from etcdops.formats.kubernetes.objects import Object
@@ -66,7 +67,7 @@ class Target(NamedTuple):
         return is_named and self.has_type(one.place, one.kind)
 
     def has_type(self, place: Place, kind: str) -> bool:
-        """Whether it is the type of the object at this ``place``. An encrypted or
+        """Whether it is the type of the object at this ``place``. An opaque or
         deleted object does not tell its ``kind``, so the plural is guessed, too."""
         word, _, typed_group = self.type.partition(".")
         resource, _, group = place.resource.partition(".")
@@ -74,8 +75,7 @@ class Target(NamedTuple):
         is_built_in = BUILT_IN_GROUP.fullmatch(typed_group)
         if typed_group not in ("", group) and (group or not is_built_in):
             return False
-        plurals = (word, f"{word}s", f"{word}es", f"{word.removesuffix('y')}ies")
-        return resource in plurals or word == kind.lower()
+        return is_plural(resource, word) or word == kind.lower()
 
     def choose(self, objects: Iterable[Object]) -> Object | None:
         """The one that is meant; ``UsageError`` if several groups have such a kind."""

@@ -29,11 +29,27 @@ class Relations:
         self._by_uid = {one.uid: one for one in objects.values() if one.uid}
         self._dependents: dict[bytes, list[Object]] = defaultdict(list)
         self._custom: dict[str, list[Object]] = defaultdict(list)  # by namespace
+        self._by_uid |= dict(self._opaque_owners())
         for one in objects.values():
             if one.is_custom:
                 self._custom[one.place.namespace].append(one)
             for parent in self.parents(one):
                 self._dependents[parent.key].append(one)
+
+    def _opaque_owners(self) -> Iterator[tuple[str, Object]]:
+        """The opaque objects that others name as their owners, each with its UID."""
+        by_name = defaultdict(list)
+        for one in self.objects.values():
+            if one.opaque:
+                by_name[one.place.namespace, one.place.name].append(one)
+        for one in self.objects.values():
+            for owner in one.owners:
+                named = (
+                    by_name[one.place.namespace, owner.name] + by_name["", owner.name]
+                )
+                for other in named:
+                    if owner.uid not in self._by_uid and other.is_named_by(owner):
+                        yield owner.uid, other
 
     def in_keys(self, entries: Iterable[KeyValue]) -> list[Object]:
         keys = (entry.key for entry in entries)
@@ -44,13 +60,13 @@ class Relations:
         return [owner for owner in known if owner]
 
     def seeming_owners(self, one: Object) -> list[Object]:
-        """The custom objects whose names fit an encrypted one best. An operator gives
+        """The custom objects whose names fit an opaque one best. An operator gives
         the name of a Database also to what that owns, so the topmost one counts."""
 
         def fit(owner: Object) -> tuple[int, bool]:
             return len(owner.place.name), not owner.owners
 
-        custom = self._custom[one.place.namespace] if one.is_encrypted else []
+        custom = self._custom[one.place.namespace] if one.opaque else []
         owners = [owner for owner in custom if owner.seems_to_own(one)]
         best = max(map(fit, owners), default=None)
         return [owner for owner in owners if fit(owner) == best]
@@ -69,7 +85,7 @@ class Relations:
 
     def may_lack_owners(self, one: Object) -> bool:
         """Whether they may be outside of the prefix that was read."""
-        if one.is_encrypted:
+        if one.opaque:
             return bool(one.place.namespace) and not self.containers(one)
         return len(self.owners(one)) < len(one.owners)
 
@@ -102,16 +118,14 @@ class Relations:
                     members.append(dependent)
         return members
 
-    def encrypted_beside(self, family: Collection[Object]) -> list[Object]:
-        """The encrypted objects in the namespaces of a family. It may own some."""
+    def opaque_beside(self, family: Collection[Object]) -> list[Object]:
+        """The opaque objects in the namespaces of a family. It may own some."""
         namespaces = {one.place.namespace for one in family} - {""}
         keys = {one.key for one in family}
         return [
             one
             for one in self.objects.values()
-            if one.is_encrypted
-            and one.place.namespace in namespaces
-            and one.key not in keys
+            if one.opaque and one.place.namespace in namespaces and one.key not in keys
         ]
 
     def volumes(self, objects: Iterable[Object]) -> list[tuple[Object, Object]]:
@@ -199,7 +213,7 @@ def stages(
     waiting = {one.key: one for one in wanted}
 
     def awaited(one: Object) -> set[bytes]:
-        # While its namespace is missing, no operator can be faster. Then an encrypted
+        # While its namespace is missing, no operator can be faster. Then an opaque
         # object can wait for all that may own it.
         can_wait = any(above.key not in present for above in old.containers(one))
         owners = old.owners(one) if can_wait else old.needed(one)
@@ -247,7 +261,7 @@ def _turn(one: Object, present: Objects) -> int:
         # Until it exists, the API server lets no controller make anything in it.
         return 3
     # Their owners cannot be read, or they are deleted without their Service.
-    return 2 if one.is_encrypted or one.is_noise else 1
+    return 2 if one.opaque or one.is_noise else 1
 
 
 def replaced(gone: Iterable[Object], old: Relations, present: Objects) -> list[Object]:
@@ -272,6 +286,6 @@ def why_gone(one: Object, old: Relations, present: Objects) -> str:
     if one.owners and not any(is_there(owner, present) for owner in old.owners(one)):
         kind, name, _ = one.owners[0]
         return f"its owner, {kind} {name}, was not restored with it"
-    if one.is_encrypted:
-        return "it is encrypted, and may have had an owner or a time of deletion"
+    if one.opaque:
+        return f"it is {one.opaque}, and may have had an owner or a time of deletion"
     return "a controller or a person has deleted it; Kubernetes' audit log says who"

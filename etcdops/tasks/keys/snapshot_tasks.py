@@ -146,6 +146,14 @@ def get_object(run: Run, source: Source, namespace: str, typed: str) -> None:
     entry = decrypt(stored, reader.encryption_keys)
     one = object_in_any_cluster(entry)
     stored_bytes = f"inv get {as_argument(entry.key)} {_flags(source)}"
+    if one and one.opaque:
+        raise OpsError(
+            f"{typed} is {one.opaque}, which etcdops does not decode",
+            hint=(
+                "inv restore-keys writes it back into its cluster; for its bytes:"
+                f" {stored_bytes}"
+            ),
+        )
     try:
         document = to_document(entry.value)
     except (ValueError, LookupError, TypeError, AttributeError):

@@ -41,7 +41,7 @@ class Commands:
 
     def restore(self, one: Object) -> str:
         """Writes only this object."""
-        if one.is_encrypted and not one.is_container:
+        if one.opaque and not one.is_container:
             return self.with_family(one)
         return self._restore_keys(f"{key_argument(one.key, self.in_hex)} --exact")
 

@@ -9,6 +9,7 @@ from etcdops.formats.etcd.key_format import KeyValue, range_end
 from etcdops.formats.kubernetes import conflicts, way_back
 from etcdops.formats.kubernetes.conflicts import Living, Overwrite
 from etcdops.formats.kubernetes.keys import (
+    DEFAULT_NAMESPACE,
     EVENT_KEYS,
     NODE_KEYS,
     REGISTRY,
@@ -65,7 +66,7 @@ def make_plan(
         left_out=left_out,
         taken=taken,
         harmful=find_harmful(client, old, replacing, present, coming),
-        has_hidden_addresses=any(one.is_encrypted for one in services),
+        has_hidden_addresses=any(one.opaque for one in services),
     )
 
 
@@ -101,6 +102,14 @@ def find_harmful(
         return {}
     living = Living(_all_but_events(client), {one.now.uid for one in risky})
     return conflicts.harmful(risky, old, coming, living)
+
+
+def objects_among(client: KeyClient, entries: Iterable[KeyValue]) -> Objects:
+    """The objects in these old keys; none if only another program uses /registry/."""
+    objects = read_objects(entries)
+    if objects and all(one.may_be_foreign for one in objects.values()):
+        return objects if any(client.read_each([DEFAULT_NAMESPACE])) else {}
+    return objects
 
 
 def with_present_owners(client: KeyClient, objects: Objects) -> Relations:

@@ -15,7 +15,6 @@ from etcdops.formats.etcd.key_format import (
     range_end,
     that_begins_with,
 )
-from etcdops.formats.kubernetes.objects import read_objects
 from etcdops.output import count
 from etcdops.recovery.plan.recovery_target import AtRevision, parse_wanted
 from etcdops.recovery.snapshots.stored import parse_stored
@@ -30,7 +29,11 @@ from etcdops.tasks.keys.past.past_keys import (
 )
 from etcdops.tasks.restore import write_objects
 from etcdops.tasks.restore.next_commands import Commands, key_argument
-from etcdops.tasks.restore.plan_objects import WritePlan, with_present_owners
+from etcdops.tasks.restore.plan_objects import (
+    WritePlan,
+    objects_among,
+    with_present_owners,
+)
 from etcdops.tasks.restore.write_keys import KeyDifferences, compare
 from etcdops.tasks.restore.write_objects import Undo
 
@@ -129,7 +132,7 @@ def restore_keys(
     if not differences.missing and not differences.changed:
         run.ui.line(f"if keys are missing, they were deleted before that; {elsewhere}")
     # under other names, the objects are none that Kubernetes knows
-    objects = read_objects(old.values()) if target == start else {}
+    objects = objects_among(client, old.values()) if target == start else {}
     relations = with_present_owners(client, objects)
     backup = which or (None if wanted else source)
     commands = Commands(selection.arguments, backup, wanted, raw, in_hex)

@@ -108,7 +108,7 @@ def _before_deletion(backups: find.Backups, target: Target) -> AtRevision:
             run.ui.line(f"{when}  revision {deletion.first}  {deletion}".lstrip())
             return AtRevision(deletion.first - 1)
     if matching:
-        why = "that is older than the WALs, or encrypted"
+        why = "that is older than the WALs, or in a value that cannot be read"
         message = f"it is unknown when the deletion of {target} began: {why}"
     else:
         message = f"no deletion of {target} is known after revision {seen.after}"
@@ -128,20 +128,20 @@ def _ever_further_back(backups: find.Backups) -> Iterator[Seen]:
 
 
 def _family(run: Run, client: KeyClient, old: Relations, root: Object) -> list[Object]:
-    """``root`` and what belongs to it. Of encrypted objects, only the name can tell."""
+    """``root`` and what belongs to it. Of opaque objects, only the name can tell."""
     family = old.family(root)
-    encrypted = old.encrypted_beside(family)
-    present = {entry.key for entry in client.read_each([one.key for one in encrypted])}
-    missing = [one for one in encrypted if one.key not in present]
+    opaque = old.opaque_beside(family)
+    present = {entry.key for entry in client.read_each([one.key for one in opaque])}
+    missing = [one for one in opaque if one.key not in present]
     owned = [one for one in missing if any(by.seems_to_own(one) for by in family)]
     if others := [one for one in missing if one not in owned]:
         run.ui.warn(
-            "also deleted, and encrypted, so their owners are unknown:"
+            f"also deleted, and {others[0].opaque}, so their owners are unknown:"
             f" {write_objects.names(others)}; --object restores each of them"
         )
     # A present one may be overwritten, so the name of a Deployment is not enough.
     members = {*family}
-    existing = [one for one in encrypted if one.key in present]
+    existing = [one for one in opaque if one.key in present]
     owned += [one for one in existing if members.intersection(old.seeming_owners(one))]
     return family + owned
 

@@ -76,8 +76,9 @@ class Undo:
     def _warnings(self, plan: WritePlan) -> Iterator[str]:
         if plan.has_hidden_addresses:
             yield (
-                "Services are encrypted, so it is unchecked whether two get the same"
-                " address or port; look at kubectl get services --all-namespaces"
+                "Services are encrypted or cannot be decoded, so it is unchecked"
+                " whether two get the same address or port; look at kubectl get"
+                " services --all-namespaces"
             )
         for claim, volume in self.old.volumes(self.old.in_keys(plan.entries)):
             if not is_there(volume, plan.present):
@@ -183,7 +184,7 @@ class Undo:
     def _made_anew_unseen(
         self, written: Sequence[Object], present: Objects
     ) -> Iterator[bytes]:
-        """The keys of the encrypted objects that were deleted and made anew, which no
+        """The keys of the opaque objects that were deleted and made anew, which no
         UID shows. One that was only changed may have got no more than a label."""
         pairs = ((one, present.get(one.key, one)) for one in written)
         changed = [now for one, now in pairs if now.digest != one.digest]

@@ -44,7 +44,7 @@ CLAIM = encrypted("persistentvolumeclaims/a/data")
 @pytest.mark.parametrize(
     ("old", "present", "why"),
     [
-        ([DATABASE], [NEW_DATABASE, PASSWORD], "which is encrypted, may refer"),
+        ([DATABASE], [NEW_DATABASE, PASSWORD], "which is encrypted at rest, may refer"),
         ([PASSWORD, DATABASE, NAMESPACE], [NEW_DATABASE, PASSWORD], "owner seems"),
         ([PASSWORD], [NEW_DATABASE, PASSWORD], "may have owned it"),
         ([CLAIM], [CLAIM], "its UID cannot be looked for"),

@@ -9,10 +9,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from hypothesis import given
 from hypothesis import strategies as st
 
 from etcdops.errors import UsageError
+from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.kubernetes.encryption import EncryptionKey, decrypt
+from etcdops.formats.kubernetes.for_kubectl import to_document
 from etcdops.formats.kubernetes.keys import place_of
 from etcdops.formats.kubernetes.objects import count_of_kind, describe, read_object
 from etcdops.formats.kubernetes.target import parse_target
@@ -59,17 +63,48 @@ def test_real_objects(path: str, revision: int, text: str) -> None:
 
 
 @given(
-    st.sampled_from([b"", b"k8s\0", b"k8s\0\x12\x09\x0a\x07", b'{"metadata":']),
+    st.sampled_from(
+        [b"", b"\0k8s\1", b"k8s\0", b"k8s\0\x12\x09\x0a\x07", b'{"metadata":']
+    ),
     st.binary(),
 )
 def test_no_value_is_an_error(start: bytes, rest: bytes) -> None:
-    one = read_object(POD, start + rest)
-    assert one is None or describe(one)
+    assert describe(read_object(POD, start + rest))
 
 
-@pytest.mark.parametrize("value", [b"1", b"[]", b'{"metadata": []}', b"[" * 100_000])
-def test_other_values_are_no_objects(value: bytes) -> None:
-    assert read_object(POD, value) is None
+@pytest.mark.parametrize(
+    "value",
+    [
+        b"1",
+        b"[]",
+        b'{"metadata": []}',
+        b"kind: Pod",
+        b"k8s\0\xff",
+        b"\0k8s\7 another algorithm",
+        registry.compressed(b'{"kind": "Pod", "metadata": {"uid": "1"}}')[:-9],
+        pytest.param(b"[" * 100_000, id="deep"),
+        pytest.param(registry.compressed(bytes(3 << 20)), id="large"),
+    ],
+)
+def test_other_values_are_opaque_objects(value: bytes) -> None:
+    said = describe(read_object(POD, value))
+    assert said == "pods shop/db-0, stored in an unknown encoding"
+
+
+def test_a_compressed_object_is_read() -> None:
+    entry = registry.keys_at(522)[b"/registry/configmaps/shop/kube-root-ca.crt"]
+    for value in (registry.compressed(entry.value), b"\0k8s" + bytes(5) + entry.value):
+        assert read_object(entry.key, value) == read_object(entry.key, entry.value)
+        assert to_document(value) == to_document(entry.value)
+
+
+@pytest.mark.parametrize("plain", [b"\xd9\xd9\xf7\xa0", registry.compressed(b"{}")])
+def test_aescbc_accepts_each_known_encoding(plain: bytes) -> None:
+    key = EncryptionKey("aescbc", "one", bytes(32))
+    cipher = Cipher(algorithms.AES(key.secret), modes.CBC(bytes(16))).encryptor()
+    padding = 16 - len(plain) % 16
+    value = key.header + bytes(16) + cipher.update(plain + bytes([padding]) * padding)
+    assert decrypt(KeyValue(POD, value, 0), [key]).value == plain
 
 
 def test_plurals() -> None:

@@ -23,7 +23,12 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.past import seen_changes
 from etcdops.tasks.restore import restore_keys, restore_objects, write_objects
-from etcdops.tasks.restore.plan_objects import WritePlan, make_plan, with_present_owners
+from etcdops.tasks.restore.plan_objects import (
+    WritePlan,
+    make_plan,
+    objects_among,
+    with_present_owners,
+)
 from tests.unit import registry, snapshots
 from tests.unit.build import status, view
 from tests.unit.fleet import Answering, run_of
@@ -382,3 +387,34 @@ def test_objects_that_own_each_other_are_written() -> None:
     assert [len(stage) for stage in way_back.stages(old, old.objects.values(), {})] == [
         2
     ]
+
+
+@pytest.mark.parametrize("value", [b"\xd9\xd9\xf7\xa0", b"\7new", b"kind: Widget"])
+def test_an_opaque_object_comes_back_with_its_namespace(
+    cluster: Cluster, value: bytes, monkeypatch: pytest.MonkeyPatch, capsys: Any
+) -> None:
+    key = b"/registry/example.com/widgets/shop/till"
+    changes = [
+        change._replace(value=value) if change.key == key and change.version else change
+        for change in registry.changes()
+    ]
+    monkeypatch.setattr(registry, "changes", lambda: changes)
+    cluster.restore("shop", revision="522")
+    assert cluster.keys[key].value == value
+    assert "1 widgets.example.com: shop/till" in capsys.readouterr().err
+
+
+def test_an_opaque_owner_is_written_with_what_it_owns() -> None:
+    owner = KeyValue(b"/registry/example.com/anies/a/db", b"\xd9\xd9\xf7\xa0", 0)
+    claim = made_up("persistentvolumeclaims/a/data", "db")
+    old = registry.relations([claim, owner])
+    family = old.family(old.objects[owner.key])
+    assert [one.key for one in family] == [owner.key, claim.key]
+    assert list(way_back.stages(old, family, {})) == [[family]]
+
+
+def test_keys_of_another_program_are_no_objects(cluster: Cluster) -> None:
+    entry = KeyValue(b"/registry/apps/web/1", b"10.0.0.1", 0)
+    assert objects_among(cluster, [entry])
+    cluster.keys = {}
+    assert not objects_among(cluster, [entry])
