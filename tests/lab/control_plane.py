@@ -53,8 +53,9 @@ rm -rf /etc/kubernetes /tmp/hostpath_pv /usr/bin/kube* /root/objects.json /.kube
 
 
 @contextmanager
-def running(project: Project) -> Iterator[Kubernetes]:
-    """On the etcd of this ``project``, which has no TLS."""
+def running(project: Project, flags: str = "") -> Iterator[Kubernetes]:
+    """On the etcd of this ``project``, which has no TLS. ``flags``: more for the API
+    server."""
     hosts = project.hosts
     root = guide.root(hosts, HOST)
     cluster = Kubernetes(hosts, [HOST], project)
@@ -64,7 +65,7 @@ def running(project: Project) -> Iterator[Kubernetes]:
         shutil.copytree(FILES / "etc/kubernetes", root / "etc/kubernetes")
         hosts.put(HOST, "/etc/kubernetes/tokens", f"{TOKEN},admin,1,system:masters")
         hosts.put(HOST, ADMIN, KUBECONFIG)
-        hosts.sh(HOST, API_SERVER)
+        hosts.sh(HOST, f"{API_SERVER.strip()} {flags}")
         cluster.wait_until_ready()
         define_widgets(cluster)
         provisioner = "kubernetes.io/host-path"

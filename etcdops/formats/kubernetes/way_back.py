@@ -44,10 +44,8 @@ class Relations:
                 by_name[one.place.namespace, one.place.name].append(one)
         for one in self.objects.values():
             for owner in one.owners:
-                named = (
-                    by_name[one.place.namespace, owner.name] + by_name["", owner.name]
-                )
-                for other in named:
+                beside = by_name[one.place.namespace, owner.name]
+                for other in (*by_name["", owner.name], *beside):
                     if owner.uid not in self._by_uid and other.is_named_by(owner):
                         yield owner.uid, other
 
@@ -259,9 +257,11 @@ def _turn(one: Object, present: Objects) -> int:
         return 0
     if one.place.resource == NAMESPACES:
         # Until it exists, the API server lets no controller make anything in it.
-        return 3
+        return 4
+    if one.opaque and one.is_custom:  # it may own other opaque objects
+        return 2
     # Their owners cannot be read, or they are deleted without their Service.
-    return 2 if one.opaque or one.is_noise else 1
+    return 3 if one.opaque or one.is_noise else 1
 
 
 def replaced(gone: Iterable[Object], old: Relations, present: Objects) -> list[Object]:

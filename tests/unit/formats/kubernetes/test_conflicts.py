@@ -47,7 +47,7 @@ CLAIM = encrypted("persistentvolumeclaims/a/data")
         ([DATABASE], [NEW_DATABASE, PASSWORD], "which is encrypted at rest, may refer"),
         ([PASSWORD, DATABASE, NAMESPACE], [NEW_DATABASE, PASSWORD], "owner seems"),
         ([PASSWORD], [NEW_DATABASE, PASSWORD], "may have owned it"),
-        ([CLAIM], [CLAIM], "its UID cannot be looked for"),
+        ([CLAIM], [CLAIM], "its UID cannot be read"),
         ([made_up("pods/a/b", "gone")], [made_up("pods/a/b")], "its old owner"),
     ],
 )

@@ -394,11 +394,8 @@ def test_an_opaque_object_comes_back_with_its_namespace(
     cluster: Cluster, value: bytes, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
     key = b"/registry/example.com/widgets/shop/till"
-    changes = [
-        change._replace(value=value) if change.key == key and change.version else change
-        for change in registry.changes()
-    ]
-    monkeypatch.setattr(registry, "changes", lambda: changes)
+    keys = registry.keys_at(522) | {key: KeyValue(key, value, 500)}
+    monkeypatch.setattr(restore_objects, "read_from", lambda *_: ("a backup", keys, ""))
     cluster.restore("shop", revision="522")
     assert cluster.keys[key].value == value
     assert "1 widgets.example.com: shop/till" in capsys.readouterr().err
