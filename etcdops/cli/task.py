@@ -156,9 +156,12 @@ def task(
                 ):
                     if canary is not None:
                         run.set_canary(given.pop("canary"), given.pop("max_gap"))
-                    function(run, **given)
-                    if applications.watch:
-                        applications.watch.report(run)
+                    try:
+                        function(run, **given)
+                        if applications.watch:
+                            applications.watch.report(run)
+                    finally:
+                        run.show_left_to_do()
 
         signature = inspect.signature(function)
         _, *own = signature.parameters.values()

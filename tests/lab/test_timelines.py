@@ -205,7 +205,7 @@ def test_recover_without_the_store_and_back_to_the_old_cluster(
         hosts.lab.off(name)
     store.rename(tmp_path / "away")
     said = cluster.inv("recover", "--yes").ok().stderr
-    assert "going on without the store" in said
+    assert "going on without what the store has lost" in said
     (tmp_path / "away").rename(store)
     cluster.inv("backup").ok()
     assert [record["cause"] for record in records(store)] == ["deploy", "recover"]

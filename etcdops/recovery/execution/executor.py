@@ -3,7 +3,7 @@ file turns out to be damaged, it plans again without that file."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -45,14 +45,17 @@ from etcdops.recovery.snapshots.stored import Backup
 from etcdops.recovery.store import revision_times
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader
 from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.store import AccessDenied
 from etcdops.remote.cluster.ask_members import ask_members
 
 
 class PlanFailed(Exception):
-    """A plan has met ``damage`` that the planner did not know."""
+    """A plan has met ``damage`` that the planner did not know. ``errors`` are those of
+    the files that could not be read."""
 
-    def __init__(self, damage: Damage) -> None:
+    def __init__(self, damage: Damage, errors: Sequence[OpsError] = ()) -> None:
         self.damage = damage
+        self.errors = errors
 
 
 @dataclass
@@ -66,6 +69,7 @@ class Executor:
     catalog: Catalog
     damage: Damage = NO_DAMAGE
     named: Snapshot | None = None
+    _denied: OpsError | None = None  # why a file that may be whole counts as damage
 
     @classmethod
     def of_store(cls, backups: Backups, *ids: str) -> Executor:
@@ -106,7 +110,14 @@ class Executor:
         except Refusal as why:
             if self.named and isinstance(target, AtPoint):
                 return Plan(target.timeline, target.point, no_wal=why)
+            if error := self.no_access:
+                raise for_lack_of_access(why, error) from None
             raise
+
+    @property
+    def no_access(self) -> OpsError | None:
+        """Why the store may have more than this run can read."""
+        return self._denied or self.backups.repository.no_access
 
     @contextmanager
     def attempt(self) -> Iterator[None]:
@@ -115,6 +126,8 @@ class Executor:
         try:
             yield
         except PlanFailed as failed:
+            denials = (one for one in failed.errors if isinstance(one, AccessDenied))
+            self._denied = next(denials, self._denied)
             self._learn(failed.damage)
 
     def _learn(self, damage: Damage) -> None:
@@ -150,7 +163,8 @@ class Executor:
         except (HostError, UsageError):
             raise  # the store is away, or a key is missing: no other backup is better
         except OpsError as error:
-            raise PlanFailed(Damage({backup.name: str(cause(error))})) from None
+            damage = Damage({backup.name: str(cause(error))})
+            raise PlanFailed(damage, [error]) from None
 
     def later(self, plan: Plan) -> Snapshot | None:
         """A snapshot from after the end of a plan, if there is one."""
@@ -195,6 +209,18 @@ class Executor:
                 f"that is on timeline {plan.timeline.id}, which is not the present one:"
                 " a restore, a recovery or a deploy lies in between"
             )
+
+
+def for_lack_of_access(why: Refusal, error: OpsError) -> Refusal:
+    """Its advice is to repair the access, and not to give up writes."""
+    refusal = Refusal(
+        f"a part of the way back cannot be read, which does not mean that it is lost:"
+        f" {error}",
+        kind=why.kind,
+        hint=f"repair the access, then run the same command again; {error.hint}",
+    )
+    refusal.exit_code = error.exit_code
+    return refusal
 
 
 def has_keys_of(snapshot: Snapshot, revision: int) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from etcdops.errors import OpsError
-from etcdops.recovery.execution.executor import Executor
+from etcdops.recovery.execution.executor import Executor, for_lack_of_access
 from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.omitted_writes import backups_passed_over
 from etcdops.recovery.plan.planner import Plan, Refusal
@@ -21,6 +21,7 @@ def find_snapshot(backups: Backups, stored: Stored) -> Snapshot:
     """Fetch and verify one snapshot. `latest` is the newest backup of the chosen
     timeline here, without the WAL after it."""
     if isinstance(stored, Latest):
+        backups.repository.require_store()
         stored = Backup(latest_backup(Executor.of_store(backups)).name)
     return backups.find(stored)
 
@@ -51,6 +52,8 @@ def explaining_refusals(executor: Executor) -> Iterator[None]:
     try:
         yield
     except Refusal as why:
+        if error := executor.no_access:
+            raise for_lack_of_access(why, error) from None
         if why.kind == "no-backup":
             _require_last_backup(executor, None)
             hint = f"{why.hint}; {newer_on_hosts(run)}"
@@ -72,7 +75,7 @@ def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
         return
     is_same = plan and plan.timeline.id == last.manifest.cluster_id
     if not (plan and is_same and plan.end.revision >= last.manifest.revision):
-        raise OpsError(
+        raise executor.backups.store.denied.get(last.manifest.document) or OpsError(
             why,
             hint=(
                 "mount its disk; or name the backup that you want instead of latest:"

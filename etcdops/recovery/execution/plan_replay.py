@@ -103,7 +103,8 @@ class PlanReplay:
         if end.is_end and wal.next_entry > end.entry:
             wal.require(Witness(end.time, end.revision))
         elif end.is_end or wal.revision < end.revision < END:
-            raise PlanFailed(Damage(gaps=[self._reader.gap_after(wal.revision)]))
+            gap = self._reader.gap_after(wal.revision)
+            raise PlanFailed(Damage(gaps=[gap]), self._reader.errors)
 
     def confirm(self, wal: WalReplay[Replayer]) -> None:
         """Go on until something proves the present state, and say what that is."""

@@ -65,6 +65,7 @@ def without_wal(backups: Backups, snapshot: Snapshot) -> Snapshot:
 def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
     """The cluster after the last write that the store has."""
     run = backups.run
+    backups.repository.require_store()
     executor = Executor.of_store(backups, target.timeline)
     with explaining_refusals(executor):
         while True:
@@ -168,7 +169,7 @@ def _without_wal(
     is_new = not executor.named and manifest not in backups.everywhere
     # the cluster may drop this history at any time
     if manifest and is_new and not run.dry_run:
-        backups.add_rescue(later.path, manifest)
+        backups.repository.add_rescue(later.path, manifest)
     saved, short_lived = rewind(executor.sites, later, revision)
     when = typed_times.show(manifest.taken) if manifest else later.name
     run.ui.warn(

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import chain
@@ -15,7 +15,7 @@ from etcdops.answers import Answers
 from etcdops.atomic_file import read_chunks
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd_files.verify import AGE, verify_snapshot
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, LocalFile
@@ -29,7 +29,7 @@ from etcdops.recovery.store.manifest import (
     manifest_path,
 )
 from etcdops.recovery.store.store import Store
-from etcdops.recovery.store.workspace import workspace_for
+from etcdops.recovery.store.workspace import roomiest_workspace
 from etcdops.remote.runs.run import Run
 
 
@@ -73,26 +73,28 @@ class Backups:
             case Backup(name):
                 return self._by_name(name)
 
-    def add_rescue(self, path: Path, manifest: Manifest) -> Manifest:
-        """Store a snapshot of data that is about to be replaced. It is never
-        deleted."""
-        manifest = manifest.model_copy(update={"purpose": "rescue"})
-        with self.run.ui.transfer("store") as progress:
-            manifest = self.repository.add(path, manifest, progress)
-        self.run.ui.line(f"{manifest.file} in {self.store.where}")
-        return manifest
-
     def _by_name(self, name: str) -> Snapshot:
         for manifest in self.repository.manifests():
             if name in (manifest.name, manifest.file):
                 return self._from_store(self.store, manifest)
+        for document, denial in self.store.denied.items():
+            if name.startswith(document.removesuffix(".json")):
+                raise denial
         for what in self.store.damaged:
             if name in what:
                 raise OpsError(f"{self.store.where}: {what}", hint="inv snapshot.list")
-        if on_host := self._from_host(name.removesuffix(".db")):
+        backup = name.removesuffix(".db")
+        is_backup = FILE_NAME.fullmatch(f"{backup}.json")
+        if is_backup and (on_host := self._from_host(backup)):
             return on_host
         if Path(name).is_dir():
             raise folder_error(name, Path(name))
+        self.repository.require_store()
+        if is_backup:
+            self.on_hosts.raise_errors(
+                f"{backup} is not in {self.store.where}, and may be on a host that does"
+                " not answer; inv snapshot.list"
+            )
         raise UsageError(
             f"there is no file {name} here and no such backup in {self.store.where}",
             hint="inv snapshot.list",
@@ -100,8 +102,6 @@ class Backups:
 
     def _from_host(self, name: str) -> Snapshot | None:
         """The scheduled backup of this name, if the host of a member has it."""
-        if not FILE_NAME.fullmatch(f"{name}.json"):
-            return None
         for host, manifests in self.on_hosts.items():
             for manifest in manifests:
                 if manifest.name == name:
@@ -109,10 +109,6 @@ class Backups:
                         self.run, host, manifest, self.work
                     )
                     return Snapshot(name, path, info, manifest)
-        self.on_hosts.raise_errors(
-            f"{name} is not in {self.store.where}, and may be on a host that does not"
-            " answer; inv snapshot.list"
-        )
         return None
 
     def _from_file(self, path: Path, raw: bool) -> Snapshot:
@@ -162,7 +158,7 @@ class Backups:
         backup = self.run.config.backup
         path = self.run.config.resolve(backup.dir) / manifest.file
         is_plain = not (manifest.compressed or manifest.encrypted)
-        if backup.s3 or backup.sftp or not is_plain or not path.is_file():
+        if backup.s3 or backup.sftp or not is_plain or not os.access(path, os.R_OK):
             path = self.work / f"{manifest.name}.db"
             if not path.exists():  # a run may need the same backup twice
                 with self.run.ui.transfer("fetch") as progress:
@@ -211,6 +207,10 @@ def folder_error(word: str, folder: Path) -> UsageError:
 
 @contextmanager
 def open_backups(run: Run, id_: str = "") -> Iterator[Backups]:
-    """The backups in the store that config.yaml describes."""
-    with open_repository(run, id_) as repository, workspace_for(run.config) as work:
+    """The backups in the store that config.yaml describes. A task whose source is the
+    store says so by ``Repository.require_store``."""
+    with (
+        closing(Repository(run, id_, is_optional=True)) as repository,
+        roomiest_workspace(run.config) as work,
+    ):
         yield Backups(repository, work)

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
+from typing import TypeVar
 
-from etcdops.errors import Reason, Refused
+from etcdops.errors import OpsError, Reason, Refused
 from etcdops.output import Progress
 from etcdops.recovery.plan.catalog import Catalog, Listing, catalog_of
 from etcdops.recovery.plan.coverage import Damage
+from etcdops.recovery.plan.recovery_target import command_for
 from etcdops.recovery.plan.recovery_window import stored_window
-from etcdops.recovery.repository.listing import UnsentRecords, read_listing
+from etcdops.recovery.repository.listing import (
+    UnsentRecords,
+    is_backup_of,
+    read_listing,
+)
 from etcdops.recovery.repository.seen_here import (
     MOUNT_IT,
     KnownWindow,
@@ -20,34 +26,61 @@ from etcdops.recovery.repository.seen_here import (
 )
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.repository.unreadable_files import for_other_keys, in_cold_storage
+from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store.choose import store_of
+from etcdops.recovery.store.compressed import CompressedStore
+from etcdops.recovery.store.folder import FolderStore
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.archiver_record import LastTry
 from etcdops.remote.runs.run import Run
 
+T = TypeVar("T")
+
+RESCUES = ".etcdops/rescues"  # for the rescue backups that the store does not take
+
 
 class Repository:
     """It lists the store when that is first needed, and again only after it has been
-    written to. ``id_`` is the id of this cluster, if known."""
+    written to. ``id_`` is the id of this cluster, if known.
 
-    def __init__(self, run: Run, id_: str = "", store: Store | None = None) -> None:
+    ``is_optional``: the task may get its data elsewhere. Then a store that cannot be
+    listed costs a warning, and counts as an empty one that takes nothing. ``failure``
+    says why.
+    """
+
+    def __init__(
+        self,
+        run: Run,
+        id_: str = "",
+        store: Store | None = None,
+        *,
+        is_optional: bool = False,
+    ) -> None:
         self.run = run
         self.id_ = id_
         self._store = store
+        self._is_optional = is_optional
         self.forget_listing()
 
     @property
     def store(self) -> Store:
         """It is opened late, because that takes time, and needs optional packages."""
+        if self.failure and not self._store:  # nothing is listed, so nothing is read
+            return self._rescues
         self._store = self._store or store_of(self.run.config)
         return self._store
+
+    @property
+    def _rescues(self) -> Store:
+        return FolderStore(self.run.config.resolve(RESCUES))
 
     def close(self) -> None:
         if self._store:
             self._store.close()
 
     def forget_listing(self) -> None:
+        self.failure: OpsError | None = None
         self._manifests: list[Manifest] | None = None
         self._listing: Listing | None = None
         self._catalogs: dict[Hashable, Catalog] = {}
@@ -55,6 +88,8 @@ class Repository:
     @contextmanager
     def writing(self) -> Iterator[Store]:
         """Every change of the store goes through here."""
+        if self.failure:
+            raise self.failure
         try:
             yield self.store
         finally:
@@ -65,14 +100,62 @@ class Repository:
     def manifests(self) -> list[Manifest]:
         """The backups of any cluster, the newest first. This is quicker than the whole
         ``listing``."""
+        return self._unless_failing(self._read_manifests) or []
+
+    def listing(self) -> Listing:
+        is_new = self._listing is None
+        listing = self._unless_failing(self._read_listing)
+        if not listing:
+            return Listing(self.store.where, why_gone=str(self.failure))
+        if is_new and listing.why_gone and self._is_optional:
+            self._go_on_without("what the store has lost", listing.why_gone, MOUNT_IT)
+        return listing
+
+    def require_store(self) -> None:
+        """For a task whose source is the store: its error, if it cannot be listed."""
+        if self.failure:
+            raise self.failure
+        self._read_listing()
+
+    @property
+    def no_access(self) -> OpsError | None:
+        """Why the listing may lack backups that are whole."""
+        denied = (
+            error
+            for name, error in self.store.denied.items()
+            if is_backup_of(self.run.config.cluster.name, name)
+        )
+        return self.failure or next(denied, None)
+
+    def _read_manifests(self) -> list[Manifest]:
         if self._manifests is None:
             self._manifests = self.store.manifests()
         return self._manifests
 
-    def listing(self) -> Listing:
+    def _read_listing(self) -> Listing:
         if self._listing is None:
-            self._listing = read_listing(self.run.config, self.store, self.manifests())
+            backups = self._read_manifests()
+            self._listing = read_listing(self.run.config, self.store, backups)
         return self._listing
+
+    def _unless_failing(self, read: Callable[[], T]) -> T | None:
+        if self.failure:  # each try may take a minute
+            return None
+        try:
+            return read()
+        except OpsError as error:
+            if not self._is_optional:
+                raise
+            self.failure = error
+            self._go_on_without("the store", str(error), error.hint)
+            return None
+
+    def _go_on_without(self, what: str, why: str, repair: str) -> None:
+        self.run.go_on_despite(
+            f"going on without {what}, which may have later writes: {why}; when it is"
+            f" back, this shows them: {command_for(Latest(self.id_))} --dry-run",
+            Reason(f"the store cannot be used ({why})", repair),
+        )
 
     def catalog(self, *ids: str) -> Catalog:
         """That of the store alone. ``ids``: more timelines of this cluster."""
@@ -123,6 +206,51 @@ class Repository:
     def add(self, snapshot: Path, manifest: Manifest, progress: Progress) -> Manifest:
         with self.writing() as store:
             return store.add(snapshot, manifest, progress)
+
+    def add_rescue(self, snapshot: Path, manifest: Manifest) -> Manifest:
+        """Keep a snapshot of data that is about to be replaced. It is never deleted.
+
+        What the store does not take stays on this machine. If that fails too, the hosts
+        still have the data, because a restore only sets it aside.
+        """
+        ui = self.run.ui
+        rescue = manifest.model_copy(update={"purpose": "rescue"})
+        try:
+            if why := self.listing().why_gone:  # a mount would hide the file
+                raise OpsError(why)
+            with ui.transfer("store") as progress:
+                rescue = self.add(snapshot, rescue, progress)
+        except OpsError as error:
+            return self._keep_here(snapshot, rescue, error)
+        ui.line(f"{rescue.file} in {self.store.where}")
+        return rescue
+
+    def _keep_here(self, snapshot: Path, rescue: Manifest, why: OpsError) -> Manifest:
+        run = self.run
+        config = run.config
+        warning = f"the store has not taken {rescue.name}: {why}"
+        try:
+            folder = CompressedStore(self._rescues, config.backup, config.resolve)
+            with run.ui.transfer("store") as progress:
+                rescue = folder.add(snapshot, rescue, progress)
+        except OpsError as error:
+            run.go_on_despite(
+                f"{warning}; nor has this machine: {error}",
+                Reason(
+                    f"{rescue.name} is not kept, so only the hosts have that data",
+                    "inv snapshot.list --set-aside",
+                ),
+            )
+            return rescue
+        path = Path(folder.where, rescue.file)
+        run.go_on_despite(
+            f"{warning}; it is kept in {folder.where}",
+            Reason(
+                f"{path} has the data from before, and is only on this machine",
+                f"move it and {rescue.document} to the store, or delete both",
+            ),
+        )
+        return rescue
 
     def remember_backup(self, backup: Manifest) -> None:
         record = LastBackup(store=self.store.where, manifest=backup)

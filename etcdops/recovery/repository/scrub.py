@@ -24,7 +24,7 @@ from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store.archive.file_names import STOP, ArchiveFile
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, archive_files
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.store import Store, checked
+from etcdops.recovery.store.store import AccessDenied, Store, checked
 
 File = Manifest | ArchiveFile
 READ_AGAIN = 256 * MIB  # bytes that one scrub reads of files that were whole before
@@ -84,6 +84,7 @@ def check_files(
     whole = {}
     damaged = {}
     no_key = ""
+    denied = []
     for file in files:
         if (file.file if isinstance(file, Manifest) else file.path) in store.archived:
             continue  # it is not damaged, and ``Repository.damage`` names it
@@ -91,6 +92,8 @@ def check_files(
             _read(run.config, store, file, key_since.get(file.cluster_id, -1))
         except HostError:
             raise  # the server failed, which says nothing about the file
+        except AccessDenied as error:
+            denied.append(error)
         except UsageError as error:
             no_key = error.message
         except OpsError as error:
@@ -107,6 +110,8 @@ def check_files(
             n: why for n, why in (last.damaged | damaged).items() if n not in whole
         },
     ).try_to_write(run.config)
+    if denied:
+        raise denied[0]
     return damaged
 
 

@@ -76,6 +76,7 @@ def begin_timeline(
             "fork_entry": last_entry,
         }
         record = record.model_copy(update=fork)
+    repository.forget_listing()  # a store that was away may be back
     try:
         catalog = _add_record(repository, record)
     except OpsError as error:

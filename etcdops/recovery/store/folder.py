@@ -16,6 +16,7 @@ from etcdops.errors import OpsError
 from etcdops.output import Progress
 from etcdops.recovery.store.manifest import FILE_NAME, Manifest
 from etcdops.recovery.store.store import (
+    AccessDenied,
     DeletionRefused,
     NoAccess,
     Store,
@@ -34,6 +35,7 @@ NO_HARD_LINKS = (
     errno.ENOSYS,
     errno.EXDEV,
 )
+NO_PERMISSION = (errno.EACCES, errno.EPERM)
 # A share has lost its server, or the control machine is short of something.
 PASSING = (
     errno.EAGAIN,
@@ -94,7 +96,7 @@ class FolderStore(Store):
 
     def read(self, name: str) -> Iterator[bytes]:
         path = self._folder / name
-        with _errors_as(NoAccess, PASSING):
+        with _errors_as(NoAccess, PASSING), _errors_as(AccessDenied, NO_PERMISSION):
             yield from read_chunks(path)
 
     def put(self, name: str, content: bytes) -> None:
@@ -114,12 +116,12 @@ class FolderStore(Store):
 
     def delete(self, name: str) -> None:
         path = self._folder / name
-        refusals = (errno.EACCES, errno.EPERM)
-        with _errors_as(DeletionRefused, refusals), file_errors(path, "removed"):
+        with _errors_as(DeletionRefused, NO_PERMISSION), file_errors(path, "removed"):
             path.unlink(missing_ok=True)
 
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
-        atomic_file.secret_folder(self._folder)
+        with file_errors(self._folder):
+            atomic_file.secret_folder(self._folder)
         with atomic_file.locked(self._folder, LOCK_TIMEOUT):
             self._delete_unfinished()
             target = self._folder / manifest.file

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Any
 
 from etcdops.errors import HostError, OpsError, UsageError
-from etcdops.recovery.store.store import Archived, NoAccess
+from etcdops.recovery.store.store import AccessDenied, Archived, NoAccess
 
 
 class NoSuchObject(OpsError):
@@ -41,15 +41,15 @@ REFUSALS = (
         "InvalidAccessKeyId|SignatureDoesNotMatch|XAdminUserNotFound|Unauthorized"
         "|(Expired|Invalid)Token|TokenRefreshRequired",
         NoAccess,
-        "the server refuses the credentials: {code}",
+        "the server refuses the credentials: {code}: {text}",
         CREDENTIALS,
     ),
     (
         "AccessDenied|AllAccessDisabled|403|Forbidden",
-        OpsError,
-        "the credentials do not allow this: {code}",
+        AccessDenied,
+        "the credentials do not allow this: {code}: {text}",
         "they need ListBucket on the bucket, GetObject, PutObject, DeleteObject and"
-        " AbortMultipartUpload in it",
+        " AbortMultipartUpload in it, and the use of its KMS key: docs/stores.md#s3",
     ),
     (
         "PermanentRedirect|AuthorizationHeaderMalformed|IllegalLocationConstraintException|301",
@@ -115,15 +115,15 @@ def refusal(where: str, response: Mapping[str, Any]) -> OpsError:
     answer = response.get("Error", {})
     status = response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
     code = str(answer.get("Code") or status)
-    text = one_line(answer.get("Message") or f"status {status}")
-    said = f"{where}: the server says {code}: {text.removesuffix('.')}"
+    text = one_line(answer.get("Message") or f"status {status}").removesuffix(".")
+    said = f"{where}: the server says {code}: {text}"
     is_failing = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in PASSING_STATUS
     if is_failing or re.search(PASSING_CODES, code):
         return HostError(said, hint=LATER)
     for codes, kind, what, hint in REFUSALS:
         if re.fullmatch(codes, code):
-            return kind(f"{where}: {what.format(code=code)}", hint=hint)
-    return OpsError(said, hint="see the server's log")
+            return kind(f"{where}: {what.format(code=code, text=text)}", hint=hint)
+    return AccessDenied(said, hint="see the server's log")
 
 
 def _failure(where: str, error: Exception) -> OpsError:

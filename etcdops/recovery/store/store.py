@@ -30,6 +30,11 @@ class NoAccess(HostError):
     exit_code = 1
 
 
+class AccessDenied(OpsError):
+    """The store refuses one request, for example because of the permissions of a file.
+    That file may be whole, and others may be readable."""
+
+
 class Archived(OpsError):
     """A file is in cold storage, such as Glacier, and has to be ordered first."""
 
@@ -49,6 +54,8 @@ class Store(ABC):
         self.where = where  # for people: a folder, s3://bucket/prefix, sftp://host/path
         # what the last call of ``manifests`` left out, each with the reason
         self.damaged: list[str] = []
+        # the manifests among these that it may not read
+        self.denied: dict[str, AccessDenied] = {}
         # the paths that ``files`` has found in cold storage, each with the command that
         # makes it readable
         self.archived: dict[str, str] = {}
@@ -109,6 +116,7 @@ class Store(ABC):
     def _manifests(self, files: Mapping[str, int]) -> list[Manifest]:
         manifests: list[Manifest] = []
         self.damaged = []
+        self.denied = {}
         documents = []
         for name in sorted(files):
             parts = FILE_NAME.fullmatch(name)
@@ -122,6 +130,9 @@ class Store(ABC):
                 manifests.append(self._manifest(name, content, files))
             except (HostError, UsageError):
                 raise  # the server failed, which says nothing about the file
+            except AccessDenied as error:
+                self.denied[name] = error
+                self.damaged.append(error.message)
             except OpsError as error:
                 self.damaged.append(error.message)
         self.damaged.sort()

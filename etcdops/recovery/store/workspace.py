@@ -16,6 +16,8 @@ from etcdops.errors import OpsError
 WORKSPACE = ".work-"
 LOCK_TIMEOUT = 60.0  # seconds; another run may be copying its backup to this disk
 
+BESIDE_CONFIG = ".etcdops/work"
+
 _in_use: set[Path] = set()  # the workspaces of this process
 
 
@@ -29,9 +31,33 @@ def workspace_for(config: Config) -> AbstractContextManager[Path]:
     folder = config.resolve(config.backup.dir)
     if config.backup.age:
         # a plain snapshot of a run that was killed before backup.age was set
-        _delete_unused(folder)
-        folder = config.resolve(".etcdops/work")
+        with suppress(OSError):
+            _delete_unused(folder)
+        folder = config.resolve(BESIDE_CONFIG)
     return workspace(folder)
+
+
+@contextmanager
+def roomiest_workspace(config: Config) -> Iterator[Path]:
+    """``workspace_for``, or one beside config.yaml if the disk of the backups is away,
+    read-only or fuller. None of that may stop a restore."""
+    beside_config = config.resolve(BESIDE_CONFIG)
+    with ExitStack() as stack:
+        try:
+            work = stack.enter_context(workspace_for(config))
+        except (OpsError, OSError):
+            work = stack.enter_context(workspace(beside_config))
+        with suppress(OpsError, OSError):
+            if _has_more_room(config.resolve("."), work):
+                work = stack.enter_context(workspace(beside_config))
+        yield work
+
+
+def _has_more_room(folder: Path, other: Path) -> bool:
+    is_same_disk = folder.stat().st_dev == other.stat().st_dev
+    return not is_same_disk and (
+        shutil.disk_usage(folder).free > shutil.disk_usage(other).free
+    )
 
 
 @contextmanager

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
 from etcdops.answers import Answers
@@ -20,6 +21,10 @@ from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.remote.ssh import Host
 
 NOTHING = Step([], lambda: None)
+ONLY_RULES = "so far, only firewall rules were added"
+RULES_ARE_DUE = Reason(
+    "the firewalls are not as config.yaml says", "correct the error, then inv deploy"
+)
 
 
 @dataclass(frozen=True)
@@ -136,20 +141,53 @@ def check_and_plan(run: Run, names: Collection[str], member: str = "") -> RuleCh
 
 
 def for_restore(run: Run, facts: Facts) -> RuleChanges:
-    """``check_and_plan`` if a host or its address is new. On the old ones, the cluster
-    has worked, so a firewall that cannot be read does not stop a restore."""
-    if any(fact.has_moved or not fact.has_data for fact in facts.values()):
-        return check_and_plan(run, facts)
+    """A firewall that cannot be read or changed does not stop a restore. A closed port
+    does, if a host or its address is new: on the old ones, the cluster has worked."""
+    is_new = any(fact.has_moved or not fact.has_data for fact in facts.values())
+    if is_new:
+        check(run, facts)
+    rules = NO_CHANGES
+    with _only_warning(run):
+        rules = _due_rules(run, facts)
+
+    def add() -> None:
+        with _only_warning(run):
+            rules.add.do()
+        if is_new and (rules.add.lines or RULES_ARE_DUE in run.left_to_do):
+            require_open(run, facts, "", ONLY_RULES)
+
+    def remove() -> None:
+        # the old rules may stand in for those that could not be added
+        if RULES_ARE_DUE not in run.left_to_do:
+            with _only_warning(run):
+                rules.remove.do()
+
+    return RuleChanges(replace(rules.add, do=add), replace(rules.remove, do=remove))
+
+
+@contextmanager
+def _only_warning(run: Run) -> Iterator[None]:
     try:
-        return plan_rules(run, facts)
+        yield
     except HostsFailed as error:
-        run.ui.warn(f"no firewall rule is changed: {error.reasons[0]}")
-        return NO_CHANGES
+        why = "; ".join(reason_lines(error.reasons))
+        run.go_on_despite(f"the firewall has failed: {why}", RULES_ARE_DUE)
 
 
 def plan_rules(run: Run, names: Collection[str], member: str = "") -> RuleChanges:
     """What makes the firewalls of these hosts as config.yaml says. When rules were
     added, the ports are tested; ``member`` as for ``harmful``."""
+    rules = _due_rules(run, names)
+
+    def add_and_test() -> None:
+        rules.add.do()
+        require_open(run, names, member, ONLY_RULES)
+
+    add = replace(rules.add, do=add_and_test) if rules.add.lines else NOTHING
+    return replace(rules, add=add)
+
+
+def _due_rules(run: Run, names: Collection[str]) -> RuleChanges:
     if not run.config.firewall:
         return NO_CHANGES
     hosts = read_firewalls(run, names)
@@ -159,13 +197,7 @@ def plan_rules(run: Run, names: Collection[str], member: str = "") -> RuleChange
         for name, host in hosts.items()
     }
     adding = _step(run, "Open ports on", {name: due[name].add for name in due})
-
-    def add_and_test() -> None:
-        adding.do()
-        require_open(run, names, member, "so far, only firewall rules were added")
-
-    add = replace(adding, do=add_and_test) if adding.lines else NOTHING
-    return RuleChanges(add, _removal(run, due))
+    return RuleChanges(adding, _removal(run, due))
 
 
 def remove_all_rules(run: Run, name: str) -> Step:

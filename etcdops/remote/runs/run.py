@@ -17,7 +17,14 @@ from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config, Member
-from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable, UsageError
+from etcdops.errors import (
+    HostsFailed,
+    OpsError,
+    Reason,
+    Refused,
+    Unreachable,
+    UsageError,
+)
 from etcdops.formats.etcd import credentials
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.output import Reporter, sign_of_life
@@ -69,6 +76,8 @@ class Run:
     operation: Operation | None = None
     # the passwords that somebody has typed, by their prompts
     typed: dict[str, str] = field(default_factory=dict, repr=False)
+    # for the operator, at the end; also of the runs that are made from this one
+    left_to_do: list[Reason] = field(default_factory=list)
     _typed_before: dict[str, str] = field(default_factory=dict, repr=False)
     _clock: Clock = field(default_factory=Clock)
     _fleet: Fleet | None = None
@@ -297,6 +306,19 @@ class Run:
         if self.listener and effects:
             self.listener.announce(self, {*effects})
 
+    def go_on_despite(self, warning: str, to_do: Reason) -> None:
+        """Something has failed that the task can do without. Warn of it once, and list
+        it at the end."""
+        if to_do not in self.left_to_do:
+            self.ui.warn(warning)
+            self.left_to_do.append(to_do)
+
+    def show_left_to_do(self) -> None:
+        if self.left_to_do:
+            self.ui.step("Left to do")
+        for reason in self.left_to_do:
+            self.ui.line(": ".join(filter(None, (reason.message, reason.hint))))
+
     def explain_interrupt(self, error: BaseException) -> OpsError:
         """Say how far the run had come when Ctrl-C stopped it, and which command
         continues."""
@@ -379,6 +401,7 @@ class Run:
         other = replace(
             self,
             _typed_before=dict(self.typed),
+            left_to_do=[],
             _clock=Clock(),
             _fleet=None,
             _fleets=[],

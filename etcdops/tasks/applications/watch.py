@@ -65,10 +65,8 @@ class Watch:
         applications = self.applications
         if applications is None:
             applications = _in_cluster(run)
-        to_do = []
         for application in applications or ():
-            to_do += show(run, application.wait(run))
-        show_left(run, to_do)
+            run.left_to_do += show(run, application.wait(run))
 
 
 def _ask(run: Run, harmful: set[Effect]) -> None:
@@ -106,10 +104,3 @@ def show(run: Run, outcomes: Iterable[Recovered]) -> list[Reason]:
             run.ui.result(outcome.words)
         to_do += outcome.to_do
     return to_do
-
-
-def show_left(run: Run, to_do: Sequence[Reason]) -> None:
-    if to_do:
-        run.ui.step("Left to do")
-    for reason in to_do:
-        run.ui.line(": ".join(filter(None, (reason.message, reason.hint))))

@@ -21,7 +21,6 @@ from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
 from etcdops.remote.runs.upkeep_record import LastRun
-from etcdops.tasks.applications.watch import show_left
 from etcdops.tasks.backup import schedule
 
 # for a run that only completes one which was interrupted
@@ -55,7 +54,6 @@ def steps(
     was_archived = any(timeline.archive for timeline in stored.followed[:1])
     if was_archived and not run.config.backup.continuous:
         left.insert(0, NO_ARCHIVE)
-    urgent: list[Reason] = []
 
     def back_up() -> None:
         restored = run.without_password()
@@ -69,11 +67,13 @@ def steps(
         try:
             work()
         except OpsError as error:
-            run.ui.warn(str(error))
-            urgent.append(missing)
+            run.go_on_despite(str(error), missing)
+
+    def look_at_applications() -> None:
+        run.left_to_do[:0] = hand_over()  # they are the most urgent
 
     return [
-        Step([], lambda: attempt(lambda: urgent.extend(hand_over()), NOT_HANDED_OVER)),
+        Step([], lambda: attempt(look_at_applications, NOT_HANDED_OVER)),
         Step(
             ["here  store a backup of the new cluster"],
             lambda: attempt(back_up, NO_BACKUP),
@@ -86,7 +86,7 @@ def steps(
                 NO_SCHEDULE,
             ),
         ),
-        Step([], lambda: show_left(run, [*urgent, *left])),
+        Step([], lambda: run.left_to_do.extend(left)),
     ]
 
 

@@ -36,8 +36,9 @@ from etcdops.formats.etcd.runtime import OWN, Runtime
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.output import format_size
-from etcdops.recovery.repository.find import Backups
-from etcdops.recovery.repository.repository import Repository, open_repository
+from etcdops.recovery.execution.executor import Executor
+from etcdops.recovery.repository.find import Backups, open_backups
+from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.recovery.snapshots.create import warn_of_v2_keys
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -89,17 +90,14 @@ def recover(run: Run) -> None:
     firewall = ports.for_restore(run, hosts.facts)
     _show(run, hosts)
     host_changes.warn_of_hand_edits(part, hosts.facts)
-    with (
-        open_repository(part, hosts.recorded_id) as repository,
-        recover_from_wal.open_store_or_spare(repository) as executor,
-    ):
-        backups = executor.backups
+    with open_backups(part, hosts.recorded_id) as backups:
+        executor = Executor.of_store(backups)
         recover_from_wal.show_stored(executor, hosts)
-        recovery = Recovery(run, part, hosts, repository, backups)
+        recovery = Recovery(run, part, hosts, backups)
         if not hosts.survivors:
             recovery.read_wals()
         later = afterwards.steps(
-            repository, hosts.facts, executor.stored, recovery.hand_over
+            backups.repository, hosts.facts, executor.stored, recovery.hand_over
         )
         steps = [firewall.add, *recovery.steps(), *later, firewall.remove]
         # the handover asks the applications
@@ -149,8 +147,7 @@ class Recovery:
     run: Run
     part: Run  # on the hosts that can be reached
     hosts: OldCluster
-    repository: Repository
-    backups: Backups  # in a spare folder while the store is away
+    backups: Backups
     from_wals: Snapshot | None = None  # if there is no survivor
     began: float = 0.0  # when the user had agreed
     _handover: Handover = field(init=False)  # when the data is known
@@ -226,7 +223,7 @@ class Recovery:
             ):
                 restart_survivors(self.part, self.hosts)
             raise
-        swap.commit(self.repository, "recover")
+        swap.commit(self.backups.repository, "recover")
         seconds = time.monotonic() - self.began
         self.run.ui.result(f"recovered in {seconds:.1f} s: {swap.result}")
         hosts_with_old_data.warn_of_given_up(self.run, self.hosts)
@@ -251,7 +248,7 @@ class Recovery:
             if not snapshot:
                 return saved
         assert snapshot.manifest
-        recover_from_wal.try_to_rescue(backups, snapshot.path, snapshot.manifest)
+        backups.repository.add_rescue(snapshot.path, snapshot.manifest)
         return snapshot
 
     def _start_new_cluster(self, new_keys: Sequence[Step]) -> DataSwap:
@@ -567,7 +564,7 @@ def _save_stopped(
                 f"{name}: its WAL lacks its last entries, but its database has them"
             )
         path = work / f"{name}.db"
-        manifest = recover_from_wal.try_to_rescue(backups, path, manifest)
+        manifest = backups.repository.add_rescue(path, manifest)
         snapshots[name] = Snapshot(manifest.name, path, verify_snapshot(path), manifest)
         position = wals[name][0].position
         run.ui.line(

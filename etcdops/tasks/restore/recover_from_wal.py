@@ -5,9 +5,8 @@ The store is one more survivor. But a recovery needs no store, and goes on witho
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
+from collections.abc import Collection
+from contextlib import suppress
 
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd_files.wal import Position
@@ -19,40 +18,12 @@ from etcdops.recovery.plan.omitted_writes import writes_left_out
 from etcdops.recovery.plan.planner import Refusal, describe
 from etcdops.recovery.plan.recovery_target import END, command_for
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.repository.find import Backups, open_backups
-from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.recovery.store.workspace import workspace_for
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster
-
-SPARE = {"dir": ".etcdops/rescues", "s3": None, "sftp": None}
-
-
-@contextmanager
-def open_store_or_spare(repository: Repository) -> Iterator[Executor]:
-    """The store; while that is away, a folder beside config.yaml."""
-    run = repository.run
-    id_ = repository.id_
-    config = run.config
-    with ExitStack() as stack:
-        try:
-            if why := repository.listing().why_gone:
-                raise OpsError(why)
-            work = stack.enter_context(workspace_for(config))
-            executor = Executor.of_store(Backups(repository, work))
-        except OpsError as error:
-            run.ui.warn(
-                f"going on without the store, which may have later writes: {error};"
-                f" when it is back, this shows them: {command_for(Latest(id_))}"
-                " --dry-run"
-            )
-            spare = {"backup": config.backup.model_copy(update=SPARE)}
-            other = run.with_config(config.model_copy(update=spare))
-            executor = Executor.of_store(stack.enter_context(open_backups(other, id_)))
-        yield executor
 
 
 def show_stored(executor: Executor, hosts: OldCluster) -> None:
@@ -79,16 +50,6 @@ def _require_key(executor: Executor, backup: Manifest) -> None:
     config = executor.backups.run.config
     if backup.encrypted:
         AgeKeys(config.backup.age, config.resolve).identities(backup.name)
-
-
-def try_to_rescue(backups: Backups, path: Path, manifest: Manifest) -> Manifest:
-    try:
-        return backups.add_rescue(path, manifest)
-    except OpsError as error:
-        backups.run.ui.warn(
-            f"the store has no copy of this data: {error}; it stays on its host"
-        )
-        return manifest
 
 
 def without_survivor(backups: Backups) -> Snapshot | None:

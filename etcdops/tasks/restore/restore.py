@@ -390,7 +390,7 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
         run.ui.step(f"Take a last snapshot of {what}")
         try:
             manifest = create.snapshot_as_it_is(run, views, path)
-            backups.add_rescue(path, manifest)
+            backups.repository.add_rescue(path, manifest)
         except OpsError as error:
             # If the members' data differs, nobody can tell which is right: that must
             # not stop the restore.

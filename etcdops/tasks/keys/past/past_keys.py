@@ -151,6 +151,8 @@ def read_from(
         return *_keys_at(
             Executor.with_hosts(backups), source, prefix, collect
         ), ELSEWHERE
+    if not source or isinstance(source, Latest):
+        backups.repository.require_store()
     if not source and not backups.repository.manifests():
         raise OpsError(
             f"{backups.store.where}: there is no backup",

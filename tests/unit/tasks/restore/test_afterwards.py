@@ -66,6 +66,7 @@ def test_a_backup_that_fails_is_left_to_do(run, monkeypatch, capsys):
 
     monkeypatch.setattr(new_backup, "backup_without_pruning", fail)
     do_all(afterwards.steps(Repository(run), {"etcd01": host()}, catalog(), list))
+    run.show_left_to_do()
     warning, title, *left = capsys.readouterr().err.splitlines()
     assert (warning, title) == ("warning: the store is read-only", "==> Left to do")
     assert [line.rpartition("inv ")[2].split()[0] for line in left] == [

@@ -74,9 +74,9 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
         commit=lambda repository, task: None,
         result="",
     )
-    backups = SimpleNamespace(work=tmp_path, repository=SimpleNamespace(manifests=list))
-    store = nullcontext(SimpleNamespace(backups=backups, stored=None))
-    monkeypatch.setattr(recover_from_wal, "open_store_or_spare", lambda *_: store)
+    repository = SimpleNamespace(manifests=list, catalog=lambda: None)
+    backups = nullcontext(SimpleNamespace(work=tmp_path, repository=repository))
+    monkeypatch.setattr(recover, "open_backups", lambda *_: backups)
     monkeypatch.setattr(recover.afterwards, "steps", lambda *_: [])
     monkeypatch.setattr(recover, "begin_timeline", lambda *_: None)
     for name in ("show_stored", "without_survivor", "beyond"):
