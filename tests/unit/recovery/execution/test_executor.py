@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -29,12 +30,14 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.find import Backups, open_backups
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.seen_here import FellBehind
+from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile
 from etcdops.recovery.store.archive.wal_archive import add_segment
 from etcdops.recovery.store.folder import FolderStore
 from tests.stores.conftest import age
 from tests.stores.made_up_archive import Archive
 from tests.unit import build, snapshots
+from tests.unit.logs_on_hosts import set_members
 from tests.unit.probes import asked
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import (
@@ -257,3 +260,20 @@ def test_the_history_of_a_snapshot_begins_with_its_compaction() -> None:
     snapshot = SimpleNamespace(info=snapshots.info())
     inside = [revision for revision in range(40) if has_keys_of(snapshot, revision)]
     assert inside == [*range(COMPACTED, 37)]
+
+
+@pytest.mark.parametrize("is_named", [True, False])
+def test_a_running_or_named_timeline_is_ours(backups, monkeypatch, is_named) -> None:
+    store(backups, 1, cluster_id="a")
+    ours = base(5, 2, members=at(THERE))
+    backups.repository._manifests = [*backups.repository.manifests(), ours]
+    backups.on_hosts = Answers({})
+    set_members(monkeypatch, *([] if is_named else RUNNING.values()))
+    executor = Executor.with_hosts(backups, ID if is_named else "")
+    assert executor.stored.own_backups == [ours]
+
+
+def test_a_history_that_was_never_compacted_begins_at_1(backups, monkeypatch) -> None:
+    info = replace(snapshots.info(), compact_revision=None)
+    monkeypatch.setattr(backups, "find", lambda _: Snapshot("a", Path(), info, None))
+    assert Executor.of_store(backups).plan(AtRevision(1, Backup("a"))).end.revision == 1

@@ -151,6 +151,7 @@ def test_the_backup_with_most_of_the_lost_writes_stays(tmp_path: Path) -> None:
     stranger = base(6, 5, cluster_id="ff")
     backups = [MIDDLE, stranger, NEW, OLD]
     assert expire.backups_with_lost_writes(loss, backups) == [MIDDLE]
+    assert expire.backups_with_lost_writes(loss, [OLD]) == [OLD]
     result = retention(tmp_path, health([], [OLD, MIDDLE, NEW]))
     assert result.expired_backups == [OLD]
     assert result.kept[MIDDLE.name] == "it has writes that the cluster has lost"
