@@ -167,6 +167,7 @@ RECORD_METRICS = _program("record-metrics")
 REMOVE_METRICS = _program("remove-metrics")
 REMOVE_SCHEDULE = _for_member("remove-schedule")
 CLEAN_HOST = _program("remove-metrics", "clean-host")
+HOST_REMAINS = _program("data-folder", "wal-folder", "host-remains")
 
 # Installed on the hosts, where systemd runs them. After a change of their text, the
 # hosts have an old copy until it is installed again.

@@ -206,9 +206,8 @@ OTHER_WORDS = {
     ),
     "inv adopt ADDRESS": "takeover, take-over, existing, attach, import-cluster",
     "inv recover": "force-new-cluster, disaster-recovery",
-    "no task deletes a whole cluster; the steps by hand: "
-    "docs/deploy.md#remove-a-cluster; inv stop only stops it": (
-        "destroy, uninstall, purge, teardown, tear-down, wipe, reset, down, undeploy, "
+    "inv destroy removes the whole cluster from its hosts; inv stop only stops it": (
+        "uninstall, purge, teardown, tear-down, wipe, reset, down, undeploy, "
         "delete-cluster, remove-cluster, cluster-delete, shutdown, halt, "
         "poweroff"
     ),

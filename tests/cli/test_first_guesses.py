@@ -25,7 +25,7 @@ GUESSES = {
     "upgrade latest": "inv upgrade alone takes the newest patch release",
     "upgrade --version 3.6": "--to=3.6",
     "deploy --version": "inv config cluster.version",
-    "destroy": "docs/deploy.md#remove-a-cluster",
+    "uninstall": "inv destroy",
     "members add": "inv add-member",
     "check data": "inv check-data",
     "certs --renew": "inv rotate-certs",

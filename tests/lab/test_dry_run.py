@@ -149,6 +149,8 @@ LIFE = [
     Case(f"upgrade {VERSION}"),
     Case("disable-tls --close-https"),
     Case("enable-tls --close-http"),
+    Case("destroy"),
+    Case("restore latest"),
     Case("recover", lose_two_hosts),
     Case(f"adopt {guide.ALL[0]}", hand_to_kubeadm),
     Case("deploy --from-kubeadm"),

@@ -26,6 +26,7 @@ LEFT_OUT = {
         "config gen-ca gen-server-cert init snapshot.prune upkeep.schedule"
         " upkeep.unschedule trust-ca"
     ),
+    "it ends the cluster for good, with the warning that stop has": "destroy",
     "it deletes data that no member uses": "snapshot.drop",
     "they are steps of deploy that restart no member": "configure distribute install",
     "they only set up timers beside etcd, which read from it": (

@@ -72,6 +72,7 @@ OPTIONAL = {
     "openssl",
     "setpriv",
     "systemctl",
+    "userdel",  # it comes with useradd
     "wget",
 }
 # What the expression below takes for a program: what every shell has itself, and names

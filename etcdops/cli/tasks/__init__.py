@@ -44,6 +44,7 @@ GROUPS = {
     "Keys": "keys get put del watch etcdctl",
     "Members": (
         "members add-member remove-member replace-member move-member move-leader"
+        " destroy"
     ),
     "Access": (
         "client.add client.list client.renew client.revoke auth-enable auth-disable"

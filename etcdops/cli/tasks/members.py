@@ -133,3 +133,25 @@ def move_member(run: Run, name: str, address: str = "") -> None:
     from etcdops.tasks.members.move import move_member
 
     move_member(run, run.config.name_of(name), address)
+
+
+@task(
+    "dry_run",
+    "yes",
+    help={
+        "delete_data": (
+            "Also delete the data on the hosts, with old data and scheduled backups."
+        ),
+    },
+)
+def destroy(run: Run, delete_data: bool = False) -> None:
+    """Remove the whole cluster from its hosts, after a last backup.
+
+    Shows the plan and the connected clients, and asks for the name of the cluster.
+    Then it removes etcd, its timers and its firewall rules. The data is renamed on
+    the hosts, not deleted. This folder and the store stay, so inv restore latest
+    brings the cluster back. If a run was killed, run the same command again.
+    """
+    from etcdops.tasks.destroy.destroy import destroy
+
+    destroy(run, delete_data=delete_data)

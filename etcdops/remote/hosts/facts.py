@@ -232,6 +232,12 @@ class HostFacts:
         written its own again since the takeover."""
         if self.runtime.is_adopted or not self.was_adopted:
             return []
+        return self.foreign_files
+
+    @property
+    def foreign_files(self) -> list[str]:
+        """The unit and etcd.conf, if they are there and somebody else has written
+        them."""
         is_ours = {
             paths.UNIT: self.unit_text.startswith("# Written by etcdops"),
             paths.CONF: "ETCDOPS_STARTED_WITH" in self.conf,

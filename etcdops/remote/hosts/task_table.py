@@ -39,9 +39,9 @@ TABLE = {
     ),
     # They change the files, members or release that `inv deploy` has set up.
     (OwnUnit,): (
-        "add-member, client.revoke, configure, disable-tls, distribute, downgrade,"
-        " enable-tls, install, move-member, recover, remove-member, replace-member,"
-        " rotate-ca, rotate-certs, trust-ca, upgrade"
+        "add-member, client.revoke, configure, destroy, disable-tls, distribute,"
+        " downgrade, enable-tls, install, move-member, recover, remove-member,"
+        " replace-member, rotate-ca, rotate-certs, trust-ca, upgrade"
     ),
 }
 ROWS = {task: kinds for kinds, tasks in TABLE.items() for task in tasks.split(", ")}

@@ -190,11 +190,15 @@ def stop(run: Run, members: Sequence[str] = ()) -> None:
         name for name, fact in facts.items() if fact.unit.fragment or fact.is_running
     ]
     refusals.refuse(refusals.next_start.data_in_danger(facts, names))
-    step = Step.on(names, "systemctl stop etcd", lambda: _stop(run, names, facts))
+    step = stopping(run, names, facts)
     if carry_out(run, [step], effects=[OnClients.INTERRUPTION]) is None:
         return
     done = f"{', '.join(names)} stopped, and the others serve" if members else "stopped"
     run.ui.result(f"{done}; inv start starts it again")
+
+
+def stopping(run: Run, names: Sequence[str], facts: Facts) -> Step:
+    return Step.on(names, "systemctl stop etcd", lambda: _stop(run, names, facts))
 
 
 def _stop(run: Run, names: Sequence[str], facts: Facts) -> None:

@@ -88,20 +88,22 @@ def lines(where: str, fact: HostFacts) -> list[str]:
     return [f"{where}  {change}" for change in changes]
 
 
-def clean(run: Run, name: str, fact: HostFacts) -> None:
-    """Remove scheduled backups and the member, as far as they are there.
+def remove_all(run: Run, name: str, fact: HostFacts) -> None:
+    """Remove scheduled backups and the member, as far as they are there."""
+    if not fact.paths.keys().isdisjoint(paths.BACKUP_FILES):
+        run.fleet.on(
+            name,
+            lambda host: host.run(programs.REMOVE_SCHEDULE, *paths.BACKUP_FILES),
+        )
+    if is_installed(fact):
+        remove_member(run, name)
 
-    The member has left the cluster, perhaps because its disk is broken. So an error
-    here stops nothing.
-    """
+
+def clean(run: Run, name: str, fact: HostFacts) -> None:
+    """``remove_all`` for a member that has left the cluster, perhaps because its disk
+    is broken. So an error here stops nothing."""
     try:
-        if not fact.paths.keys().isdisjoint(paths.BACKUP_FILES):
-            run.fleet.on(
-                name,
-                lambda host: host.run(programs.REMOVE_SCHEDULE, *paths.BACKUP_FILES),
-            )
-        if is_installed(fact):
-            remove_member(run, name)
+        remove_all(run, name, fact)
     except HostsFailed as error:
         run.ui.warn(
             f"{cause(error)}; so its etcd may still be installed; when that is mended,"

@@ -96,6 +96,9 @@ class Units:
         lines = [f"here  delete {path}" for path in files]
         return [Step(lines, lambda: self._remove(unit, files))] if files else []
 
+    def removing_all(self) -> list[Step]:
+        return self.removing(self.timer, self.service) + self.removing(self.archiver)
+
     def _install(self, unit: Path, files: Sequence[NewFile]) -> None:
         atomic_file.private_folder(unit.parent)
         with atomic_file.locked(unit.parent):
@@ -165,8 +168,7 @@ def schedule(run: Run) -> None:
 def unschedule(run: Run) -> None:
     """Stop the units and delete their files. An upkeep that is under way comes to its
     end."""
-    units = Units.of(run.config)
-    steps = units.removing(units.timer, units.service) + units.removing(units.archiver)
+    steps = Units.of(run.config).removing_all()
     if carry_out(run, steps, effects=()) is not None:
         run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING)
 

@@ -1,0 +1,1 @@
+"""destroy: removes a whole cluster from its hosts."""

@@ -1,0 +1,205 @@
+"""destroy: removes a whole cluster from its hosts, after a last backup.
+
+The plan follows from what the hosts have, so the same command completes a run that was
+interrupted. config.yaml and pki.dir stay, and nothing is deleted from the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+
+from etcdops import paths
+from etcdops.errors import OpsError, Refused
+from etcdops.remote.cluster.host_changes import on_hosts
+from etcdops.remote.firewall import ports
+from etcdops.remote.hosts import connected_clients, refusals
+from etcdops.remote.hosts.facts import HostFacts, read_facts
+from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step, carry_out, do_all, lines_of
+from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.deploy.start_stop_restart import stopping
+from etcdops.tasks.destroy import host_remains
+from etcdops.tasks.destroy.host_remains import Remains
+from etcdops.tasks.destroy.last_backup import FinalBackup
+from etcdops.tasks.members import clean_host
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.restore_refusals import running_members_not_in_config
+from etcdops.tasks.upkeep.schedule import Units
+
+LOST_HOSTS = (
+    "nothing is removed while a host may still run etcd; if it is lost for good, take"
+    " it out of config.yaml, then the same command again"
+)
+
+
+@dataclass(frozen=True)
+class Destruction:
+    """The plan by which the cluster ``old`` ends."""
+
+    run: Run
+    old: OldCluster
+    remains: Mapping[str, Remains]
+    deletes_data: bool
+    backup: FinalBackup
+
+    @classmethod
+    def plan(cls, run: Run, deletes_data: bool) -> Destruction:
+        facts = run.fleet.try_all(read_facts)
+        facts.raise_errors(LOST_HOSTS)
+        remains = run.fleet.all(partial(host_remains.read, run.config))
+        return cls(run, OldCluster(facts), remains, deletes_data, FinalBackup(run))
+
+    def steps(self) -> list[Step]:
+        run = self.run
+        facts = self.old.facts
+        here = ["here"] if self.old.with_quorum else []
+        steps = [
+            Step.on(here, "store a last backup", self.backup.store),
+            _removing_upkeep(run),
+            stopping(run, self.old.running, facts),
+            Step.on(
+                here,
+                "store a rescue backup, if writes came after the last backup",
+                self.backup.add_later_writes,
+            ),
+        ]
+        for name, fact in facts.items():
+            remove = partial(clean_host.remove_all, run, name, fact)
+            steps.append(Step(clean_host.lines(name, fact), remove))
+            steps.append(ports.remove_all_rules(run, name))
+        steps.append(self._uninstalling())
+        if self.deletes_data:
+            steps.append(self._deleting())
+        return [step for step in steps if step.lines]
+
+    def _uninstalling(self) -> Step:
+        lines = {
+            name: [f"remove {path}" for path in remains.installed]
+            for name, remains in self.remains.items()
+        }
+        uninstall = partial(host_remains.uninstall, self.run.config)
+        return on_hosts(self.run, "Uninstall etcd from", lines, uninstall)
+
+    def _deleting(self) -> Step:
+        lines = {
+            name: list(_deletions(self.old.facts[name], remains))
+            for name, remains in self.remains.items()
+        }
+        delete = partial(host_remains.delete_data, self.run.config)
+        return on_hosts(self.run, "Delete the data on", lines, delete)
+
+    def ask(self, steps: list[Step]) -> None:
+        run = self.run
+        name = run.config.cluster.name
+        for line in lines_of(steps):
+            run.ui.line(line)
+        data = "delete its data there" if self.deletes_data else "set its data aside"
+        run.confirm(
+            f"Remove cluster {name} from {', '.join(run.names)}, and {data}",
+            self.old.facts,
+            answer=name,
+        )
+
+
+def destroy(run: Run, *, delete_data: bool = False) -> None:
+    """``delete_data``: also delete the data on the hosts, which is otherwise set
+    aside."""
+    run.announce_look()
+    destruction = Destruction.plan(run, delete_data)
+    old = destruction.old
+    refusals.refuse_hosts(old.facts, lambda fact: _reasons_against(run, fact))
+    refusals.refuse(running_members_not_in_config(run, old.facts, "status"))
+    steps = destruction.steps()
+    if not steps and not run.dry_run:
+        _show_what_stays(run, destruction.remains)
+        run.ui.result("nothing to do: these hosts have no etcd of etcdops")
+        return
+    if old.running:
+        run.ui.line(connected_clients.describe(run.fleet))
+    if not old.with_quorum and any(fact.has_data for fact in old.facts.values()):
+        run.ui.warn(
+            "the cluster does not serve, so there is no last backup; the hosts may have"
+            " writes that the store lacks"
+        )
+    effects = [OnClients.OUTAGE] if old.running else []
+    if carry_out(run, steps, lambda: destruction.ask(steps), effects=effects) is None:
+        return
+    _show_what_stays(run, _require_nothing_left(run, delete_data))
+    run.ui.result(
+        f"{run.config.cluster.name} is removed from its hosts; to bring it back:"
+        f" {destruction.backup.way_back}; for an empty cluster: inv deploy"
+    )
+
+
+def _reasons_against(run: Run, fact: HostFacts) -> Iterator[Refused]:
+    yield from refusals.host.is_other_member(run.config, fact)
+    if belongs_to_other_tool(fact):
+        yield fact.refused(
+            "has an etcd that etcdops did not set up",
+            "remove it with the tool that has installed it; or take this host out of"
+            " config.yaml",
+            kind="foreign-etcd",
+        )
+    # A recovery that has only saved the data has not changed it.
+    if fact.view.restore.unfinished != paths.RECOVERY:
+        yield from refusals.host.interrupted_restore(fact)
+    clean_host.leftovers(fact)  # refuses data that cannot be set aside
+
+
+def belongs_to_other_tool(fact: HostFacts) -> bool:
+    """Whether somebody else's etcd runs on the host, or has files where we have
+    ours."""
+    listens = any(listener.program == "etcd" for listener in fact.listeners)
+    if fact.runs_foreign_etcd or (listens and not fact.is_running):
+        return True
+    if fact.foreign_files:
+        return True
+    marks = (paths.IDENTITY, paths.UNIT, paths.CONF, paths.TRUST, paths.TIMES)
+    return clean_host.is_installed(fact) and fact.paths.keys().isdisjoint(marks)
+
+
+def _removing_upkeep(run: Run) -> Step:
+    """The timers on this machine would report the cluster as down for ever."""
+    steps = Units.of(run.config).removing_all()
+
+    def remove() -> None:
+        do_all(steps)
+        if last := LastRun.read(run.config):
+            last.model_copy(update={"next_by": None}).try_to_write(run.config)
+
+    return Step(lines_of(steps), remove)
+
+
+def _deletions(fact: HostFacts, remains: Remains) -> Iterator[str]:
+    if fact.data and clean_host.is_installed(fact):
+        yield "delete the data that was set aside now"
+    for path in remains.data:
+        yield f"delete {path}"
+    if remains.backups:
+        yield f"delete the scheduled backups in {remains.backups}"
+    if remains.account:
+        yield f"userdel {remains.account}"
+
+
+def _require_nothing_left(run: Run, delete_data: bool) -> Mapping[str, Remains]:
+    """Look at the hosts again. Returns what stays there on purpose."""
+    again = Destruction.plan(run, delete_data)
+    if left := lines_of(again.steps()):
+        raise OpsError(
+            f"not everything was removed: {'; '.join(left)}",
+            hint="correct what was reported, then the same command again",
+        )
+    return again.remains
+
+
+def _show_what_stays(run: Run, remains_by_host: Mapping[str, Remains]) -> None:
+    for name, remains in remains_by_host.items():
+        if remains.other:
+            run.ui.line(f"{name}: {remains.other} stays, with the files of others")
+        if remains.with_data:
+            run.ui.line(f"{name}: the data stays in {', '.join(remains.with_data)}")
+    if any(remains.with_data for remains in remains_by_host.values()):
+        run.ui.line("it is not encrypted; to delete it: inv destroy --delete-data")

@@ -1,0 +1,73 @@
+# What etcdops has on this host besides the member, which clean-host.sh removes.
+# data-folder.sh and wal-folder.sh come before this.
+#   $1  list | uninstall | delete-data
+#   $2  data_dir of config.yaml   $3  the folder of the scheduled backups
+#   $4  the name of the cluster
+set -eu
+data_dir=$2 backups=$3 cluster=$4
+
+present() { # PATH ...: prints those that exist
+    for path; do
+        if [ -e "$path" ] || [ -L "$path" ]; then printf '%s\n' "$path"; fi
+    done
+}
+has_own_mount() { grep -qs '^# Written by etcdops' "${mount_unit:?}"; }
+
+# The binaries come last, so that no link is left without them.
+installed() {
+    for link in /usr/local/bin/etcd /usr/local/bin/etcdctl /usr/local/bin/etcdutl; do
+        case $(readlink "$link") in /opt/etcd/current/*) echo "$link" ;; esac
+    done
+    [ ! -L /opt/etcd/current ] || echo /opt/etcd/current
+    for digest in /opt/etcd/*/archive.sha256; do
+        [ -L "${digest%/*}" ] || [ ! -f "$digest" ] || echo "${digest%/*}"
+    done
+}
+
+# The data that no member uses.
+old_data() {
+    present "$data_dir"/aside-* "$data_dir"/restore-*
+    same "$data_dir" /var/lib/etcd ||
+        present /var/lib/etcd/aside-* /var/lib/etcd/restore-*
+}
+
+# A store has files of the same names, and may be mounted in that folder.
+scheduled_backups() {
+    [ -d "$backups/timelines" ] || [ -d "$backups/log" ] ||
+        present "$backups/$cluster"-????????T??????Z-r[0-9]*
+}
+
+remove_if_empty() { for folder; do rmdir -- "$folder" 2>/dev/null || :; done; }
+
+# An etcd of a package, or one that was adopted, has brought the account itself.
+has_own_account() {
+    getent passwd etcd | grep -q ':/var/lib/etcd:/usr/sbin/nologin' &&
+        [ ! -d /etc/etcd/adopted ] &&
+        [ ! -e /usr/bin/etcd ]
+}
+
+case $1 in
+list)
+    installed | while read -r path; do report installed "$path"; done
+    ! has_own_mount || report installed "$mount_unit"
+    old_data | while read -r path; do report data "$path"; done
+    [ -z "$(scheduled_backups)" ] || report backups "$backups"
+    [ ! -d /etc/etcd ] || report other /etc/etcd
+    ! has_own_account || report account etcd
+    ;;
+uninstall)
+    expect_no_etcd
+    rm -f /var/lib/etcd/restoring # of a run that has saved the data of this member
+    remove_if_empty /var/lib/etcd/restore-* /etc/systemd/system/etcd.service.d
+    ! has_own_mount || move_data_folder /var/lib/etcd ''
+    installed | while read -r path; do rm -rf -- "$path"; done
+    remove_if_empty /opt/etcd /var/lib/etcd /usr/local/lib/etcdops
+    systemctl reset-failed etcdops-times.service 2>/dev/null || :
+    ;;
+delete-data)
+    old_data | while read -r path; do delete_data "$path"; done
+    scheduled_backups | while read -r path; do rm -f -- "$path"; done
+    remove_if_empty /var/lib/etcd "$backups"
+    ! has_own_account || userdel etcd
+    ;;
+esac
