@@ -124,6 +124,8 @@ class HostError(OpsError):
     """One host could not be reached, or a command on it failed."""
 
     exit_code = 4
+    # seconds for which a host is not tried again if a connection has failed like this
+    retry_after = 1.0
 
 
 class Unreachable(HostError):

@@ -84,7 +84,7 @@ has_ufw() {
 }
 report_ufw() {
     {
-        grep -sh '^DEFAULT_INPUT_POLICY=' /etc/default/ufw
+        grep -sh -e '^DEFAULT_INPUT_POLICY=' -e '^IPV6=' /etc/default/ufw
         grep -sh '^### tuple ###' /etc/ufw/user.rules /etc/ufw/user6.rules
         grep -sh '^-A .*-input ' /etc/ufw/before*.rules /etc/ufw/after*.rules
     } | report_text ufw rules

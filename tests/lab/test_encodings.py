@@ -33,8 +33,8 @@ def test_a_custom_resource_in_cbor_comes_back_with_what_it_owns(
         cluster.create(document("ConfigMap", "settings", "shop", widget))
         hosts.eventually(lambda: len(uids()) == 3)
         before = uids()
-        listed = ours.inv("get", "/registry/example.com/widgets/shop/", "--prefix")
-        assert "stored as CBOR" in listed.ok().stdout
+        stored = ours.inv("get", "/registry/example.com/widgets/shop/", "--prefix").ok()
+        assert r"db = \xd9\xd9\xf7" in stored.stdout
 
         for deleted, flags in (
             ("widget/db", ["--object=widget/db"]),

@@ -112,6 +112,16 @@ def test_each_of_several_recipients_can_read_it(folder: Path, tmp_path: Path) ->
         ).read_bytes()
 
 
+def test_a_post_quantum_key_beside_the_right_one_does_no_harm(
+    store: EncryptedStore, keys: AgeSection, tmp_path: Path
+) -> None:
+    store.add(tmp_path / "source", make(tmp_path / "source"), no_progress)
+    path = Path(keys.identity)
+    path.write_text(f"AGE-SECRET-KEY-PQ-1ABC\n{path.read_text()}")
+    store.fetch(store.manifests()[0], tmp_path / "target", no_progress)
+    assert (tmp_path / "target").read_bytes() == (tmp_path / "source").read_bytes()
+
+
 def test_another_key_cannot_read_it(
     store: EncryptedStore, folder: Path, tmp_path: Path
 ) -> None:

@@ -102,18 +102,13 @@ class AgeKeys:
                 ),
             )
         identities = []
+        post_quantum = 0  # the line of such a key
         for number, line in enumerate(text.splitlines(), 1):
             # other lines may say whose key it is
             if key := re.match(r"[^#]*?(AGE-SECRET-KEY-[\w-]+)", line):
                 if key[1].startswith("AGE-SECRET-KEY-PQ-"):
-                    raise UsageError(
-                        f"{path}: line {number} is a post-quantum key of age, which"
-                        " etcdops cannot use",
-                        hint=(
-                            "make a pair of the other kind: age-keygen -pq=false -o"
-                            " FILE"
-                        ),
-                    )
+                    post_quantum = number
+                    continue
                 try:
                     identities.append(pyrage.x25519.Identity.from_str(key[1]))
                 except pyrage.IdentityError:
@@ -123,6 +118,12 @@ class AgeKeys:
                     ) from None
         if identities:
             return identities
+        if post_quantum:
+            raise UsageError(
+                f"{path}: line {post_quantum} is a post-quantum key of age, which"
+                " etcdops cannot use",
+                hint="make a pair of the other kind: age-keygen -pq=false -o FILE",
+            )
         raise UsageError(
             f"{path}: has no secret key of age (AGE-SECRET-KEY-1...)", hint=IDENTITY
         )

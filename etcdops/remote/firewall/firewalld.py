@@ -20,6 +20,7 @@ from etcdops.remote.firewall.rules import (
     Opening,
     Rule,
     RuleCommands,
+    is_within,
     overlap,
     parse_ports,
     parse_source,
@@ -29,7 +30,7 @@ from etcdops.remote.hosts.script_report import Report
 # Rich rules have no comments, so this priority marks ours. Because it is above 0, they
 # come after the operator's rules that deny.
 OURS = 'rule priority="2379" '
-BLOCKLISTS = {"block", "drop"}  # zones whose sources are meant to be kept out
+OPENINGS = ("services", "ports", "protocols")  # settings of a zone
 TCP_PORT = r'(?<!-)port (?=[^>\n]*protocol="tcp")(?:protocol="tcp" )?port="([^"]+)"'
 
 
@@ -46,6 +47,19 @@ class FirewallZone:
     @property
     def sources(self) -> list[Network]:
         return [network for text in self["sources"] for network in parse_source(text)]
+
+    def bans(self, source: Network) -> bool:
+        """Whether it is a blocklist: it lets nothing in, except by our own rules.
+
+        A new zone is like that, too. If it has all of ``source``, and its target was
+        never set, it is there for our rules.
+        """
+        theirs = [rule for rule in self.rich_rules if not rule.startswith(OURS)]
+        accepts = any("accept" in rule.split() for rule in theirs)
+        if accepts or "ACCEPT" in self["target"] or any(self[one] for one in OPENINGS):
+            return False
+        is_new = "default" in self["target"]
+        return not (is_new and is_within(source, self.sources))
 
 
 Zones = Mapping[str, FirewallZone]
@@ -131,7 +145,7 @@ class Firewalld(Firewall):
 
     def _may_arrive_in(self, name: str, zone: FirewallZone, source: Network) -> bool:
         """A packet belongs to the zone of its source, or else of its interface."""
-        has_source = name not in BLOCKLISTS and overlap([source], zone.sources)
+        has_source = overlap([source], zone.sources) and not zone.bans(source)
         return has_source or name in self.own_zones
 
     def command_to_open(self, port: int) -> str:

@@ -65,6 +65,11 @@ class Firewall(ABC):
     def command_to_open(self, port: int) -> str:
         """What the operator can type to open ``port`` to everybody, for good."""
 
+    @property
+    def has_ipv6(self) -> bool:
+        """Whether it takes rules for IPv6."""
+        return True
+
     def admitted(self, port: int, *, after_boot: bool = False) -> list[Network]:
         """Who may connect to ``port``."""
         return [
@@ -77,6 +82,10 @@ class Firewall(ABC):
 
 def overlap(some: Iterable[Network], others: Sequence[Network]) -> bool:
     return any(one.overlaps(other) for one in some for other in others)
+
+
+def is_within(network: Network, others: Iterable[Network]) -> bool:
+    return any(network[0] in other and network[-1] in other for other in others)
 
 
 def parse_source(text: str) -> Sequence[Network]:
@@ -128,7 +137,12 @@ def due_commands(
     """What makes the firewall of the member ``name`` as config.yaml says."""
     if not (config.firewall and firewall):
         return RuleCommands()
-    commands = firewall.commands(wanted_rules(config, name, resolved))
+    wanted = [
+        rule
+        for rule in wanted_rules(config, name, resolved)
+        if rule.source.version == 4 or firewall.has_ipv6
+    ]
+    commands = firewall.commands(wanted)
     dns_names = (name for member in config.members for name in member.dns_names)
     if all(map(resolved.get, dns_names)):
         return commands

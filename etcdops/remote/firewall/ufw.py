@@ -36,6 +36,10 @@ class Ufw(Firewall):
 
     text: str  # of its files
 
+    @property
+    def has_ipv6(self) -> bool:
+        return not re.search(r"(?mi)^IPV6=\W?no", self.text)
+
     def openings(self, *, after_boot: bool) -> Iterator[Opening]:
         if re.search(r"(?m)^DEFAULT_INPUT_POLICY=\W?ACCEPT", self.text):
             yield Opening()

@@ -20,7 +20,8 @@ def service_environment(unit: str) -> dict[str, str]:
 
     As everywhere, root has the units of the machine, and others have their own.
     """
-    variables = parse_conf(_systemctl("show-environment"))
+    of_manager = parse_conf(_systemctl("show-environment"))
+    variables = {name: _unquoted(value) for name, value in of_manager.items()}
     assignments = _systemctl("show", "--value", "--property=Environment", unit)
     for assignment in shlex.split(assignments):
         name, _, value = assignment.partition("=")
@@ -32,6 +33,14 @@ def service_environment(unit: str) -> dict[str, str]:
             with suppress(OSError):
                 variables |= _read_file(Path(path))
     return variables
+
+
+def _unquoted(value: str) -> str:
+    """systemctl writes a value with special characters as $'...', with C's escapes."""
+    quoted = re.fullmatch(rb"\$'(.*)'", os.fsencode(value))
+    if not quoted:
+        return value
+    return os.fsdecode(quoted[1].decode("unicode_escape").encode("latin-1"))
 
 
 def _read_file(path: Path) -> dict[str, str]:

@@ -43,7 +43,11 @@ from etcdops.remote.ssh.transport import FastSocket, GreetedTransport
 
 KEEPALIVE = 15  # seconds without data until a keep-alive message is sent
 REKEY_AFTER = 32 << 30  # bytes: see Connector._transport
-RETRY_BUSY = 0.4  # seconds until a server with too many logins is tried again
+# `ufw limit` bans a machine at its sixth connection in 30 s, and each further try
+# renews the ban. So we wait for so many seconds between the tries at a busy sshd, and
+# after any other failure that the host may have seen.
+BUSY_PAUSES = (0.4, 1.2, 4.0, 12.0, 24.0)
+PAUSE = 10.0
 # seconds without an acknowledgement until the kernel closes the connection
 DEAD_AFTER = 45
 # the option for that on macOS, in seconds; Python has no name for it
@@ -251,6 +255,7 @@ class Connector:
             self._jump(connection.gateway).open(self._open)
         start = time.monotonic()
         limit = self._ssh.connect_timeout
+        pauses = iter(BUSY_PAUSES)
         while True:
             try:
                 connection.open()
@@ -266,10 +271,12 @@ class Connector:
                 expected = explain(error, where, seconds, limit, greeting)
                 if expected is None:
                     raise
-                is_busy = isinstance(expected, TooManyLogins)
-                if not is_busy or seconds + RETRY_BUSY > limit:
+                pause = next(pauses, limit)
+                if not isinstance(expected, TurnedAway) or seconds + pause > limit:
+                    if _may_have_arrived(error):
+                        expected.retry_after = PAUSE
                     raise expected from None
-            time.sleep(RETRY_BUSY)
+            time.sleep(pause)
 
 
 class JumpHost:
@@ -321,8 +328,15 @@ class HostKeyCheck(paramiko.MissingHostKeyPolicy):
         self._known.check(self._name, HostKey(key.get_name(), key.asbytes()))
 
 
-class TooManyLogins(HostError):
-    """sshd refuses because too many others are logging in."""
+class TurnedAway(HostError):
+    """sshd runs, and takes no login for a while."""
+
+
+def _may_have_arrived(error: BaseException) -> bool:
+    """False if the host was silent, or if there is no way to it."""
+    if isinstance(error, NoValidConnectionsError):
+        error = next(iter(error.errors.values()))
+    return isinstance(error, ConnectionError) or not isinstance(error, OSError)
 
 
 def explain(
@@ -340,9 +354,16 @@ def explain(
     if isinstance(error, HostError):
         return error
     if "MaxStartups" in greeting:
-        return TooManyLogins(
+        return TurnedAway(
             f"{where}: its sshd has too many logins at the same time",
             hint="try again in a minute, or raise MaxStartups in its sshd_config",
+        )
+    if "Not allowed at this time" in greeting:  # OpenSSH from 9.8 on, in both cases
+        return TurnedAway(
+            f"{where}: its sshd has too many logins at the same time, or has banned"
+            " this machine after failed logins",
+            hint="try again in a minute: a ban ends by itself, usually within 10 min;"
+            " see MaxStartups and PerSourcePenalties in its sshd_config",
         )
     if isinstance(error, NoValidConnectionsError):
         error = next(iter(error.errors.values()))

@@ -25,9 +25,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# seconds for which a host that could not be reached is not tried again
-RETRY_AFTER = 1.0
-
 
 class CommandHooks(Protocol):
     """What a changing run does around each command on a host: it holds the lock there,
@@ -102,7 +99,7 @@ class Host:
         self._hooks = access.hooks
         self._lock = threading.Lock()
         self._open: Session | None = None
-        # when and why the last attempt to connect failed
+        # when to try again, and why the last attempt to connect failed
         self._failed: tuple[float, HostError] | None = None
 
     def run(
@@ -193,7 +190,7 @@ class Host:
         """
         with self._lock:
             if self._open is None or not self._open.link.alive:
-                if self._failed and time.monotonic() - self._failed[0] < RETRY_AFTER:
+                if self._failed and time.monotonic() < self._failed[0]:
                     raise copy.copy(self._failed[1])
                 self._open = self._connected()
             return self._open
@@ -247,7 +244,7 @@ class Host:
             with self._call("connect"):
                 link = self._access.connect(self.member)
         except HostError as error:
-            self._failed = time.monotonic(), error
+            self._failed = time.monotonic() + error.retry_after, error
             raise
         try:
             password = partial(self._access.sudo_password, self.name)

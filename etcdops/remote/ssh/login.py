@@ -356,7 +356,11 @@ def load_key(path: Path) -> PKey:
             return _for_paramiko(load(text, password=None))
         except TypeError:  # raised by `cryptography` if a passphrase is missing
             raise LockedKey from None
-        except (ValueError, SSHException, UnsupportedAlgorithm):
+        except UnsupportedAlgorithm:
+            raise InvalidKey(
+                "is of a type that etcdops cannot read; it reads Ed25519, ECDSA and RSA"
+            ) from None
+        except (ValueError, SSHException):
             continue
     raise InvalidKey("is not a valid private key")
 

@@ -179,7 +179,8 @@ def _streams(node: Mapping[str, Any]) -> bool:
 def _may_lead(node: Mapping[str, Any]) -> bool:
     """Whether its tags let patronictl promote it."""
     tags = node.get("tags") or {}
-    return not tags.get("nofailover", str(tags.get("failover_priority")) == "0")
+    zero_or_less = re.fullmatch(r"0|-\d+", str(tags.get("failover_priority")))
+    return not tags.get("nofailover", zero_or_less)
 
 
 def judge(now: Postgres, expected: Collection[str], *, is_renewed: bool) -> Recovered:

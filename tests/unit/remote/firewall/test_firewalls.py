@@ -73,9 +73,32 @@ def test_only_our_rules_of_firewalld_change() -> None:
     )
 
 
-def test_a_blocklist_gets_no_rule() -> None:
-    firewall = firewalld(zone(OURS) + zone(name="drop", sources="192.0.2.12"))
-    assert not firewall.commands([RULE]).add
+@pytest.mark.parametrize(
+    ("settings", "is_blocklist"),
+    [
+        ({"target": "DROP"}, True),
+        ({"target": "%%REJECT%%", "sources": "ipset:banned"}, True),
+        ({"target": "DROP", "sources": "10.0.0.0/8"}, True),
+        ({}, True),
+        ({"sources": "10.0.0.0/24"}, False),
+        ({"target": "DROP", "services": "ssh"}, False),
+        ({"target": "DROP", "ports": "53/udp", "name": "drop"}, False),
+    ],
+)
+def test_a_blocklist_loses_our_rule(
+    settings: dict[str, str], is_blocklist: bool
+) -> None:
+    ours = rich_rule("10.0.0.0/24", 2379)
+    usual = {"name": "theirs", "services": "", "sources": "10.0.0.66"}
+    firewall = firewalld(zone(ours) + zone(ours, **usual | settings))
+    commands = firewall.commands([Rule(ip_network("10.0.0.0/24"), 2379)])
+    assert (commands.add, bool(commands.remove)) == ([], is_blocklist)
+
+
+@pytest.mark.parametrize(("text", "rules"), [("IPV6=yes", 2), ("IPV6=no", 1)])
+def test_ufw_without_ipv6_gets_no_such_rule(text: str, rules: int) -> None:
+    one = keeping(config(members=("etcd01",)), "10.1.0.0/16", "fd00::/64")
+    assert len(due_commands(one, "etcd01", Ufw(text), {}).add) == rules
 
 
 @pytest.mark.parametrize("theirs", [TUPLE, TUPLE.replace("allow", "deny")])

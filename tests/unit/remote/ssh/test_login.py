@@ -88,3 +88,12 @@ def test_what_is_no_key_is_told(tmp_path: Path, text: str, reason: str) -> None:
         load_key(tmp_path / "key")
     with pytest.raises(InvalidKey, match="No such file"):
         load_key(tmp_path / "other")
+
+
+def test_a_key_of_a_newer_type_is_not_called_invalid(tmp_path: Path) -> None:
+    text = ED25519.private_bytes(Encoding.PEM, PrivateFormat.OpenSSH, NoEncryption())
+    begin, *lines, end = text.splitlines()
+    newer = base64.b64decode(b"".join(lines)).replace(b"ssh-ed25519", b"ssh-mldsa44")
+    (tmp_path / "key").write_bytes(b"\n".join([begin, base64.b64encode(newer), end]))
+    with pytest.raises(InvalidKey, match="is of a type that etcdops cannot read"):
+        load_key(tmp_path / "key")

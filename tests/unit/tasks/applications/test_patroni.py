@@ -185,6 +185,14 @@ PROMOTE = "failover demo --candidate=b --force"
             ["", PROMOTE, "resume demo"],
         ),
         (
+            cluster(
+                **PAUSED, a=REPLICA | {"tags": {"failover_priority": -1}}, b=REPLICA
+            ),
+            False,
+            False,
+            [PROMOTE, "resume demo"],
+        ),
+        (
             cluster(config=STANDBY, a=STREAMING, b=REPLICA),
             False,
             False,
@@ -195,7 +203,7 @@ PROMOTE = "failover demo --candidate=b --force"
         *("well", "lock not renewed", "replica away", "two primaries", "paused"),
         *("furthest", "older timeline", "node away", "node stopped"),
         *("replica streams", "primary without lock", "nofailover"),
-        *("nofailover is furthest", "standby cluster"),
+        *("nofailover is furthest", "negative priority", "standby cluster"),
     ],
 )
 def test_what_is_left_to_do(now, is_renewed, works, commands):

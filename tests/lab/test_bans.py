@@ -1,0 +1,86 @@
+"""etcdops undoes no ban of a firewall, earns none, and knows that of a newer sshd."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from etcdops.tasks.lab import network
+from etcdops.tasks.lab.host_kind import ENTERPRISE
+from tests.hosts import Hosts, Project
+
+pytestmark = pytest.mark.slow
+
+NAME = "etcd04"
+ADDRESS = network.address(4)
+ONE = [{"name": NAME, "address": ADDRESS}]
+NETWORK = f"{network.IPV4}.0/24"
+CONNECT = f"timeout 3 bash -c 'exec 3<>/dev/tcp/{ADDRESS}/2379' && echo open"
+LATE_SSHD = "[Service]\nExecStartPre=/bin/sleep 12"
+
+
+@pytest.fixture
+def with_firewall(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
+    """A project for one host with firewalld."""
+    with hosts.more(4, kinds=[ENTERPRISE]):
+        hosts.sh(NAME, "dnf -y install tar; systemctl start firewalld")
+        ssh = {"command_timeout": 120, "connect_timeout": 10}
+        firewall = {"clients": [NETWORK]}
+        yield Project(hosts, tmp_path, members=ONE, ssh=ssh, firewall=firewall)
+
+
+def test_an_address_in_a_blocklist_stays_out(
+    with_firewall: Project, hosts: Hosts
+) -> None:
+    zone = "firewall-cmd --permanent --zone=banned"
+    hosts.sh(
+        NAME,
+        f"firewall-cmd --permanent --new-zone=banned && {zone} --set-target=DROP &&"
+        f" {zone} --add-source={network.address(1)} && firewall-cmd --reload",
+    )
+    with_firewall.inv("deploy").ok()
+    assert hosts.sh("etcd01", CONNECT, check=False) == ""
+    assert hosts.sh("etcd02", CONNECT) == "open"
+
+
+def test_a_reboot_under_ufw_limit(with_firewall: Project, hosts: Hosts) -> None:
+    hosts.sh(
+        NAME,
+        "systemctl disable --now firewalld && sed -i s/^IPV6=.*/IPV6=no/"
+        " /etc/default/ufw && ufw allow 22/tcp && ufw --force enable",
+    )
+    with_firewall.inv("config", "firewall.clients", f"[{NETWORK}, 'fd00::/64']").ok()
+    with_firewall.inv("deploy").ok()
+    assert hosts.sh("etcd02", CONNECT) == "open"
+
+    hosts.put(NAME, "/etc/systemd/system/ssh.service.d/late.conf", LATE_SSHD, 0o644)
+    hosts.sh(NAME, "ufw limit 22/tcp")
+    assert "1 host rebooted" in with_firewall.start("reboot").end(120).ok().stdout
+
+
+def test_the_sshd_of_debian_13(hosts: Hosts, tmp_path: Path) -> None:
+    with hosts.more(4, ["trixie"], ["plain"]):
+        ours = Project(hosts, tmp_path, members=ONE, ssh={"connect_timeout": 30})
+        log = "journalctl --unit=ssh.service --output=cat"
+        hosts.put(NAME, "/etc/ssh/sshd_config.d/busy.conf", "MaxStartups 1", 0o644)
+        hosts.sh(NAME, "systemctl restart ssh.service")
+        with socket.create_connection((ADDRESS, 22), timeout=10) as other:
+            assert other.recv(4) == b"SSH-"
+            waiting = ours.start("ssh", "all", "echo in")
+            hosts.eventually(lambda: "drop connection" in hosts.sh(NAME, log))
+        assert "in" in waiting.end().ok().stdout
+
+        wrong = tmp_path / "wrong"
+        keygen = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(wrong)]
+        subprocess.run(keygen, check=True, timeout=30)
+        banned = "has banned this machine"
+        with ours.changed("ssh", key=str(wrong), connect_timeout=2):
+            hosts.eventually(lambda: banned in ours.inv("ssh", "all", "true").stderr)
+        assert "penalty" in hosts.sh(NAME, log)
+        with ours.changed("ssh", connect_timeout=2):
+            ours.inv("ssh", "all", "true").failed(4, banned, "ends by itself")
+        hosts.eventually(lambda: ours.inv("ssh", "all", "true").code == 0)

@@ -1,0 +1,26 @@
+"""The variables that a service of this machine gets."""
+
+from __future__ import annotations
+
+import pytest
+
+from etcdops.remote.runs import service_environment
+
+OF_MANAGER = r"""
+PATH=/usr/bin
+NO_PROXY=$'*.corp,localhost'
+NAME=$'it\'s J\303\274rgen ü\\\n'
+"""
+
+
+def test_quoted_values_of_the_manager(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        service_environment,
+        "_systemctl",
+        lambda *words: OF_MANAGER if words == ("show-environment",) else "",
+    )
+    assert service_environment.service_environment("a") == {
+        "PATH": "/usr/bin",
+        "NO_PROXY": "*.corp,localhost",
+        "NAME": "it's Jürgen ü\\\n",
+    }
