@@ -359,8 +359,9 @@ def _contradictions(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
     yield from _equal_ports(cluster, ("cluster",), cluster)
     for index, member in enumerate(members):
         yield from _equal_ports(cluster, ("members", index), member)
-    if {"s3", "sftp"} <= _mapping(data, "backup").keys():
-        yield ("backup", "sftp"), "only one store is possible: remove this or backup.s3"
+    for key in ("backup", "copy_of"):
+        if {"s3", "sftp"} <= _mapping(data, key).keys():
+            yield (key, "sftp"), f"only one store is possible: remove this or {key}.s3"
 
 
 def _clashes(members: list[dict[str, Any]]) -> Iterator[tuple[Location, str]]:

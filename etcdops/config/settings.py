@@ -379,6 +379,16 @@ class BackupSection(Section):
     old_wal_percent: int = Field(default=25, ge=0, le=90)
 
 
+class CopyOfSection(Section):
+    """The ``cluster`` of which this one is a copy, and its store, which is only
+    read."""
+
+    cluster: types.Name
+    dir: types.FilledPath = "backups"
+    s3: Annotated[S3Section | None, types.Given] = None
+    sftp: Annotated[SftpSection | None, types.Given] = None
+
+
 class MonitoringSection(Section):
     """The folder on each host where node-exporter reads files.
 
@@ -430,6 +440,7 @@ class Config(Section):
     pki: PkiSection = PkiSection()
     auth: AuthSection = AuthSection()
     backup: BackupSection = BackupSection()
+    copy_of: Annotated[CopyOfSection | None, types.Given] = None
     monitoring: MonitoringSection = MonitoringSection()
     upkeep: UpkeepSection = UpkeepSection()
     notify: NotifySection = NotifySection()

@@ -25,7 +25,8 @@ TRUST_WAL = "Go on if the replayed WAL contradicts what the cluster has recorded
         "revision": "As the cluster was right after this revision",
         "raw": RAW,
         "of_cluster": (
-            "The name of the cluster that the backup is from, if it is not this one"
+            "Make this cluster a copy of the one with this name, whose store is only"
+            " read"
         ),
         "as_it_is": "Restore Patroni's keys, too. Only while no Patroni runs.",
         "timeline": "The id of the timeline to restore [the chosen one]",

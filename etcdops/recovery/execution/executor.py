@@ -80,6 +80,9 @@ class Executor:
     @classmethod
     def with_hosts(cls, backups: Backups, *ids: str) -> Executor:
         """Ask the store, and every host that answers."""
+        if not backups.repository.is_own:
+            backups.repository.require_store()
+            return cls.of_store(backups, *ids)
         run = backups.run
         run.announce_look()
         views = ask_members(run, also=(WALS, TIMES, *rollback.PROBES))

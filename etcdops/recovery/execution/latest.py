@@ -57,6 +57,8 @@ def explaining_refusals(executor: Executor) -> Iterator[None]:
         if why.kind == "no-backup":
             _require_last_backup(executor, None)
             hint = f"{why.hint}; {newer_on_hosts(run)}"
+            if run.config.copy_of and executor.backups.repository.is_own:
+                hint = f"inv restore latest --of-cluster={run.config.copy_of.cluster}"
             raise OpsError(why.message, hint=hint) from None
         if executor.damage.files:
             raise OpsError(why.message, hint=why.hint) from None
@@ -84,12 +86,13 @@ def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
         )
 
 
-def warn_of_doubts(run: Run, name: str, latest: Manifest) -> None:
+def warn_of_doubts(backups: Backups, name: str, latest: Manifest) -> None:
     """Warn if the ``latest`` data may not be the newest, or not this cluster's."""
+    run = backups.run
     age = run.now() - latest.taken
     if age > run.config.backup.schedule.every:
         run.ui.warn(f"{name} is {describe_age(age)}; {newer_on_hosts(run)}")
-    if not latest.addresses & run.config.peer_hosts:
+    if backups.repository.is_own and not latest.addresses & run.config.peer_hosts:
         run.ui.warn(
             f"{name} was made when the members had other addresses than in config.yaml:"
             f" {', '.join(sorted(latest.addresses))}"

@@ -75,7 +75,7 @@ def latest_in_store(backups: Backups, target: Latest) -> Snapshot:
     assert snapshot.manifest  # it is from the store
     for why in backups_passed_over(executor.stored, snapshot.manifest):
         run.ui.warn(why)
-    warn_of_doubts(run, snapshot.name, snapshot.manifest)
+    warn_of_doubts(backups, snapshot.name, snapshot.manifest)
     _show_left_out(executor, snapshot, run.ui.warn)
     return snapshot
 

@@ -49,6 +49,8 @@ class Repository:
     says why.
     """
 
+    is_own = True  # False: of another cluster, whose members are not our hosts
+
     def __init__(
         self,
         run: Run,
@@ -88,6 +90,8 @@ class Repository:
     @contextmanager
     def writing(self) -> Iterator[Store]:
         """Every change of the store goes through here."""
+        if not self.is_own:
+            raise OpsError(f"{self.store.where} is only read: it is another cluster's")
         if self.failure:
             raise self.failure
         try:

@@ -31,7 +31,11 @@ from etcdops.tasks.restore.hosts_with_old_data import OldCluster
 @dataclass(frozen=True)
 class Handover:
     """``restored``: the applications' keys in the snapshot. ``present``: those in the
-    old cluster, None if it does not tell. ``as_it_is``: do nothing for Patroni."""
+    old cluster, None if it does not tell. ``as_it_is``: do nothing for Patroni.
+
+    ``is_copy``: the snapshot is of another cluster. Its applications stay with that
+    one, so nobody waits for them, and no advice is about them.
+    """
 
     run: Run
     old: OldCluster
@@ -39,13 +43,21 @@ class Handover:
     restored: KeysByName
     as_it_is: bool
     present: KeysByName | None = None
+    is_copy: bool = False
 
     @classmethod
     def plan(
-        cls, run: Run, old: OldCluster, snapshot: Snapshot, *, as_it_is: bool = False
+        cls,
+        run: Run,
+        old: OldCluster,
+        snapshot: Snapshot,
+        *,
+        as_it_is: bool = False,
+        is_copy: bool = False,
     ) -> Self:
         restored = own_keys.in_snapshot(snapshot.path)
-        return cls(run, old, snapshot, restored, as_it_is).after_look_at(old)
+        handover = cls(run, old, snapshot, restored, as_it_is, is_copy=is_copy)
+        return handover.after_look_at(old)
 
     def after_look_at(self, old: OldCluster) -> Self:
         """With the keys that the cluster has now, if it tells them."""
@@ -62,6 +74,8 @@ class Handover:
     @cached_property
     def _kubernetes(self) -> Kubernetes | None:
         known = Kubernetes.after_restore_of(self.restored, self.present or {})
+        if known and self.is_copy and known.any_will_do:  # no API server runs here
+            known = None
         # its keys may have any prefix
         return known or (Kubernetes("", ()) if self.old.is_kubeadm else None)
 
@@ -128,13 +142,10 @@ class Handover:
             editor.drop_history()  # or a watch could still see an old leader
             return rewritten(snapshot, editor.save(work / "for-patroni.db"))
 
-    def finish(self, *, waits: bool) -> list[Reason]:
-        """In the restored cluster. Returns what is left to do.
-
-        ``waits``: the applications are expected to come; they are not in a copy.
-        """
+    def finish(self, *, waits: bool = True) -> list[Reason]:
+        """In the restored cluster. Returns what is left to do."""
         with self.when_restored():
-            return self._finish(self.run.without_password(), None if waits else 0)
+            return self._finish(self.run.without_password())
 
     @contextmanager
     def when_restored(self) -> Iterator[None]:
@@ -149,7 +160,7 @@ class Handover:
                 )
             raise
 
-    def _finish(self, run: Run, seconds: float | None) -> list[Reason]:
+    def _finish(self, run: Run) -> list[Reason]:
         for client in self._with_newer_password:
             command = users_and_roles.new_password(client)
             password = application.password_of(run.keystore, client.name)
@@ -158,10 +169,11 @@ class Handover:
             Reason(f"etcd has no user for {name}", f"inv client.add {name}")
             for name in (client.name for client in self._without_user)
         ]
-        if self.postgres:
-            to_do += watch.show(run, patroni.resume(run, self.postgres, seconds))
+        postgres = [one for one in self.postgres if one.runs_here or not self.is_copy]
+        if postgres:
+            to_do += watch.show(run, patroni.resume(run, postgres))
         if self._kubernetes:
-            to_do += watch.show(run, self._kubernetes.wait(run, seconds))
+            to_do += watch.show(run, self._kubernetes.wait(run))
             to_do += self._kubernetes.left_to_do(run, in_pods=self.old.is_kubeadm)
         return to_do
 

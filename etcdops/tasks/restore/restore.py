@@ -26,6 +26,7 @@ from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.repository import find
 from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.repository.other_cluster import backups_of
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.timeline_switch import (
     begin_timeline,
@@ -89,12 +90,15 @@ def restore(
         return
     with find.open_backups(run, old.recorded_id) as backups:
         if finished:
-            _complete(backups, old, source, finished)
+            _complete(backups, old, source, of_cluster, finished)
             return
 
         def replace_data() -> None:
-            snapshot = _snapshot_of(backups, old, source)
-            handover = Handover.plan(run, old, snapshot, as_it_is=as_it_is)
+            snapshot = _snapshot_of(backups, old, source, of_cluster)
+            is_copy = of_cluster not in ("", run.config.cluster.name)
+            handover = Handover.plan(
+                run, old, snapshot, as_it_is=as_it_is, is_copy=is_copy
+            )
             _replace_data(backups, handover, of_cluster)
 
         if isinstance(source, OfMember):
@@ -103,24 +107,29 @@ def restore(
             replace_data()
 
 
-def _snapshot_of(backups: Backups, old: OldCluster, source: Source) -> Snapshot:
-    match source:
-        case LocalFile() | Backup():
-            return without_wal(backups, backups.find(source))
-        case Latest():
-            return _latest_backup(backups, source)
-        case OfMember(name):
-            return without_wal(backups, _data_of_member(backups, old, name))
-        case AtTime() | AtRevision():
-            return snapshot_at(backups, source)
+def _snapshot_of(
+    own: Backups, old: OldCluster, source: Source, of_cluster: str
+) -> Snapshot:
+    if isinstance(source, OfMember):
+        return without_wal(own, _data_of_member(own, old, source.name))
+    with backups_of(of_cluster, own) as backups:
+        match source:
+            case LocalFile() | Backup():
+                return without_wal(backups, backups.find(source))
+            case Latest():
+                return _latest_backup(backups, source)
+            case AtTime() | AtRevision():
+                return snapshot_at(backups, source)
 
 
-def _complete(backups: Backups, old: OldCluster, source: Source, id_: str) -> None:
+def _complete(
+    backups: Backups, old: OldCluster, source: Source, of_cluster: str, id_: str
+) -> None:
     """After restore ``id_`` was finished by this run. Clients may have written to the
     restored cluster for hours: its data is not replaced before the user knows of it."""
     run = backups.run
     try:
-        _check_is_restored(run, id_, _snapshot_of(backups, old, source))
+        _check_is_restored(run, id_, _snapshot_of(backups, old, source, of_cluster))
         run.ui.line(afterwards.NOT_DONE)
     finally:  # last, so that `latest` means what it meant to the first run
         begin_timeline(backups.repository, "restore")
@@ -190,12 +199,8 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
         run.ui.line(f"it will {line}")
     patroni.warn_of_lost_login(run, handover.postgres)
     restoration = Restoration(backups, old, snapshot, handover)
-    is_copy = of_cluster not in ("", run.config.cluster.name)
     later = afterwards.steps(
-        repository,
-        old.facts,
-        stored,
-        lambda: restoration.handover.finish(waits=not is_copy),
+        repository, old.facts, stored, lambda: restoration.handover.finish()
     )
     steps = [firewall.add, *restoration.steps(), *later, firewall.remove]
     # the handover asks the applications

@@ -48,7 +48,7 @@ LIFETIME = "write hours or days, such as 8760h or 365d"
 ONE_HOST = "remove the '%' and what follows it, because that is only valid on one host"
 NOTIFICATION_URL = "write an http or https URL without user and '#'; only {job} is replaced; or say where the URL is: env:VARIABLE or file:PATH"
 KEYS = (
-    "cluster, members, ssh, firewall, release, pki, auth, backup, monitoring, upkeep,"
+    "cluster, members, ssh, firewall, release, pki, auth, backup, copy_of, monitoring, upkeep,"
     " notify"
 )
 PATH = Path("config.yaml")

@@ -37,9 +37,12 @@ class Kept:
     is_present: bool
 
     @property
+    def runs_here(self) -> bool:
+        return self.is_present and bool(self.cluster.nodes)
+
+    @property
     def is_paused_by_us(self) -> bool:
-        cluster = self.cluster
-        return self.is_present and bool(cluster.nodes) and not cluster.is_paused
+        return self.runs_here and not self.cluster.is_paused
 
     @property
     def lines(self) -> Iterator[str]:
@@ -157,14 +160,12 @@ def _set_pause(run: Run, cluster: Postgres, *, pause: bool) -> None:
         run.ui.warn(f"{cluster} stays paused: {why}; {cluster.patronictl('resume')}")
 
 
-def resume(
-    run: Run, kept: Sequence[Kept], seconds: float | None
-) -> Iterator[Recovered]:
+def resume(run: Run, kept: Sequence[Kept]) -> Iterator[Recovered]:
     """Wait for Patroni in the restored cluster, and resume it where we have paused it
     and its primary has the lock."""
     patroni = Patroni({one.cluster.folder: one.cluster for one in kept})
     ours = [one.cluster for one in kept if one.is_paused_by_us]
-    locks = patroni.wait_for_locks(run, None if ours else seconds)
+    locks = patroni.wait_for_locks(run)
     for cluster in ours:
         if locks.may_resume(cluster.folder):
             _set_pause(run, cluster, pause=False)

@@ -166,7 +166,7 @@ def read_from(
     else:
         executor = Executor.of_store(backups)
         latest = latest_backup(executor)
-        warn_of_doubts(backups.run, latest.name, latest)
+        warn_of_doubts(backups, latest.name, latest)
         with executor.attempt():
             snapshot = executor.fetch(latest)
         if executor.damage.files:  # an older backup and the WAL may have the same

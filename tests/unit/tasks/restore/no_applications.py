@@ -11,6 +11,7 @@ class NoApplications:
     old: Any
     snapshot: Any
     as_it_is: bool = False
+    is_copy: bool = False
     lines = postgres = ()
 
     def reasons_against(self):
@@ -25,5 +26,5 @@ class NoApplications:
     def data(self, work):
         return self.snapshot
 
-    def finish(self, waits):
+    def finish(self, waits=True):
         return []

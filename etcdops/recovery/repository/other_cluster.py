@@ -1,0 +1,91 @@
+"""The backups of another cluster, of which this one becomes a copy. They are only
+read, and that cluster's hosts are never asked."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+from etcdops.config.settings import Config
+from etcdops.errors import OpsError, UsageError
+from etcdops.output import Reporter
+from etcdops.recovery.plan.catalog import Catalog, catalog_of
+from etcdops.recovery.repository.find import Backups
+from etcdops.recovery.repository.repository import Repository
+
+RESTORE = re.compile(r"\binv restore (?!.*--of-cluster)")
+OTHER_TASK = re.compile(r"\binv (?!restore )")
+
+
+class OtherRepository(Repository):
+    """Its ``run`` has the name and the store of the other cluster, and our hosts."""
+
+    is_own = False
+
+    def catalog(self, *ids: str) -> Catalog:
+        """The addresses of our hosts say nothing about that cluster."""
+        config = self.run.config.with_members([])
+        return catalog_of(self.listing(), config, self.run.now(), ids)
+
+    def require_store(self) -> None:
+        """Also ``UsageError`` if it has only backups of clusters with other names."""
+        super().require_store()
+        name = self.run.config.cluster.name
+        names = sorted({backup.cluster for backup in self.manifests()})
+        if names and name not in names and not self.no_access:
+            raise UsageError(
+                f"--of-cluster={name}: {self.store.where} has no such cluster",
+                hint=f"it has backups of {', '.join(names)}",
+            )
+
+
+class CopyReporter(Reporter):
+    """Prints through ``ui``, with commands that work in the folder of the copy."""
+
+    def __init__(self, ui: Reporter, cluster: str) -> None:
+        super().__init__()
+        self._ui = ui
+        self._cluster = cluster
+
+    def _say(self, text: str) -> None:
+        self._ui._say(advice_for_copy(text, self._cluster))
+
+
+def advice_for_copy(text: str, cluster: str) -> str:
+    """Hints are written for the folder of ``cluster``. In that of a copy, a restore
+    needs its flag, and every other task would work on the copy."""
+    parts = []
+    for part in text.split("; "):
+        if OTHER_TASK.search(part):
+            parts.append(f"in the folder of {cluster}: {part}")
+        else:
+            parts.append(RESTORE.sub(f"inv restore --of-cluster={cluster} ", part))
+    return "; ".join(parts)
+
+
+def config_of(config: Config, cluster: str) -> Config:
+    """``config`` with the name and the store of the other ``cluster``. Without
+    ``copy_of``, the two share a store."""
+    backup = config.backup
+    if config.copy_of and config.copy_of.cluster == cluster:
+        place = {key: getattr(config.copy_of, key) for key in ("dir", "s3", "sftp")}
+        backup = backup.model_copy(update=place)
+    renamed = config.cluster.model_copy(update={"name": cluster})
+    return config.model_copy(update={"cluster": renamed, "backup": backup})
+
+
+@contextmanager
+def backups_of(cluster: str, own: Backups) -> Iterator[Backups]:
+    """The backups of ``cluster``; the ``own`` ones if that is '' or this cluster."""
+    if cluster in ("", own.run.config.cluster.name):
+        yield own
+        return
+    run = own.run.with_config(config_of(own.run.config, cluster))
+    run.ui = CopyReporter(own.run.ui, cluster)
+    with closing(OtherRepository(run, is_optional=True)) as repository:
+        try:
+            yield Backups(repository, own.work)
+        except OpsError as error:
+            error.hint = advice_for_copy(error.hint, cluster)
+            raise
