@@ -21,6 +21,7 @@ HELPERS = {
     "firewall",
     "leave-kubeadm",
     "member",
+    "member-log",
     "next-start",
     "old-wal",
     "pod-log",
@@ -132,7 +133,8 @@ HIGHEST_REVISION = _program("highest-revision")
 MEMBER_WALS = _for_member("member-wals")
 NEXT_START = _for_member("next-start")  # FACTS has it anyway
 RECORDED_TIMES = _program("recorded-times")
-SLOW_REQUESTS = _for_member("pod-log", "slow-requests")
+SLOW_REQUESTS = _for_member("pod-log", "member-log", "slow-requests")
+REJECTIONS = _for_member("pod-log", "member-log", "rejected")
 DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS
 
 # Copies of the data

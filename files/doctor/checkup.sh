@@ -3,6 +3,9 @@
 read -r hostname </proc/sys/kernel/hostname
 report hostname "$hostname"
 ! command -v kubeadm >/dev/null || report kubeadm yes
+read -r _ load _ </proc/loadavg # of the last five minutes
+report load "$load"
+report processors "$(grep -c '^cpu[0-9]' /proc/stat)"
 report account "$(getent passwd etcd 2>/dev/null)"
 report restarts "$(member_property NRestarts 2>/dev/null)"
 existing "$data"
@@ -13,10 +16,11 @@ report filesystem "$(stat -f -c %T -- "$dir")"
 #
 # A connection that opens is no proof: where the MTU is wrong, only small packets arrive. etcd answers a request that is no
 # TLS, or closes the connection. If it does so for a small one and not for a large one, large packets get lost.
+# The first byte makes etcd log the request as SSLv2, so that rejected.sh can tell it from a client's plain HTTP.
 # shellcheck disable=SC2016 # the inner shell expands them
 exchange='trap "" PIPE
 ask() {
-    exec 3<>"/dev/tcp/$1/$2" && printf "GET /%0$3d HTTP/1.0\r\n\r\n" 0 >&3
+    exec 3<>"/dev/tcp/$1/$2" && printf "\x80GET /%0$3d HTTP/1.0\r\n\r\n" 0 >&3
     read -r -t 1 -n 1 <&3
     [ $? -le 128 ] # more: there was no answer in time
 }

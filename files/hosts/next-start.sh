@@ -152,7 +152,6 @@ report_unusable_files() {
     [ -e /etc/systemd/system/etcd.service ] ||
         found missing /etc/systemd/system/etcd.service
     [ -e /etc/etcd/etcd.conf ] || found missing /etc/etcd/etcd.conf
-    report_foreign_addresses
     id -u etcd >/dev/null || found missing 'the account etcd'
     # cluster.unit may give it more rights than its account has
     rights='SupplementaryGroups|AmbientCapabilities'
@@ -179,6 +178,7 @@ report_unusable_files() {
     is_etcd "/proc/$pid" || pid=''
     report_settings
     report_second_log
+    [ "$member_kind" != own ] || report_foreign_addresses
     [ -n "$pid" ] || exit 0 # etcd-status.sh says why it does not run
     report_files_in_use
     report_room

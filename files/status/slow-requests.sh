@@ -2,21 +2,10 @@
 #   SLOW_SINCE   since when, as @SECONDS; an hour ago without it
 #   SLOW_PREFIX  how the keys begin
 # A line for each address and folder of keys, which has at most three slashes after the prefix: how many there were.
-# Or "slow_unseen" and why.
+# Or "log_unseen" and why.
 find_member
-slow_lines() { grep -a '"level":"warn".*"msg":"request stats"'; } # at the level debug, etcd logs all requests
-slow_setting=$(environment_of "${member_pid:-${main_pid:-$(member_property MainPID 2>/dev/null)}}" 2>/dev/null |
-    grep -Ex 'ETCD_LOG_(LEVEL=(error|panic|fatal)|FORMAT=console|OUTPUTS=/[^,]*)' | head -n 1)
-if [ -n "$slow_setting" ]; then
-    report slow_unseen "etcd runs with $slow_setting"
-elif [ -z "$member_unit" ] && ! { [ "$member_kind" = kubeadm ] && has_pod_log; }; then
-    report slow_unseen "etcdops cannot read the log of its container"
-fi
-if [ -n "$member_unit" ]; then
-    nice -n 19 journalctl --unit="$member_unit" --since="${SLOW_SINCE:--1h}" --output=cat --no-pager 2>/dev/null | slow_lines
-elif [ "$member_kind" = kubeadm ]; then
-    pod_log | slow_lines | pod_lines_since "${SLOW_SINCE:-@$(($(date +%s) - 3600))}"
-fi |
+report_unseen_log
+logged_warnings 'request stats"' "${SLOW_SINCE:-@$(($(date +%s) - 3600))}" |
     sed -n -e 's/.*"remote":"\([^"]*\):[0-9]*",.*"request content":"[^"]*key:\\"\([^"\\]*\).*/\1 \2/p;t' \
         -e 's/.*"remote":"\([^"]*\):[0-9]*",.*/\1 /p' |
     prefix=${SLOW_PREFIX:-} awk '

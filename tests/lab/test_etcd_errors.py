@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import signal
+import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
@@ -15,9 +16,12 @@ import pytest
 
 from etcdops.paths import ROOT
 from etcdops.pki.ca import CA, LeafRequest
-from tests.hosts import VERSION
-from tests.lab.plain_etcd import Member, until
+from etcdops.tasks.clients.application import PROGRAMS
+from tests.hosts import VERSION, install
+from tests.lab.kubernetes_cluster import download
+from tests.lab.plain_etcd import ENV, Member, until
 from tests.lab.releases import unpack
+from tests.ssh.conftest import free_port
 
 pytestmark = pytest.mark.slow
 
@@ -28,6 +32,8 @@ TEXTS = {
     for section in PAGE.split("\n## ")
     if (texts := re.findall(r"(?m)^\| `([^`]+)` \|", section))
 }
+# the program and the first text of each row about applications
+OF_CLIENTS = re.findall(r"(?m)^\| ([a-z][^|`]*) \| `([^`]+)`", PAGE)
 NewMembers = Callable[..., list[Member]]
 
 
@@ -160,7 +166,8 @@ def damaged_member(new_members: NewMembers) -> Iterator[str]:
     yield until("mismatch", member.start().said)
 
 
-def wrong_certificates(new_members: NewMembers) -> Iterator[str]:
+def with_tls(new_members: NewMembers) -> tuple[Member, Path, Path, Path]:
+    """A member that runs, its CA, and a valid and an expired certificate."""
     (member,) = new_members(1)
     now = datetime.now(UTC)
     day = timedelta(days=1)
@@ -175,7 +182,11 @@ def wrong_certificates(new_members: NewMembers) -> Iterator[str]:
     member.flags += (f"--cert-file={valid}", f"--key-file={valid}")
     member.flags += (f"--trusted-ca-file={authority}", "--client-cert-auth")
     member.url = member.url.replace("http:", "https:")
-    member.start()
+    return member.start(), authority, valid, expired
+
+
+def wrong_certificates(new_members: NewMembers) -> Iterator[str]:
+    member, authority, valid, expired = with_tls(new_members)
 
     def put(pair: Path, *flags: str) -> str:
         files = (f"--cert={pair}", f"--key={pair}")
@@ -210,3 +221,46 @@ def test_the_binary_has_the_texts_that_are_not_provoked(programs: Path) -> None:
     texts = re.findall(r"`([^`]+)` †", PAGE)
     assert texts
     assert [text for text in texts if text.encode() not in binary] == []
+
+
+def output_of(*argv: object) -> str:
+    words = [*map(str, argv)]
+    done = subprocess.run(words, capture_output=True, text=True, env=ENV, timeout=120)
+    return done.stdout + done.stderr
+
+
+def missing_texts(program: str, said: str) -> list[str]:
+    texts = [text for name, text in OF_CLIENTS if name == program]
+    assert texts
+    return [text for text in texts if text not in said]
+
+
+def test_curl_and_etcdctl_say_their_texts(new_members: NewMembers) -> None:
+    assert {re.split(r"\W", name)[0] for name, _ in OF_CLIENTS} == {*PROGRAMS}
+    install(["curl"])
+    member, authority, valid, expired = with_tls(new_members)
+    curl = ("curl", "-sS", f"{member.url}/version")
+    trusting = (*curl, "--cacert", authority)
+    until("etcdserver", lambda: output_of(*trusting, "--cert", valid))
+    member.url = member.url.replace("https:", "http:")
+    said = output_of(*curl) + output_of("curl", "-sS", member.url)
+    said += until("alert", lambda: output_of(*trusting))
+    said += until("alert", lambda: output_of(*trusting, "--cert", expired))
+    assert missing_texts("env: curl", said) == [], said
+    said = until("server preface", lambda: member.ctl("get", "/a", seconds=2))
+    assert missing_texts("env: etcdctl, Go", said) == [], said
+
+
+@pytest.mark.third_party
+def test_the_api_server_says_its_texts(new_members: NewMembers) -> None:
+    member, _, valid, _ = with_tls(new_members)
+    said = output_of(
+        download() / "kube-apiserver",
+        *(f"--etcd-servers={member.url}", f"--cert-dir={member.folder}"),
+        *(f"--etcd-certfile={valid}", f"--etcd-keyfile={valid}"),
+        *("--bind-address=127.0.0.1", f"--secure-port={free_port()}"),
+        *("--advertise-address=192.0.2.1", "--service-account-issuer=test"),
+        f"--service-account-key-file={valid}",
+        f"--service-account-signing-key-file={valid}",
+    )
+    assert missing_texts("kubernetes", said) == [], said

@@ -115,8 +115,9 @@ def test_certificates_that_live_two_hours(project: NewProject, hosts: Hosts) -> 
         )
         assert [(row["job"], row["result"]) for row in results] == [
             ("certificates", "done"),
-            ("clients", "done"),
+            ("clients", "failed"),
         ]
+        new.inv("client.renew", "shop").ok()
         assert done(new) == []
         writer.goes_on()
     assert (writer.failures, writer.lost()) == ([], {})

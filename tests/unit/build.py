@@ -24,6 +24,7 @@ from etcdops.remote.hosts.facts import HostFacts, Listener, PathFact, UnitFact
 from etcdops.remote.hosts.next_start import NextStart
 from etcdops.tasks.applications.api_server import API_SERVER
 from etcdops.tasks.doctor.checkup import WRITE_SECONDS, HostCheckup
+from etcdops.tasks.doctor.rejections import REJECTIONS
 from etcdops.tasks.status.slow_requests import SLOW_REQUESTS, SlowRequests
 from tests.unit.probes import asked
 
@@ -189,7 +190,9 @@ def examined(
 ) -> HostCheckup:
     """A host that has answered all that doctor, check and upkeep ask."""
     answers = {WRITE_SECONDS: write_seconds, SLOW_REQUESTS: slow or {}}
-    answered = asked(facts.view, *rollback.PROBES, WALS, API_SERVER, CONNECTED)
+    answered = asked(
+        facts.view, *rollback.PROBES, WALS, API_SERVER, CONNECTED, REJECTIONS
+    )
     answered = replace(answered, probed={**answered.probed, **answers})
     return HostCheckup(**vars(replace(facts, view=answered)), **known)
 

@@ -9,11 +9,11 @@ from etcdops.cli.task import Run, task
 def upkeep(run: Run) -> None:
     """Do what is due: certificates, backups, database space.
 
-    Renews certificates that expire soon, makes or collects backups and tests one
-    now and then, archives the WAL of continuous backups, deletes old backups and old
-    data as config.yaml says, compacts a full database, and defragments. Restarts
-    no member, and asks nothing. Safe at any time. inv upkeep.schedule lets it run
-    by itself.
+    Renews the members' certificates and reminds you of the others, makes or collects
+    backups and tests one now and then, archives the WAL of continuous backups,
+    deletes old backups and old data as config.yaml says, compacts a full database,
+    and defragments. Restarts no member, and asks nothing. Safe at any time.
+    inv upkeep.schedule lets it run by itself.
     """
     from etcdops.tasks.upkeep.upkeep import upkeep
 

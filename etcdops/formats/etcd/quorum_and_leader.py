@@ -114,3 +114,11 @@ def quorum(voters: int) -> int:
 def may_stop_one(voters: int, healthy: int) -> bool:
     """Whether a quorum remains if one of the ``healthy`` voters is stopped."""
     return healthy - 1 >= quorum(voters)
+
+
+def even_number(members: int) -> str:
+    """What is wrong with a cluster of so many members; '' for an odd number."""
+    if members % 2:
+        return ""
+    text = "an even number of members survives no more failures than one member less"
+    return f"{text}, so 2 survive none" if members == 2 else text

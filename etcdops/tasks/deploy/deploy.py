@@ -15,9 +15,9 @@ from dataclasses import dataclass, replace
 
 from etcdops import paths
 from etcdops.config.settings import Config
-from etcdops.errors import Unhealthy
+from etcdops.errors import Unhealthy, reason_lines
 from etcdops.formats.etcd.cluster_health import check_health
-from etcdops.formats.etcd.quorum_and_leader import leader_last
+from etcdops.formats.etcd.quorum_and_leader import even_number, leader_last
 from etcdops.formats.etcd.why_down import changed_unit
 from etcdops.formats.etcd.why_unhealthy import hanging_members
 from etcdops.output import count
@@ -47,6 +47,7 @@ from etcdops.remote.hosts.resources import (
 from etcdops.remote.runs.effects import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import host_lines
+from etcdops.tasks.deploy import unused_settings
 
 
 def deploy(
@@ -70,6 +71,7 @@ def deploy(
     plan = issue_certificates(run, plan)
     record_plan(run, plan)
     if run.dry_run:
+        warn_of_config(run, facts)
         return False
     change_hosts(run, plan)
     start_stopped_members(run, plan)
@@ -81,6 +83,7 @@ def deploy(
     plan.firewall.remove.do()
     check_cluster(run, plan)
     report(run, plan, began, is_checked=True)
+    warn_of_config(run, facts)
     without_hosts.remind(run)
     return is_new
 
@@ -505,6 +508,15 @@ def report(run: Run, plan: DeployPlan, began: float, *, is_checked: bool) -> Non
     stages = {name: tls_stage.of_host(fact) for name, fact in plan.facts.items()}
     if unfinished := tls_stage.unfinished_change(stages, run.config.cluster.tls):
         run.ui.line(f"transport: {unfinished}")
+
+
+def warn_of_config(run: Run, facts: Facts) -> None:
+    """Say what config.yaml asks for in vain."""
+    if even := even_number(len(run.config.members)):
+        run.ui.warn(f"{even}: an odd number is better")
+    unused = unused_settings.find(run, facts)
+    for line in reason_lines(setting.reason for setting in unused):
+        run.ui.warn(line)
 
 
 def change_files(

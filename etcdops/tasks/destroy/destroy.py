@@ -17,6 +17,7 @@ from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import connected_clients, refusals
 from etcdops.remote.hosts.facts import HostFacts, read_facts
 from etcdops.remote.runs.effects import OnClients
+from etcdops.remote.runs.local_units import Units
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, do_all, lines_of
 from etcdops.remote.runs.upkeep_record import LastRun
@@ -27,7 +28,6 @@ from etcdops.tasks.destroy.last_backup import FinalBackup
 from etcdops.tasks.members import clean_host
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster
 from etcdops.tasks.restore.restore_refusals import running_members_not_in_config
-from etcdops.tasks.upkeep.schedule import Units
 
 LOST_HOSTS = (
     "nothing is removed while a host may still run etcd; if it is lost for good, take"

@@ -59,7 +59,9 @@ from etcdops.tasks.applications import own_keys
 from etcdops.tasks.applications.patroni.postgres import Postgres, clusters_in
 from etcdops.tasks.certificates.rotate_ca import CaRotation, find_missing
 from etcdops.tasks.clients import certificate
+from etcdops.tasks.deploy.unused_settings import Unused
 from etcdops.tasks.doctor.etcd_metrics import Metrics, parse_metrics
+from etcdops.tasks.monitoring.prometheus_files import expires_soon
 
 LARGEST = 16 << 20  # bytes of metrics
 
@@ -73,6 +75,8 @@ class HostCheckup(HostFacts):
     has_kubeadm: bool = False
     filesystem: str = ""
     restarts: int = 0
+    load: float = 0.0
+    processors: int = 1
     # on the ports, by the path that each should come from
     served: Mapping[str, Served] = field(default_factory=dict)
     metrics: Metrics | None = None
@@ -130,6 +134,8 @@ def parse(report: Report, facts: HostFacts) -> HostCheckup:
         has_kubeadm="kubeadm" in report,
         filesystem=report.get("filesystem", ""),
         restarts=int(report.get("restarts") or 0),
+        load=float(report.get("load") or 0),
+        processors=int(report.get("processors") or 0) or 1,
         connections=host_ports.parse_connections(report),
         sources={target: source for target, [source] in routes.items() if source},
         firewall=host_ports.parse_firewall(report),
@@ -198,6 +204,7 @@ class Checkup:
     pki_items: Sequence[FileAction] = ()
     # by application
     client_items: Mapping[str, Sequence[FileAction]] = field(default_factory=dict)
+    prometheus_expiry: str = ""  # why its certificate must be renewed
     pki_error: OpsError | None = None  # also why ``desired`` is empty
     former_members: Sequence[str] = ()  # whose certificates still give access
     leaf_rotation_began: datetime | None = None
@@ -212,6 +219,7 @@ class Checkup:
     store_error: OpsError | None = None
     rollback: Rollback | None = None
     diverged_members: Sequence[Reason] = ()  # those that were thrown out
+    unused_settings: Sequence[Unused] = ()
     release_errors: Sequence[OpsError] = ()
     postgres: Sequence[Postgres] | None = None  # None: no member has told
 
@@ -321,6 +329,7 @@ def _with_pki(run: Run, state: Checkup) -> Checkup:
         desired=desired,
         pki_items=items,
         client_items=certificate.plan_all(keystore, state.now),
+        prometheus_expiry=expires_soon(run.config, state.now),
         former_members=sorted(former),
         leaf_rotation_began=keystore.rotating_since(state.now),
         ca_rotation=CaRotation(stage, find_missing(desired)) if stage else None,

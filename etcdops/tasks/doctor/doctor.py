@@ -6,6 +6,8 @@ of the table.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from etcdops import paths
 from etcdops.config.settings import Member
 from etcdops.recovery.lost_writes import rollback
@@ -15,10 +17,12 @@ from etcdops.remote.cluster.handshake import Served
 from etcdops.remote.hosts.connected_clients import CONNECTED
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.applications.api_server import API_SERVER
+from etcdops.tasks.deploy import unused_settings
 from etcdops.tasks.doctor import checkup
 from etcdops.tasks.doctor.check_hosts import HOSTS, _host_row
 from etcdops.tasks.doctor.checkup import Checkup
 from etcdops.tasks.doctor.findings_table import Row, milliseconds, named, report
+from etcdops.tasks.doctor.rejections import REJECTIONS
 from etcdops.tasks.doctor.rules import (
     applications,
     backups,
@@ -26,6 +30,7 @@ from etcdops.tasks.doctor.rules import (
     disk_space,
     latency,
     members,
+    rejected,
     releases,
 )
 from etcdops.tasks.space.defrag import databases
@@ -41,6 +46,7 @@ DOCTOR = HOSTS | named(
     members.lag,
     members.alarms,
     members.config,
+    members.settings,
     releases.version,
     releases.release,
     disk_space.database,
@@ -53,6 +59,7 @@ DOCTOR = HOSTS | named(
     certificates.pki,
     certificates.clients,
     certificates.revoked,
+    rejected.rejected,
     applications.applications,
     applications.watchers,
     backups.backup,
@@ -65,8 +72,9 @@ OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 def doctor(run: Run) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
     cluster = checkup.collect(
-        run, *rollback.PROBES, WALS, SLOW_REQUESTS, API_SERVER, CONNECTED
+        run, *rollback.PROBES, WALS, SLOW_REQUESTS, REJECTIONS, API_SERVER, CONNECTED
     )
+    cluster = replace(cluster, unused_settings=unused_settings.find(run, cluster.hosts))
     cluster = checkup.with_patroni(run, cluster)
     cluster = checkup.with_newest_backup(run, cluster)
     health = cluster.store_health
@@ -97,6 +105,7 @@ def _member_row(member: Member, cluster: Checkup) -> Row:
             "db_in_use": status.db_in_use,
             "quota": databases(cluster.hosts)[member.name].quota,
             "leader_changes": metrics.leader_changes if metrics else None,
+            "memory": metrics.memory if metrics else None,
         }
     if metrics:
         row |= {

@@ -17,7 +17,7 @@ from etcdops.config.settings import Member
 from etcdops.errors import HostsFailed, Refused, UsageError
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
-from etcdops.formats.etcd.quorum_and_leader import without_quorum
+from etcdops.formats.etcd.quorum_and_leader import even_number, without_quorum
 from etcdops.remote.cluster import revoke_member
 from etcdops.remote.firewall import ports
 from etcdops.remote.runs.effects import OnClients
@@ -90,11 +90,8 @@ def _add(join: Join) -> None:
             f"nothing to do: {name} is a voter, and {run.config.path.name} has it"
         )
         return
-    if voters % 2 == 0:
-        run.ui.warn(
-            "an even number of members survives no more failures than one member less:"
-            " an odd number is better"
-        )
+    if even := even_number(voters):
+        run.ui.warn(f"{even}: an odd number is better")
     loss = join.look_at_old_data()
     effects = [OnClients.INTERRUPTION]
     if (

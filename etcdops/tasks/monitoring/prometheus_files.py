@@ -13,7 +13,7 @@ from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
 from etcdops.errors import Refused
 from etcdops.formats.etcd.credentials import PROMETHEUS
-from etcdops.pki import renewal
+from etcdops.pki import renewal, revocation
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.read_certificate import inspect
 from etcdops.remote.hosts.render import templates
@@ -32,7 +32,6 @@ COPIES = (
     (f"{PROMETHEUS}.pem", "client.pem", 0o644),
     (f"{PROMETHEUS}-key.pem", "client-key.pem", 0o600),
 )
-RENEWAL_DATE = re.compile(rb"(?<=expr: vector\(time\(\)\) > )\d+")  # in rules.yml
 TEMPLATES = (
     README,
     "prometheus.yml",
@@ -64,20 +63,6 @@ def write_monitoring(run: Run, folder: str) -> None:
         run.ui.result(f"done: {path / README} says where each file goes")
     else:
         run.ui.result(f"nothing to do: {path} is up to date")
-
-
-def renew_certificate(run: Run) -> None:
-    """Renew the certificate in the usual folder, and the date in the alert that reminds
-    of it. The other files stay as they are: people tune their rules."""
-    path = run.config.resolve(DEFAULT)
-    new, renew_from = _issue(run, path)
-    rules = path / "rules.yml"
-    with atomic_file.locked(path):
-        if rules.exists():
-            seconds = b"%d" % renew_from.timestamp()
-            text = RENEWAL_DATE.sub(seconds, rules.read_bytes())
-            new.append(NewFile(rules, text, 0o644))
-        atomic_file.write(atomic_file.outdated(new))
 
 
 def _issue(run: Run, folder: Path) -> tuple[list[NewFile], datetime]:
@@ -192,11 +177,23 @@ def files(config: Config, renew_from: datetime | None = None) -> dict[str, bytes
 
 
 def expires_soon(config: Config, now: datetime) -> str:
-    """Why the certificate in the usual folder must be renewed; '' if it need not be, or
-    is not used any more."""
+    """Why the certificate of Prometheus must be renewed; '' if it need not be, or is
+    not used any more."""
     keystore = Keystore(config.resolve(config.pki.dir), config.pki)
-    copy = config.resolve(f"{DEFAULT}/{PROMETHEUS}.pem")
-    if not (needs_certificate(config) and copy.exists() and keystore.cas()[0].ca):
+    if not (
+        needs_certificate(config)
+        and _is_used(config, keystore)
+        and keystore.cas()[0].ca
+    ):
         return ""
     items = certificate.plan(keystore, CLIENT, now)
     return f"{items[0].path}: {items[0].why}" if items else ""
+
+
+def _is_used(config: Config, keystore: Keystore) -> bool:
+    """Whether Prometheus has a certificate that was not revoked. Older releases kept it
+    only in the folder for Prometheus."""
+    if (application.folder_of(keystore, PROMETHEUS) / "client.pem").exists():
+        return True
+    copy = keystore.read(config.resolve(f"{DEFAULT}/{PROMETHEUS}.pem"))
+    return copy is not None and not revocation.is_revoked(keystore.folder, copy)

@@ -88,7 +88,7 @@ def look(run: Run) -> Situation:
         listing = in_background(repository.listing)
         views = ask_members(run, also=PROBES)
         facts = run.fleet.try_all(read_facts) if find_split(views) else {}
-        views = _with_older_clusters(views, facts)
+        views = _with_moved_hosts(run, _with_older_clusters(views, facts))
         split = _why_not_one_cluster(run, facts)
         if not split:
             _mark_given_up(views)
@@ -169,6 +169,34 @@ def _with_older_clusters(views: Views, facts: Facts) -> Views:
         if name in views  # it may answer only now
     }
     return Answers({**views, **views.errors, **marked}) if marked else views
+
+
+def _with_moved_hosts(run: Run, views: Views) -> Views:
+    """Mark the members that are down because their hosts have new addresses: `inv
+    start` refuses these."""
+    suspects = [
+        name
+        for name, view in views.items()
+        if not view.healthy and NEXT_START.of(view).foreign_addresses
+    ]
+    if not suspects:
+        return views
+    facts = run.fleet.try_all(read_facts)
+    marked = {}
+    for name in suspects:
+        if name not in facts or not facts[name].has_moved:
+            continue
+        way = f"inv move-member {name} --address=ADDRESS"
+        if facts[name].has_address(run.config.member(name).address):
+            way = refusals.member_list.way_to_new_addresses(run.config, facts)
+        error = f"its host has a new address; {way}"
+        marked[name] = replace(views[name], error=error, service=None)
+    return Answers(
+        {
+            name: views.errors.get(name) or marked.get(name, views[name])
+            for name in views.names
+        }
+    )
 
 
 def _expired_ca(run: Run) -> str:

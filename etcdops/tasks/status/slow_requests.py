@@ -17,7 +17,7 @@ def parse(report: Report) -> SlowRequests | str:
     requests: SlowRequests = Counter()
     for address, number, folder in report.of_kind("slow"):
         requests[address, folder] += int(number)
-    return report.get("slow_unseen") or requests
+    return report.get("log_unseen") or requests
 
 
 SLOW_REQUESTS = Probe(parse, programs.SLOW_REQUESTS)

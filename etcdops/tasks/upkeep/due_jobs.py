@@ -6,14 +6,14 @@ why one that may be due must wait for somebody.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import chain, pairwise
 
 from etcdops.config.settings import Config, KeepSection
-from etcdops.errors import Refused, Unhealthy, join_reasons
+from etcdops.errors import Reason, Refused, Unhealthy, join_reasons
 from etcdops.formats.etcd.quorum_and_leader import (
     cluster_id_of,
     cluster_ids_of,
@@ -41,28 +41,29 @@ from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
 from etcdops.remote.hosts import desired, hand_made, task_table
 from etcdops.remote.hosts.resources import diff
 from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.local_units import Units
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.archiver.follow import archive_once
 from etcdops.tasks.backup.backup import backup as back_up
 from etcdops.tasks.backup.collect import collect
 from etcdops.tasks.backup.prune import prune
 from etcdops.tasks.backup.verify_backup import verify
-from etcdops.tasks.clients import certificate
 from etcdops.tasks.deploy import deploy
 from etcdops.tasks.doctor import checkup
 from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rejections import REJECTIONS
+from etcdops.tasks.doctor.rules import certificates, rejected
 from etcdops.tasks.doctor.rules.rule import first_and_count
-from etcdops.tasks.monitoring.prometheus_files import expires_soon, renew_certificate
 from etcdops.tasks.restore import set_aside
 from etcdops.tasks.space.defrag import databases, defrag
 from etcdops.tasks.space.space import STILL_FULL, space
-from etcdops.tasks.upkeep.schedule import Units, needs_archiver
+from etcdops.tasks.upkeep.schedule import needs_archiver
 
 # until space is made again, if the keys themselves fill the quota
 DAY = timedelta(days=1)
 # Why a job is due that every run does. It is reported only if it fails.
 ROUTINE = "read and check the stored files"
-WEEK = timedelta(days=7)  # until somebody is reminded again
+RENEW_YOURSELF = "for a CA: inv rotate-ca; else docs/upkeep.md#jobs"
 
 
 @dataclass(frozen=True)
@@ -102,7 +103,7 @@ def read_state(run: Run, *, backups_on_hosts: bool = True) -> UpkeepState:
 
     Without ``backups_on_hosts``, only those in the store count.
     """
-    cluster = checkup.collect(run, SCHEDULE, WALS, RECORD)
+    cluster = checkup.collect(run, SCHEDULE, WALS, RECORD, REJECTIONS)
     with open_repository(run) as repository:
         cluster = checkup.with_store(repository, cluster)
     state = UpkeepState(
@@ -191,9 +192,8 @@ def by_hand_due(state: UpkeepState) -> str:
 
 
 def expiring_due(state: UpkeepState) -> str:
-    """What no job can renew: a CA, or a certificate if the key of the CA is elsewhere.
-    Once a week is enough."""
-    if not state.config.cluster.tls or state.was_done("expiring", within=WEEK):
+    """What no job can renew: a CA, or a certificate whose CA's key is elsewhere."""
+    if not state.config.cluster.tls:
         return ""
     # `certificates` has failed, and said why
     if any(item.action == "renew" for item in state.pki_items):
@@ -204,16 +204,31 @@ def expiring_due(state: UpkeepState) -> str:
             info = inspect(pem.encode())
             if state.now >= renew_from(info):
                 expiring.append(f"{name}: {path} ends on {info.not_after:%Y-%m-%d}")
-    return first_and_count(expiring)
+    if expiring:
+        raise Unhealthy(first_and_count(expiring), hint=RENEW_YOURSELF)
+    return ""
 
 
 def clients_due(state: UpkeepState) -> str:
-    items = chain(*state.client_items.values())
-    return first_and_count([f"{item.path}: {item.why}" for item in items])
+    """Only a person can copy a new certificate to its application. To renew it here
+    would end the warning, and the application would still have the old one."""
+    shut_out = [
+        finding.reason
+        for finding in rejected.of_all_members(state)
+        if finding.level == "warning" and rejected.EXPIRED in finding.message
+    ]
+    return _left_to_a_person([*certificates.of_applications(state), *shut_out])
 
 
 def prometheus_due(state: UpkeepState) -> str:
-    return "" if state.pki_error else expires_soon(state.config, state.now)
+    return _left_to_a_person(certificates.of_prometheus(state))
+
+
+def _left_to_a_person(reasons: Iterable[Reason]) -> str:
+    """Such a job is never due. It fails at each run while there are ``reasons``."""
+    if text := join_reasons(reasons):
+        raise Unhealthy(text)
+    return ""
 
 
 def space_due(state: UpkeepState) -> str:
@@ -359,9 +374,8 @@ def _scrub(run: Run, state: UpkeepState) -> None:
 
 def store_due(state: UpkeepState) -> str:
     """Only a person can correct a key, or accept that old files are gone."""
-    if state.store_health and (reasons := [*state.store_health.settings_reasons()]):
-        raise Unhealthy(join_reasons(reasons))
-    return ""
+    health = state.store_health
+    return _left_to_a_person(health.settings_reasons() if health else ())
 
 
 def prune_due(state: UpkeepState) -> str:
@@ -437,30 +451,14 @@ def _delete_old_data(run: Run, state: UpkeepState) -> None:
         set_aside.drop(replace(run, yes=True), name)
 
 
-RENEW_YOURSELF = (
-    "a CA, or what it must sign elsewhere, ends soon: inv doctor names it;"
-    " docs/upkeep.md#jobs"
-)
-COPY_CLIENTS = "copy the new files to the applications' hosts"
-COPY_PROMETHEUS = (
-    "copy all files of monitoring/ to the host of Prometheus, and reload it"
-)
-
 JOBS = (
     Job("timeline", timeline_due, _send_records),
     Job("collect", collect_due, lambda run, state: collect(run, to_collect(state))),
     Job("certificates", certificates_due, _renew_certificates),
     Job("by-hand", by_hand_due, lambda run, state: None),
-    Job("expiring", expiring_due, lambda run, state: None, RENEW_YOURSELF),
-    Job(
-        "clients", clients_due, lambda run, state: certificate.renew(run), COPY_CLIENTS
-    ),
-    Job(
-        "prometheus",
-        prometheus_due,
-        lambda run, state: renew_certificate(run),
-        COPY_PROMETHEUS,
-    ),
+    Job("expiring", expiring_due, lambda run, state: None),
+    Job("clients", clients_due, lambda run, state: None),
+    Job("prometheus", prometheus_due, lambda run, state: None),
     Job("space", space_due, lambda run, state: space(run)),
     Job("defrag", defrag_due, lambda run, state: defrag(run, "", force=False)),
     Job("backup", backup_due, lambda run, state: back_up(run)),

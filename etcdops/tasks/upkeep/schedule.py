@@ -3,7 +3,6 @@ or for the user who calls it; and a service that archives the WAL."""
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import re
@@ -11,11 +10,10 @@ import shlex
 import subprocess
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from etcdops import atomic_file, paths
+from etcdops import paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
 from etcdops.errors import Locked, OpsError
@@ -24,101 +22,15 @@ from etcdops.recovery.repository.store_health import patience
 from etcdops.remote.hosts.backup_units import calendar, due_offset
 from etcdops.remote.hosts.render import render
 from etcdops.remote.runs.archiver_record import LastTry
+from etcdops.remote.runs.local_units import Units
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.service_environment import service_environment
-from etcdops.remote.runs.steps import Step, carry_out
+from etcdops.remote.runs.steps import carry_out
 
 NOTHING = "nothing to do"
 SYSTEMD = Path("/run/systemd/system")  # exists where it runs
 FIRST_TRY = 120  # seconds to wait for the service, which may make a backup first
 WITHOUT_TERMINAL = "docs/upkeep.md#without-a-terminal"
-
-
-@dataclass(frozen=True)
-class Units:
-    """The unit files of a cluster, and the ``options`` with which systemctl finds
-    them."""
-
-    service: Path
-    timer: Path
-    archiver: Path
-    options: Sequence[str]
-
-    @classmethod
-    def of(cls, config: Config) -> Units:
-        """Root's are for the whole machine.
-
-        Another config.yaml for a cluster of the same name has units of its own.
-        """
-        is_root = os.geteuid() == 0
-        home = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
-        folder = Path(paths.UNITS) if is_root else home / "systemd/user"
-        digest = hashlib.sha256(os.fsencode(config.path)).hexdigest()[:8]
-        name = f"{config.cluster.name}-{digest}"
-        return cls(
-            folder / f"etcdops-upkeep-{name}.service",
-            folder / f"etcdops-upkeep-{name}.timer",
-            folder / f"etcdops-log-{name}.service",
-            () if is_root else ("--user",),
-        )
-
-    def systemctl(self, *words: str, check: bool = True) -> str:
-        """What systemctl prints. ``OpsError`` if it fails."""
-        argv = ["systemctl", *self.options, *words]
-        done = subprocess.run(argv, capture_output=True, text=True, check=False)
-        if check and done.returncode != 0:
-            hint = (
-                "log in as this user by ssh or at the console, not by su; or run it as"
-                " root"
-                if self.options
-                else ""
-            )
-            raise OpsError(f"{shlex.join(argv)}: {done.stderr.strip()}", hint=hint)
-        return done.stdout.strip()
-
-    def starting(
-        self, unit: Path, wanted: Sequence[NewFile], *, works: bool = True
-    ) -> list[Step]:
-        """The step that writes these files and starts ``unit`` anew, unless it is
-        active with them and ``works``."""
-        files = atomic_file.outdated(wanted)
-        lines = [f"here  {file.path}" for file in files]
-        state = self.systemctl("show", "--property=ActiveState", unit.name)
-        if state != "ActiveState=active":
-            lines.append(f"here  start {unit.name}")
-        elif not works:
-            lines.append(f"here  restart {unit.name}, which is not seen to store")
-        return [Step(lines, lambda: self._install(unit, files))] if lines else []
-
-    def removing(self, unit: Path, *others: Path) -> list[Step]:
-        """The step that stops ``unit``, and deletes its file and the ``others``."""
-        files = [path for path in (unit, *others) if path.exists()]
-        lines = [f"here  delete {path}" for path in files]
-        return [Step(lines, lambda: self._remove(unit, files))] if files else []
-
-    def removing_all(self) -> list[Step]:
-        return self.removing(self.timer, self.service) + self.removing(self.archiver)
-
-    def _install(self, unit: Path, files: Sequence[NewFile]) -> None:
-        atomic_file.private_folder(unit.parent)
-        with atomic_file.locked(unit.parent):
-            atomic_file.write(files)
-        self.systemctl("daemon-reload")
-        self.systemctl("enable", unit.name)
-        self.systemctl("restart", unit.name)
-
-    def _remove(self, unit: Path, files: Sequence[Path]) -> None:
-        self.systemctl("disable", "--now", unit.name)
-        # systemd notes when a timer elapsed last
-        self.systemctl("clean", "--what=state", unit.name, check=False)
-        for path in files:
-            atomic_file.remove(path)
-        self.systemctl("daemon-reload")
-        self.systemctl("reset-failed", unit.with_suffix(".service").name, check=False)
-
-    def journal(self, unit: Path) -> str:
-        """The command that shows what ``unit`` has printed."""
-        return shlex.join(["journalctl", *self.options, "-u", unit.name])
 
 
 def schedule(run: Run) -> None:

@@ -225,7 +225,7 @@ def _obstacles(name: str, start: NextStart) -> Iterator[tuple[str, str]]:
             " writes may stop it, too",
             "free some space there; inv snapshot.list --set-aside shows old data",
         )
-    if start.kind == "own":
+    if start.kind == "own" and start.running.values:
         yield from _wrong_settings(name, start)
         yield from _foreign_addresses(start)
 
@@ -246,8 +246,6 @@ def _foreign_addresses(start: NextStart) -> Iterator[tuple[str, str]]:
 
 def _wrong_settings(name: str, start: NextStart) -> Iterator[tuple[str, str]]:
     """Settings that were changed on the host since it has started."""
-    if not start.running.values:
-        return
     way = f"{DEPLOY} writes etcd.conf again"
     for setting in start.twice:
         yield (

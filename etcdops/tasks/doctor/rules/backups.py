@@ -15,6 +15,7 @@ from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.store.age_keys import key_misfit
 from etcdops.remote.hosts import backup_units
 from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules.certificates import of_applications, of_prometheus
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 from etcdops.tasks.status.status import backup_line
 
@@ -119,6 +120,7 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
 def upkeep(cluster: Checkup) -> FindingsAndSummary:
     if last := cluster.last_upkeep:
         shown = [made.reason for made in cluster.by_hand]
+        shown += [*of_applications(cluster), *of_prometheus(cluster)]
         if health := cluster.store_health:
             shown += health.reasons(cluster.config.backup.continuous)
         yield from findings(last.reasons(cluster.now, shown), "inv upkeep", "warning")

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING
 
 from etcdops import paths
-from etcdops.errors import NoForwarding
+from etcdops.errors import NoForwarding, Reason
 from etcdops.pki.folder import CLIENT_CA, PEER_CA
 from etcdops.pki.read_certificate import PemError, general_name, inspect, san_texts
 from etcdops.pki.renewal import renew_from
@@ -223,17 +223,29 @@ def revoked(cluster: Checkup) -> FindingsAndSummary:
 def clients(cluster: Checkup) -> FindingsAndSummary:
     """Certificates of applications that end soon, or that the members will not
     accept."""
-    for name, items in cluster.client_items.items():
-        for item in items:
-            yield Finding(
-                "warning",
-                f"{cluster.config.pki.dir}/{item.path}: {item.why}",
-                hint=f"inv client.renew {name}, then copy its files to its host",
-            )
+    reasons = [*of_applications(cluster), *of_prometheus(cluster)]
+    yield from findings(reasons, level="warning")
     if cluster.client_items:
         yield f"applications with a good certificate: {len(cluster.client_items)}"
     if not cluster.pki_error:
         yield "no application has a certificate from here"
+
+
+def of_applications(cluster: Checkup) -> Iterator[Reason]:
+    for name, items in cluster.client_items.items():
+        for item in items:
+            yield Reason(
+                f"{cluster.config.pki.dir}/{item.path}: {item.why}",
+                f"inv client.renew {name}, then copy its files to its host",
+            )
+
+
+def of_prometheus(cluster: Checkup) -> Iterator[Reason]:
+    if cluster.prometheus_expiry:
+        yield Reason(
+            f"{cluster.config.pki.dir}/{cluster.prometheus_expiry}",
+            "inv monitoring, then copy all its files to Prometheus, and reload it",
+        )
 
 
 def days_left(pem: str, now: datetime) -> int | None:

@@ -83,4 +83,8 @@ def database(cluster: Checkup) -> FindingsAndSummary:
     if by_member:
         largest = format_size(max(sizes.size for sizes in by_member.values()))
         share = 100 * max(sizes.share for sizes in by_member.values())
-        yield f"{largest} or less, {share:.0f} % of the quota"
+        memory = max((one.memory for one in cluster.metrics.values()), default=0)
+        in_memory = (
+            f"; etcd takes up to {format_size(memory)} of memory" if memory else ""
+        )
+        yield f"{largest} or less, {share:.0f} % of the quota{in_memory}"

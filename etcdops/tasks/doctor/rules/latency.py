@@ -8,7 +8,8 @@ from statistics import median_high
 
 from etcdops import paths
 from etcdops.formats.etcd.releases import minor
-from etcdops.tasks.doctor.checkup import WRITE_SECONDS, Checkup
+from etcdops.output import count
+from etcdops.tasks.doctor.checkup import WRITE_SECONDS, Checkup, HostCheckup
 from etcdops.tasks.doctor.etcd_metrics import ENOUGH
 from etcdops.tasks.doctor.rules import network
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, NotKnownYet
@@ -23,6 +24,7 @@ LIMITS = {
 }
 MAX_OPEN_FILES = 0.8  # of those that the process may open
 MAX_WRITE_SECONDS = 0.010  # etcd's recommendation for 99 of 100 writes
+MAX_LOAD = 4  # for each processor; a process that waits for its disk counts, too
 MANY_SLOW = 100  # requests of more than 300 ms in an hour
 
 
@@ -103,6 +105,17 @@ def peers(cluster: Checkup) -> FindingsAndSummary:
         yield _slowest(cluster, "round trip to its peers")
 
 
+def about_processors(host: HostCheckup) -> str:
+    """The advice for a host on which everything is slow; '' for other hosts."""
+    if host.load < MAX_LOAD * host.processors:
+        return ""
+    return (
+        f"its host has a load of {host.load:.0f} on"
+        f" {count(host.processors, 'processor')}: stop other programs there, or give it"
+        " more processors"
+    )
+
+
 def _slow(cluster: Checkup, what: str, hint: str) -> Iterator[Finding]:
     good, bad = LIMITS[what]
     for name, metrics in cluster.metrics.items():
@@ -113,7 +126,8 @@ def _slow(cluster: Checkup, what: str, hint: str) -> Iterator[Finding]:
                 f"p99 of {what} is {1000 * p99:.0f} ms since its start,"
                 f" {1000 * good:.0f} ms or less is good",
                 name,
-                hint,
+                f"{about_processors(cluster.hosts[name]) or hint}; afterwards, inv"
+                f" restart {name} resets this figure",
             )
 
 

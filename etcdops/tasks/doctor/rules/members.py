@@ -11,6 +11,7 @@ from etcdops.remote.cluster import health_gate
 from etcdops.remote.hosts import desired, hand_edits, hand_made, refusals, tls_stage
 from etcdops.remote.hosts.resources import Enabled, diff
 from etcdops.tasks.doctor.checkup import Checkup
+from etcdops.tasks.doctor.rules import latency
 from etcdops.tasks.doctor.rules.rule import (
     Finding,
     FindingsAndSummary,
@@ -87,6 +88,8 @@ def membership(cluster: Checkup) -> FindingsAndSummary:
     )
     yield from findings(cluster_health.unfinished_members(config.names, views))
     if lists := [view.members for view in views.values() if view.members]:
+        if even := quorum_and_leader.even_number(len(lists[0])):
+            yield Finding("note", even, hint="inv add-member")
         yield (
             f"{count(len(lists[0]), 'voter')}, according to"
             f" {count(len(lists), 'member')}"
@@ -124,7 +127,8 @@ def leader(cluster: Checkup) -> FindingsAndSummary:
                 "warning",
                 f"has seen {leaders} leaders in {metrics.uptime / 60:.0f} min",
                 name,
-                "a slow disk or network; see the rules disk and peers, or raise"
+                latency.about_processors(cluster.hosts[name])
+                or "a slow disk or network; see the rules disk and peers, or raise"
                 " election-timeout in config.yaml",
             )
     for name, status in cluster.statuses.items():
@@ -196,3 +200,12 @@ def config(cluster: Checkup) -> FindingsAndSummary:
         yield from findings(hand_edits.find(cluster.config, want.facts), level="note")
     if cluster.desired:
         yield f"{count(len(cluster.desired), 'host')} as in config.yaml"
+
+
+def settings(cluster: Checkup) -> FindingsAndSummary:
+    """Settings in config.yaml that have no effect."""
+    for unused in cluster.unused_settings:
+        level: Level = "warning" if unused.needs_care else "note"
+        yield from findings([unused.reason], level=level)
+    if cluster.hosts:
+        yield "none was found to be without effect"

@@ -36,11 +36,13 @@ from etcdops.remote.hosts.next_start import NextStart
 from etcdops.remote.hosts.tls_stage import TlsStage
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.applications.patroni.postgres import Postgres
+from etcdops.tasks.deploy.unused_settings import Unused
 from etcdops.tasks.doctor.check_hosts import CHECK
 from etcdops.tasks.doctor.checkup import Checkup, Connection, HostCheckup
 from etcdops.tasks.doctor.doctor import DOCTOR
 from etcdops.tasks.doctor.etcd_metrics import Metrics
 from etcdops.tasks.doctor.findings_table import apply
+from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
 from etcdops.tasks.doctor.rules.rule import Finding, NotKnownYet, Rule
 from tests.unit import snapshots, stored_log
 from tests.unit.build import (
@@ -168,6 +170,18 @@ def hosts(*others: HostCheckup | HostFacts | HostError, **known: Any) -> Checkup
 
 def on_all(change: Callable[[str], HostFacts]) -> list[HostCheckup]:
     return [host(change(name)) for name in NAMES]
+
+
+PLAIN_HTTP = Rejection(
+    "10.0.0.7",
+    "tls: first record does not look like a TLS handshake",
+    1,
+    NOW - timedelta(seconds=5),
+)
+
+
+def rejecting(rejection: Rejection) -> Callable[[str], HostFacts]:
+    return lambda name: healthy(name, view=view(name, probed={REJECTIONS: [rejection]}))
 
 
 def said(rule: str, seen: Checkup) -> list[str]:
@@ -348,9 +362,11 @@ READ = "inv restart, so that etcd reads the file; if etcd uses other files: inv 
 MAKE_ONE = "inv backup makes one now; inv snapshot.schedule makes them regularly"
 AT_ONCE = "journalctl -u etcdops-backup on the hosts says why"
 SYNCHRONISE = "synchronise the clocks (chrony, systemd-timesyncd)"
-FASTER = "use a faster disk, or one that no other busy program uses"
+RESET = "; afterwards, inv restart etcd02 resets this figure"
+FASTER = f"use a faster disk, or one that no other busy program uses{RESET}"
 HEARTBEAT = (
     "raise heartbeat-interval and election-timeout in cluster.settings, then inv deploy"
+    + RESET
 )
 JOURNAL = "journalctl -u etcd on the host says why; inv start"
 SPACE = (
@@ -1086,6 +1102,44 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         [
             "note etcd02: p99 of backend commit is 58 ms since its start, 25 ms or less"
             " is good; " + FASTER
+        ],
+    ),
+    "overloaded host": (
+        "disk",
+        cluster(
+            host(
+                healthy("etcd02"),
+                metrics=replace(FIGURES, p99={"wal fsync": 0.6}),
+                load=100.2,
+                processors=2,
+            )
+        ),
+        [
+            "warning etcd02: p99 of wal fsync is 600 ms since its start, 10 ms or less"
+            " is good; its host has a load of 100 on 2 processors: stop other programs"
+            " there, or give it more processors" + RESET
+        ],
+    ),
+    "a setting without effect": (
+        "settings",
+        cluster(unused_settings=[Unused("a", "b", "c", "etcd02", needs_care=True)]),
+        ["warning etcd02: a has no effect: b; c"],
+    ),
+    "a client that tries again and again": (
+        "rejected",
+        cluster(*on_all(rejecting(PLAIN_HTTP))),
+        [
+            "warning -: rejected 3 connections from 10.0.0.7, the last 5 s ago: tls:"
+            " first record does not look like a TLS handshake; write https:// in that"
+            " client's endpoints"
+        ],
+    ),
+    "a client that was mended": (
+        "rejected",
+        cluster(*on_all(rejecting(replace(PLAIN_HTTP, why="?", last=NOW - DAY / 144)))),
+        [
+            "note -: rejected 3 connections from 10.0.0.7, the last 10 min ago: ?; check"
+            " that client's TLS settings: docs/etcd-errors.md#tls-fails"
         ],
     ),
     "too few to tell": (

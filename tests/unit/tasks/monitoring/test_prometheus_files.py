@@ -22,13 +22,11 @@ from etcdops.pki import revocation
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.read_certificate import inspect
-from etcdops.pki.renewal import renew_from
 from etcdops.remote.ssh import Clock
 from etcdops.tasks.monitoring.prometheus_files import (
     expires_soon,
     files,
     needs_certificate,
-    renew_certificate,
     targets,
     write_monitoring,
 )
@@ -220,6 +218,8 @@ def test_a_revoked_certificate_is_replaced(tmp_path: Path) -> None:
         *revocation.serials_of((write.folder / "prometheus.pem").read_bytes())
     }
     revocation.add(write.pki, noted, datetime.now(UTC), for_members=False)
+    shutil.rmtree(write.pki / "clients")  # client.revoke moves it away
+    assert expires_soon(write.config, datetime.now(UTC)) == ""
     assert write() == "done"
     assert not noted & {
         *revocation.serials_of((write.folder / "prometheus.pem").read_bytes())
@@ -238,20 +238,3 @@ def test_files_of_others_are_not_replaced(tmp_path: Path) -> None:
     (other / "prometheus.yml").rename(other / ".prometheus.yml.new")
     assert write(str(other)) == "done"
     assert not (other / "ca.pem").exists()
-
-
-def test_upkeep_renews_the_certificate_and_leaves_tuned_rules(tmp_path: Path) -> None:
-    write = Written(tmp_path)
-    write.ca()
-    write()
-    rules = write.folder / "rules.yml"
-    rules.write_text(f"# tuned\n{rules.read_text()}")
-    later = datetime.now(UTC) + timedelta(days=360)
-    keystore = Keystore(write.pki, write.config.pki)
-    renew_certificate(
-        SimpleNamespace(config=write.config, keystore=keystore, now=lambda: later)
-    )
-    renewed = inspect((write.folder / "prometheus.pem").read_bytes())
-    assert renewed.days_left(later) > 300
-    expected = files(write.config, renew_from(renewed))["rules.yml"]
-    assert rules.read_bytes() == b"# tuned\n" + expected

@@ -80,20 +80,6 @@ EXAMPLES: dict[str, tuple[UpkeepState, dict[str, str]]] = {
         look(cluster={"ca_rotation": CaRotation("trust", {})}),
         {},
     ),
-    "that of an application": (
-        look(
-            cluster={
-                "client_items": {
-                    "shop": [
-                        FileAction(
-                            "clients/shop/client.pem", "renew", "the CA has changed"
-                        )
-                    ]
-                }
-            }
-        ),
-        {"clients": "clients/shop/client.pem: the CA has changed"},
-    ),
     "half empty": (
         look(cluster=sized(300, 140)),
         {"defrag": "etcd01: 300.0 MiB, 160.0 MiB of it unused, and 2 more"},
@@ -226,15 +212,9 @@ def test_somebody_is_reminded_of_a_ca_that_ends_and_of_a_certificate_that_only_o
             )
         )
         known = {"hosts": Answers({"etcd01": host})}
-        assert due_jobs.expiring_due(look(cluster=known)).startswith(
-            f"etcd01: {path} ends on 2026-12-"
-        )
-        assert (
-            due_jobs.expiring_due(
-                look(cluster=known, done={"expiring": NOW - 6 * 24 * HOUR})
-            )
-            == ""
-        )
+        reminded = look(cluster=known, done={"expiring": NOW - HOUR})
+        with pytest.raises(Unhealthy, match=f"etcd01: {path} ends on 2026-12-"):
+            due_jobs.expiring_due(reminded)
         renewed = [FileAction("members/etcd01/server.pem", "renew", "days left: 18")]
         assert (
             due_jobs.expiring_due(look(cluster={**known, "pki_items": renewed})) == ""
@@ -333,3 +313,13 @@ def test_what_upkeep_has_left_is_said_once() -> None:
         "the last upkeep left scrub to you: a.db is damaged; delete it; then inv upkeep"
     )
     assert not [*last.reasons(NOW, [behind, Reason("a.db is damaged")])]
+
+
+def test_certificates_that_a_person_must_copy_are_reported_at_each_run() -> None:
+    old = FileAction("clients/shop/client.pem", "renew", "days left: 9")
+    known = {"client_items": {"shop": [old]}, "prometheus_expiry": "a.pem: ends"}
+    state = look(cluster=known, done={"clients": NOW, "prometheus": NOW})
+    with pytest.raises(Unhealthy, match=r"inv client\.renew shop, then copy"):
+        due_jobs.clients_due(state)
+    with pytest.raises(Unhealthy, match="inv monitoring, then copy"):
+        due_jobs.prometheus_due(state)

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from etcdops.remote.runs.local_units import Units
 from etcdops.tasks.upkeep import schedule
-from etcdops.tasks.upkeep.schedule import Units, cron_line, unit_files
+from etcdops.tasks.upkeep.schedule import cron_line, unit_files
 from tests.unit.build import config
 from tests.unit.fleet import FakeFleet, run_of
 from tests.unit.snapshots import config as config_with

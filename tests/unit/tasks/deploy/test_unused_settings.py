@@ -1,0 +1,71 @@
+"""Which settings of config.yaml are reported as having no effect."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from etcdops.config.load import parse_config
+from etcdops.config.settings import Config
+from etcdops.remote.firewall.rules import Firewall
+from etcdops.remote.firewall.ufw import Ufw
+from etcdops.tasks.deploy import unused_settings
+from tests.unit.build import config, serving
+from tests.unit.remote.firewall.samples import firewalld, keeping, zone
+
+MEMBERS = "members: [{name: etcd01, address: 192.0.2.11, port: 22, peer_port: 2390}]"
+
+
+def parsed(folder: Path, cluster: str, rest: str) -> Config:
+    text = f"cluster: {{name: a, version: 3.6.14, {cluster}}}\n{MEMBERS}\n{rest}\n"
+    return parse_config(text, folder / "config.yaml")
+
+
+@pytest.mark.parametrize(
+    ("cluster", "rest", "keys"),
+    [
+        ("", "pki: {names: [a.example]}", []),
+        ("tls: false", "pki: {dir: here, names: [a.example]}", ["pki.names"]),
+        (
+            "tls: false, settings: {tls-min-version: TLS1.3}",
+            "",
+            ["cluster.settings.tls-min-version"],
+        ),
+        ("peer_port: 2391, client_port: 2392", "", ["cluster.peer_port"]),
+        ("", "ssh: {port: 2222, key: gone}", ["ssh.port", "ssh.key"]),
+        ("", "release: {url: 'https://a.example/b', archive: c}", ["release.url"]),
+        ("", "pki: {ca_lifetime: 30d, leaf_lifetime: 90d}", ["pki.leaf_lifetime"]),
+        ("", "upkeep: {backup: 1h}", ["upkeep.backup", "upkeep"]),
+        ("", "backup: {schedule: {every: 1h}}", ["backup.schedule"]),
+        ("", "backup: {continuous: {keep: 7d}}", ["backup.continuous"]),
+        ("", "monitoring: {textfiles: /srv/a}", ["monitoring.textfiles"]),
+        ("", "notify: {command: mail}", ["notify"]),
+    ],
+)
+def test_keys(tmp_path: Path, cluster: str, rest: str, keys: list[str]) -> None:
+    settings = parsed(tmp_path, cluster, rest)
+    unused = [
+        *unused_settings.in_file(settings),
+        *unused_settings.on_hosts(settings, {"etcd01": serving()}),
+        *unused_settings.on_this_machine(settings),
+    ]
+    assert [one.key for one in unused] == keys
+
+
+@pytest.mark.parametrize(
+    ("firewall", "why"),
+    [
+        (None, "neither firewalld nor ufw is on"),
+        (firewalld(zone()), ""),
+        (
+            firewalld(zone(ports="2379/tcp")),
+            "firewalld seems to open port 2379 to everybody",
+        ),
+        (Ufw("IPV6=no"), "ufw takes no rule for fd00::/64, because its IPv6 is off"),
+    ],
+)
+def test_firewall_clients(firewall: Firewall | None, why: str) -> None:
+    settings = keeping(config(), "10.0.0.0/24", "fd00::/64")
+    unused = unused_settings.in_firewall(settings, "etcd01", firewall)
+    assert "".join(one.why for one in unused) == why
