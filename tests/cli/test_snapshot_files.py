@@ -1,12 +1,14 @@
-"""keys and get with --snapshot, on files that etcd and Kubernetes have written."""
+"""The tasks that read a snapshot file without a config.yaml."""
 
 from __future__ import annotations
 
 import gzip
 import io
 import json
+import lzma
 import re
 import shlex
+import tarfile
 import zipfile
 from pathlib import Path
 
@@ -14,17 +16,31 @@ import pytest
 from ruamel.yaml import YAML
 
 from etcdops.paths import ROOT
-from tests.unit import registry, snapshots
+from tests.unit import made_up, registry, snapshots
 
 (ENCRYPTION,) = ROOT.glob("tests/lab/kubernetes_files/etc/kubernetes/encryption/*")
 SMALL = snapshots.content("3.6.16")
 
 
-def zipped(data: bytes) -> bytes:
+def zipped(data: bytes, method: int = zipfile.ZIP_DEFLATED) -> bytes:
     stream = io.BytesIO()
-    with zipfile.ZipFile(stream, "w", zipfile.ZIP_DEFLATED) as archive:
+    with zipfile.ZipFile(stream, "w", method) as archive:
         archive.writestr("on-demand-server-1700000000", data)
     return stream.getvalue()
+
+
+def tarred(data: bytes, name: str = "member/snap/db") -> bytes:
+    stream = io.BytesIO()
+    with tarfile.open(fileobj=stream, mode="w") as archive:
+        member = tarfile.TarInfo(name)
+        member.size = len(data)
+        archive.addfile(member, io.BytesIO(data))
+    return stream.getvalue()
+
+
+def widget(spec: bytes = b"{}", more: bytes = b"") -> bytes:
+    head = b'"apiVersion":"example.com/v1","kind":"Widget"'
+    return b'{%b,"metadata":{"name":"a","uid":"1"%b},"spec":%b}' % (head, more, spec)
 
 
 @pytest.fixture
@@ -34,7 +50,7 @@ def read(inv, tmp_path: Path, nowhere: Path):
     return lambda words: inv(*shlex.split(words), "--snapshot=a.db", config=nowhere)
 
 
-@pytest.mark.parametrize("pack", [bytes, gzip.compress, zipped])
+@pytest.mark.parametrize("pack", [bytes, gzip.compress, zipped, tarred])
 @pytest.mark.parametrize("has_digest", [True, False])
 def test_files_as_people_have_them(read, tmp_path, pack, has_digest) -> None:
     snapshots.put(tmp_path / "a.db", pack(SMALL if has_digest else SMALL[:-32]))
@@ -51,6 +67,17 @@ DAMAGED = {
     "is damaged: the SHA-256": zipped(SMALL[:-1] + b"x"),
     "is damaged: page": SMALL[:8192].ljust(len(SMALL) - 32, b"\0"),
     "cannot be decompressed": gzip.compress(SMALL)[:-20],
+    "cannot be decompressed: CRC": gzip.compress(tarred(SMALL[:-32]), 0).replace(
+        b"pod-30", b"pod-31"
+    ),
+    "cannot be decompressed: a header": gzip.compress(tarred(SMALL, "a" * 300_000)),
+    "cannot be decompressed: it uses another": zipped(SMALL, zipfile.ZIP_BZIP2),
+    "is encrypted with age; decrypt it": b"age-encryption.org/v1\n-> X25519 a\n",
+    "is a database of SQLite": b"SQLite format 3\0".ljust(4096, b"\0"),
+    "is compressed with xz": lzma.compress(SMALL),
+    "is a file of etcd's WAL": lzma.decompress(
+        (ROOT / "tests/golden/wal/3.6.16.wal.xz").read_bytes()
+    )[:4096],
 }
 
 
@@ -60,6 +87,7 @@ def test_a_damaged_file_gets_one_line(read, tmp_path, why) -> None:
     done = read("keys")
     (line,) = done.stderr.splitlines()
     assert line.startswith(f"error: a.db: {why}")
+    assert "snapshot.list" not in line
     assert (done.returncode, done.stdout) == (1, "")
 
 
@@ -129,7 +157,8 @@ def test_another_kind_gets_the_command_for_auger(read, start, nowhere) -> None:
         ("get --namespace=blog --object=service.knative.dev/web", 1, "has no service"),
         ("get /a --revision=99999", 1, "use a newer snapshot"),
         ("get --object=db", 2, "KIND/NAME"),
-        ("get --namespace=blog", 2, "needs --object"),
+        ("get /a --namespace=blog", 2, "does not work with --namespace"),
+        ("get --namespace=shoe", 1, "no object in the namespace shoe"),
         ("get /a --at=10m", 2, "--at does not work with --snapshot"),
         ("keys --namespace=shoe", 0, "no object in the namespace shoe"),
     ],
@@ -142,3 +171,115 @@ def test_what_cannot_be_read(read, words, code, said) -> None:
 
 def test_flags_for_snapshots_are_not_ignored_with_a_cluster(inv, nowhere) -> None:
     assert "needs --snapshot" in inv("keys", "--namespace=a", config=nowhere).stderr
+
+
+@pytest.mark.parametrize("task", ["sizes"])
+def test_each_task_takes_a_file_without_a_configuration(read, tmp_path, task) -> None:
+    snapshots.put(tmp_path / "a.db", zipped(SMALL))
+    before = {*tmp_path.rglob("*")}
+    done = read(f"snapshot.{task}")
+    assert done.returncode == 0, done.stderr
+    assert done.stdout
+    assert {*tmp_path.rglob("*")} == before
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+def test_one_wrong_bit_leaves_the_other_keys_readable(read, tmp_path, pack) -> None:
+    whole = made_up.snapshot({b"/price": b"100 EUR", b"/wanted": b"intact"})
+    snapshots.put(tmp_path / "a.db", pack(whole.replace(b"100", b"900")))
+    (flag,) = re.findall(r"--[a-z-]+", read("get /wanted").stderr)
+    done = read(f"get /wanted {flag}")
+    assert (done.returncode, done.stdout) == (0, "intact")
+    assert "a.db: is damaged: the SHA-256" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("damage", "lost", "said"),
+    [
+        (lambda data: data[:12288] + bytes(4096) + data[16384:], 3, "2 and 4"),
+        # the position of the key in the page
+        (lambda data: data[:12310] + b"\1" + data[12311:], 3, "2 and 4"),
+        (
+            lambda data: data.replace(b"/4\x10\x04\x18\x04", b"/4\x10\x04\x18\x05"),
+            4,
+            "3 and 5",
+        ),
+    ],
+)
+def test_what_is_not_readable_is_named(read, tmp_path, damage, lost, said) -> None:
+    keys = {b"/%d" % revision: b"x" for revision in range(2, 7)}
+    snapshots.put(tmp_path / "a.db", damage(made_up.snapshot(keys)))
+    done = read("keys --allow-damage")
+    assert done.stdout.split() == [f"/{n}" for n in range(2, 7) if n != lost]
+    assert f"lacks changes between the revisions {said};" in done.stderr
+
+
+def test_a_whole_namespace(read) -> None:
+    flags = f"--namespace=blog --encryption-config={ENCRYPTION}"
+    done = read(f"get {flags}")
+    printed = [
+        f"{one['kind'].lower()}/{one['metadata']['name']}"
+        for one in YAML().load_all(done.stdout)
+    ]
+    (left_out,) = re.findall(r"stored as protobuf: (.*)", done.stderr)
+    listed = read(f"keys {flags} --limit=0").stdout.replace(".example.com/", "/")
+    assert sorted([*printed, *left_out.split(", ")]) == sorted(listed.split())
+    assert {"secret/till-key", "widget/till"} <= {*printed}
+    assert "/namespaces/blog/" in done.stderr.partition("| curl ")[2]
+    assert len(json.loads(read(f"get {flags} --json").stdout)["items"]) == len(printed)
+
+
+WIDGET = b"/registry/example.com/widgets/shop/a"
+WITH_KMS = {WIDGET: widget(), b"/registry/secrets/shop/b": b"k8s:enc:kms:v2:vault:x"}
+ELSEWHERE = {b"/tenant/example.com/widgets/shop/a": widget()}
+OWNER = rb',"ownerReferences":[{"kind":"A","name":"b\nerror: c","uid":"2"}]'
+
+
+@pytest.mark.parametrize(
+    ("keys", "words", "code", "said"),
+    [
+        (
+            {b"/kubernetes.io/example.com/widgets/shop/a": widget()},
+            "snapshot.sizes --by=namespace",
+            0,
+            " shop ",
+        ),
+        (ELSEWHERE, "snapshot.sizes --by=kind", 0, "no key begins with /registry/"),
+        (ELSEWHERE, "keys --namespace=shop", 0, "no key begins with /registry/"),
+        (ELSEWHERE, "get --object=widget/a", 1, "no key begins with /registry/"),
+        (WITH_KMS, "keys --namespace=shop {encryption}", 0, "\nsecret/b\n"),
+        (WITH_KMS, "get /registry/ --prefix {encryption}", 0, '"kind":"Widget"'),
+        (WITH_KMS, "get --namespace=shop {encryption}", 0, "kind: Widget"),
+        (WITH_KMS, "get /registry/secrets/ --prefix {encryption}", 1, "provider kms"),
+        (
+            {WIDGET: widget(b'{"a":' * 400 + b"1" + b"}" * 400)},
+            "get --namespace=shop --object=widget/a",
+            1,
+            "is nested too deeply",
+        ),
+        (
+            {WIDGET.replace(b"shop", b"x;echo #"): widget()},
+            "get --object=widget/a",
+            1,
+            "--namespace='x;echo #'?",
+        ),
+        ({WIDGET: widget(more=OWNER)}, "get --namespace=shop", 0, r"b\nerror: c"),
+        ({WIDGET: widget(more=OWNER)}, f"get {WIDGET.decode()}", 0, r"b\nerror: c"),
+    ],
+)
+def test_unusual_clusters(read, tmp_path, keys, words, code, said) -> None:
+    snapshots.put(tmp_path / "a.db", made_up.snapshot(keys))
+    done = read(words.format(encryption=f"--encryption-config={ENCRYPTION}"))
+    assert said in done.stdout + done.stderr
+    assert done.returncode == code
+
+
+def test_aliases_in_the_encryption_configuration_have_a_limit(read, tmp_path) -> None:
+    (tmp_path / "aliases.yaml").write_text(
+        "k: &k {name: a, secret: YQ==}\n"
+        f"p: &p {{aescbc: {{keys: [{'*k,' * 300}]}}}}\n"
+        f"r: &r {{providers: [{'*p,' * 300}]}}\n"
+        f"resources: [{'*r,' * 300}]\n"
+    )
+    done = read("keys --encryption-config=aliases.yaml")
+    assert "with its aliases written out, this is larger" in done.stderr

@@ -10,6 +10,7 @@ NEEDS_SNAPSHOT = "needs --snapshot=FILE or --snapshot=latest"
 FROM_SNAPSHOT = {
     "snapshot": "Read a file, a backup by its name, or latest [the cluster]",
     "encryption_config": "With --snapshot: the API server's file with its keys",
+    "allow_damage": "With --snapshot: read what is readable in a damaged file.",
 }
 
 
@@ -44,6 +45,7 @@ def keys(
     revision: int = 0,
     namespace: str | None = None,
     encryption_config: str | None = None,
+    allow_damage: bool = False,
 ) -> None:
     """List the names of keys.
 
@@ -54,7 +56,9 @@ def keys(
     if snapshot is not None:
         from etcdops.tasks.keys import snapshot_reader, snapshot_tasks
 
-        source = snapshot_reader.Source(snapshot, revision, encryption_config)
+        source = snapshot_reader.Source(
+            snapshot, revision, encryption_config, allow_damage
+        )
         snapshot_tasks.keys(
             run, source, prefix, limit, after, namespace, only_count=count, in_hex=hex
         )
@@ -64,6 +68,7 @@ def keys(
         revision=revision,
         namespace=namespace,
         encryption_config=encryption_config,
+        allow_damage=allow_damage,
     )
     from etcdops.tasks.keys.key_tasks import count_keys, keys
 
@@ -82,7 +87,7 @@ def keys(
         "at": "As it was at this time: 14:31, or 10m for ten minutes ago",
         **FROM_SNAPSHOT,
         "object": "With --snapshot, in the place of KEY: print YAML of KIND/NAME",
-        "namespace": "The namespace of --object",
+        "namespace": "The namespace of --object; alone: print all of its objects",
         "hex": HEX,
     },
 )
@@ -97,6 +102,7 @@ def get(
     namespace: str | None = None,
     object: str | None = None,
     encryption_config: str | None = None,
+    allow_damage: bool = False,
 ) -> None:
     """Print the value of a key: inv get /school/class/name.
 
@@ -106,17 +112,20 @@ def get(
         inv get --snapshot=FILE --namespace=shop --object=secret/db
     """
     if snapshot is not None:
-        from etcdops.tasks.keys import snapshot_reader, snapshot_tasks
+        from etcdops.tasks.keys import snapshot_objects, snapshot_reader, snapshot_tasks
 
         _refuse_flags("does not work with --snapshot; use --revision", at=at)
-        source = snapshot_reader.Source(snapshot, revision, encryption_config)
-        if object is not None:
-            _refuse_flags(
-                "does not work with --object", key=key, prefix=prefix, hex=hex
-            )
-            snapshot_tasks.get_object(run, source, namespace or "", object)
+        source = snapshot_reader.Source(
+            snapshot, revision, encryption_config, allow_damage
+        )
+        if object is not None or namespace is not None:
+            flag = "--namespace" if object is None else "--object"
+            _refuse_flags(f"does not work with {flag}", key=key, prefix=prefix, hex=hex)
+            if object is None:
+                snapshot_objects.get_namespace(run, source, namespace or "")
+            else:
+                snapshot_objects.get_object(run, source, namespace or "", object)
             return
-        _refuse_flags("needs --object=KIND/NAME, and no key", namespace=namespace)
         read = snapshot_tasks.get_all if prefix else snapshot_tasks.get
         read(run, source, key, in_hex=hex)
         return
@@ -125,6 +134,7 @@ def get(
         object=object,
         namespace=namespace,
         encryption_config=encryption_config,
+        allow_damage=allow_damage,
     )
     if at is not None:
         from etcdops.tasks.keys.past.past_keys import get_at

@@ -67,6 +67,7 @@ class Page:
     buckets: list[tuple[bytes, int, int]]
     read: Callable[[int, int], bytes]
     offset: int  # in the file
+    has_bad_elements: bool = False  # they point out of the page, and are read as empty
 
 
 @dataclass(frozen=True)
@@ -83,6 +84,10 @@ class Meta:
     def size(self) -> int:
         """The size of the database in bytes; the file may be longer."""
         return self.pages * self.page_size
+
+
+class NoDatabase(DamagedData):
+    """The file is something else, or nothing of it can be read."""
 
 
 class Database:
@@ -156,16 +161,7 @@ class Database:
 
     @cached_property
     def meta(self) -> Meta:
-        metas = [
-            meta for offset in (0, *PAGE_SIZES) if (meta := self._read_meta(offset))
-        ]
-        if not metas:
-            hint = (
-                "name a file that inv backup or etcdctl snapshot save has written; if"
-                " it is compressed, decompress it first"
-            )
-            raise DamagedData(f"{self.path}: is not an etcd database", hint=hint)
-        newest = max(metas, key=lambda meta: meta.transaction)
+        newest = self._newest_meta()
         size = self._size
         if newest.size > size:
             what = f"the database in it has {newest.size} bytes, the file only {size}"
@@ -174,6 +170,27 @@ class Database:
                 hint="copy it again, or use another backup",
             )
         return newest
+
+    def metas_without_freelist(self) -> bytes:
+        """The first two pages of a copy whose free pages bbolt finds by itself."""
+        meta = self.meta
+        head = MAGIC, VERSION, meta.page_size, 0, meta.root, 0
+        data = _META.pack(*head, NO_FREELIST, meta.pages, meta.transaction, 0)[:-8]
+        data += fnv64a(data).to_bytes(8, "little")
+        pages = (PAGE.pack(number, META, 0, 0) + data for number in (0, 1))
+        return b"".join(page.ljust(meta.page_size, b"\0") for page in pages)
+
+    def _newest_meta(self) -> Meta:
+        metas = [
+            meta for offset in (0, *PAGE_SIZES) if (meta := self._read_meta(offset))
+        ]
+        if not metas:
+            hint = (
+                "name a file that inv backup or etcdctl snapshot save has written; if"
+                " it is compressed, decompress it first"
+            )
+            raise NoDatabase(f"{self.path}: is not an etcd database", hint=hint)
+        return max(metas, key=lambda meta: meta.transaction)
 
     def _read_meta(self, offset: int) -> Meta | None:
         data = self._read(offset + HEADER, _META.size)
@@ -327,9 +344,15 @@ class Database:
         self, page: int, read: Callable[[int, int], bytes], length: int, offset: int = 0
     ) -> Page:
         try:
-            return parse_page(read, length, offset)
+            parsed = parse_page(read, length, offset)
         except (ValueError, struct.error):
             self._damaged(page)
+        if parsed.has_bad_elements:
+            self._meet_bad_elements(page)
+        return parsed
+
+    def _meet_bad_elements(self, page: int) -> None:
+        self._damaged(page)
 
     def _damaged(self, page: int) -> NoReturn:
         raise DamagedData(
@@ -340,7 +363,7 @@ class Database:
 
 def parse_page(read: Callable[[int, int], bytes], length: int, offset: int = 0) -> Page:
     """Parse a page of ``length`` bytes, read by ``read(start, end)``; ``ValueError`` if
-    it is damaged."""
+    its header is damaged."""
     _, flags, count, _ = PAGE.unpack(read(0, HEADER))
     body = HEADER + ELEMENT * count
     if body > length:
@@ -358,7 +381,8 @@ def parse_page(read: Callable[[int, int], bytes], length: int, offset: int = 0) 
         key_end = start + key_size
         end = key_end + value_size
         if start < body or end > length or key_size > MAX_KEY:
-            raise ValueError("an element that points out of the page")
+            page.has_bad_elements = True
+            start = key_end = end = 0
         key = read(start, key_end)
         page.keys.append(key)
         if not page.is_leaf:

@@ -1,5 +1,5 @@
-"""Reads the keys in a verified snapshot: what happened to them, how many there are, and
-what they take.
+"""Reads the keys in a verified snapshot: what happened to them, and how many there
+are.
 
 etcd's bucket `key` has every revision since the last compaction, in order. Of the time
 before, it has only the last revision of each key. `SnapshotInfo` says where this
@@ -18,8 +18,6 @@ from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.protobuf import message, read_fields, read_varint
 from etcdops.formats.etcd_files.verify import compaction
 
-# bytes that the database needs for each revision besides the key and its value
-OVERHEAD = 60
 # What follows the key in an mvccpb.KeyValue: create_revision, mod_revision, version,
 # and the length of the value, which is left out if it is 0. After a deletion there is
 # nothing. A regular expression needs a quarter of the time of a loop.
@@ -30,14 +28,16 @@ _FIELDS = re.compile(
 
 
 def read_changes(
-    path: Path, is_wanted: Callable[[bytes], object] | None = None
+    path: Path,
+    is_wanted: Callable[[bytes], object] | None = None,
+    reader: type[Database] = Database,
 ) -> Iterator[KeyValue]:
     """Each change of a key, the oldest first.
 
     One transaction changes several keys at the same revision. To skip a key with
     ``is_wanted`` is much faster than to parse its changes.
     """
-    with Database(path) as db:
+    with reader(path) as db:
         for revision, data in db.bucket(b"key"):
             # `snapshot restore --bump-revision` writes a revision without a key
             if not data:
@@ -50,12 +50,14 @@ def read_changes(
                 raise _damaged(path, number, error) from None
 
 
-def read_key(path: Path, key: bytes, up_to: int) -> tuple[KeyValue | None, int]:
+def read_key(
+    path: Path, key: bytes, up_to: int, reader: type[Database] = Database
+) -> tuple[KeyValue | None, int]:
     """The last change of one key ``up_to`` a revision, and its create_revision."""
     start = message((1, key))
     number = 0
     record = b""
-    with Database(path) as db:
+    with reader(path) as db:
         for revision, data in db.bucket(b"key"):
             if data.startswith(start) and int.from_bytes(revision[:8]) <= up_to:
                 number = int.from_bytes(revision[:8])
@@ -109,12 +111,6 @@ def count_keys(path: Path) -> int:
 
     Takes about 2 s for a million revisions.
     """
-    return sum(created for _, created, _ in sized_revisions(path))
-
-
-def sized_revisions(path: Path) -> Iterator[tuple[bytes, int, int]]:
-    """For each revision: its key, whether it creates (1) or deletes (-1) the key, and
-    its size in bytes."""
     with Database(path) as db:
         meta = dict(db.bucket(b"meta"))
     finished, scheduled = compaction(meta)
@@ -123,15 +119,12 @@ def sized_revisions(path: Path) -> Iterator[tuple[bytes, int, int]]:
     # are all there: version 1 is a new key.
     compacted = finished if finished >= scheduled else 0
     half_compacted: dict[bytes, bool] = {}
-    for key, value, revision, _, version in read_changes(path):
-        created = 0
+    number = 0
+    for key, _, revision, _, version in read_changes(path):
         if revision <= compacted:
-            created = 1 if version else 0
+            number += version > 0
         elif revision <= scheduled:
             half_compacted[key] = version > 0
         elif version < 2:
-            created = 1 if version else -1
-        yield key, created, OVERHEAD + len(key) + len(value)
-    # Their revisions were counted above, so these have no size.
-    for key, exists in half_compacted.items():
-        yield key, int(exists), 0
+            number += 1 if version else -1
+    return number + sum(half_compacted.values())

@@ -8,16 +8,37 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops import file_encoding
 from etcdops.atomic_file import file_errors, read_chunks
-from etcdops.errors import DamagedData, OpsError
-from etcdops.formats.etcd_files.bbolt import Database
+from etcdops.errors import DamagedData
+from etcdops.formats.etcd_files.bbolt import Database, NoDatabase
 
 AGE = b"age-encryption.org/v1\n"
+# Files that people take for a snapshot: how each begins, what it is, and what to do
+OTHER_FILES = {
+    re.escape(AGE) + rb"|-----BEGIN AGE": (
+        "is encrypted with age",
+        "decrypt it: age -d -i KEY FILE; or, if inv backup has written it, put its"
+        " manifest NAME.json into the same folder, and set backup.age.identity in"
+        " config.yaml",
+    ),
+    rb"SQLite format 3\0": (
+        "is a database of SQLite, not of etcd",
+        "a k3s server without etcd has only that: read it with sqlite3",
+    ),
+    rb".{8}\x08\x04\x10": (
+        "is a file of etcd's WAL, not a snapshot",
+        "inv snapshot.rebuild --data=FOLDER --to=FILE makes one of the data folder",
+    ),
+    rb"\x28\xb5\x2f\xfd": ("is compressed with zstd", "decompress it first: unzstd"),
+    rb"\xfd7zXZ\0": ("is compressed with xz", "decompress it first: unxz"),
+    rb"BZh[1-9]1AY": ("is compressed with bzip2", "decompress it first: bunzip2"),
+}
 # bytes; with smaller ones, the two threads would mostly wait for each other
 CHUNK = 8 << 20
 SHA256_SIZE = 32  # bytes
@@ -94,20 +115,15 @@ def seal(path: Path) -> SnapshotInfo:
 
 
 def _refuse_other_files(path: Path) -> None:
-    """``OpsError`` if ``path`` cannot be read, or is encrypted or a text."""
+    """``OpsError`` if ``path`` cannot be read, or is another kind of file."""
     start = next(read_chunks(path, 300), b"")
-    if start.startswith(AGE):
-        raise OpsError(
-            f"{path}: is encrypted",
-            hint=(
-                "put its manifest NAME.json into the same folder, and set"
-                " backup.age.identity in config.yaml"
-            ),
-        )
+    for beginning, (what, hint) in OTHER_FILES.items():
+        if re.match(beginning, start, re.DOTALL):
+            raise NoDatabase(f"{path}: {what}", hint=hint)
     first_line = file_encoding.decode(start).strip().partition("\n")[0]
     # a script has saved an error message, for example
     if first_line and first_line.isprintable():
-        raise DamagedData(
+        raise NoDatabase(
             f"{path}: is a text, not a snapshot: {first_line[:100]}",
             hint=DamagedData.HINT,
         )

@@ -78,7 +78,14 @@ def parse_keys(text: str, file: str) -> list[EncryptionKey]:
         mark = getattr(error, "problem_mark", None)
         where = f" in line {mark.line + 1}" if mark else ""
         problem = f"is neither YAML nor JSON{where}"
-    except (LookupError, TypeError, AttributeError, RecursionError):
+    except (
+        LookupError,
+        TypeError,
+        AttributeError,
+        RecursionError,
+        UnicodeError,
+        OverflowError,
+    ):
         problem = "is not an EncryptionConfiguration"
     except ValueError:
         problem = "has a secret that is not base64"
@@ -93,7 +100,11 @@ def _keys_in(configuration: Any) -> Iterator[EncryptionKey]:
                     continue  # programs write null for the providers that are not used
                 for key in settings["keys"]:
                     secret = base64.b64decode(key["secret"])
-                    yield EncryptionKey(provider, key["name"], secret)
+                    # JSON writes an emoji as two escapes, which YAML leaves apart
+                    name = (
+                        key["name"].encode("utf-16", "surrogatepass").decode("utf-16")
+                    )
+                    yield EncryptionKey(provider, name, secret)
 
 
 def decrypt(entry: KeyValue, keys: Sequence[EncryptionKey] | None) -> KeyValue:

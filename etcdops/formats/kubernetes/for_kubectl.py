@@ -9,12 +9,14 @@ import re
 import sys
 from collections.abc import Callable
 from typing import Any
+from urllib.parse import quote
 
 from ruamel.yaml import YAML
 from ruamel.yaml.representer import SafeRepresenter
 
 from etcdops.formats.etcd_files.protobuf import all_strings, read_fields
 from etcdops.formats.kubernetes.encodings import PROTOBUF, decompress
+from etcdops.formats.kubernetes.keys import Place
 
 Document = dict[str, Any]
 
@@ -56,6 +58,18 @@ def to_document(value: bytes) -> Document | None:
     elif document["apiVersion"] == "apiregistration.k8s.io/v1beta1":
         document["apiVersion"] = "apiregistration.k8s.io/v1"
     return document
+
+
+def api_path(place: Place, value: bytes) -> str:
+    """Where the API server creates an object that it has stored as protobuf, such as
+    /apis/apps/v1/namespaces/shop/deployments."""
+    _, envelope = read_fields(decompress(value).removeprefix(PROTOBUF))
+    _, type_ = read_fields(envelope[1])
+    version = type_[1].decode(errors="replace")
+    api = "apis" if "/" in version else "api"
+    namespace = f"namespaces/{place.namespace}/" if place.namespace else ""
+    resource, _, _ = place.resource.partition(".")
+    return quote(f"/{api}/{version}/{namespace}{resource}")
 
 
 def _for_new_object(metadata: Document) -> Document:

@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.kubernetes.keys import REGISTRY, Place, place_of
 from etcdops.formats.kubernetes.objects import Object, read_object
 
 OPENSHIFT = re.compile(rb"^/(kubernetes|openshift)\.io/")  # in the place of /registry/
+NO_KUBERNETES = (
+    "no key begins with /registry/, or with OpenShift's /kubernetes.io/; if the API"
+    " server has another --etcd-prefix, name the keys themselves, and not objects"
+)
+
+
+def has_objects(changes: Iterable[KeyValue]) -> bool:
+    return any(place_in_any_cluster(change.key) for change in changes)
 
 
 def place_in_any_cluster(key: bytes) -> Place | None:

@@ -6,27 +6,28 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import chain
 from pathlib import Path
 
 from etcdops.answers import Answers
-from etcdops.atomic_file import read_chunks
 from etcdops.errors import OpsError, UsageError
-from etcdops.formats.etcd_files.verify import AGE, verify_snapshot
+from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.snapshot_file import (
+    encrypted_backup_in,
+    folder_error,
+    read_file,
+)
 from etcdops.recovery.snapshots.stored import Backup, LocalFile
-from etcdops.recovery.store import unpack
 from etcdops.recovery.store.compressed import CompressedStore
 from etcdops.recovery.store.folder import FolderStore, keep
 from etcdops.recovery.store.manifest import (
     FILE_NAME,
     Manifest,
-    NoManifest,
-    manifest_path,
 )
 from etcdops.recovery.store.store import Store
 from etcdops.recovery.store.workspace import roomiest_workspace
@@ -69,7 +70,7 @@ class Backups:
         self.run.ui.step(f"Verify {stored.word}")
         match stored:
             case LocalFile():
-                return self._from_file(_existing(stored), stored.raw)
+                return self._from_file(stored)
             case Backup(name):
                 return self._by_name(name)
 
@@ -111,48 +112,15 @@ class Backups:
                     return Snapshot(name, path, info, manifest)
         return None
 
-    def _from_file(self, path: Path, raw: bool) -> Snapshot:
-        if unpack.is_compressed(path):
-            return self._from_compressed(path, raw)
-        manifest = self._manifest_beside(path)
-        # The manifest may say "encrypted" of a file that somebody has decrypted by hand
-        is_age = next(read_chunks(path), b"").startswith(AGE)
-        if manifest and manifest.encrypted and is_age:
-            (self.work / manifest.file).symlink_to(path)
+    def _from_file(self, file: LocalFile) -> Snapshot:
+        if manifest := encrypted_backup_in(self.run.ui, file):
+            (self.work / manifest.file).symlink_to(file.path.absolute())
             config = self.run.config
             store = CompressedStore(
                 FolderStore(self.work), config.backup, config.resolve
             )
             return self._from_store(store, manifest)
-        return self._verified(path.name, path, manifest, raw)
-
-    def _from_compressed(self, packed: Path, raw: bool) -> Snapshot:
-        path = self.work / "unpacked.db"
-        unpack.unpack(packed, path)
-        manifest = self._manifest_beside(packed.with_suffix(""))  # of NAME.db.gz
-        try:
-            return self._verified(packed.name, path, manifest, raw)
-        except OpsError as error:  # the user knows only the compressed file
-            error.message = error.message.replace(str(path), str(packed))
-            raise
-
-    def _manifest_beside(self, path: Path) -> Manifest | None:
-        """The manifest of the file ``path``, if there is one.
-
-        Other tools write JSON beside a snapshot, too, such as `etcdutl snapshot status
-        -w json`. Only under a name that etcdops gives to backups, such a file must be a
-        manifest.
-        """
-        document = manifest_path(path)
-        if document == path or not document.is_file():
-            return None
-        try:
-            return Manifest.read(document)
-        except NoManifest as error:
-            if FILE_NAME.fullmatch(document.name):
-                raise
-            self.run.ui.warn(f"{error.message}; ignored")
-            return None
+        return self._kept(read_file(self.run.ui, file, self.work))
 
     def _from_store(self, store: Store, manifest: Manifest) -> Snapshot:
         backup = self.run.config.backup
@@ -163,46 +131,16 @@ class Backups:
             if not path.exists():  # a run may need the same backup twice
                 with self.run.ui.transfer("fetch") as progress:
                     store.fetch(manifest, path, progress)
-        return self._verified(manifest.name, path, manifest)
+        info = verify_snapshot(path)
+        manifest.check_file(info, path)
+        return self._kept(Snapshot(manifest.name, path, info, manifest))
 
-    def _verified(
-        self, name: str, path: Path, manifest: Manifest | None, raw: bool = False
-    ) -> Snapshot:
-        info = verify_snapshot(path, raw=raw)
-        if manifest:
-            manifest.check_file(info, path)
+    def _kept(self, snapshot: Snapshot) -> Snapshot:
         config = self.run.config
-        path = keep(path, config.resolve(config.backup.dir), self.work)
-        return Snapshot(name, path, info, manifest)
-
-
-def _existing(file: LocalFile) -> Path:
-    """The absolute path of a file; an error if it is missing, or a folder."""
-    if not file.path.exists():
-        raise OpsError(
-            f"{file.word}: No such file or directory",
-            hint=(
-                "inv snapshot.list shows the backups; inv restore-keys PREFIX brings"
-                " back deleted keys"
-            ),
+        path = keep(
+            snapshot.path.absolute(), config.resolve(config.backup.dir), self.work
         )
-    if file.path.is_dir():
-        raise folder_error(file.word, file.path)
-    return file.path.absolute()
-
-
-def folder_error(word: str, folder: Path) -> UsageError:
-    """The error for a folder in the place of a file. It names a snapshot in there."""
-    snapshots = [
-        path
-        for path in folder.glob("[!.]*")
-        if path.is_file() and os.access(path, os.R_OK)
-        if path.name.endswith((".db.age", ".db.gz.age")) or unpack.may_be_snapshot(path)
-    ]
-    # OpenShift writes static_kuberesources_TIME.tar.gz beside snapshot_TIME.db
-    plain = [path for path in snapshots if not unpack.is_compressed(path)]
-    example = f", such as {max(plain or snapshots)}" if snapshots else ""
-    return UsageError(f"{word} is a folder", hint=f"name the file in it{example}")
+        return replace(snapshot, path=path)
 
 
 @contextmanager

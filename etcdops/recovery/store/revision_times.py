@@ -181,7 +181,7 @@ def parse_records(lines: Iterable[str]) -> list[RevisionTime]:
     records = []
     for line in lines:
         # a host may have been switched off while it wrote the line
-        with suppress(ValueError):
+        with suppress(ValueError, OverflowError):
             when, revision, entry, *_ = [*line.split(), "0"]
             utc = datetime.fromisoformat(when).astimezone(UTC)
             records.append(RevisionTime(utc, int(revision), int(entry)))

@@ -1,4 +1,4 @@
-"""Takes the snapshot out of a compressed file: gzip, tar.gz or zip.
+"""Takes the snapshot out of a compressed file: gzip, tar, tar.gz or zip.
 
 k3s and RKE2 put the snapshot alone into a zip file. RKE adds its state file, and stores
 both with their folders. So the snapshot is known by its content, and no name from an
@@ -12,13 +12,15 @@ import shutil
 import tarfile
 import zipfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from io import BufferedIOBase
 from pathlib import Path
-from typing import IO, cast
+from typing import Any, cast
 
-from etcdops.atomic_file import CHUNK, create_private, file_errors, read_chunks
+from etcdops.atomic_file import create_private, file_errors, read_chunks
 from etcdops.errors import DamagedData, OpsError
-from etcdops.output import format_size
+from etcdops.formats.etcd_files.bbolt import NoDatabase
+from etcdops.output import KIB, format_size
 
 GZIP = b"\x1f\x8b"
 ZIP = b"PK\x03\x04"
@@ -27,11 +29,18 @@ TAR_AT = 257  # the byte at which it stands
 BBOLT = bytes.fromhex("edda0ced")
 BBOLT_AT = 16
 USABLE = 0.9  # of the free space: other programs write to this disk, too
+# bytes; a library drops the piece in which it finds a wrong checksum
+CHUNK = 64 * KIB
+MAX_HEADER = 256 * KIB  # of a file in a tar archive, with its name
+# Python cannot limit the memory for the others, bzip2 and LZMA.
+ZIP_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
 # what the libraries raise for damage; RuntimeError for a password or an unknown method
 UNREADABLE = (
     EOFError,
+    LookupError,
+    OverflowError,
     RuntimeError,
-    UnicodeError,
+    ValueError,
     gzip.BadGzipFile,
     tarfile.TarError,
     zipfile.BadZipFile,
@@ -39,8 +48,18 @@ UNREADABLE = (
 )
 
 
+class _LimitedHeader(tarfile.TarInfo):
+    def _proc_member(self, archive: tarfile.TarFile) -> Any:
+        """tarfile reads a long name or an extended header into memory."""
+        if self.type in b"KLXgx" and self.size > MAX_HEADER:
+            raise tarfile.ReadError(f"a header in it has {format_size(self.size)}")
+        return super()._proc_member(archive)  # type: ignore[misc]
+
+
 def is_compressed(path: Path) -> bool:
-    return _first_bytes(path).startswith((GZIP, ZIP))
+    """A plain tar archive counts, too."""
+    start = _first_bytes(path)
+    return start.startswith((GZIP, ZIP)) or _is_tar(start)
 
 
 def may_be_snapshot(path: Path) -> bool:
@@ -51,22 +70,16 @@ def may_be_snapshot(path: Path) -> bool:
 def unpack(compressed: Path, target: Path) -> None:
     """Write the one database that ``compressed`` has to the new file ``target``."""
     names = []
-    with file_errors(compressed, f"decompressed into {target.parent}"):
-        try:
-            for name, stream in _files_in(compressed):
-                start = stream.read(BBOLT_AT + len(BBOLT))
-                if not _is_database(start):
-                    continue
-                names.append(name)
-                if len(names) == 1:
-                    _copy(start, stream, compressed, target)
-        except UNREADABLE as error:
-            raise DamagedData(
-                f"{compressed}: cannot be decompressed: {error}",
-                hint="copy it again, or decompress it yourself",
-            ) from None
+
+    def target_of(name: str, start: bytes) -> Path | None:
+        if not _is_database(start):
+            return None
+        names.append(name)
+        return target if len(names) == 1 else None
+
+    extract(compressed, target.parent, target_of)
     if not names:
-        raise DamagedData(
+        raise NoDatabase(
             f"{compressed}: has no etcd database in it", hint=DamagedData.HINT
         )
     if len(names) > 1:
@@ -76,27 +89,57 @@ def unpack(compressed: Path, target: Path) -> None:
         )
 
 
-def _files_in(compressed: Path) -> Iterator[tuple[str, IO[bytes]]]:
+def extract(
+    compressed: Path, folder: Path, target_of: Callable[[str, bytes], Path | None]
+) -> None:
+    """Write each file in ``compressed`` to the new file in ``folder`` that
+    ``target_of`` gives for its name and its first bytes."""
+    with file_errors(compressed, f"decompressed into {folder}"):
+        try:
+            for name, stream in _files_in(compressed):
+                start = stream.read(BBOLT_AT + len(BBOLT))
+                if target := target_of(name, start):
+                    _copy(start, stream, compressed, target)
+        except UNREADABLE as error:
+            raise DamagedData(
+                f"{compressed}: cannot be decompressed: {error}",
+                hint="copy it again, or decompress it yourself",
+            ) from None
+
+
+def _files_in(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
     """The name and the content of each file in ``compressed``."""
-    if _first_bytes(compressed).startswith(ZIP):
-        with zipfile.ZipFile(compressed) as archive:
-            for entry in archive.infolist():
-                with archive.open(entry) as content:
-                    yield entry.filename, content
+    start = _first_bytes(compressed)
+    if start.startswith(ZIP):
+        yield from _files_in_zip(compressed)
         return
-    with gzip.open(compressed) as stream:
-        is_tar = stream.read(TAR_AT + len(TAR)).endswith(TAR)
+    is_gzip = start.startswith(GZIP)
+    with gzip.open(compressed) if is_gzip else compressed.open("rb") as stream:
+        is_tar = _is_tar(stream.read(TAR_AT + len(TAR)))
         stream.seek(0)
         if not is_tar:
-            yield compressed.stem, cast(IO[bytes], stream)
+            yield compressed.stem, stream
             return
-        with tarfile.open(fileobj=stream, mode="r|") as tar:
-            for member in tar:
+        with tarfile.open(fileobj=stream, mode="r|", tarinfo=_LimitedHeader) as tar:
+            while member := tar.next():
+                tar.members.clear()  # type: ignore[attr-defined]  # it would keep all
                 if member.isfile() and (file := tar.extractfile(member)):
-                    yield member.name, file
+                    yield member.name, cast(BufferedIOBase, file)
+        # The checksum of gzip is at its very end, and may be the only one.
+        while stream.read(CHUNK):
+            pass
 
 
-def _copy(start: bytes, rest: IO[bytes], compressed: Path, target: Path) -> None:
+def _files_in_zip(compressed: Path) -> Iterator[tuple[str, BufferedIOBase]]:
+    with zipfile.ZipFile(compressed) as archive:
+        for entry in archive.infolist():
+            if entry.compress_type not in ZIP_METHODS:
+                raise zipfile.BadZipFile("it uses another method than deflate")
+            with archive.open(entry) as content:
+                yield entry.filename, cast(BufferedIOBase, content)
+
+
+def _copy(start: bytes, rest: BufferedIOBase, compressed: Path, target: Path) -> None:
     """Write ``start`` and ``rest`` to ``target``, but do not fill its disk.
 
     The bytes are counted, because the size that a compressed file states may be false.
@@ -104,7 +147,7 @@ def _copy(start: bytes, rest: IO[bytes], compressed: Path, target: Path) -> None
     space = int(shutil.disk_usage(target.parent).free * USABLE)
     with create_private(target) as file:
         size = file.write(start)
-        while chunk := rest.read(CHUNK):
+        while chunk := rest.read1(CHUNK):
             size += len(chunk)
             if size > space:
                 raise OpsError(
@@ -116,7 +159,11 @@ def _copy(start: bytes, rest: IO[bytes], compressed: Path, target: Path) -> None
 
 
 def _first_bytes(path: Path) -> bytes:
-    return next(read_chunks(path, BBOLT_AT + len(BBOLT)), b"")
+    return next(read_chunks(path, TAR_AT + len(TAR)), b"")
+
+
+def _is_tar(start: bytes) -> bool:
+    return start.startswith(TAR, TAR_AT)
 
 
 def _is_database(start: bytes) -> bool:

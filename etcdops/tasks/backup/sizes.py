@@ -1,11 +1,10 @@
-"""snapshot.sizes: which keys take the space in the database, from a backup."""
+"""snapshot.sizes: which keys take the space in the database, from a snapshot."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Iterable, Iterator
 from functools import partial
-from pathlib import Path
+from itertools import islice
 
 from etcdops.errors import OpsError, UsageError
 from etcdops.formats.etcd.key_format import (
@@ -14,11 +13,16 @@ from etcdops.formats.etcd.key_format import (
     that_begins_with,
     to_text,
 )
-from etcdops.formats.etcd_files.read_keys import sized_revisions
-from etcdops.formats.kubernetes.keys import place_of
+from etcdops.formats.etcd_files.key_table import Usage, key_table
+from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.kubernetes.object_names import (
+    NO_KUBERNETES,
+    has_objects,
+    place_in_any_cluster,
+)
 from etcdops.output import format_size
-from etcdops.recovery.execution.latest import find_snapshot
-from etcdops.recovery.repository import find
+from etcdops.output.long_json import print_json
+from etcdops.recovery.execution.open_snapshot import open_snapshot
 from etcdops.recovery.snapshots.stored import parse_stored
 from etcdops.remote.runs.run import Run
 
@@ -41,87 +45,65 @@ def sizes(
     if by is not None and by not in COUNTED_BY:
         raise UsageError(f"--by is namespace or kind, not {by!r}")
     start = parse_key(prefix, in_hex)
-    with find.open_backups(run) as backups:
-        snapshot = find_snapshot(backups, parse_stored(which, raw=raw))
+    with key_table() as table:
+        with open_snapshot(run, parse_stored(which, raw=raw)) as snapshot:
+            changes = read_changes(snapshot.path)
+            table.add(change for change in changes if change.key.startswith(start))
+            if by and not has_objects(read_changes(snapshot.path)):
+                run.ui.warn(NO_KUBERNETES)
+        common = table.common_prefix()
+        if common is None:
+            what = f"{snapshot.name} has no key{that_begins_with(start, in_hex)}"
+            raise OpsError(what, hint="inv keys lists the present ones")
         if by:
-            by_prefix = usage(snapshot.path, start, partial(_part_of_place, by))
+            groups = table.usage(partial(_part_of_place, by))
         else:
-            by_prefix = _by_folder(snapshot.path, start)
-    if not by_prefix:
-        what = f"{snapshot.name} has no key{that_begins_with(start, in_hex)}"
-        raise OpsError(what, hint="inv keys lists the present ones")
-    by_size = sorted(by_prefix.items(), key=lambda item: -item[1].size)
-    document = {
-        "name": snapshot.name,
-        "sizes": [
-            {by or "prefix": to_text(name, in_hex and not by), **asdict(used)}
-            for name, used in by_size
-        ],
-    }
-    rows = []
-    for name, used in by_size[:ROWS]:
-        title = on_one_line(name, in_hex and not by) or "(none)"
-        rows.append(_row(title, [used]))
-    rest = [used for _, used in by_size[ROWS:]]
-    if rest:
-        rows.append(_row(f"{len(rest)} others", rest))
-    columns = ["size", "keys", "revisions", "begins with"]
-    if by:
-        columns[-1] = by
-    run.emit(document, lambda: run.ui.table(columns, rows))
+            # One row would say nothing, so look into the folder that has all keys.
+            depth = max(len(start), common.rfind(b"/") + 1)
+            groups = table.usage(partial(_up_to_slash, depth))
+        in_hex = in_hex and not by
+        if run.json:
+            rows = (_fields(group, by or "prefix", in_hex) for group in groups)
+            print_json([("name", snapshot.name), ("sizes", rows)])
+        else:
+            columns = ["size", "keys", "revisions", by or "begins with"]
+            run.ui.table(columns, list(_rows(groups, in_hex)))
 
 
-def _by_folder(path: Path, prefix: bytes) -> dict[bytes, Usage]:
-    by_prefix = usage(path, prefix)
-    while len(by_prefix) == 1:  # one row says nothing, so look into it
-        (only,) = by_prefix
-        if only == prefix or not only.endswith(b"/"):
-            break
-        prefix = only
-        by_prefix = usage(path, prefix)
-    return by_prefix
-
-
-def _part_of_place(by: str, key: bytes, start: int) -> bytes:
-    place = place_of(key)
+def _part_of_place(by: str, key: bytes) -> bytes:
+    place = place_in_any_cluster(key)
     return getattr(place, COUNTED_BY[by]).encode() if place else b""
 
 
-def _up_to_slash(key: bytes, start: int) -> bytes:
+def _up_to_slash(start: int, key: bytes) -> bytes:
     slash = key.find(b"/", start)
     return key if slash < 0 else key[: slash + 1]
 
 
-def _row(title: str, parts: Sequence[Usage]) -> tuple[str, ...]:
-    """The cells for what these ``parts`` take together."""
-    size = sum(part.size for part in parts)
-    keys = sum(part.keys for part in parts)
-    revisions = sum(part.revisions for part in parts)
-    return format_size(size), str(keys), str(revisions), title
+def _fields(group: Usage, title: str, in_hex: bool) -> dict[str, object]:
+    return {
+        title: to_text(group.name, in_hex),
+        "keys": group.keys,
+        "revisions": group.revisions,
+        "size": group.size,
+    }
 
 
-@dataclass(slots=True)
-class Usage:
-    """What some keys take in the database, their history included."""
+def _rows(groups: Iterator[Usage], in_hex: bool) -> Iterator[tuple[str, ...]]:
+    for group in islice(groups, ROWS):
+        cells, _ = _sums([group])
+        yield *cells, on_one_line(group.name, in_hex) or "(none)"
+    cells, others = _sums(groups)
+    if others:
+        yield *cells, f"{others} others"
 
-    keys: int = 0  # that exist now
-    revisions: int = 0
-    size: int = 0  # bytes
 
-
-def usage(
-    path: Path, prefix: bytes, name_of: Callable[[bytes, int], bytes] = _up_to_slash
-) -> dict[bytes, Usage]:
-    """What the keys that begin with ``prefix`` take, by the next part of their names,
-    which ends with a slash; or by what ``name_of`` makes of a key and the length of the
-    prefix."""
-    by_prefix: dict[bytes, Usage] = {}
-    for key, created, size in sized_revisions(path):
-        if not key.startswith(prefix):
-            continue
-        used = by_prefix.setdefault(name_of(key, len(prefix)), Usage())
-        used.keys += created
-        used.size += size
-        if size:
-            used.revisions += 1
-    return by_prefix
+def _sums(groups: Iterable[Usage]) -> tuple[list[str], int]:
+    """The cells for what these groups take together, and how many they are."""
+    size = keys = revisions = number = 0
+    for group in groups:
+        size += group.size
+        keys += group.keys
+        revisions += group.revisions
+        number += 1
+    return [format_size(size), str(keys), str(revisions)], number

@@ -34,7 +34,7 @@ from etcdops.formats.etcd.key_format import (
 )
 from etcdops.formats.kubernetes.encodings import BINARY
 from etcdops.formats.kubernetes.objects import describe, read_object
-from etcdops.output import count, format_size, sign_of_life
+from etcdops.output import count, format_size, one_line, sign_of_life
 from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT, choose_host, run_etcdctl
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.effects import KeyEdit
@@ -146,7 +146,7 @@ def show_value(
         run.ui.line(f"its {format_size(len(value))} are no text; a pipe gets them")
         return
     if one and not one.may_be_foreign:
-        run.ui.line(describe(one))
+        run.ui.line(one_line(describe(one)))
     if sys.stdout.isatty():
         run.ui.data(os.fsdecode(value).removesuffix("\n"), keep_line_breaks=True)
     else:

@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from ruamel.yaml.error import YAMLError
+
 from etcdops import file_encoding
 from etcdops.atomic_file import file_errors
-from etcdops.config.yaml_reader import MAX_SIZE
-from etcdops.errors import OpsError, UsageError
+from etcdops.config.yaml_reader import MAX_SIZE, RefusedYAML, new_reader
+from etcdops.errors import DamagedData, OpsError, UsageError
 from etcdops.formats.etcd.key_format import KeyValue
-from etcdops.formats.etcd_files.read_keys import read_changes
-from etcdops.formats.kubernetes.encryption import EncryptionKey, decrypt, parse_keys
+from etcdops.formats.etcd_files.bbolt import Database, NoDatabase
+from etcdops.formats.etcd_files.damaged_database import DamagedDatabase
+from etcdops.formats.etcd_files.read_keys import read_changes, read_key
+from etcdops.formats.kubernetes.encryption import EncryptionKey, parse_keys
+from etcdops.recovery.execution.open_snapshot import open_snapshot
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.snapshot_file import Tolerates
+from etcdops.recovery.snapshots.stored import LocalFile, parse_stored
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys.key_tasks import refuse_negative
-from etcdops.tasks.keys.snapshot_file import open_snapshot
 
 
 @dataclass(frozen=True)
@@ -27,6 +34,18 @@ class Source:
     snapshot: str
     revision: int = 0
     encryption_config: str | None = None
+    allows_damage: bool = False
+
+    @property
+    def flags(self) -> str:
+        """Those with which another command reads the same."""
+        values = {
+            "--snapshot": self.snapshot,
+            "--revision": self.revision,
+            "--encryption-config": self.encryption_config,
+        }
+        words = [f"{flag}={value}" for flag, value in values.items() if value]
+        return shlex.join([*words, "--allow-damage"] if self.allows_damage else words)
 
 
 @dataclass(frozen=True)
@@ -34,6 +53,7 @@ class SnapshotReader:
     snapshot: Snapshot
     revision: int
     encryption_keys: list[EncryptionKey] | None
+    database: type[Database] = Database
 
     @property
     def oldest_revision(self) -> int:
@@ -44,31 +64,21 @@ class SnapshotReader:
         """In words, which revisions can be read."""
         return f"the revisions {self.oldest_revision} to {self.snapshot.info.revision}"
 
-    def names(self, is_wanted: Callable[[bytes], bool]) -> list[bytes]:
-        """The wanted keys that exist, in order. No value stays in memory."""
-        names = set()
-        for change in self._changes(is_wanted):
-            if change.version:
-                names.add(change.key)
-            else:
-                names.discard(change.key)
-        return sorted(names)
-
     def last_changes(self, is_wanted: Callable[[bytes], bool]) -> list[KeyValue]:
         """The last change of each wanted key, in order. It may be a deletion."""
-        last = {change.key: change for change in self._changes(is_wanted)}
+        last = {change.key: change for change in self.changes(is_wanted)}
         return sorted(last.values())
 
-    def _changes(self, is_wanted: Callable[[bytes], bool]) -> Iterator[KeyValue]:
-        for change in read_changes(self.snapshot.path):
+    def last_change_of(self, key: bytes) -> tuple[KeyValue | None, int]:
+        """With the revision that has created the key."""
+        return read_key(self.snapshot.path, key, self.revision, self.database)
+
+    def changes(self, is_wanted: Callable[[bytes], bool]) -> Iterator[KeyValue]:
+        for change in read_changes(self.snapshot.path, reader=self.database):
             if change.changed > self.revision:
                 return
             if is_wanted(change.key):
                 yield change
-
-    def decrypt_if_asked(self, entry: KeyValue) -> KeyValue:
-        keys = self.encryption_keys
-        return entry if keys is None else decrypt(entry, keys)
 
     def missing(self, what: str, deletion: KeyValue | None, hint: str) -> OpsError:
         """The error for a key or an object that is not there."""
@@ -84,9 +94,10 @@ def open_reader(run: Run, source: Source) -> Iterator[SnapshotReader]:
     refuse_negative(source.revision)
     file = source.encryption_config
     keys = None if file is None else _read_encryption_keys(file)
-    with open_snapshot(run, source.snapshot) as snapshot:
+    database = DamagedDatabase if source.allows_damage else Database
+    with _open(run, source) as snapshot:
         newest = snapshot.info.revision
-        reader = SnapshotReader(snapshot, source.revision or newest, keys)
+        reader = SnapshotReader(snapshot, source.revision or newest, keys, database)
         if not reader.oldest_revision <= reader.revision <= newest:
             other = "a newer" if reader.revision > newest else "an older"
             raise OpsError(
@@ -96,10 +107,34 @@ def open_reader(run: Run, source: Source) -> Iterator[SnapshotReader]:
         yield reader
 
 
+@contextmanager
+def _open(run: Run, source: Source) -> Iterator[Snapshot]:
+    stored = parse_stored(source.snapshot)
+    is_file = isinstance(stored, LocalFile)
+    tolerates = Tolerates.DAMAGE if source.allows_damage else Tolerates.NO_SHA256
+    try:
+        with open_snapshot(run, stored, tolerates) as snapshot:
+            if not is_file:
+                run.ui.line(f"from {snapshot.name}")
+            yield snapshot
+    except DamagedData as error:
+        if is_file and not source.allows_damage and not isinstance(error, NoDatabase):
+            advice = "to read what is readable, add --allow-damage"
+            error.hint = "; ".join(filter(None, [error.hint, advice]))
+        raise
+
+
 def _read_encryption_keys(file: str) -> list[EncryptionKey]:
     if not file:
         raise UsageError("--encryption-config names no file")
     path = Path(file).expanduser() if file.startswith("~/") else Path(file)
     with file_errors(path, "read"), path.open("rb") as stream:
         content = stream.read(MAX_SIZE)
-    return parse_keys(file_encoding.decode(content), file)
+    text = file_encoding.decode(content)
+    # parse_keys says what else is wrong, and does not quote the file
+    with suppress(YAMLError, ValueError, OverflowError):
+        try:
+            next(new_reader().compose_all(text.expandtabs()), None)
+        except RefusedYAML as error:
+            raise UsageError(f"{file}: {error.problem}") from None
+    return parse_keys(text, file)

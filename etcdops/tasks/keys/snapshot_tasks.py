@@ -1,30 +1,27 @@
-"""keys and get with --snapshot: by the names of keys, or of Kubernetes' objects."""
+"""keys and get with --snapshot."""
 
 from __future__ import annotations
 
-import os
-import shlex
-from collections.abc import Callable
+from collections.abc import Iterator
+from itertools import islice
 
-from etcdops.errors import OpsError, UsageError
+from etcdops.errors import OpsError
 from etcdops.formats.etcd.key_format import (
     KeyValue,
-    as_argument,
     on_one_line,
     parse_key,
     to_text,
 )
-from etcdops.formats.etcd_files.read_keys import read_key
+from etcdops.formats.etcd_files.key_table import KeyTable, key_table
 from etcdops.formats.kubernetes.encryption import decrypt
-from etcdops.formats.kubernetes.for_kubectl import to_document, to_yaml
 from etcdops.formats.kubernetes.object_names import (
     name_of,
-    object_in_any_cluster,
     place_in_any_cluster,
 )
-from etcdops.formats.kubernetes.target import Target, parse_target
+from etcdops.output.long_json import print_json
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.keys import key_tasks
+from etcdops.tasks.keys.snapshot_objects import is_in_namespace, why_no_objects
 from etcdops.tasks.keys.snapshot_reader import SnapshotReader, Source, open_reader
 
 
@@ -48,64 +45,68 @@ def keys(
     def is_wanted(key: bytes) -> bool:
         return key.startswith(start) and key > last_seen
 
-    objects: dict[bytes, str] = {}
-    with open_reader(run, source) as reader:
-        if namespace is None:
-            names = reader.names(is_wanted)
+    with key_table() as table:
+        with open_reader(run, source) as reader:
+            if namespace is None:
+                table.add(reader.changes(is_wanted))
+            else:
+                is_listed = is_in_namespace(namespace, with_events=bool(prefix))
+                changes = reader.changes(lambda key: is_wanted(key) and is_listed(key))
+                table.add(changes, _object_name)
+                if not any(table.live_keys()):
+                    run.ui.warn(why_no_objects(reader, namespace))
+        if only_count:
+            number = sum(1 for _ in table.live_keys())
+            run.emit({"count": number}, str(number))
+        elif run.json:
+            print_json(
+                _fields(table, limit, in_hex, with_objects=namespace is not None)
+            )
         else:
-            objects = _objects(reader, namespace, is_wanted, with_events=bool(prefix))
-            names = list(objects)
-    if only_count:
-        run.emit({"count": len(names)}, str(len(names)))
-        return
-    page = names[: limit or None]
-    if run.json:
-        document = {"keys": [to_text(key, in_hex) for key in page], "count": len(names)}
-        if namespace is not None:
-            document["objects"] = [objects[key] for key in page]
-        run.ui.json(document)
-        return
-    for key in page:
-        run.ui.data(objects.get(key) or on_one_line(key, in_hex))
-    if more := len(names) - len(page):
-        key_tasks.warn_of_more(run, more, page[-1], prefix, in_hex=in_hex)
-    if namespace and not names:
-        run.ui.warn(
-            f"no object in the namespace {namespace} at revision {reader.revision};"
-            f" --revision takes {reader.history}"
-        )
+            _show(run, table, prefix, limit, in_hex=in_hex)
 
 
-def _objects(
-    reader: SnapshotReader,
-    namespace: str,
-    is_wanted: Callable[[bytes], bool],
-    *,
-    with_events: bool,
-) -> dict[bytes, str]:
-    """The names of the objects in a namespace, by their keys."""
+def _object_name(change: KeyValue) -> str:
+    place = place_in_any_cluster(change.key)
+    assert place
+    # JSON can have half of a surrogate pair, which SQLite does not take
+    return name_of(place, change).encode(errors="backslashreplace").decode()
 
-    def is_listed(key: bytes) -> bool:
-        place = place_in_any_cluster(key)
-        if not place or (place.resource == "events" and not with_events):
-            return False
-        return place.namespace == namespace and is_wanted(key)
 
-    return {
-        entry.key: name_of(place, reader.decrypt_if_asked(entry))
-        for entry in reader.last_changes(is_listed)
-        if entry.version and (place := place_in_any_cluster(entry.key))
-    }
+def _fields(
+    table: KeyTable, limit: int, in_hex: bool, *, with_objects: bool
+) -> Iterator[tuple[str, object]]:
+    rest = table.live_keys()
+    number = 0
+
+    def page() -> Iterator[str]:
+        nonlocal number
+        for key, _ in islice(rest, limit or None):
+            number += 1
+            yield to_text(key, in_hex)
+
+    yield "keys", page()
+    yield "count", number + sum(1 for _ in rest)
+    if with_objects:
+        yield "objects", (name for _, name in islice(table.live_keys(), limit or None))
+
+
+def _show(run: Run, table: KeyTable, prefix: str, limit: int, *, in_hex: bool) -> None:
+    rest = table.live_keys()
+    for key, name in islice(rest, limit or None):
+        run.ui.data(name or on_one_line(key, in_hex))
+    if limit and (more := sum(1 for _ in rest)):
+        key_tasks.warn_of_more(run, more, key, prefix, in_hex=in_hex)
 
 
 def get(run: Run, source: Source, key: str, *, in_hex: bool) -> None:
     """Print the value of one key."""
     name = key_tasks.parse_name(key, in_hex)
     with open_reader(run, source) as reader:
-        entry, created = read_key(reader.snapshot.path, name, reader.revision)
+        entry, created = reader.last_change_of(name)
     if not entry or not entry.version:
         what = f"key {on_one_line(name, in_hex)}"
-        raise reader.missing(what, entry, f"inv keys {_flags(source)}")
+        raise reader.missing(what, entry, f"inv keys {source.flags}")
     (entry,) = _for_output(run, reader, [entry])
     revisions = {
         "create_revision": created,
@@ -127,96 +128,25 @@ def get_all(run: Run, source: Source, prefix: str, *, in_hex: bool) -> None:
 def _for_output(
     run: Run, reader: SnapshotReader, entries: list[KeyValue]
 ) -> list[KeyValue]:
-    """The decrypted entries. Without --encryption-config they stay as they are stored,
-    as with a cluster, and a warning names the first one that is encrypted."""
-    try:
-        return [decrypt(entry, reader.encryption_keys) for entry in entries]
-    except OpsError as error:
-        if reader.encryption_keys is not None:
-            raise
-        run.ui.warn(f"{error.message}; {error.hint}")
-        return entries
+    """The entries, decrypted where that is possible. The others stay as they are
+    stored, as with a cluster, and a warning names the first of them.
 
-
-def get_object(run: Run, source: Source, namespace: str, typed: str) -> None:
-    """Print the object ``typed``, such as secret/db, for `kubectl apply`."""
-    target = parse_target(namespace or None, typed)
-    with open_reader(run, source) as reader:
-        stored = _find_object(reader, source, target)
-    entry = decrypt(stored, reader.encryption_keys)
-    one = object_in_any_cluster(entry)
-    stored_bytes = f"inv get {as_argument(entry.key)} {_flags(source)}"
-    if one and one.opaque:
-        raise OpsError(
-            f"{typed} is {one.opaque}, which etcdops does not decode",
-            hint=(
-                "inv restore-keys writes it back into its cluster; for its bytes:"
-                f" {stored_bytes}"
-            ),
-        )
-    try:
-        document = to_document(entry.value)
-    except (ValueError, LookupError, TypeError, AttributeError):
-        raise OpsError(
-            f"{typed} is damaged, or stored in an unknown format",
-            hint=f"for its bytes: {stored_bytes}",
-        ) from None
-    if not document:
-        raise OpsError(
-            f"{typed} is stored as protobuf, of which etcdops decodes only Secrets and"
-            " ConfigMaps",
-            hint=(
-                "inv restore-keys writes it back into its cluster; for YAML:"
-                f" {stored_bytes} | auger decode"
-            ),
-        )
-    for owner in one.owners if one else ():
-        run.ui.warn(
-            f"its owner {owner.kind} {owner.name} is left out: Kubernetes deletes an"
-            " object whose owner is gone"
-        )
-    run.emit(document, lambda: key_tasks.write_bytes(to_yaml(document)))
-
-
-def _find_object(reader: SnapshotReader, source: Source, target: Target) -> KeyValue:
-    kind, namespace, name = target
-    ending = os.fsencode(f"/{name}")
-    existing = {}  # by their whole names
-    deletion = None
-    other_namespaces = []
-    for entry in reader.last_changes(lambda key: key.endswith(ending)):
-        place = place_in_any_cluster(entry.key)
-        one = object_in_any_cluster(entry)
-        if not place or not target.has_type(place, one.kind if one else ""):
-            continue
-        # kubectl also ignores the namespace for an object of the whole cluster
-        if place.namespace not in (namespace, ""):
-            other_namespaces.append(place.namespace)
-        elif entry.version:
-            existing[name_of(place, entry)] = entry
-        else:
-            deletion = entry
-    what = f"{kind}/{name}"
-    if len(existing) > 1 and what not in existing:
-        choices = " or ".join(f"--object={whole}" for whole in existing)
-        raise UsageError(f"several groups have a {what}", hint=f"write {choices}")
-    if existing:
-        return existing.get(what) or next(iter(existing.values()))
-    hint = f"inv keys {_flags(source)}"
-    if namespace:
-        what += f" in the namespace {namespace}"
-        hint += f" --namespace={shlex.quote(namespace)}"
-    if other_namespaces:
-        choices = " or ".join(f"--namespace={other}" for other in other_namespaces[:3])
-        hint = f"did you mean {choices}?"
-    raise reader.missing(what, deletion, hint)
-
-
-def _flags(source: Source) -> str:
-    """The flags with which another command reads the same."""
-    values = {
-        "--snapshot": source.snapshot,
-        "--revision": source.revision,
-        "--encryption-config": source.encryption_config,
-    }
-    return shlex.join(f"{flag}={value}" for flag, value in values.items() if value)
+    With --encryption-config, it is an error if that leaves nothing to read.
+    """
+    printed = []
+    first_error = None
+    failures = 0
+    for entry in entries:
+        try:
+            printed.append(decrypt(entry, reader.encryption_keys))
+        except OpsError as error:
+            printed.append(entry)
+            first_error = first_error or error
+            failures += 1
+    if first_error and failures == len(entries) and reader.encryption_keys is not None:
+        raise first_error
+    if first_error:
+        run.ui.warn(f"{first_error.message}; {first_error.hint}")
+    if failures > 1:
+        run.ui.warn(f"{failures:,} values are printed as they are stored, encrypted")
+    return printed

@@ -136,5 +136,5 @@ def segments_in(file: ArchiveFile, content: bytes) -> Iterator[tuple[str, bytes]
             for member in bundle:
                 if stream := bundle.extractfile(member):
                     yield member.name, stream.read()
-    except tarfile.TarError as error:
+    except (tarfile.TarError, LookupError, OverflowError, ValueError) as error:
         raise OpsError(f"{file.name}: is damaged: {error}") from None

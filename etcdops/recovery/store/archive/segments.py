@@ -129,6 +129,7 @@ def unpack(name: str, compressed: bytes) -> tuple[SegmentHead, list[WalEntry]]:
         ValueError,
         LookupError,
         TypeError,
+        AttributeError,
         OverflowError,
     ) as error:
         raise OpsError(f"{name}: is damaged: {error}") from None

@@ -95,10 +95,10 @@ def test_a_packed_snapshot_is_read_and_no_copy_stays(
     ids=range(6),
 )
 def test_an_error_names_the_packed_file(run: Run, data: bytes, said: str) -> None:
-    path = put(Path.cwd() / "packed", data)
+    put(Path("packed"), data)
     with pytest.raises(OpsError) as caught:
         verify(run, "packed")
-    assert str(caught.value).startswith(f"{path}: {said}")
+    assert str(caught.value).startswith(f"packed: {said}")
 
 
 @pytest.mark.parametrize("name", PACKED)

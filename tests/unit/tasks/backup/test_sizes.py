@@ -11,30 +11,27 @@ import pytest
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.sizes import Usage, sizes, usage
-from tests.unit import snapshots
+from etcdops.tasks.backup.sizes import sizes
+from tests.unit import made_up, snapshots
+
+
+def show(folder: Path, capsys: Any, prefix: str = "", name: str = "3.6.16") -> Any:
+    path = snapshots.put(folder / "a.db", snapshots.content(name))
+    sizes(Run(folder / "none", json=True), str(path), prefix)
+    printed = capsys.readouterr().out
+    assert printed == json.dumps(json.loads(printed), indent=2) + "\n"
+    return json.loads(printed)
 
 
 @pytest.mark.parametrize("name", snapshots.NAMES)
-def test_groups_hold_all_keys(name: str, tmp_path: Path) -> None:
-    path = snapshots.put(tmp_path / "a.db", snapshots.content(name))
-    groups = usage(path, b"")
-    assert sum(used.keys for used in groups.values()) == count_keys(path)
-    assert all(
-        used.revisions >= used.keys and used.size > 0 for used in groups.values()
-    )
-    for group, used in groups.items():
-        inner = usage(path, group)
-        assert sum(part.size for part in inner.values()) >= used.size
-        assert all(key.startswith(group) for key in inner)
-
-
-def show(folder: Path, capsys: Any, prefix: str = "") -> Any:
-    run = Run(folder / "config.yaml", json=True)
-    run.config = snapshots.config(folder)
-    path = snapshots.put(folder / "a.db", snapshots.content("3.6.16"))
-    sizes(run, str(path), prefix)
-    return json.loads(capsys.readouterr().out)
+def test_groups_hold_all_keys(name: str, tmp_path: Path, capsys: Any) -> None:
+    groups = show(tmp_path, capsys, name=name)["sizes"]
+    assert sum(group["keys"] for group in groups) == count_keys(tmp_path / "a.db")
+    assert all(group["revisions"] >= group["keys"] for group in groups)
+    first = groups[0]
+    inner = show(tmp_path, capsys, first["prefix"], name)["sizes"]
+    assert sum(part["size"] for part in inner) >= first["size"] > 0
+    assert all(part["prefix"].startswith(first["prefix"]) for part in inner)
 
 
 def test_a_single_group_is_looked_into(tmp_path: Path, capsys: Any) -> None:
@@ -56,12 +53,10 @@ def test_a_single_group_is_looked_into(tmp_path: Path, capsys: Any) -> None:
     assert len(inner) == 20
 
 
-def test_the_only_key_may_look_like_a_folder(
-    tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    groups = {b"/locks/": Usage(keys=1, revisions=1, size=10)}
-    monkeypatch.setattr("etcdops.tasks.backup.sizes.usage", lambda path, start: groups)
-    assert [group["prefix"] for group in show(tmp_path, capsys)["sizes"]] == ["/locks/"]
+def test_the_only_key_may_look_like_a_folder(tmp_path: Path, capsys: Any) -> None:
+    path = snapshots.put(tmp_path / "a.db", made_up.snapshot({b"/locks/": b"1"}))
+    sizes(Run(tmp_path / "none"), str(path), "")
+    assert capsys.readouterr().out.split()[-1] == "/locks/"
 
 
 def test_prefix_without_keys_is_an_error(tmp_path: Path, capsys: Any) -> None:

@@ -1,0 +1,58 @@
+"""Opens the snapshot that a reading task names. Only a backup needs config.yaml."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from etcdops.errors import OpsError, UsageError
+from etcdops.recovery.execution.latest import find_snapshot
+from etcdops.recovery.repository.find import open_backups
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.snapshot_file import (
+    Tolerates,
+    encrypted_backup_in,
+    open_file,
+)
+from etcdops.recovery.snapshots.stored import Backup, LocalFile, Stored
+from etcdops.remote.runs.run import Run
+
+
+def plain_file(run: Run, stored: Stored) -> LocalFile | None:
+    """``stored``, if it is a file that can be read without config.yaml."""
+    if isinstance(stored, Backup) and not run.path.exists():  # there is no store
+        stored = LocalFile(stored.word, Path(stored.word))
+    if isinstance(stored, LocalFile) and not encrypted_backup_in(run.ui, stored):
+        return stored
+    return None
+
+
+@contextmanager
+def open_snapshot(
+    run: Run, stored: Stored, tolerates: Tolerates = Tolerates.NO_SHA256, id_: str = ""
+) -> Iterator[Snapshot]:
+    """``id_`` is the id of this cluster, if known."""
+    with _advice_that_works(run):
+        if file := plain_file(run, stored):
+            with open_file(run.ui, file, tolerates) as snapshot:
+                yield snapshot
+            return
+    if tolerates is Tolerates.DAMAGE:
+        raise UsageError(
+            "--allow-damage reads only a file that is not encrypted",
+            hint="copy the backup from the store, and name that file",
+        )
+    with open_backups(run, id_) as backups:
+        yield find_snapshot(backups, stored)
+
+
+@contextmanager
+def _advice_that_works(run: Run) -> Iterator[None]:
+    """Without config.yaml, there are no backups to list."""
+    try:
+        yield
+    except OpsError as error:
+        if "inv snapshot.list" in error.hint and not run.path.exists():
+            error.hint = "name another file"
+        raise

@@ -1,0 +1,196 @@
+"""Opens a snapshot in a file that the user has named. It needs no config.yaml."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from enum import Enum
+from pathlib import Path
+
+from etcdops.atomic_file import file_errors, read_chunks
+from etcdops.errors import DamagedData, OpsError, UsageError
+from etcdops.formats.etcd_files.bbolt import PAGE_SIZES, NoDatabase
+from etcdops.formats.etcd_files.damaged_database import find_readable
+from etcdops.formats.etcd_files.verify import AGE, SnapshotInfo, verify_snapshot
+from etcdops.output import Reporter
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.stored import LocalFile
+from etcdops.recovery.store import unpack
+from etcdops.recovery.store.manifest import (
+    FILE_NAME,
+    Manifest,
+    NoManifest,
+    manifest_path,
+)
+
+
+class Tolerates(Enum):
+    """What may be wrong with a file. The user is warned of it."""
+
+    NOTHING = 0
+    NO_SHA256 = 1
+    DAMAGE = 2
+
+
+@contextmanager
+def open_file(
+    ui: Reporter, file: LocalFile, tolerates: Tolerates
+) -> Iterator[Snapshot]:
+    """``read_file`` for a task that only reads, and has no folder of its own. The end
+    of the block checks that the file has not changed."""
+    require_file(file)
+    with ExitStack() as stack:
+        stack.enter_context(unchanged(file.path))
+        work = file.path.parent  # nothing is written there
+        if unpack.is_compressed(file.path):
+            work = stack.enter_context(temporary_folder())
+        snapshot = read_file(ui, file, work, tolerates)
+        with _named_as(file.path, snapshot.path):
+            yield snapshot
+
+
+def read_file(
+    ui: Reporter, file: LocalFile, work: Path, tolerates: Tolerates = Tolerates.NOTHING
+) -> Snapshot:
+    """Verify the snapshot in a file. A compressed one is unpacked into ``work``."""
+    path = file.path
+    database = work / "unpacked.db" if unpack.is_compressed(path) else path
+    manifest = None
+    with _named_as(path, database):
+        try:
+            if database != path:
+                unpack.unpack(path, database)
+            info = _verify(ui, file, database, tolerates)
+        except DamagedData as damage:
+            is_hopeless = isinstance(damage, NoDatabase) or not database.exists()
+            if is_hopeless or tolerates is not Tolerates.DAMAGE:
+                raise
+            what = damage.message.replace(str(database), str(path))
+            ui.warn(f"{what}; so any value that is printed may be wrong")
+        if tolerates is Tolerates.DAMAGE:
+            info = _what_is_left(ui, file, database)
+        elif manifest := manifest_of(ui, path):
+            manifest.check_file(info, path)
+    return Snapshot(path.name, database, info, manifest)
+
+
+def _verify(
+    ui: Reporter, file: LocalFile, database: Path, tolerates: Tolerates
+) -> SnapshotInfo:
+    has_only_pages = database.stat().st_size % min(PAGE_SIZES) == 0
+    if file.raw or tolerates is Tolerates.NOTHING or not has_only_pages:
+        return verify_snapshot(database, raw=file.raw)
+    info = verify_snapshot(database, raw=True)
+    ui.warn(
+        f"{file.word} has no SHA-256 at its end, so a damaged value would not be"
+        " noticed"
+    )
+    return info
+
+
+def _what_is_left(ui: Reporter, file: LocalFile, database: Path) -> SnapshotInfo:
+    readable = find_readable(database)
+    if readable.gaps:
+        ui.warn(
+            f"{file.word}: cannot be read in full: it lacks {readable.unreadable}; a"
+            " key that was changed there is missing, or is shown as it was before"
+        )
+    return readable.info
+
+
+def manifest_of(ui: Reporter, path: Path) -> Manifest | None:
+    """The manifest beside the file ``path``, if there is one.
+
+    Other tools write JSON beside a snapshot, too, such as `etcdutl snapshot status -w
+    json`. Only under a name that etcdops gives to backups, such a file must be a
+    manifest.
+    """
+    # of NAME.db.zip
+    document = manifest_path(
+        path.with_suffix("") if unpack.is_compressed(path) else path
+    )
+    if document == path or not document.is_file():
+        return None
+    try:
+        return Manifest.read(document)
+    except NoManifest as error:
+        if FILE_NAME.fullmatch(document.name):
+            raise
+        ui.warn(f"{error.message}; ignored")
+        return None
+
+
+def encrypted_backup_in(ui: Reporter, file: LocalFile) -> Manifest | None:
+    """Its manifest, if etcdops has encrypted this file. A manifest may also say that of
+    a file which somebody has decrypted by hand."""
+    require_file(file)
+    is_age = next(read_chunks(file.path, len(AGE)), b"") == AGE
+    manifest = manifest_of(ui, file.path) if is_age else None
+    return manifest if manifest and manifest.encrypted else None
+
+
+def require_file(file: LocalFile) -> None:
+    if not file.path.exists():
+        raise OpsError(
+            f"{file.word}: No such file or directory",
+            hint=(
+                "inv snapshot.list shows the backups; inv restore-keys PREFIX brings"
+                " back deleted keys"
+            ),
+        )
+    if file.path.is_dir():
+        raise folder_error(file.word, file.path)
+    if not file.path.is_file():
+        raise UsageError(
+            f"{file.word} is a pipe or a device", hint="save the snapshot in a file"
+        )
+
+
+def folder_error(word: str, folder: Path) -> UsageError:
+    """The error for a folder in the place of a file. It names a snapshot in there."""
+    snapshots = [
+        path
+        for path in (*folder.glob("[!.]*"), folder / "member/snap/db")
+        if os.access(path, os.R_OK) and path.is_file()
+        if path.name.endswith((".db.age", ".db.gz.age")) or unpack.may_be_snapshot(path)
+    ]
+    # OpenShift writes static_kuberesources_TIME.tar.gz beside snapshot_TIME.db
+    plain = [path for path in snapshots if not unpack.is_compressed(path)]
+    example = f", such as {max(plain or snapshots)}" if snapshots else ""
+    return UsageError(f"{word} is a folder", hint=f"name the file in it{example}")
+
+
+@contextmanager
+def temporary_folder(parent: Path | None = None) -> Iterator[Path]:
+    """A private folder in ``parent`` or in $TMPDIR, until the block ends."""
+    with file_errors(parent or Path("$TMPDIR")):
+        folder = tempfile.TemporaryDirectory(prefix="etcdops-", dir=parent)
+    with folder as name:
+        yield Path(name).absolute()
+
+
+@contextmanager
+def unchanged(path: Path) -> Iterator[None]:
+    """``OpsError`` if the file is written during the block. A running member reuses the
+    pages of its database, so what was read may be wrong, or only seem to be damaged."""
+    before = path.stat().st_mtime_ns
+    try:
+        yield
+    finally:
+        if path.exists() and path.stat().st_mtime_ns != before:
+            raise OpsError(
+                f"{path}: was changed while it was read",
+                hint="if etcd runs on this file, read a copy of it, or a snapshot",
+            )
+
+
+@contextmanager
+def _named_as(path: Path, database: Path) -> Iterator[None]:
+    """Errors name the ``path`` that the user knows, not its unpacked ``database``."""
+    try:
+        yield
+    except OpsError as error:
+        error.message = error.message.replace(str(database), str(path))
+        raise
