@@ -95,6 +95,7 @@ def test_a_rule_that_has_changed_in_a_patch_release(
     hosts.bare()
     changes = archived.inv("snapshot.changes", "--since=1h").ok()
     assert "etcd itself takes over" in changes.stderr
+    assert "it is not shown who has made the changes" in changes.stderr
     assert "/balance" in changes.stdout and "/x" not in changes.stdout
     said = archived.inv("restore", "latest", "--yes").ok().stderr
     print(said)

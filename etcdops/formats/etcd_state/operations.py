@@ -164,6 +164,18 @@ def operations_in(branch: list[RequestOp]) -> Iterator[Operation]:
             yield getattr(step, kind)
 
 
+def own_parts(operation: Operation) -> Iterator[Condition | Get | Put | Delete]:
+    """``parts_of``, without those of nested transactions, which older releases overlook
+    when they check rights and the quota."""
+    if not isinstance(operation, Transaction):
+        yield operation
+        return
+    yield from operation.conditions
+    for inner in operations_in([*operation.then, *operation.otherwise]):
+        if not isinstance(inner, Transaction):
+            yield inner
+
+
 def parts_of(operation: Operation) -> Iterator[Condition | Get | Put | Delete]:
     """All that an operation has, also in the branches that are not taken."""
     if isinstance(operation, Transaction):

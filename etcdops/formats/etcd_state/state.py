@@ -23,6 +23,7 @@ from etcdops.formats.etcd_state.operations import (
     decode,
     holds_for,
     operations_in,
+    own_parts,
     parts_of,
     signed,
 )
@@ -39,6 +40,7 @@ LONGEST_LEASE = 9_000_000_000  # seconds
 # what a request does with an alarm
 RAISE = 1
 DISARM = 2
+NOSPACE = 1  # the kind of an alarm
 CHANGES_USERS = {
     kind
     for kind in KINDS.values()
@@ -68,7 +70,10 @@ class State:
         if the request cannot be read.
         """
         try:
-            changes = self._apply(request)
+            if self.alarms and request.kind != "alarm":
+                changes = self._apply_during_alarm(request)
+            else:
+                changes = self._apply(request)
         except Rejected:
             return []
         except DecodeError:
@@ -81,10 +86,25 @@ class State:
             self.revision += 1
         return changes
 
+    def _apply_during_alarm(self, request: Request) -> list[KeyValue]:
+        """While its quota is full, etcd rejects what needs more space."""
+        if any(kind != NOSPACE for _, kind in self.alarms):
+            raise Doubt("a request while the alarm CORRUPT is on")
+        require(request.kind != "lease grant")
+        if request.kind in DECODERS:
+            operation = decode(request.kind, request.content)
+            require(not any(isinstance(part, Put) for part in own_parts(operation)))
+            if any(isinstance(part, Put) for part in parts_of(operation)):
+                raise Doubt("a nested put while the quota is full")
+        try:
+            return self._apply(request)
+        except Rejected:
+            if self.users.is_enabled:  # older releases check no rights meanwhile
+                raise Doubt("a rejected request while the quota is full") from None
+            raise
+
     def _apply(self, request: Request) -> list[KeyValue]:
         kind = request.kind
-        if self.alarms and kind != "alarm":
-            raise Doubt("a request while an alarm is on")
         if kind in DECODERS:
             return self._write(request, decode(kind, request.content))
         numbers, _ = read_fields(request.content)
@@ -109,6 +129,10 @@ class State:
 
     def _write(self, request: Request, operation: Operation) -> list[KeyValue]:
         if self.users.is_enabled:
+            # All releases check this much. It also rejects a request that was sent
+            # before a change of users, which etcd then sends again.
+            for part in own_parts(operation):
+                self._check_key_right(request, part)
             try:
                 for part in parts_of(operation):
                     self._check_rights(request, part)
@@ -175,14 +199,18 @@ class State:
         self.keys.put(new, old.created if old else revision, number)
         return new
 
+    def _check_key_right(
+        self, request: Request, part: Condition | Get | Put | Delete
+    ) -> None:
+        writes = isinstance(part, Put | Delete)
+        self.users.check(request, WRITE if writes else READ, *_range_of(part))
+
     def _check_rights(
         self, request: Request, part: Condition | Get | Put | Delete
     ) -> None:
-        end = b"" if isinstance(part, Put) else part.end
-        writes = isinstance(part, Put | Delete)
-        self.users.check(request, WRITE if writes else READ, part.key, end)
+        self._check_key_right(request, part)
         if isinstance(part, Put | Delete) and part.returns_old:
-            self.users.check(request, READ, part.key, end)
+            self.users.check(request, READ, *_range_of(part))
         if isinstance(part, Put) and part.lease:
             self._check_lease_rights(request, part.lease)
 
@@ -211,3 +239,7 @@ class State:
             self.alarms.add(alarm)
         elif action == DISARM:
             self.alarms.discard(alarm)
+
+
+def _range_of(part: Condition | Get | Put | Delete) -> tuple[bytes, bytes]:
+    return part.key, b"" if isinstance(part, Put) else part.end

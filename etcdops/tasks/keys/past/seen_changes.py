@@ -23,6 +23,7 @@ from etcdops.recovery.execution.plan_replay import PlanReplay
 from etcdops.recovery.plan.planner import Plan
 from etcdops.recovery.plan.recovery_target import END, AtTime, ChangesSince, Wanted
 from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.replay.by_python import PythonReplayer
 from etcdops.recovery.replay.replay import Replayer, WalReplay
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -35,6 +36,11 @@ from etcdops.tasks.keys.past.writers import (
     find_writer,
     find_writers,
     member_names,
+)
+
+NO_WRITERS = (
+    "it is not shown who has made the changes, because etcd's own replay does not tell"
+    " that; a --since after the next backup may show it"
 )
 
 
@@ -234,6 +240,11 @@ def _in_wal(
             run.ui.warn(f"later changes may be missing: {trouble}")
         name = last.name if last else wal.origin
         known = _times_since(timeline, first)
-        return Seen(name, "", first, wal.revision, groups, known, True, True, deletions)
+        has_writers = isinstance(wal.replayer, PythonReplayer)
+        if not has_writers:
+            run.ui.warn(NO_WRITERS)
+        return Seen(
+            name, "", first, wal.revision, groups, known, has_writers, True, deletions
+        )
 
     return replay.to_look(work)

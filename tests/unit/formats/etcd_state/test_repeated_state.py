@@ -15,8 +15,8 @@ from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
 from etcdops.formats.etcd_state import keys
 from etcdops.formats.etcd_state import snapshots as states
-from etcdops.formats.etcd_state.state import DISARM, RAISE, State
-from etcdops.formats.etcd_state.users import Doubt
+from etcdops.formats.etcd_state.state import DISARM, NOSPACE, RAISE, State
+from etcdops.formats.etcd_state.users import Doubt, Users
 from etcdops.recovery.replay.by_python import PythonReplayer
 from etcdops.recovery.replay.recording import Logged
 from tests.unit import snapshots
@@ -91,14 +91,39 @@ def test_any_other_key_is_noticed(fault, tmp_path):
         assert not states.has_keys_of(state, source)
 
 
-@pytest.mark.parametrize("kind", [1, 2])
-def test_a_request_while_an_alarm_is_on(state, kind):
+def test_a_request_while_the_alarm_corrupt_is_on(state):
     send(state, "put", (1, b"a"))
-    send(state, "alarm", (1, RAISE), (2, 5), (3, kind))
-    with pytest.raises(Doubt, match="alarm"):
+    send(state, "alarm", (1, RAISE), (2, 5), (3, 2))
+    with pytest.raises(Doubt, match="CORRUPT"):
         send(state, "delete", (1, b"a"))
-    send(state, "alarm", (1, DISARM), (2, 5), (3, kind))
+    send(state, "alarm", (1, DISARM), (2, 5), (3, 2))
     assert send(state, "delete", (1, b"a")) == 1
+
+
+def test_while_the_quota_is_full_keys_are_only_deleted(state):
+    step = message((2, message((1, b"b"))))
+    send(state, "put", (1, b"a"))
+    send(state, "alarm", (1, RAISE), (2, 5), (3, NOSPACE))
+    assert send(state, "put", (1, b"b")) == 0
+    assert send(state, "txn", (3, step), (2, message((3, message((1, b"a")))))) == 0
+    send(state, "lease grant", (1, 60), (2, 7))
+    assert state.leases == set()
+    with pytest.raises(Doubt, match="nested put"):
+        send(state, "txn", (2, message((4, message((2, step))))))
+    assert send(state, "delete", (1, b"a")) == 1
+
+
+def test_a_transaction_from_before_a_change_of_users_is_rejected(state):
+    def transaction(step: bytes, auth_revision: int) -> int:
+        request = Request("txn", "root", 0, message((2, step)), auth_revision)
+        return len(state.apply(request))
+
+    state.users = Users(is_enabled=True, revision=5, users={b"root": {b"root"}})
+    step = message((2, message((1, b"a"))))
+    assert transaction(step, auth_revision=4) == 0
+    assert transaction(step, auth_revision=5) == 1
+    with pytest.raises(Doubt, match="lacks a right"):  # older releases overlook it
+        transaction(message((4, message((2, step)))), auth_revision=4)
 
 
 PUT = message((1, b"a"))
