@@ -1,4 +1,4 @@
-# Defines start_temporary_etcd(), which starts a temporary etcd of one member on 127.0.0.1, for a test restore, a replay, or to
+# Defines start_temporary_etcd(), which starts a temporary etcd of one member on 127.0.0.1, for a replay (also that of a test restore), or to
 # save a stopped member.
 #   $programs  folder of etcd's binaries   $work  a private folder   $seconds  that etcd may take to start
 # Standard input begins with its certificates (etcdops/recovery/snapshots/temporary_certificates.py). They name root, so that it does not matter
@@ -61,7 +61,8 @@ start_temporary_etcd() {
         ! grep -qE "$log_is_short" "$work/said" || return 1
         if ! grep -q 'address already in use' "$work/said" || [ $tries = 5 ]; then
             error='"level":"\(fatal\|panic\|error\)".*"msg":"\([^"]*\)"'
-            give_up "the temporary etcd does not start: $(sed -n -e "s/.*$error,\"error\":\"\([^\"]*\)\".*/\2: \3/p" -e t \
+            give_up "the temporary etcd does not start: $(sed -n -e "s/\\\\\"/'/g" -e 't quoted' -e :quoted \
+                -e "s/.*$error,\"error\":\"\([^\"]*\)\".*/\2: \3/p" -e t \
                 -e "s/.*$error.*/\2/p" "$work/said" | tail -n 1)"
         fi
     done

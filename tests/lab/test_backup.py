@@ -27,7 +27,7 @@ from tests.unit.snapshots import content
 
 LEFTOVERS = (
     "ls -d /dev/shm/.etcdops-* /var/tmp/.etcdops-* /var/lib/etcd/.etcdops-*"
-    " 2>/dev/null; pgrep -af '[e]tcdctl.*snapshot|[e]tcd --name drill'; true"
+    " 2>/dev/null; pgrep -af '[e]tcdctl.*snapshot|[e]tcd .*--name replay'; true"
 )
 
 
@@ -652,6 +652,7 @@ def test_drill(cluster: Project, hosts: Hosts, store: Path, where: str) -> None:
             "url": "http://127.0.0.1:1/{version}-{arch}.tar.gz"
         }
         cluster.write()
+        cluster.env["XDG_CACHE_HOME"] = str(store.parent / "empty-cache")
     try:
         drill = (
             cluster.inv("snapshot.verify", "latest", "--drill", "--json")
@@ -659,6 +660,7 @@ def test_drill(cluster: Project, hosts: Hosts, store: Path, where: str) -> None:
             .json()["drill"]
         )
     finally:
+        cluster.env.pop("XDG_CACHE_HOME", None)
         cluster.config["release"] = archive
         cluster.write()
     (manifest,) = backups(store)
@@ -671,10 +673,8 @@ def test_drill(cluster: Project, hosts: Hosts, store: Path, where: str) -> None:
     assert drill["hash_as_in_manifest"] is True
     assert drill["hash_as_in_cluster"] is False  # it is compacted there by now
     nothing_left(hosts)
-    assert (
-        subprocess.run(["pgrep", "-f", "[e]tcd --name drill"], check=False).returncode
-        == 1
-    )
+    own_etcd = f"[e]tcd --data-dir {store}"
+    assert subprocess.run(["pgrep", "-f", own_etcd], check=False).returncode == 1
 
 
 @pytest.mark.slow

@@ -31,7 +31,7 @@ NAMES = {
     "host-facts+checkup+etcd-status": programs.CHECKUP,
     "inspect-etcd+etcd-status": programs.INSPECT_ETCD,
     "remove-metrics+clean-host": programs.CLEAN_HOST,
-    "temporary-etcd+drill": programs.DRILL,
+    "temporary-etcd+replay": programs.REPLAY,
     "while-connected": programs.ETCDCTL.then("exec etcdctl"),
     "set -eu": programs.LEAVE_KUBEADM.then("back_to_container"),
     'client move-leader "$1"': programs.CLIENT.then('\n  client move-leader "$1"\n:'),

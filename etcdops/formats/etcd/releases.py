@@ -3,8 +3,11 @@ holds."""
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from pathlib import Path
+
+from etcdops.errors import Reason
 
 # The releases that we know; for a new one, record its flags, too (flags.py).
 # 3.8 will have neither max-snapshots nor v2-deprecation, and will write no *.snap,
@@ -12,6 +15,7 @@ from pathlib import Path
 NEWEST = {"3.4": "3.4.23", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
 SUPPORTED_MINORS = tuple(NEWEST)
 
+_VERSION = re.compile(r"[0-9]+(\.[0-9]+)+(-.*)?")
 _MACHINES = {"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64"}
 
 
@@ -27,6 +31,24 @@ def parse_version(version: str) -> tuple[int, ...]:
 def minor(version: str) -> str:
     """The minor release that a version belongs to, such as ``3.6``."""
     return version.rpartition(".")[0]
+
+
+def is_newer_minor(version: str, other: str) -> bool:
+    """Whether ``other`` may be unable to read the data of ``version``."""
+    return parse_version(version)[:2] > parse_version(other)[:2]
+
+
+def too_new(version: str) -> Reason | None:
+    """Why the backups of this release cannot be restored, if it is newer than all that
+    we know. kubeadm or a person may have upgraded to it."""
+    newest = SUPPORTED_MINORS[-1]
+    if not _VERSION.fullmatch(version) or not is_newer_minor(version, newest):
+        return None
+    return Reason(
+        f"this etcdops cannot restore backups of etcd {version}, because it only knows"
+        f" the releases up to {newest}",
+        "update etcdops",
+    )
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,9 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd.releases import (
     Archive,
     architecture,
+    is_newer_minor,
     parse_version,
+    too_new,
     top_folder,
 )
 from etcdops.remote.hosts.local_binaries import local_binaries
@@ -41,10 +43,12 @@ class Site:
     host: Host | None = None
     archive: Path | None = None
 
+    @property
+    def machine(self) -> str:
+        return self.host.name if self.host else "this machine"
+
     def __str__(self) -> str:
-        return (
-            f"etcd {self.version} on {self.host.name if self.host else 'this machine'}"
-        )
+        return f"etcd {self.version} on {self.machine}"
 
 
 @dataclass
@@ -72,6 +76,9 @@ class Sites:
             versions |= {version for version, _ in report.of_kind("release")}
         errors = [*self._errors[-1:], *self._hosts.errors.values()]
         why = str(errors[0]) if errors else "no host has a folder for it"
+        unknown = too_new(wanted)
+        if unknown:  # no release that we know can read its data
+            versions = {one for one in versions if not is_newer_minor(wanted, one)}
         for version in sorted(versions, key=lambda other: distance(wanted, other)):
             if site := self._exact(version):
                 self.run.ui.warn(
@@ -79,6 +86,8 @@ class Sites:
                     f" had: {why}"
                 )
                 return site
+        if unknown:
+            raise EtcdFailed(unknown.message, hint=unknown.hint)
         raise EtcdFailed(
             f"etcd {wanted} is needed, and runs neither here nor on a host: {why}",
             hint="set release.url or release.archive; if this is no Linux: inv check",

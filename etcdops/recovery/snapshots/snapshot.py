@@ -10,6 +10,16 @@ from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.recovery.store.manifest import Manifest
 
 
+def etcd_version(info: SnapshotInfo, manifest: Manifest | None) -> str:
+    """The etcd that a snapshot is of: from the manifest, else from the database; '' if
+    neither has it."""
+    return (
+        (manifest.etcd_version if manifest else "")
+        or info.storage_version
+        or info.cluster_version
+    )
+
+
 @dataclass(frozen=True)
 class Snapshot:
     """A verified snapshot in a local file. It matches its manifest, if there is one."""

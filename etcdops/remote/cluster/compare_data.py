@@ -65,7 +65,7 @@ def ask(host: Host, revision: int) -> MemberData:
 
 
 def parse(text: str) -> MemberData:
-    """Read the output of ``SCRIPT``, or of drill.sh."""
+    """Read the output of ``SCRIPT``."""
     return from_fields(Report(text))
 
 

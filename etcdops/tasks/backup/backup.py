@@ -11,6 +11,7 @@ from etcdops.errors import (
     UsageError,
 )
 from etcdops.formats.etcd import quorum_and_leader
+from etcdops.formats.etcd.releases import too_new
 from etcdops.output import format_size
 from etcdops.recovery.lost_writes import rollback
 from etcdops.recovery.repository.expire import expire, retention_here
@@ -92,6 +93,8 @@ def backup(
     if catalog.history.chosen == [manifest.cluster_id]:
         record_recovery_point(run, manifest.taken, exporting(views))
     seconds = time.monotonic() - began
+    if reason := too_new(manifest.etcd_version):
+        run.ui.warn(reason.text)
     for failure in views.errors.values():
         run.ui.warn(f"{failure} (the backup is complete without this member)")
     where = f"{store.where} and {copy}" if copy else store.where

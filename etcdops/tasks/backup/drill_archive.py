@@ -74,15 +74,21 @@ def drill_archive(backups: Backups, snapshot: Snapshot) -> dict[str, Any] | None
         target = AtPoint(replace(timeline, backups=earlier), point)
         with executor.attempt():
             compare(executor.plan(target))
-        _refuse_damage(executor.damage.reasons)
+        _refuse_detour(executor)
     if until_it == bases:
         with executor.attempt():
             to_end(executor.plan(Latest(timeline.id)))
-        _refuse_damage(executor.damage.reasons)
+        _refuse_detour(executor)
     return result
 
 
+def _refuse_detour(executor: Executor) -> None:
+    """A restore goes on without a file that it cannot read. A test restore must not."""
+    if executor.damage.reasons and executor.no_access:
+        raise executor.no_access
+    _refuse_damage(executor.damage.reasons)
+
+
 def _refuse_damage(reasons: list[str]) -> None:
-    """A restore goes on without a damaged file if it can. A test restore must not."""
     if reasons:
         raise Refused("; ".join(reasons[:3]), hint=REPAIR, kind="stored-log-broken")

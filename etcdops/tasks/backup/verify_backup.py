@@ -10,6 +10,7 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.output import count, format_size
 from etcdops.recovery.execution.latest import find_snapshot
+from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import parse_stored
@@ -30,7 +31,8 @@ def verify(
     with find.open_backups(run, id_) as backups:
         snapshot = find_snapshot(backups, parse_stored(which, raw=raw))
         keys = _count_keys(snapshot)
-        drilled = drill(run, snapshot) if with_drill else None
+        sites = Sites(run, backups.work)
+        drilled = drill(sites, snapshot, keys) if with_drill else None
         replayed = drill_archive(backups, snapshot) if drilled else None
         if drilled and (replayed or run.config.backup.continuous):
             drilled["log"] = replayed

@@ -9,11 +9,11 @@ from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.config.types import HostPort
 from etcdops.errors import Refused
-from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd.releases import parse_version, too_new
 from etcdops.formats.etcd_files.verify import SnapshotInfo
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.read_certificate import PemError, inspect
-from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.snapshot import Snapshot, etcd_version
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import host_changes
 from etcdops.remote.hosts import refusals
@@ -99,7 +99,9 @@ def snapshot_does_not_fit(
         return
     theirs = parse_version(snapshot_version)[1]
     ours = parse_version(wanted)[1]
-    if theirs > ours:
+    if reason := too_new(snapshot_version):
+        yield Refused(reason.message, hint=reason.hint, kind="snapshot-too-new")
+    elif theirs > ours:
         yield Refused(
             f"the snapshot is of etcd {snapshot_version}, newer than {wanted}, which"
             " may not be able to read it",
@@ -116,16 +118,6 @@ def snapshot_does_not_fit(
             ),
             kind="snapshot-too-old",
         )
-
-
-def etcd_version(info: SnapshotInfo, manifest: Manifest | None) -> str:
-    """The etcd that the snapshot is of: from the manifest, else from the database; ''
-    if neither has it."""
-    return (
-        (manifest.etcd_version if manifest else "")
-        or info.storage_version
-        or info.cluster_version
-    )
 
 
 def data_cannot_be_replaced(run: Run, old: OldCluster) -> list[Refused]:

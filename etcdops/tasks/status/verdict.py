@@ -23,6 +23,7 @@ from etcdops.formats.etcd.quorum_and_leader import (
     is_without_quorum,
     statuses_of,
 )
+from etcdops.formats.etcd.releases import too_new
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.pki import read_certificate
 from etcdops.recovery.plan.catalog import with_hosts
@@ -80,6 +81,7 @@ def judge(situation: Situation) -> Verdict:
     warnings = [*_warnings(views)]
     scheduled = schedule_status.summarize(views)
     backup_reasons = [*scheduled.reasons] if scheduled else []
+    backup_reasons += _too_new(situation)
     continuous = situation.config.backup.continuous
     if error := situation.store_error:
         unknown = Reason(f"it is not known what the store has: {error}", error.hint)
@@ -100,6 +102,14 @@ def judge(situation: Situation) -> Verdict:
         back_to=how_far_back(catalog, views, store.damage),
         has_cost=not error and (bool(lost) or not is_empty),
     )
+
+
+def _too_new(situation: Situation) -> list[Reason]:
+    """If the members, or the backup that would be restored, are of such a release."""
+    versions = [status.version for status in statuses_of(situation.views).values()]
+    if timeline := situation.store.timeline:
+        versions += [base.etcd_version for base in timeline.bases[-1:]]
+    return [*filter(None, map(too_new, versions))][:1]
 
 
 def _reasons(situation: Situation, rows: Sequence[Row]) -> Iterator[Reason]:

@@ -459,7 +459,7 @@ def test_a_snapshot_with_authentication(tls: bool, user: str, refused: bool) -> 
 def test_certificates_of_a_throw_away_etcd(tmp_path: Path) -> None:
     """Two lines, which temporary-etcd.sh makes files of."""
     body = (
-        f'programs=x seconds=1\n{functions_of(programs.DRILL)}\necho "$ca" | base64'
+        f'programs=x seconds=1\n{functions_of(programs.SAVE_STOPPED_MEMBER)}\necho "$ca" | base64'
         ' -d; echo "$pair" | base64 -d\n'
     )
     done = subprocess.run(

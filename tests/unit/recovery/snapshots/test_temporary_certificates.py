@@ -41,7 +41,7 @@ def start(folder: Path, logged: str) -> subprocess.CompletedProcess[str]:
         (folder / name).write_text(f"#!/bin/sh\n{body}\n")
         (folder / name).chmod(0o700)
     (folder / "work").mkdir()
-    body = f"programs=$1 seconds=20\n{functions_of(programs.DRILL)}\nwork=$1/work\n"
+    body = f"programs=$1 seconds=20\n{functions_of(programs.SAVE_STOPPED_MEMBER)}\nwork=$1/work\n"
     return subprocess.run(
         [
             "/bin/sh",
@@ -73,6 +73,10 @@ def test_a_short_log_is_known_by_what_etcd_says(tmp_path: Path, logged: str) -> 
         (
             '{"level":"fatal","msg":"discovery failed","error":"no such file"}',
             "discovery failed: no such file",
+        ),
+        (
+            r'{"level":"fatal","msg":"discovery failed","error":"version \"3.8\" is new"}',
+            "discovery failed: version '3.8' is new",
         ),
         ("killed", ""),
     ],

@@ -1,60 +1,56 @@
-"""The drill: comparing the restored data with file, manifest and cluster; and stopping
-it on this machine."""
+"""The test restore: which etcd it takes, and comparing the restored data with file,
+manifest and cluster."""
 
 from __future__ import annotations
 
-import base64
-import contextlib
-import json
-import subprocess
-import time
+from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from etcdops.errors import OpsError
+from etcdops.answers import Answers
+from etcdops.errors import HostError, OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.recovery.replay.sites import EtcdFailed, Site, Sites
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup import drill
 from tests.unit import build, snapshots
 from tests.unit.fleet import Answering
 
-pytestmark = pytest.mark.linux
-
 WHOLE = snapshots.content("3.6.16")
 ID = f"{build.CLUSTER_ID:x}"
 
 
-def answer(
-    revision: int = 36, keys: int = 20, hash_: int = 7, compacted: int = 33
-) -> str:
-    hashed = json.dumps([{"HashKV": {"hash": hash_, "compact_revision": compacted}}])
-    return f"revision\t{revision}\nkeys\t{keys}\nhash\t{base64.b64encode(hashed.encode()).decode()}\n"
+def answer(revision: int = 36, hash_: int = 7, compacted: int = 33) -> SimpleNamespace:
+    """What the temporary etcd says."""
+    return SimpleNamespace(revision=revision, hash=lambda: hash_, compacted=compacted)
 
 
 def drilled(
     folder: Path,
     monkeypatch: pytest.MonkeyPatch,
-    said: str,
+    said: SimpleNamespace,
     manifest: Manifest | None = None,
     views: dict[str, View | OpsError] | None = None,
-    live: MemberData | None = None,
+    live: MemberData | OpsError | None = None,
 ) -> dict[str, Any]:
-    monkeypatch.setattr(drill, "_local_binaries", lambda run: folder)
-    monkeypatch.setattr(drill, "_run_here", lambda *arguments: said)
-    monkeypatch.setattr(compare_data, "ask", lambda host, revision: live)
-    fleet = Answering(views or {})
-    monkeypatch.setattr(fleet, "on", lambda name, work: work(name))
-    run = Run(folder / "config.yaml", _fleet=fleet)
+    monkeypatch.setattr(Sites, "find", lambda _, version: Site(version, "", ""))
+    monkeypatch.setattr(drill, "etcd_replayer", lambda *_: nullcontext(said))
+    monkeypatch.setattr(drill, "ask_members", lambda run: Answers(views or {}))
+    run = Run(
+        folder / "config.yaml", _fleet=Answering(dict.fromkeys(views or {}, live))
+    )
     run.config = snapshots.config(folder, dir="store")
     path = snapshots.put(folder / "a.db", WHOLE)
-    return drill.drill(run, Snapshot("a", path, verify_snapshot(path), manifest))
+    snapshot = Snapshot("a", path, verify_snapshot(path), manifest)
+    return drill.drill(Sites(run, folder), snapshot, keys=20)
 
 
 def of(**known: Any) -> Manifest:
@@ -95,12 +91,6 @@ def test_drill_compares_with_manifest_and_cluster(
             None,
             "this machine: is at revision 35, not at 36",
         ),
-        ("", None, "this machine: is at revision None, not at 36"),
-        (
-            answer(keys=19),
-            of(),
-            "this machine: has 19 keys, but the manifest says 20",
-        ),
         (
             answer(hash_=8),
             of(),
@@ -111,7 +101,7 @@ def test_drill_compares_with_manifest_and_cluster(
 def test_drill_fails_if_file_or_manifest_differ(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
-    said: str,
+    said: SimpleNamespace,
     manifest: Manifest | None,
     words: str,
 ) -> None:
@@ -138,6 +128,7 @@ def test_drill_fails_if_the_cluster_holds_other_data(
     [
         (OpsError("away"), None),
         (View(), None),
+        (build.view("etcd01"), HostError("it has just gone")),
         (build.view("etcd01", healthy=False), None),
         # it was restored since
         (build.view("etcd01", status=build.status("etcd01", cluster_id=0xC2)), None),
@@ -149,7 +140,7 @@ def test_drill_without_a_comparable_member(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     view: View | OpsError,
-    live: MemberData | None,
+    live: MemberData | OpsError | None,
 ) -> None:
     reasons = drilled(tmp_path, monkeypatch, answer(), of(), {"etcd01": view}, live)
     assert (reasons["hash_as_in_manifest"], reasons["hash_as_in_cluster"]) == (
@@ -158,96 +149,38 @@ def test_drill_without_a_comparable_member(
     )
 
 
-# The drill on this machine, with an etcd that never becomes ready
-
-PROGRAMS = {
-    "etcdutl": "exit 0",
-    "etcd": 'echo $$ >"$FAKE/etcd"; exec sleep 300',
-    "etcdctl": 'echo >>"$FAKE/asked"; sleep 0.4; exit 1',
-}
-
-
-@pytest.fixture
-def fakes(tmp_path: Path) -> Path:
-    """A folder with fake programs, which write files there when they run."""
-    for name, body in PROGRAMS.items():
-        path = snapshots.put(
-            tmp_path / name,
-            body.replace("$FAKE", str(tmp_path)).join(("#!/bin/sh\n", "\n")).encode(),
-        )
-        path.chmod(0o700)
-    (tmp_path / "work").mkdir()
-    return tmp_path
-
-
-def here(fakes: Path, seconds: int) -> str:
-    return drill._run_here(
-        fakes,
-        snapshots.put(fakes / "a.db", WHOLE),
-        fakes / "work",
-        [str(seconds), "36"],
-    )
-
-
-def nothing_left(fakes: Path) -> None:
-    """Check that etcd has ended and that its folder is deleted."""
-    stat = Path(f"/proc/{(fakes / 'etcd').read_text().strip()}/stat")
-    with contextlib.suppress(FileNotFoundError):
-        assert stat.read_text().rpartition(") ")[2][0] == "Z"
-    assert list((fakes / "work").iterdir()) == []
-
-
-def test_drill_gives_up_if_etcd_does_not_start(fakes: Path) -> None:
-    """The time limit also holds if each request takes long."""
-    with pytest.raises(OpsError, match="the temporary etcd is not ready after 1 s"):
-        here(fakes, 1)
-    assert len((fakes / "asked").read_text()) < 9
-    nothing_left(fakes)
+def test_a_cluster_that_was_never_compacted_is_compared(tmp_path, monkeypatch) -> None:
+    views = {"etcd01": build.view("etcd01")}
+    manifest = of(compact_revision=-1)
+    live = MemberData(40, 20, 7, -1)
+    found = drilled(tmp_path, monkeypatch, answer(compacted=0), manifest, views, live)
+    assert found["hash_as_in_manifest"] and found["hash_as_in_cluster"]
 
 
 @pytest.mark.parametrize(
-    ("cause", "seen"),
+    ("in_manifest", "in_database", "release"),
     [
-        (subprocess.TimeoutExpired("sh", 1800), OpsError),
-        (KeyboardInterrupt(), KeyboardInterrupt),
+        ("3.5.9", "", "3.5.9"),
+        ("3.8.1", "3.8.0", "3.8.1"),
+        ("", "3.5.0", "3.6.14"),
+        ("", "", "3.6.14"),
+        ("", "3.99.0", "3.99.0"),
     ],
 )
-def test_a_stopped_drill_leaves_no_process_and_no_file(
-    fakes: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    cause: BaseException,
-    seen: type[BaseException],
-) -> None:
-    def communicate(
-        process: subprocess.Popen[str], stdin: str, timeout: int
-    ) -> tuple[str, str]:
-        assert timeout == drill.TIMEOUT
-        assert process.stdin
-        process.stdin.write(stdin)
-        process.stdin.flush()
-        for _ in range(600):
-            if (
-                (fakes / "asked").exists()
-                and (fakes / "etcd").exists()
-                and (fakes / "etcd").read_text()
-            ):
-                raise cause
-            time.sleep(0.05)
-        raise AssertionError("it never began")
-
-    monkeypatch.setattr(subprocess.Popen, "communicate", communicate)
-    with pytest.raises(seen):
-        here(fakes, 300)
-    nothing_left(fakes)
+def test_the_release_is_that_of_the_backup(in_manifest, in_database, release) -> None:
+    info = replace(snapshots.info(), storage_version=in_database, cluster_version="")
+    manifest = of(etcd_version=in_manifest) if in_manifest else None
+    snapshot = Snapshot("a", Path(), info, manifest)
+    assert drill.release_for(snapshot, "3.6.14") == release
 
 
-@pytest.mark.linux
-def test_a_full_disk_is_not_blamed_on_the_backup(tmp_path: Path) -> None:
-    etcdutl = tmp_path / "etcdutl"
-    etcdutl.write_text(
-        "#!/bin/sh\necho 'Error: write db: no space left on device'\nexit 1"
-    )
-    etcdutl.chmod(0o755)
-    with pytest.raises(OpsError, match="has too little free space") as caught:
-        drill._run_here(tmp_path, tmp_path / "good.db", tmp_path, ["5", "1"])
-    assert "another backup" not in caught.value.hint
+def test_no_older_etcd_stands_in_for_an_unknown_release(tmp_path, monkeypatch) -> None:
+    run = Run(tmp_path / "config.yaml", _fleet=Answering({}))
+    run.config = snapshots.config(tmp_path)
+    sites = {run.config.cluster.version: Site(run.config.cluster.version, "", "")}
+    monkeypatch.setattr(Sites, "_here", lambda _, version: sites.get(version))
+    with pytest.raises(
+        EtcdFailed, match=r"cannot restore backups of etcd 3\.99"
+    ) as why:
+        Sites(run, tmp_path)._nearest("3.99.0")
+    assert why.value.hint == "update etcdops"

@@ -452,7 +452,7 @@ def test_verify_prints_what_the_drill_found(
     new = store(run := Run(config, json=True))
     monkeypatch.setattr(
         "etcdops.tasks.backup.verify_backup.drill",
-        lambda run, source: {"path": source.path.name},
+        lambda sites, source, keys: {"path": source.path.name},
     )
     verify(run, "latest", with_drill=True)
     assert json.loads(capsys.readouterr().out)["drill"] == {"path": new.file}

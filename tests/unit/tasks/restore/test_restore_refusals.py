@@ -111,6 +111,13 @@ def test_version_without_a_manifest_is_read_from_the_database(
         assert f"the snapshot is of etcd {agreed}" in reason
 
 
+def test_a_release_that_we_do_not_know_needs_a_newer_etcdops() -> None:
+    """No config.yaml may name that release."""
+    newer = replace(info(), storage_version="3.99.0")
+    (reason,) = restore_refusals.snapshot_does_not_fit(build.config(), newer, None, "")
+    assert (reason.kind, reason.hint) == ("snapshot-too-new", "update etcdops")
+
+
 def test_snapshot_of_an_unknown_version_is_accepted() -> None:
     silent = replace(info(), storage_version="", cluster_version="")
     assert reasons("3.4.23", None, snapshot=silent) == []

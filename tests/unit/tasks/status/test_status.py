@@ -207,3 +207,16 @@ def test_a_new_folder_learns_of_the_last_backup_from_the_store(
     with pytest.raises(OpsError):  # nothing is deployed
         status.status(fake_hosts.run(snapshots.config(tmp_path)))
     assert "last backup 5 h ago" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("version", "is_named"), [("3.7.9", False), ("3.99.0", True)])
+def test_a_backup_of_a_release_that_we_do_not_know(
+    tmp_path: Path, fake_hosts: FakeHosts, version: str, is_named: bool
+) -> None:
+    data = snapshots.content("3.6.16")
+    backup = snapshots.manifest(data, etcd_version=version)
+    source = snapshots.put(tmp_path / "source", data)
+    FolderStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
+    situation = look.look(fake_hosts.run(snapshots.config(tmp_path)))
+    hints = [reason.hint for reason in verdict.judge(situation).backup_reasons]
+    assert hints == ["update etcdops"] * is_named
