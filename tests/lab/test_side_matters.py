@@ -1,0 +1,193 @@
+"""A way back needs its source and its hosts. Each test breaks something else, and then
+goes every way back."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.hosts import Hosts, Project, members
+from tests.lab import kept
+from tests.lab.conftest import NewProject
+from tests.process import Done
+from tests.stores.conftest import (  # noqa: F401
+    KEY,
+    SECRET,
+    S3Server,
+    _parsed_once,
+    credentials,
+    s3,
+)
+from tests.stores.faulty_s3 import DENIED, faulty_s3, only
+
+NAMES = ("etcd01", "etcd02")
+NOBODY = "127.0.0.1:1"
+FAILING_UFW = """
+mkdir -p /etc/ufw; echo ENABLED=yes >/etc/ufw/ufw.conf
+printf '#!/bin/sh\\necho ERROR: problem running iptables >&2; exit 1' >/usr/local/sbin/ufw
+chmod +x /usr/local/sbin/ufw
+"""
+
+
+@dataclass
+class Trouble:
+    """Each method breaks one side matter. ``undo`` repairs this machine afterwards."""
+
+    cluster: Project
+    s3: S3Server
+    undo: ExitStack
+
+    @property
+    def store(self) -> Path:
+        return self.cluster.folder / "backups"
+
+    def configure(self, **sections: object) -> None:
+        self.cluster.config |= sections
+        self.cluster.write()
+
+    def mount(self, *options: str | Path) -> None:
+        subprocess.run(["mount", *options, self.store], check=True)
+        self.undo.callback(subprocess.run, ["umount", "-l", self.store], check=True)
+
+    def store_away(self) -> None:
+        sftp = {"host": "127.0.0.1", "port": 1, "path": "/backups"}
+        self.configure(backup={"sftp": sftp})
+
+    def store_full(self) -> None:
+        self.mount("-t", "tmpfs", "-o", "size=1M", "tmpfs")
+        shutil.copytree(self.cluster.folder / "copy", self.store, dirs_exist_ok=True)
+        filler = self.store / "filler"
+        filler.write_bytes(bytes(shutil.disk_usage(self.store).free))
+
+    def store_read_only(self) -> None:
+        self.mount("--bind", "-o", "ro", self.store)
+
+    def store_denies_access(self) -> None:
+        shutil.copytree(self.store, self.s3.bucket, dirs_exist_ok=True)
+        server = self.undo.enter_context(faulty_s3(self.s3.port))
+        server.faults = [only(r"\w+ .+", DENIED)]  # all but a listing
+        self.cluster.env |= {
+            "AWS_ACCESS_KEY_ID": KEY,
+            "AWS_SECRET_ACCESS_KEY": SECRET,
+            "AWS_EC2_METADATA_DISABLED": "true",
+        }
+        self.configure(backup={"s3": server.section().model_dump(exclude_unset=True)})
+
+    def firewall(self) -> None:
+        hosts = self.cluster.hosts
+        hosts.sh("etcd01", FAILING_UFW)
+        self.undo.callback(hosts.sh, "etcd01", "rm /etc/ufw/ufw.conf")
+        self.configure(firewall={"clients": ["198.18.40.0/24"]})
+
+    def notifications(self) -> None:
+        """The hosts have the URL, and this machine no longer has."""
+        url = self.cluster.folder / "url"
+        url.write_text(f"http://{NOBODY}/ping")
+        self.configure(notify={"url": f"file:{url}"})
+        self.cluster.inv("snapshot.schedule").ok()
+        self.cluster.hosts.sh("etcd02", "rm /etc/systemd/system/etcdops-backup.timer")
+        url.unlink()
+
+    def download(self) -> None:
+        self.cluster.env["XDG_CACHE_HOME"] = str(self.cluster.folder / "empty-cache")
+        self.configure(release={"url": f"http://{NOBODY}/{{version}}-{{arch}}.tar.gz"})
+
+
+@pytest.fixture
+def trouble(project: NewProject, s3: S3Server) -> Iterator[Trouble]:  # noqa: F811
+    cluster = project(members=members(*NAMES), ssh={"connect_timeout": 1})
+    cluster.inv("deploy").ok()
+    with ExitStack() as undo:
+        yield Trouble(cluster, s3, undo)
+
+
+def left_to_do(done: Done) -> str:
+    return done.ok().stderr.partition("==> Left to do")[2]
+
+
+ON_THIS_MACHINE = "is only on this machine"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("side_matter", "after_reading", "after_restoring"),
+    [
+        ("store_away", "the store cannot be used", ON_THIS_MACHINE),
+        ("store_full", "", ON_THIS_MACHINE),
+        ("store_read_only", "", ON_THIS_MACHINE),
+        ("store_denies_access", "Access Denied", ON_THIS_MACHINE),
+        ("firewall", "", "the firewalls are not as config.yaml says"),
+        ("notifications", "", "inv snapshot.schedule"),
+        ("download", "", ""),
+    ],
+    ids=["away", "full", "read-only", "denies", "firewall", "notify", "download"],
+)
+def test_every_way_back(
+    trouble: Trouble,
+    hosts: Hosts,
+    side_matter: str,
+    after_reading: str,
+    after_restoring: str,
+) -> None:
+    """``after_reading`` and ``after_restoring`` are listed as left to do."""
+    cluster = trouble.cluster
+    cluster.etcdctl("etcd01", "put /balance 100")
+    cluster.inv("backup").ok()
+    (file,) = shutil.copytree(trouble.store, cluster.folder / "copy").glob("*.db")
+    cluster.etcdctl("etcd01", "put /balance 80")
+    revision = f"--revision={kept.revision(cluster)}"
+    hosts.sh("etcd01", "systemctl start etcdops-times.service")
+    then = hosts.sh("etcd01", "tail -n 1 /var/lib/etcdops/times").split()[0]
+    hosts.eventually(lambda: hosts.sh("etcd01", "date -u +%FT%TZ") > then)
+    for request in ("del /balance", "put /other 1"):
+        cluster.etcdctl("etcd01", request)
+    # so that only the WAL has the value
+    cluster.etcdctl("etcd01", f"compact --physical {kept.revision(cluster)}")
+    getattr(trouble, side_matter)()
+
+    value = cluster.inv("get", "/balance", f"--at={then}")
+    assert value.ok().lines == ["80"]
+    drill = cluster.inv("snapshot.verify", str(file), "--drill")
+    assert "a test restore on " in drill.ok().stdout
+    keys = cluster.inv("restore-keys", "/balance", revision, "--yes")
+    assert kept.keys(cluster) == {"/balance": "80", "/other": "1"}, keys
+    for done in (value, drill, keys):
+        assert after_reading in left_to_do(done)
+
+    to_revision = cluster.inv("restore", revision, "--yes")
+    assert after_restoring in left_to_do(to_revision)
+    assert kept.keys(cluster) == {"/balance": "80"}
+    if after_restoring == ON_THIS_MACHINE:
+        (rescue,) = re.findall(r"\S+-rescue\.db", left_to_do(to_revision))
+        cluster.inv("restore", rescue, "--yes").ok()
+        assert kept.keys(cluster) == {"/balance": "80", "/other": "1"}
+
+    before = kept.keys(cluster)
+    hosts.lab.off("etcd02")
+    recovered = cluster.inv("recover", "--yes")
+    # The host that is left has all that it needs for notifications.
+    assert side_matter == "notifications" or after_restoring in left_to_do(recovered)
+    assert kept.keys(cluster) == before, recovered
+
+
+@pytest.mark.slow
+def test_a_test_restore_when_all_hosts_are_lost(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """It takes the release of the backup, whatever config.yaml says by now."""
+    cluster = project(members=members("etcd01"), ssh={"connect_timeout": 1})
+    cluster.inv("deploy").ok()
+    cluster.etcdctl("etcd01", "put /balance 100")
+    version = cluster.inv("backup", "--json").ok().json()["etcd_version"]
+    hosts.lab.off("etcd01")
+    with cluster.changed("cluster", version="3.5.16"):
+        done = cluster.inv("snapshot.verify", "latest", "--drill", "--json").ok()
+    assert f"with etcd {version} on this machine" in done.stderr
+    assert done.json()["drill"]["hash_as_in_manifest"] is True
