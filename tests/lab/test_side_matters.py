@@ -125,7 +125,7 @@ ON_THIS_MACHINE = "is only on this machine"
         ("store_denies_access", "Access Denied", ON_THIS_MACHINE),
         ("firewall", "", "the firewalls are not as config.yaml says"),
         ("notifications", "", "inv snapshot.schedule"),
-        ("download", "", ""),
+        ("download", "", "cannot be had on this machine"),
     ],
     ids=["away", "full", "read-only", "denies", "firewall", "notify", "download"],
 )
@@ -161,6 +161,8 @@ def test_every_way_back(
     for done in (value, drill, keys):
         assert after_reading in left_to_do(done)
 
+    if side_matter in ("store_full", "store_read_only"):
+        cluster.inv("restore", "latest", "--dry-run").ok()
     to_revision = cluster.inv("restore", revision, "--yes")
     assert after_restoring in left_to_do(to_revision)
     assert kept.keys(cluster) == {"/balance": "80"}
@@ -172,8 +174,10 @@ def test_every_way_back(
     before = kept.keys(cluster)
     hosts.lab.off("etcd02")
     recovered = cluster.inv("recover", "--yes")
-    # The host that is left has all that it needs for notifications.
-    assert side_matter == "notifications" or after_restoring in left_to_do(recovered)
+    # The host that is left has its timer, and no WAL has to be replayed.
+    if side_matter not in ("notifications", "download"):
+        assert after_restoring in left_to_do(recovered)
+    recovered.ok()
     assert kept.keys(cluster) == before, recovered
 
 

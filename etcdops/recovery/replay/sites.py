@@ -9,7 +9,7 @@ from pathlib import Path
 
 from etcdops import programs
 from etcdops.answers import Answers
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, Reason
 from etcdops.formats.etcd.releases import (
     Archive,
     architecture,
@@ -65,6 +65,9 @@ class Sites:
         """That release; or the nearest one that can be had, with a warning."""
         if version not in self._sites:
             self._sites[version] = self._exact(version) or self._nearest(version)
+            for error in self._errors[:1]:
+                why = f"a release of etcd cannot be had on this machine: {error}"
+                self.run.go_on_despite(why, Reason(why, error.hint))
         return self._sites[version]
 
     def _exact(self, version: str) -> Site | None:
