@@ -125,7 +125,7 @@ ON_THIS_MACHINE = "is only on this machine"
         ("store_denies_access", "Access Denied", ON_THIS_MACHINE),
         ("firewall", "", "the firewalls are not as config.yaml says"),
         ("notifications", "", "inv snapshot.schedule"),
-        ("download", "", "cannot be had on this machine"),
+        ("download", "", "set release.url"),
     ],
     ids=["away", "full", "read-only", "denies", "firewall", "notify", "download"],
 )

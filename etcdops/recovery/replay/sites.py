@@ -24,6 +24,8 @@ from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Host
 
+GET_RELEASE = "set release.url or release.archive"
+
 
 class EtcdFailed(OpsError):
     """The temporary etcd could not do its work. That says nothing about the data."""
@@ -64,11 +66,15 @@ class Sites:
     def find(self, version: str) -> Site:
         """That release; or the nearest one that can be had, with a warning."""
         if version not in self._sites:
-            self._sites[version] = self._exact(version) or self._nearest(version)
-            for error in self._errors[:1]:
-                why = f"a release of etcd cannot be had on this machine: {error}"
-                self.run.go_on_despite(why, Reason(why, error.hint))
+            site = self._exact(version)
+            if site and site.host and self._errors:
+                error = self._errors[-1]
+                self._warn(f"{site} is used, because it cannot be had here: {error}")
+            self._sites[version] = site or self._nearest(version)
         return self._sites[version]
+
+    def _warn(self, warning: str) -> None:
+        self.run.go_on_despite(warning, Reason(warning, GET_RELEASE))
 
     def _exact(self, version: str) -> Site | None:
         return self._here(version) or self._on_host(version)
@@ -84,7 +90,7 @@ class Sites:
             versions = {one for one in versions if not is_newer_minor(wanted, one)}
         for version in sorted(versions, key=lambda other: distance(wanted, other)):
             if site := self._exact(version):
-                self.run.ui.warn(
+                self._warn(
                     f"etcd {version} is used in place of {wanted}, which cannot be"
                     f" had: {why}"
                 )
@@ -93,7 +99,7 @@ class Sites:
             raise EtcdFailed(unknown.message, hint=unknown.hint)
         raise EtcdFailed(
             f"etcd {wanted} is needed, and runs neither here nor on a host: {why}",
-            hint="set release.url or release.archive; if this is no Linux: inv check",
+            hint=f"{GET_RELEASE}; if this is no Linux: inv check",
         )
 
     def _here(self, version: str) -> Site | None:
