@@ -183,13 +183,15 @@ class Deletions:
         return next(filter(None, causes), None)
 
     def _seeming_cause(self, one: Object, revision: int) -> Deletion | None:
-        """A deletion that has just taken an object along that names no owner."""
+        """A deletion that has just taken an object along, if no UID shows that."""
         for deletion in self.all[-SERIES:]:
             if revision - deletion.last > GAP:
                 continue
             owners = deletion.objects if one.opaque else ()
             is_owned = any(owner.seems_to_own(one) for owner in owners)
-            if is_owned or deletion.requested[0].is_served_by(one):
+            root = deletion.requested[0]
+            is_named = root.opaque and any(map(root.is_named_by, one.owners))
+            if is_owned or is_named or root.is_served_by(one):
                 return deletion
         return None
 

@@ -136,6 +136,8 @@ class Firewalld(Firewall):
                     _rich_rule(rule)
                     for rule in wanted
                     if self._may_arrive_in(name, zone, rule.source)
+                    # even in a blocklist: to remove it would split a running cluster
+                    or (rule.is_for_peers and _rich_rule(rule) in present)
                 ]
                 missing = [rule for rule in needed if rule not in present]
                 old = [rule for rule in present if rule not in needed]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import ClassVar
 
@@ -25,6 +25,7 @@ class Rule:
 
     source: Network
     port: int
+    is_for_peers: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True)
@@ -125,7 +126,7 @@ def wanted_rules(config: Config, name: str, resolved: Resolved) -> list[Rule]:
     networks = [*map(ip_network, config.firewall.clients)]
     clients = networks + [peer for peer in peers if not overlap([peer], networks)]
     gateway = HostPort.of(config.gateway_urls[config.names.index(name)])
-    rules = [Rule(peer, member.for_peers.port) for peer in peers]
+    rules = [Rule(peer, member.for_peers.port, is_for_peers=True) for peer in peers]
     for port in (member.for_clients.port, gateway.port):
         rules += [Rule(client, port) for client in clients]
     return [*dict.fromkeys(rules)]

@@ -136,3 +136,13 @@ def test_no_change_of_an_object_is_taken_for_the_mistake() -> None:
 
     assert not mistake(made_up("deployments/a/web"))
     assert mistake(KeyValue(b"/registry/shop/address", b"10.0.0.1", 0))
+
+
+def test_what_an_opaque_object_owns_is_part_of_its_deletion() -> None:
+    owner = KeyValue(b"/registry/example.com/anies/a/db", b"\xd9\xd9\xf7\xa0", 0)
+    owned = "configmaps/a/settings"
+    changes = one_by_one(
+        owner, made_up(owned, "db"), gone("example.com/anies/a/db"), gone(owned)
+    )
+    (line,) = lines(rows(changes, after=2))
+    assert "deleted anies.example.com a/db: 1 Configmap" in line

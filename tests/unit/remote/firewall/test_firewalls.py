@@ -95,6 +95,14 @@ def test_a_blocklist_loses_our_rule(
     assert (commands.add, bool(commands.remove)) == ([], is_blocklist)
 
 
+def test_a_member_in_a_blocklist_gets_no_rule_and_loses_none() -> None:
+    rule = Rule(RULE.source, RULE.port, is_for_peers=True)
+    banned = {"name": "a", "services": "", "sources": "192.0.2.12", "target": "DROP"}
+    for rules in ([], [OURS]):
+        firewall = firewalld(zone(OURS) + zone(*rules, **banned))
+        assert firewall.commands([rule]) == RuleCommands([], [])
+
+
 @pytest.mark.parametrize(("text", "rules"), [("IPV6=yes", 2), ("IPV6=no", 1)])
 def test_ufw_without_ipv6_gets_no_such_rule(text: str, rules: int) -> None:
     one = keeping(config(members=("etcd01",)), "10.1.0.0/16", "fd00::/64")
