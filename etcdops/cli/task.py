@@ -10,7 +10,7 @@ import inspect
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from itertools import dropwhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -157,9 +157,10 @@ def task(
                     if canary is not None:
                         run.set_canary(given.pop("canary"), given.pop("max_gap"))
                     try:
-                        function(run, **given)
-                        if applications.watch:
-                            applications.watch.report(run)
+                        with _storing_folder(run, given, changing=changing):
+                            function(run, **given)
+                            if applications.watch:
+                                applications.watch.report(run)
                     finally:
                         run.show_left_to_do()
 
@@ -197,6 +198,18 @@ def task(
         return task_
 
     return decorate
+
+
+def _storing_folder(
+    run: Run, given: Mapping[str, Any], *, changing: bool
+) -> AbstractContextManager[None]:
+    """So no task that changes config.yaml or pki.dir can forget to tell the store."""
+    may_change = changing or run.task in {"backup", "config", "monitoring"}
+    if not may_change or given.get("follow") or run.task.startswith(("lab.", "dev.")):
+        return nullcontext()
+    from etcdops.tasks.backup import store_folder
+
+    return store_folder.afterwards(run)
 
 
 def may_harm(task: Task[Any]) -> bool:

@@ -362,6 +362,10 @@ def _contradictions(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:
     for key in ("backup", "copy_of"):
         if {"s3", "sftp"} <= _mapping(data, key).keys():
             yield (key, "sftp"), f"only one store is possible: remove this or {key}.s3"
+    backup = _mapping(data, "backup")
+    if backup.get("include_folder") is True and "age" not in backup:
+        why = "needs backup.age, because the folder has the keys of the CAs"
+        yield ("backup", "include_folder"), why
 
 
 def _clashes(members: list[dict[str, Any]]) -> Iterator[tuple[Location, str]]:

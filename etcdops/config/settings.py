@@ -366,6 +366,7 @@ class BackupSection(Section):
     ``sftp`` host.
 
     ``old_wal_percent``: the share of a host's free space for old files of the WAL.
+    ``include_folder``: None as long as nobody has decided it.
     """
 
     dir: types.FilledPath = "backups"
@@ -374,6 +375,7 @@ class BackupSection(Section):
     sftp: Annotated[SftpSection | None, types.Given] = None
     compress: bool = False
     age: Annotated[AgeSection | None, types.Given] = None
+    include_folder: Annotated[bool | None, types.Given] = None
     schedule: ScheduleSection = ScheduleSection()
     continuous: Annotated[ContinuousSection | None, types.Given] = None
     old_wal_percent: int = Field(default=25, ge=0, le=90)

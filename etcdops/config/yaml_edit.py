@@ -72,6 +72,11 @@ def set_value(text: str, path: Sequence[str], value: object) -> str:
     return _change(text, node, value)
 
 
+def remove_value(text: str, section: str, name: str) -> str:
+    mapping = _find(text, section)
+    return _remove(text, mapping, _index(mapping, name))
+
+
 def _add_value(text: str, mapping: Node, path: Sequence[str], value: object) -> str:
     """Add ``backup: {schedule: {keep: 7}}`` for the path backup, schedule, keep."""
     last_key, _ = mapping.value[-1]

@@ -111,6 +111,17 @@ def add(
         atomic_file.write([NewFile(path, new, 0o644)])
 
 
+def union(first: bytes | None, second: bytes) -> bytes:
+    """A list with everybody who is on one of the two."""
+    if first is None:
+        return second
+    serials = parse(first, REVOKED) | parse(second, REVOKED)
+    if serials == parse(first, REVOKED):
+        return first
+    for_members = is_for_members(first) or is_for_members(second)
+    return make(serials, datetime.now(UTC), for_members=for_members)
+
+
 def make(
     serials: Collection[int], now: datetime, *, for_members: bool = False
 ) -> bytes:

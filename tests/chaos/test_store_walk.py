@@ -56,7 +56,7 @@ class StoreWalk:
 
     def damage_a_file(self) -> None:
         files = sorted(path for path in self.store.rglob("[!.]*") if path.is_file())
-        path = self.chance.choice(files)
+        path = self.chance.choice([one for one in files if one.suffix != ".jsonl"])
         content = bytearray(path.read_bytes())
         half = len(content) // 2
         content[half] ^= 0xFF

@@ -6,6 +6,7 @@ import os
 
 from etcdops import program_name
 from etcdops.cli.task import FLAGS, Run, end, task
+from etcdops.errors import UsageError
 
 
 @task(
@@ -18,17 +19,30 @@ from etcdops.cli.task import FLAGS, Run, end, task
         ),
         "name": "The name of the cluster [asked for; without a terminal etcd-cluster]",
         "yes": "Do not ask for the name.",
+        "from": "The store of a cluster: a folder, sftp://... or s3://...",
+        "identity": "With --from: the file with the secret key of age",
     },
 )
-def init(run: Run, hosts: str = "", name: str = "", yes: bool = False) -> None:
+def init(
+    run: Run,
+    hosts: str = "",
+    name: str = "",
+    yes: bool = False,
+    from_: str = "",
+    identity: str = "",
+) -> None:
     """Write a new config.yaml to start from.
 
         inv init 10.0.0.11 10.0.0.12 10.0.0.13
+        inv init --from=s3://backups/prod --identity=age.txt
 
     It has comments that say what to fill in. Beside it comes a small script named
     'inv', which runs the tasks for this cluster. Files that are there already are not
     changed, and neither is any host. If the hosts answer and run firewalld or ufw, the
     file lets deploy open etcd's ports.
+
+    With --from, it writes config.yaml and pki/ as the store has them, or brings them up
+    to date. Addresses replace those of the members. What it replaces is set aside.
     """
     from etcdops.tasks.config.first_config import add_firewall
     from etcdops.tasks.config.init import write_new
@@ -36,6 +50,16 @@ def init(run: Run, hosts: str = "", name: str = "", yes: bool = False) -> None:
     script = run.path.with_name("inv")
     is_new = not os.path.lexists(script)
     is_terminal = os.isatty(0) and os.isatty(2)
+    if from_:
+        from etcdops.tasks.config.fetch_folder import fetch_folder, report
+
+        source = fetch_folder(run, from_, identity, hosts, name)
+        if is_new:
+            program_name.recommend(script)
+        report(run, source)
+        return
+    if identity:
+        raise UsageError("--identity needs --from=STORE")
     result = write_new(run.path, hosts, name, ask=is_terminal and not yes)
     if is_new:
         program_name.recommend(script)

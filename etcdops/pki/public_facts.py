@@ -1,0 +1,101 @@
+"""What everybody may know of pki.dir. It is enough to tell that a copy is old."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from typing import Annotated, Self
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from pydantic import BaseModel, ConfigDict, Field
+
+from etcdops.config.types import Name
+from etcdops.output import count
+from etcdops.pki import passwords, revocation
+from etcdops.pki.folder import NEXT, PkiFolder
+from etcdops.pki.other_cas import FOR_CLIENTS, FOR_PEERS, certificates_in
+from etcdops.pki.pem_file import readable
+
+# in hexadecimal; a revocation list takes positive numbers of at most 159 bits
+Serial = Annotated[str, Field(pattern=r"^([1-9A-F][0-9A-F]{0,38}|[1-7][0-9A-F]{39})$")]
+
+
+class PublicFacts(BaseModel):
+    """``cas``: the fingerprints of the CAs in use; ``former_cas``: of those that they
+    have replaced. ``passwords``: how many each application has had.
+
+    All of it only grows while a folder is used, so no date is needed to compare two.
+    """
+
+    model_config = ConfigDict(frozen=True, extra="ignore")
+
+    cas: tuple[str, ...] = ()
+    former_cas: tuple[str, ...] = ()
+    revoked: tuple[Serial, ...] = ()
+    passwords: dict[Name, int] = {}
+
+    @classmethod
+    def of(cls, pki: PkiFolder) -> Self:
+        cas = _fingerprints(pki.read("ca.pem")) | _fingerprints(pki.read("peer-ca.pem"))
+        former = [
+            pki.read(path) or b""
+            for path in pki.folder.glob("*/*ca.pem")
+            if path.parent.name not in (NEXT, FOR_CLIENTS, FOR_PEERS)
+        ]
+        return cls(
+            cas=tuple(sorted(cas)),
+            former_cas=tuple(sorted(_fingerprints(b"\n".join(former)) - cas)),
+            revoked=tuple(sorted(f"{one:X}" for one in revocation.read(pki.folder))),
+            passwords=passwords.counts(pki.folder),
+        )
+
+    def lacks_cas_of(self, stored: PublicFacts) -> bool:
+        """Also if it still trusts one that was retired since."""
+        unknown = {*stored.cas} - {*self.cas, *self.former_cas}
+        return bool(unknown or {*self.cas} & {*stored.former_cas})
+
+    def lacks_revocations_of(self, stored: PublicFacts) -> set[int]:
+        return {int(serial, 16) for serial in {*stored.revoked} - {*self.revoked}}
+
+    def lacks_passwords_of(self, stored: PublicFacts) -> list[str]:
+        """The applications that have got a password which this folder does not have."""
+        return [
+            name
+            for name, number in self.passwords.items()
+            if number < stored.passwords.get(name, 0)
+        ]
+
+    def outdated_parts(self, stored: PublicFacts) -> Iterator[str]:
+        """Each continues the sentence 'This folder ...'."""
+        if self.lacks_cas_of(stored):
+            yield "lacks the CAs that the cluster got last"
+        if serials := self.lacks_revocations_of(stored):
+            yield f"lacks the revocation of {count(len(serials), 'certificate')}"
+        for name in self.lacks_passwords_of(stored):
+            yield f"has an old password of {name}"
+
+    def without_passwords(self, names: Container[str]) -> PublicFacts:
+        others = {key: n for key, n in self.passwords.items() if key not in names}
+        return self.model_copy(update={"passwords": others})
+
+    def added_to(self, stored: PublicFacts) -> PublicFacts:
+        """What both know. An old copy takes nothing away."""
+        newer = stored if self.lacks_cas_of(stored) else self
+        return PublicFacts(
+            cas=newer.cas,
+            former_cas=newer.former_cas,
+            revoked=tuple(sorted({*self.revoked, *stored.revoked})),
+            passwords={
+                name: max(self.passwords.get(name, 0), stored.passwords.get(name, 0))
+                for name in sorted({*self.passwords, *stored.passwords})
+            },
+        )
+
+
+def fingerprint(certificate: x509.Certificate) -> str:
+    """As `openssl x509 -fingerprint -sha256` prints it."""
+    return certificate.fingerprint(hashes.SHA256()).hex(":").upper()
+
+
+def _fingerprints(pem: bytes | None) -> set[str]:
+    return {fingerprint(ca) for ca in certificates_in(readable(pem or b""))}

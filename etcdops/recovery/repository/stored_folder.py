@@ -1,0 +1,204 @@
+"""Compares the cluster's folder with what the store knows of it, and stores what is
+new. An old copy of the folder never replaces a newer one."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Container
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Self
+
+from etcdops.config.settings import Config
+from etcdops.errors import Reason
+from etcdops.pki.folder import PkiFolder
+from etcdops.pki.public_facts import PublicFacts
+from etcdops.recovery.repository.folder_files import Origin, read_files
+from etcdops.recovery.store import folder_record
+from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.age_keys import AgeKeys
+from etcdops.recovery.store.folder_record import (
+    Files,
+    FolderRecord,
+    StoredRecord,
+    digest_of,
+    digests,
+)
+from etcdops.recovery.store.store import Store
+
+USE_NEWEST = "use the newest copy: docs/certificates.md#several-copies-of-pki"
+
+
+@dataclass(frozen=True)
+class StoredFolder:
+    """``newest``: the last record that is whole. ``copy``: the last one with files.
+    ``number``: the highest in the store, also of a record that is broken."""
+
+    config: Config
+    newest: FolderRecord | None = None
+    copy: StoredRecord | None = None
+    number: int = 0
+
+    @classmethod
+    def read(cls, config: Config, store: Store) -> Self:
+        newest = None
+        number = 0
+        keys = AgeKeys(config.backup.age, config.resolve)
+        for stored in folder_record.read_records(store, config.cluster.name, keys):
+            number = max(number, stored.number)
+            newest = newest or stored.record
+            if stored.record and stored.record.encrypted:
+                return cls(config, newest, stored, number)
+            if newest and not config.backup.age:  # it could not open a copy
+                break
+        return cls(config, newest, None, number)
+
+    @property
+    def facts(self) -> PublicFacts:
+        return self.newest.facts if self.newest else PublicFacts()
+
+    @property
+    def timers(self) -> tuple[str, ...] | None:
+        return self.newest.timers if self.newest else None
+
+    @cached_property
+    def own_facts(self) -> PublicFacts:
+        return PublicFacts.of(PkiFolder(self._pki))
+
+    @property
+    def way_to_newest(self) -> str:
+        if not self.copy:
+            return USE_NEWEST
+        return f"to get the present one: inv {init_command(self.config)}"
+
+    @property
+    def why_outdated(self) -> Reason | None:
+        """Why this folder is older than the store's. One without pki.dir is no copy."""
+        return None if self._lacks_pki else self._why_older_than(self.facts)
+
+    def _why_older_than(self, known: PublicFacts) -> Reason | None:
+        pki = self.config.pki.dir
+        if parts := " and ".join(self.own_facts.outdated_parts(known)):
+            return Reason(f"{pki} is an old copy: it {parts}", self.way_to_newest)
+        if self.copy and self._is_behind:
+            message = f"the store has a newer copy of this folder, {self.copy.path}"
+            return Reason(message, self.way_to_newest)
+        return None
+
+    @property
+    def why_unstored(self) -> Reason | None:
+        """Why the store would not bring this folder back as it is now."""
+        if not self._is_included or not self._has_changed:
+            return None
+        what = f"config.yaml and {self.config.pki.dir}"
+        message = f"the store has no copy of {what} yet"
+        if self.copy:
+            message = f"the store's copy of {what} is older than this folder"
+        return Reason(message, "inv backup stores them")
+
+    def save(
+        self,
+        store: Store,
+        timers: tuple[str, ...] | None = None,
+        *,
+        new_passwords: Container[str] = (),
+        with_other_cas: bool = False,
+    ) -> Reason | None:
+        """Add a record if anything is new. Returns why this folder is outdated.
+
+        What the cluster has just got from this folder is the newest, whatever the store
+        knows: ``new_passwords`` for these applications, and CAs if ``with_other_cas``.
+        ``timers``: those of the hosts, if they are known.
+        """
+        if self._lacks_pki:
+            return None
+        known = self.facts.without_passwords(new_passwords)
+        outdated = self._why_older_than(known)
+        if with_other_cas and self.own_facts.lacks_cas_of(known):
+            known = PublicFacts()
+            outdated = None
+        is_copied = self._is_included and not outdated
+        record = FolderRecord(
+            cluster=self.config.cluster.name,
+            number=max(self.number, self._origin.number) + 1,
+            facts=self.own_facts.added_to(known),
+            timers=self.timers if timers is None else timers,
+        )
+        keys = AgeKeys(self.config.backup.age, self.config.resolve)
+        if is_copied and self._has_changed:
+            files = self._files
+            copy = {
+                "digest": digest_of(files),
+                "encrypted": folder_record.encrypt(files, keys),
+            }
+            path = folder_record.add_record(store, record.model_copy(update=copy), keys)
+            self._note_origin(path, record.number)
+            return None
+        if (record.facts, record.timers) != (self.facts, self.timers):
+            folder_record.add_record(store, record, keys)
+        if is_copied and self.copy and self._is_same:
+            self._note_origin(self.copy.path, self.copy.number)
+        return outdated
+
+    def _note_origin(self, path: str, number: int) -> None:
+        origin = Origin(path=path, number=number, files=digests(self._files))
+        if origin != self._origin and number >= self._origin.number:
+            origin.write(self._pki)
+
+    @property
+    def _is_included(self) -> bool:
+        return bool(self.config.backup.include_folder) and not self._lacks_pki
+
+    @property
+    def _lacks_pki(self) -> bool:
+        """As in a clone of a repository that has only config.yaml."""
+        if self.own_facts.cas:
+            return False
+        return self.config.cluster.tls or not self.config.backup.include_folder
+
+    @property
+    def _is_same(self) -> bool:
+        record = self.copy.record if self.copy else None
+        return record is not None and record.digest == digest_of(self._files)
+
+    @property
+    def _is_behind(self) -> bool:
+        """Whether somebody has stored files that this folder has never had."""
+        if not self.copy or not self._is_included or self._is_same:
+            return False
+        return self.has_other_copy and self.copy.number >= self._origin.number
+
+    @property
+    def has_other_copy(self) -> bool:
+        """Whether the store has a copy that this folder does not come from."""
+        return self.copy is not None and self.copy.path != self._origin.path
+
+    @property
+    def _has_changed(self) -> bool:
+        """What `init --from` has adapted to this machine is no change."""
+        if not self.copy or self.has_other_copy:
+            return not self._is_same
+        return not self._is_same and self._origin.files != digests(self._files)
+
+    @cached_property
+    def _files(self) -> Files:
+        return read_files(self.config)
+
+    @cached_property
+    def _origin(self) -> Origin:
+        return Origin.read(self._pki)
+
+    @property
+    def _pki(self) -> Path:
+        return self.config.resolve(self.config.pki.dir)
+
+
+def init_command(config: Config) -> str:
+    """What brings the folder back, without the name of the program."""
+    age = config.backup.age
+    identity = config.shown(age.identity) if age and age.identity else "FILE"
+    if identity.startswith("~"):  # no shell expands it behind a '='
+        identity = str(config.resolve(identity))
+    store = shlex.quote(address_of(config))
+    return f"init --from={store} --identity={shlex.quote(identity)}"

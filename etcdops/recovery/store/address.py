@@ -1,0 +1,59 @@
+"""The address of a store: one word that is enough to find it from another machine.
+
+/mnt/backups/prod
+sftp://etcd-backup@backup.example.net:2222/prod
+s3://bucket/prod?endpoint=https://s3.example.net:9000&region=eu
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
+
+from etcdops.config.settings import Config
+from etcdops.errors import UsageError
+
+FORMS = "a folder, sftp://[USER@]HOST[:PORT]/PATH or s3://BUCKET/PREFIX[?endpoint=URL]"
+
+
+def address_of(config: Config) -> str:
+    if s3 := config.backup.s3:
+        options = s3.model_dump(include={"endpoint", "region"}, exclude_defaults=True)
+        query = f"?{urlencode(options, safe=':/')}" if options else ""
+        return f"s3://{s3.bucket}/{quote(s3.prefix)}".rstrip("/") + query
+    if sftp := config.backup.sftp:
+        user = f"{sftp.user}@" if sftp.user else ""
+        host = f"[{sftp.host}]" if ":" in sftp.host else sftp.host
+        port = f":{sftp.port}" if sftp.port else ""
+        return f"sftp://{user}{host}{port}/{quote(sftp.path.lstrip('/'))}"
+    return str(config.resolve(config.backup.dir))
+
+
+def settings_of(address: str) -> list[dict[str, Any]]:
+    """The keys of the section ``backup`` for each store that the address can mean.
+
+    The path of an SFTP server may begin in the account's home, or at the root.
+    """
+    if "://" not in address:
+        return [{"dir": str(Path(address).expanduser().absolute())}]
+    wrong = UsageError(f"{address} is no address of a store", hint=f"write {FORMS}")
+    try:
+        url = urlsplit(address)
+        port = url.port
+    except ValueError:
+        raise wrong from None
+    path = unquote(url.path).strip("/")
+    if url.scheme == "s3":
+        bucket = {"bucket": url.netloc, "prefix": path, **dict(parse_qsl(url.query))}
+        return [{"s3": _given(bucket)}]
+    if url.scheme != "sftp" or url.password:
+        raise wrong
+    # not ``hostname``, which is in lower case: this may be an alias of ~/.ssh/config
+    host = url.netloc.rpartition("@")[2].removesuffix(f":{port}").strip("[]")
+    login = _given({"host": host, "user": url.username, "port": port})
+    return [{"sftp": {**login, "path": one}} for one in (path or ".", f"/{path}")]
+
+
+def _given(values: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in values.items() if value}

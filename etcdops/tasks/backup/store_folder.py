@@ -1,0 +1,140 @@
+"""Tells the store of changes in the cluster's folder. That never fails a task."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from etcdops import atomic_file, paths
+from etcdops.config.load import load_config
+from etcdops.config.settings import Config
+from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.pki.folder import PkiFolder
+from etcdops.pki.public_facts import PublicFacts
+from etcdops.recovery.repository.folder_files import read_files
+from etcdops.recovery.repository.stored_folder import StoredFolder
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.folder_record import digest_of
+from etcdops.recovery.store.manifest import FILE_NAME
+from etcdops.recovery.store.store import Store
+from etcdops.remote.runs.run import Run
+
+# These look at the store even if they have changed nothing.
+CATCH_UP = {"backup", "upkeep", "deploy", "restore", "recover"}
+LOOK_AT_TIMERS = {
+    "backup",
+    "upkeep",
+    "snapshot.schedule",
+    "snapshot.unschedule",
+    "export-metrics",
+    "export-metrics --remove",
+}
+TIMERS = {
+    "snapshot.schedule": paths.BACKUP_TIMER,
+    "export-metrics": paths.METRICS_TIMER,
+}
+LATER = "inv backup and inv upkeep try it again"
+
+
+class FolderState(NamedTuple):
+    """All that the store gets from a folder. ``digest`` is that of its files."""
+
+    facts: PublicFacts
+    digest: str
+
+    @classmethod
+    def of(cls, path: Path) -> FolderState | None:
+        """None if the config.yaml ``path`` or its pki.dir cannot be read."""
+        with suppress(OpsError, OSError):
+            config = load_config(path)
+            facts = PublicFacts.of(PkiFolder(config.resolve(config.pki.dir)))
+            is_included = config.backup.include_folder
+            return cls(facts, digest_of(read_files(config)) if is_included else "")
+        return None
+
+
+@contextmanager
+def afterwards(run: Run) -> Iterator[None]:
+    """Store what the task in the block changes, also if it fails halfway."""
+    before = FolderState.of(run.path)
+    try:
+        yield
+    except OpsError as error:
+        # upkeep fails whenever it has something to tell
+        is_upkeep = run.task == "upkeep" and not isinstance(error, Refused | UsageError)
+        if is_upkeep or FolderState.of(run.path) != before:
+            catch_up(run)
+        raise
+    timers = _timers_on_hosts(run) if run.task in LOOK_AT_TIMERS else None
+    if run.task in CATCH_UP or timers is not None or FolderState.of(run.path) != before:
+        catch_up(run, timers, before.facts if before else None)
+
+
+def catch_up(
+    run: Run, timers: tuple[str, ...] | None = None, before: PublicFacts | None = None
+) -> bool:
+    """Store what is new in the folder. False if that is still to be done.
+
+    ``before``: the folder before the task of this run, if that has succeeded.
+    """
+    try:
+        config = load_config(run.path)  # the task may have changed it
+        with open_store(config) as store, _one_at_a_time(config):
+            # the first backup makes the store: until then, its disk may not be mounted
+            if not _has_backup(config, store):
+                return False
+            stored = StoredFolder.read(config, store)
+            now = stored.own_facts.passwords
+            earlier = before.passwords if before else now
+            outdated = stored.save(
+                store,
+                timers,
+                new_passwords=[name for name in now if now[name] != earlier.get(name)],
+                with_other_cas=bool(before and _has_chosen_cas(run, before, stored)),
+            )
+    except (OpsError, OSError) as error:
+        what = "the store does not know this folder as it is now"
+        run.ui.warn(f"{what}: {error}; {LATER}")
+        return False
+    if outdated:
+        run.ui.warn(outdated.text)
+    return True
+
+
+def _has_chosen_cas(run: Run, before: PublicFacts, stored: StoredFolder) -> bool:
+    """Whether the CAs that the hosts have from this folder are meant to stay.
+
+    After a restore from an old copy they are not. And those that stand in for lost ones
+    must not hide a copy of these.
+    """
+    is_chosen = run.task == "deploy" or (run.task == "restore" and not before.cas)
+    return run.task == "rotate-ca" or (is_chosen and not stored.has_other_copy)
+
+
+@contextmanager
+def _one_at_a_time(config: Config) -> Iterator[None]:
+    """The archiver and a task must not both give the next number to a record."""
+    if config.resolve(config.pki.dir).resolve() == config.path.parent.resolve():
+        yield  # that is locked while it is read
+        return
+    with atomic_file.locked(config.path.parent):
+        yield
+
+
+def _has_backup(config: Config, store: Store) -> bool:
+    names = filter(None, map(FILE_NAME.fullmatch, store.files()))
+    return any(name["cluster"] == config.cluster.name for name in names)
+
+
+def _timers_on_hosts(run: Run) -> tuple[str, ...] | None:
+    """The tasks whose timers are on the hosts, if the store is to know that."""
+    if not run.config.backup.include_folder:
+        return None
+    script = 'for path; do [ ! -e "$path" ] || echo "$path"; done'
+    answers = run.fleet.try_all(lambda host: host.run(script, *TIMERS.values()).stdout)
+    if not answers:
+        return None
+    installed = "".join(answers.values())
+    return tuple(task for task, path in TIMERS.items() if path in installed)

@@ -1,0 +1,79 @@
+"""A config.yaml for a store that has no copy of the folder: what its manifests know."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any
+from urllib.parse import urlsplit
+
+from etcdops import paths
+from etcdops.config.yaml_edit import written
+from etcdops.formats.etcd_files.verify import RecordedMember
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.tasks.config.init import EXAMPLE
+
+HOUR = 3600  # seconds
+LOOPBACK = ("127.0.0.1", "::1", "localhost")
+
+
+def config_text(backups: Sequence[Manifest], recipients: Collection[str]) -> str:
+    """``backups``: the newest first.
+
+    The ``recipients`` are not those in the manifests: whoever can write to the store
+    could add one there, and read all later backups.
+    """
+    regular = [backup for backup in backups if backup.purpose == "backup"] or backups
+    newest = regular[0]
+    members = next((backup.members for backup in regular if backup.members), ())
+    urls = [url for member in members for url in member.peer_urls]
+    is_plain = any(url.startswith("http:") for url in urls)
+    lines = [
+        "# What the backups know of the cluster. All else has its default.",
+        "cluster:",
+        f"  name: {written(newest.cluster)}",
+        f"  version: {written(newest.etcd_version)}",
+        f"  tls: {written(not is_plain)}",
+        "members:",
+        *(f"  - {json.dumps(member)}" for member in _members(members)),
+        "backup:",
+        "  dir: backups",
+        *(f"  {key}: {written(value)}" for key, value in _backup(regular, recipients)),
+    ]
+    return "\n".join([*lines, ""])
+
+
+def _members(members: Sequence[RecordedMember]) -> list[dict[str, Any]]:
+    """With an example if the manifests name none: the section must not be empty."""
+    started = [member for member in members if member.name and member.peer_urls]
+    known = [_member(member) for member in sorted(started, key=lambda one: one.name)]
+    return known or [{"name": "etcd01", "address": EXAMPLE[0]}]
+
+
+def _member(member: RecordedMember) -> dict[str, Any]:
+    peers = urlsplit(member.peer_urls[0])
+    clients = urlsplit(member.client_urls[0]) if member.client_urls else None
+    hosts = [url.hostname for url in (clients, peers) if url]
+    address = next((host for host in hosts if host not in LOOPBACK), EXAMPLE[0])
+    values: dict[str, Any] = {"name": member.name, "address": address}
+    if peers.hostname not in (address, *LOOPBACK):
+        values["peer_address"] = peers.hostname
+    if peers.port != paths.PEER_PORT:
+        values["peer_port"] = peers.port
+    if clients and clients.port != paths.CLIENT_PORT:
+        values["client_port"] = clients.port
+    return values
+
+
+def _backup(
+    backups: Sequence[Manifest], recipients: Collection[str]
+) -> Iterator[tuple[str, object]]:
+    if backups[0].compressed:
+        yield "compress", True
+    if recipients:
+        yield "age", {"recipients": sorted(recipients)}
+    retention = next((one.retention for one in backups if one.retention), None)
+    if retention and retention.keep.deletes:
+        yield "keep", retention.keep.model_dump(exclude_defaults=True)
+    if retention and retention.wal_s:
+        yield "continuous", {"keep": f"{max(1, retention.wal_s // HOUR)}h"}

@@ -1,0 +1,227 @@
+"""For init --from: finds a cluster in a store, and the folder that can be trusted."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from etcdops import file_encoding
+from etcdops.config.load import ConfigError, load_config, parse_config
+from etcdops.config.settings import AgeSection, Config
+from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.formats.etcd.releases import NEWEST
+from etcdops.pki.other_cas import certificates_in
+from etcdops.pki.pem_file import readable
+from etcdops.pki.public_facts import fingerprint
+from etcdops.recovery.store import folder_record
+from etcdops.recovery.store.address import FORMS, settings_of
+from etcdops.recovery.store.age_keys import AgeKeys
+from etcdops.recovery.store.choose import open_store
+from etcdops.recovery.store.folder_record import CONFIG, Files, Seal, StoredRecord
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.store import Store
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.config.from_manifests import config_text
+from etcdops.tasks.config.init import is_practice
+
+# Their certificates are no CAs that the hosts will trust.
+NOT_TRUSTED = ("pki/members/", "pki/clients/", "pki/revoked/", "pki/client.pem")
+
+
+@dataclass(frozen=True)
+class Source:
+    """What a store has of a cluster's folder.
+
+    ``store``: the keys of ``backup`` that lead there. ``files``: config.yaml, and those
+    of pki.dir. ``record``: where they come from; None if config.yaml was made from the
+    manifests. ``passed_over``: newer records that were damaged, or not accepted.
+    """
+
+    store: Mapping[str, Any]
+    identity: Path | None
+    files: Files = field(default_factory=dict)
+    record: StoredRecord | None = None
+    passed_over: Sequence[StoredRecord] = ()
+
+    @property
+    def text(self) -> str:
+        return file_encoding.decode(self.files[CONFIG])
+
+
+def read_source(run: Run, address: str, identity: str, cluster: str = "") -> Source:
+    """``cluster`` is needed only if the store has several."""
+    key_file = Path(identity).expanduser().absolute() if identity else None
+    keys = _keys(key_file)
+    failure: OpsError = UsageError(
+        f"{address} has no backup", hint=f"check the address: {FORMS}"
+    )
+    for settings in settings_of(address):
+        with open_store(_to_reach(run.path, settings)) as store:
+            try:
+                backups = store.manifests()
+            except OpsError as error:
+                failure = error
+                continue
+            names = {backup.cluster for backup in backups}
+            if names := names | folder_record.clusters_in(store):
+                name = _choose(names, cluster or _own_name(run.path), address)
+                own = [backup for backup in backups if backup.cluster == name]
+                return _read(run, store, keys, name, own, Source(settings, key_file))
+    raise failure
+
+
+def _keys(identity: Path | None) -> AgeKeys:
+    if identity is None:
+        return AgeKeys(None, Path)
+    section = AgeSection.model_construct(recipients=[], identity=str(identity))
+    keys = AgeKeys(section, Path)
+    try:
+        keys.identities("")
+    except UsageError as error:
+        hint = error.hint.replace("backup.age.identity in config.yaml", "--identity")
+        raise UsageError(error.message, hint=hint) from None
+    return keys
+
+
+def _to_reach(path: Path, store: Mapping[str, Any]) -> Config:
+    """A configuration that is only good for opening the store. SSH is set up as in the
+    config.yaml that is here, if there is one."""
+    data = {
+        "cluster": {"name": "unknown", "version": NEWEST["3.6"]},
+        "members": [{"name": "unknown", "address": "192.0.2.1"}],
+        "backup": store,
+    }
+    try:
+        config = parse_config(json.dumps(data), path)
+    except ConfigError as error:
+        mistakes = [f"{one.key}: {one.message}" for one in error.problems]
+        raise UsageError(f"--from: {'; '.join(mistakes)}", hint=FORMS) from None
+    if present := present_config(path):
+        return config.model_copy(update={"ssh": present.ssh})
+    return config
+
+
+def present_config(path: Path) -> Config | None:
+    """That of the folder which is to be brought up to date."""
+    is_there = path.exists() and not is_practice(path.read_bytes())
+    return load_config(path) if is_there else None
+
+
+def _own_name(path: Path) -> str:
+    present = present_config(path)
+    return present.cluster.name if present else ""
+
+
+def _choose(names: set[str], wanted: str, address: str) -> str:
+    if wanted in names or (len(names) == 1 and not wanted):
+        return wanted or min(names)
+    what = f"no cluster {wanted}" if wanted else "several clusters"
+    raise UsageError(
+        f"{address} has {what}",
+        hint=f"in an empty folder, choose one with --name: {', '.join(sorted(names))}",
+    )
+
+
+def _read(
+    run: Run,
+    store: Store,
+    keys: AgeKeys,
+    cluster: str,
+    backups: Sequence[Manifest],
+    source: Source,
+) -> Source:
+    """The newest copy that is genuine, or that the operator accepts."""
+    passed_over: list[StoredRecord] = []
+    for stored in folder_record.read_records(store, cluster, keys):
+        if stored.record and not stored.record.encrypted:
+            continue
+        if stored.record:
+            _require_identity(source)
+        files = _files_of(run, stored, keys)
+        if files and (stored.seal is Seal.GENUINE or _is_accepted(run, stored, files)):
+            return replace(source, files=files, record=stored, passed_over=passed_over)
+        passed_over.append(stored if files else replace(stored, seal=Seal.BROKEN))
+    if any(stored.seal is Seal.MISSING for stored in passed_over):
+        raise Refused(
+            "no copy of the folder was accepted, so nothing was written",
+            hint=f"to do without one, move {folder_record.FOLDER}/ out of the store",
+            kind="not-confirmed",
+        )
+    if not backups:
+        raise UsageError(f"{store.where} has no backup of {cluster}")
+    if backups[0].encrypted:
+        _require_identity(source)
+    if (needed := backups[0].recipients) and keys.own_keys.isdisjoint(needed):
+        raise UsageError(
+            f"{source.identity} cannot read {backups[0].name}",
+            hint=f"name the file with the secret key for {' or '.join(needed)}",
+        )
+    files = {CONFIG: config_text(backups, keys.own_keys).encode()}
+    return replace(source, files=files, passed_over=passed_over)
+
+
+def _require_identity(source: Source) -> None:
+    if source.identity is None:
+        raise UsageError(
+            "this store is encrypted",
+            hint="add --identity=FILE, with the secret key as age-keygen writes it",
+        )
+
+
+def _files_of(run: Run, stored: StoredRecord, keys: AgeKeys) -> Files | None:
+    """None if the record is damaged."""
+    if stored.record is None:
+        run.ui.warn(f"{stored.path} is damaged or forged, and is not used")
+        return None
+    try:
+        return folder_record.decrypt(stored.path, stored.record.encrypted, keys)
+    except OpsError as error:
+        run.ui.warn(f"{error}; it is not used")
+        return None
+
+
+def _is_accepted(run: Run, stored: StoredRecord, files: Files) -> bool:
+    """Only a person can tell whether a copy without a seal is the right one."""
+    run.ui.warn(
+        f"{stored.path} was stored without this secret key, so anybody who can write"
+        " to the store may have made it"
+    )
+    run.ui.step("The hosts will trust these CAs (SHA-256)")
+    for line in _cas(files):
+        run.ui.line(line)
+    run.ui.step("These settings name commands, programs, downloads, hosts and keys")
+    config = parse_config(file_encoding.decode(files[CONFIG]), run.path)
+    for line in _settings(config.model_dump(exclude_unset=True)):
+        run.ui.line(line)
+    if not sys.stdin.isatty():
+        raise Refused(
+            "a person must check this copy, and --yes does not do that",
+            hint="run the same command in a terminal",
+            kind="no-terminal",
+        )
+    answer = run.ui.ask("Are these your CAs and your settings? [yes/no]")
+    if answer is None:
+        raise Refused("no answer; nothing was written", kind="not-confirmed")
+    return answer.strip().lower() == "yes"
+
+
+def _cas(files: Files) -> Iterator[str]:
+    for name, content in sorted(files.items()):
+        if name != CONFIG and not name.startswith(NOT_TRUSTED):
+            for ca in certificates_in(readable(content)):
+                yield f"{json.dumps(name)} {fingerprint(ca)}"
+
+
+def _settings(values: Mapping[str, Any], section: str = "") -> Iterator[str]:
+    """Each one that is set, so that none can hide. JSON escapes what would steer a
+    terminal."""
+    for key, value in values.items():
+        name = section + json.dumps(key).strip('"')
+        if isinstance(value, dict):
+            yield from _settings(value, f"{name}.")
+        else:
+            yield f"{name}: {json.dumps(value, default=str)}"

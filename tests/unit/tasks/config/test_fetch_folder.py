@@ -1,0 +1,305 @@
+"""The folder goes into the store, and ``init --from`` writes it again."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pyrage
+import pytest
+
+from etcdops.config.load import ConfigError, load_config, parse_config
+from etcdops.errors import NeedsCare, Refused, UsageError
+from etcdops.pki import revocation
+from etcdops.pki.ca_rollover import CaRollover
+from etcdops.pki.public_facts import PublicFacts
+from etcdops.recovery.repository.stored_folder import StoredFolder
+from etcdops.recovery.store import folder_record
+from etcdops.recovery.store.address import address_of, settings_of
+from etcdops.recovery.store.age_keys import AgeKeys
+from etcdops.recovery.store.folder import FolderStore
+from etcdops.recovery.store.folder_record import FolderRecord
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.store_folder import catch_up
+from etcdops.tasks.config.adapt_config import ConfigText
+from etcdops.tasks.config.fetch_folder import fetch_folder, report
+from tests.unit import keystore, snapshots
+
+CONFIG = """\
+# a comment
+cluster: {{name: test, version: 3.6.16}}
+members:
+  - {{name: etcd01, address: 192.0.2.1, ssh: old-host}}
+  - {{name: etcd02, address: 192.0.2.2}}
+ssh:
+  key: keys/ssh
+backup:
+  dir: ../store
+  include_folder: true
+  age: {{recipients: [{recipient}], identity: ../age.txt}}
+"""
+
+
+class Machines:
+    """A store with a backup, the secret key, and the folder ``first``."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.store = FolderStore(root / "store")
+        identity = pyrage.x25519.Identity.generate()
+        (root / "age.txt").write_text(f"{identity}\n")
+        self.text = CONFIG.format(recipient=identity.to_public())
+        (root / "first").mkdir()
+        (root / "first/config.yaml").write_text(self.text)
+        first = self.run("first")
+        keystore.make_ca(first.keystore, keystore.NOW)
+        keystore.make_leaves(first.keystore, first.config.members, keystore.NOW)
+        manifest = snapshots.make(root / "a.db", 10, cluster="test").model_copy(
+            update={"encrypted": True, "recipients": (str(identity.to_public()),)}
+        )
+        self.store.add(root / "a.db", manifest, snapshots.no_progress)
+        assert catch_up(first)
+
+    def run(self, name: str) -> Run:
+        return Run(self.root / name / "config.yaml")
+
+    def fetch(self, name: str, hosts: str = "") -> Run:
+        (self.root / name).mkdir(exist_ok=True)
+        run = self.run(name)
+        key = str(self.root / "age.txt")
+        report(run, fetch_folder(run, self.store.where, key, hosts, ""))
+        return run
+
+    def write(self, name: str, text: str) -> None:
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / name).write_text(text)
+
+    def pki(self, name: str) -> dict[str, bytes]:
+        files = keystore.files(self.run(name).keystore)
+        del files["stored.json"]
+        return files
+
+    def stored(self, name: str) -> StoredFolder:
+        return StoredFolder.read(self.run(name).config, self.store)
+
+    @property
+    def records(self) -> list[Path]:
+        return sorted(self.root.glob("store/folder/*"))
+
+    def forge(self, files: dict[str, bytes]) -> None:
+        """As somebody who can write to the store, and knows the public key."""
+        age = self.run("first").config.backup.age.model_copy(update={"identity": ""})
+        keys = AgeKeys(age, Path)
+        encrypted = folder_record.encrypt(files, keys)
+        record = FolderRecord(
+            cluster="test", number=9, facts=PublicFacts(), encrypted=encrypted
+        )
+        folder_record.add_record(self.store, record, keys)
+
+
+@pytest.fixture
+def machines(tmp_path: Path) -> Machines:
+    return Machines(tmp_path)
+
+
+def test_the_folder_comes_back_as_it_was(machines: Machines, capsys) -> None:
+    run = machines.fetch("new")
+    assert run.path.read_text() == machines.text
+    assert machines.pki("new") == machines.pki("first")
+    assert (run.keystore.folder / "ca-key.pem").stat().st_mode & 0o777 == 0o600
+    assert "ssh.key names" in capsys.readouterr().err
+    assert catch_up(run) and len(machines.records) == 1
+    assert b"PRIVATE KEY" not in machines.records[0].read_bytes()
+
+
+def test_other_keys_never_go_in(machines: Machines) -> None:
+    before = machines.pki("first")
+    machines.write("first/pki/age.txt", (machines.root / "age.txt").read_text())
+    machines.write("first/pki/id", "-----BEGIN OPENSSH PRIVATE KEY-----")
+    machines.write("first/pki/aws", "AWS_SECRET_ACCESS_KEY=1")
+    machines.write("first/pki/notes.txt", "mine")
+    assert "is older" in machines.stored("first").why_unstored.message
+    catch_up(machines.run("first"))
+    assert machines.stored("first").why_unstored is None
+    machines.fetch("new")
+    assert machines.pki("new") == {**before, "notes.txt": b"mine"}
+
+
+@pytest.mark.parametrize(
+    ("hosts", "members"),
+    [
+        ("192.0.2.7,192.0.2.8", ["etcd01 192.0.2.7 ", "etcd02 192.0.2.8 "]),
+        ("ops@192.0.2.7", ["etcd01 192.0.2.7 ops@192.0.2.7"]),
+        (
+            "192.0.2.7,192.0.2.1,192.0.2.9",
+            ["etcd02 192.0.2.7 ", "etcd01 192.0.2.1 old-host", "etcd03 192.0.2.9 "],
+        ),
+    ],
+)
+def test_addresses_replace_those_of_the_members(machines, hosts, members) -> None:
+    config = machines.fetch("new", hosts).config
+    assert [f"{one.name} {one.address} {one.ssh}" for one in config.members] == members
+
+
+def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> None:
+    shutil.copytree(machines.root / "first", machines.root / "old")
+    first = machines.run("first")
+    machines.write("first/pki/clients/shop/password", "new")
+    machines.write("first/config.yaml", f"{machines.text}  compress: true\n")
+    shutil.rmtree(first.keystore.folder / "members/etcd02")
+    revocation.add(first.keystore.folder, [1], keystore.NOW, for_members=False)
+    catch_up(first)
+
+    old = machines.run("old")
+    machines.write("old/pki/clients/own/client.pem", "only here")
+    revocation.add(old.keystore.folder, [2], keystore.NOW, for_members=False)
+    before = machines.pki("old")
+    catch_up(old)
+    assert "init --from=" in machines.stored("old").why_outdated.hint
+    assert machines.stored("old").facts.revoked == ("1", "2")
+    assert "clients/own/client.pem" not in machines.pki(
+        machines.fetch("new").path.parent
+    )
+
+    assert machines.fetch("old").config.backup.compress
+    assert machines.pki("old").keys() == {
+        *machines.pki("first"),
+        "clients/own/client.pem",
+    }
+    assert revocation.read(old.keystore.folder) == {1, 2}
+    (aside,) = machines.root.glob("old/replaced-*/pki")
+    assert {name: (aside / name).read_bytes() for name in before} == before
+    assert machines.stored("old").why_outdated is None
+
+
+def test_a_clone_keeps_its_config_and_stores_nothing(machines: Machines) -> None:
+    machines.write("clone/config.yaml", f"{machines.text}  compress: true\n")
+    catch_up(machines.run("clone"))
+    assert len(machines.records) == 1
+    assert machines.fetch("clone").config.backup.compress
+    assert machines.pki("clone") == machines.pki("first")
+
+
+def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> None:
+    machines.write("first/config.yaml", machines.text.replace("true", "false"))
+    machines.write("first/pki/clients/shop/password", "old")
+    first = machines.run("first")
+    rollover = CaRollover(first.keystore)
+    for name, step in {
+        "before": lambda: rollover.add_new_cas(keystore.NOW),
+        "midway": rollover.issue_with_new_cas,
+    }.items():
+        shutil.copytree(machines.root / "first", machines.root / name)
+        step()
+    rollover.trust_only_new_cas()
+    rollover.retire_old_cas(keystore.NOW)
+    machines.write("first/pki/clients/shop/former-passwords", "older")
+    catch_up(first)
+    for name in ("before", "midway"):
+        catch_up(machines.run(name))
+        message = machines.stored(name).why_outdated.message
+        assert "lacks the CAs" in message and "old password of shop" in message
+    assert machines.stored("first").why_outdated is None
+
+
+def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> None:
+    evil = f"{machines.text}notify: {{command: do-harm}}\npki: {{dir: ../out}}\n"
+    ca = machines.pki("first")["ca.pem"]
+    machines.forge({"config.yaml": evil.encode(), "pki/trusted/evil.pem": ca})
+    with pytest.raises(Refused, match="a person must check"):
+        machines.fetch("new")
+    shown = capsys.readouterr().err
+    assert 'notify.command: "do-harm"' in shown and "pki/trusted/evil.pem" in shown
+    assert not [*(machines.root / "new").iterdir()]
+
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("builtins.input", lambda: "no")
+    assert not machines.fetch("new").config.notify
+    monkeypatch.setattr("builtins.input", lambda: "yes")
+    assert machines.fetch("agreed").config.pki.dir == "pki"
+    assert not (machines.root / "out").exists()
+    catch_up(machines.run("new"))
+    assert not machines.fetch("later").config.notify
+
+
+@pytest.mark.parametrize("name", ["pki/../../x", "/x", "inv", "pki/.git/x", "pki//x"])
+def test_no_name_leaves_the_folder(machines: Machines, name: str) -> None:
+    machines.forge({"config.yaml": machines.text.encode(), name: b"x"})
+    with pytest.raises(NeedsCare):
+        machines.fetch("new")
+    assert machines.pki("new") == machines.pki("first")
+    assert not [*machines.root.rglob("x")]
+
+
+def test_a_changed_or_renamed_record_is_not_used(machines: Machines) -> None:
+    (old,) = machines.records
+    machines.write("first/pki/notes.txt", "new")
+    catch_up(machines.run("first"))
+    shutil.copy(old, old.with_name(old.name.replace("000001", "000007")))
+    line, seals = old.read_bytes().splitlines()
+    record = FolderRecord.model_validate({**json.loads(line), "number": 8})
+    path = folder_record.add_record(machines.store, record, AgeKeys(None, Path))
+    machines.store.put(path, record.model_dump_json().encode() + b"\n" + seals)
+    with pytest.raises(NeedsCare, match="000002"):
+        machines.fetch("new")
+    assert machines.pki("new") == machines.pki("first")
+
+
+def test_an_older_genuine_copy_sets_no_folder_back(machines: Machines) -> None:
+    machines.write("first/pki/notes.txt", "new")
+    catch_up(machines.run("first"))
+    machines.records[-1].unlink()
+    with pytest.raises(Refused, match="comes from the newer"):
+        machines.fetch("first")
+    catch_up(machines.run("first"))
+    machines.fetch("new")
+    assert machines.pki("new")["notes.txt"] == b"new"
+
+
+def test_a_store_without_a_folder_gives_what_its_manifests_know(machines) -> None:
+    shutil.rmtree(machines.root / "store/folder")
+    config = machines.fetch("new", "192.0.2.7").config
+    (manifest,) = machines.store.manifests()
+    assert (config.cluster.name, config.cluster.version) == (
+        "test",
+        manifest.etcd_version,
+    )
+    assert [member.address for member in config.members] == ["192.0.2.7"]
+    assert address_of(config) == machines.store.where
+    assert (
+        config.backup.age.recipients
+        == machines.run("first").config.backup.age.recipients
+    )
+
+
+def test_wrong_input_is_named(machines: Machines) -> None:
+    run = machines.run("new")
+    machines.write("other.txt", str(pyrage.x25519.Identity.generate()))
+    for store, key, words in [
+        ("nowhere", "age.txt", "has no backup"),
+        ("store", "", "is encrypted"),
+        ("store", "missing.txt", "cannot be read"),
+        ("store", "other.txt", "cannot read"),
+    ]:
+        identity = key and str(machines.root / key)
+        with pytest.raises(UsageError, match=words):
+            fetch_folder(run, str(machines.root / store), identity, "", "")
+    with pytest.raises(ConfigError, match=r"needs backup\.age"):
+        parse_config(machines.text.partition("  age:")[0], run.path)
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "s3://bucket",
+        "s3://bucket/etcd/prod?endpoint=https://s3.example.net:9000&region=eu",
+        "sftp://ops@Backup.example.net:2222/my%20backups",
+        "sftp://[2001:db8::1]/prod",
+        "/mnt/backups",
+    ],
+)
+def test_an_address_leads_to_its_store(machines: Machines, address: str) -> None:
+    text = ConfigText(machines.text, load_config(machines.run("first").path).path)
+    elsewhere = text.with_store(settings_of("sftp://other/place")[0])
+    assert address_of(elsewhere.with_store(settings_of(address)[0]).config) == address
