@@ -71,6 +71,8 @@ class MemberPki:
     other_cas: bytes = field(default=b"", compare=False)
     # that the member's certificates have, or will have
     names: frozenset[str] = field(default=frozenset(), compare=False)
+    # the paths of the certificates that stay as the host has them
+    newer_on_host: frozenset[str] = field(default=frozenset(), compare=False)
 
 
 class _Leaf(NamedTuple):

@@ -38,6 +38,7 @@ FOR_CLIENTS, FOR_ALL_PORTS = (
 # everybody knows this key, and nobody checks the signature
 SIGNER = Ed25519PrivateKey.from_private_bytes(bytes(32))
 SERIALS = "serials"
+OF_OTHER_COPIES = "other-serials"  # that another copy of pki.dir has issued
 LEAVES = ("server.pem", "peer.pem", "client.pem")  # the folder may have CAs, too
 
 
@@ -149,14 +150,22 @@ def serials_of(certificate_pem: bytes) -> list[int]:
 
 def serials_in(folder: Path) -> frozenset[int]:
     """The serial numbers of all certificates that an application or a member has had;
-    ``folder`` has its files.
+    ``folder`` has its files."""
+    return issued_in(folder) | _noted(folder / OF_OTHER_COPIES)
+
+
+def _noted(path: Path) -> set[int]:
+    noted = path.read_text(encoding="ascii").split() if path.exists() else []
+    return {int(serial, 16) for serial in noted}
+
+
+def issued_in(folder: Path) -> frozenset[int]:
+    """The serial numbers of all certificates that have been in ``folder``.
 
     The old certificates work until they expire, so their numbers are kept in the file
     ``serials``.
     """
-    path = folder / SERIALS
-    noted = path.read_text(encoding="ascii").split() if path.exists() else []
-    serials = {int(serial, 16) for serial in noted}
+    serials = _noted(folder / SERIALS)
     for certificate in (folder / name for name in LEAVES):
         if certificate.exists():
             serials.update(serials_of(certificate.read_bytes()))
@@ -185,5 +194,11 @@ def in_use(pki: Path, without: str = "") -> frozenset[int]:
 def note_serials(folder: Path, more: Collection[int] = ()) -> None:
     """Record ``more`` and those in ``folder`` before another certificate takes the
     place of one. Lock pki.dir first."""
-    if serials := serials_in(folder).union(more):
+    if serials := issued_in(folder).union(more):
         atomic_file.write([NewFile(folder / SERIALS, serials_text(serials), 0o644)])
+
+
+def note_other_serials(folder: Path, more: Collection[int]) -> None:
+    """Record those of another copy of pki.dir. Lock pki.dir first."""
+    path = folder / OF_OTHER_COPIES
+    atomic_file.write([NewFile(path, serials_text(_noted(path).union(more)), 0o644)])

@@ -65,6 +65,12 @@ def users_in(snapshot: Path) -> Users:
         return Users.from_buckets(*(dict(db.bucket(name)) for name in names))
 
 
+def password_hashes_in(snapshot: Path) -> dict[bytes, bytes]:
+    """The bcrypt hash of each user; b'' for one without a password."""
+    with Database(snapshot) as db:
+        return {name: read_fields(data)[1][2] for name, data in db.bucket(b"authUsers")}
+
+
 def has_unfinished_compaction(snapshot: Path) -> bool:
     """One that etcd goes on with. Old releases drop it if its revision is gone."""
     with Database(snapshot) as db:

@@ -14,7 +14,14 @@ from etcdops.errors import Refused, UsageError, reason_lines
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.messages import explain_failure
 from etcdops.formats.etcd.releases import Archive, architecture
-from etcdops.remote.hosts import apply, desired, hand_edits, hand_made, tls_stage
+from etcdops.remote.hosts import (
+    apply,
+    desired,
+    hand_edits,
+    hand_made,
+    newer_certificates,
+    tls_stage,
+)
 from etcdops.remote.hosts.facts import Facts, HostFacts
 from etcdops.remote.hosts.hand_made import HandMade
 from etcdops.remote.hosts.refusals.member_list import token_time
@@ -46,6 +53,9 @@ def desired_states(
         if fact := facts.get(member.name):
             uses_tls = tls_stage.to_keep(fact, tls)
             pki = run.keystore.member_files(member, now) if uses_tls else None
+            if pki:
+                newer = newer_certificates.on_host(fact, pki, run.keystore.folder, now)
+                pki = replace(pki, newer_on_host=newer)
             wanted[member.name] = desired.DesiredHost(
                 run.config, member, fact, token, pki
             )

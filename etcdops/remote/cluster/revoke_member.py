@@ -125,7 +125,7 @@ def note_other_copies(run: Run, facts: Iterable[HostFacts]) -> None:
     for fact in facts:
         if serials := of_other_copy(run, fact):
             with atomic_file.locked(pki):
-                revocation.note_serials(pki / MEMBERS / fact.name, serials)
+                revocation.note_other_serials(pki / MEMBERS / fact.name, serials)
 
 
 def warn_of_other_copy(

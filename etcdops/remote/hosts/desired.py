@@ -107,7 +107,7 @@ def distribute(want: DesiredHost) -> list[Resource]:
     pki = want.pki
     if pki is None:
         return [User()]
-    return [
+    files: list[Resource] = [
         User(),
         Directory(paths.CONF_DIR, 0o755),
         Directory(paths.SSL_DIR, 0o750, f"root:{paths.USER}"),
@@ -119,6 +119,7 @@ def distribute(want: DesiredHost) -> list[Resource]:
         *_key_pair(paths.PEER, paths.PEER_KEY, pki.peer),
         *([File(paths.REVOKED, listed)] if (listed := revocation_list(want)) else []),
     ]
+    return [file for file in files if file.path not in pki.newer_on_host]
 
 
 def _key_pair(path: str, key: str, pair: Pair | None) -> tuple[File, Symlink]:

@@ -19,11 +19,11 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd.credentials import PROMETHEUS, ROOT
 from etcdops.pki.folder import CLIENTS
 from etcdops.pki.keystore import Keystore
+from etcdops.pki.passwords import PASSWORD
 from etcdops.remote.hosts.render import render
 
 RECORD = "application.json"
 ENDPOINTS = "endpoints"
-PASSWORD = "password"  # noqa: S105 - the name of a file
 
 Rights = Literal["read", "readwrite", "root"]
 

@@ -20,6 +20,7 @@ from etcdops.formats.etcd import credentials
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.credentials import ROOT, Credentials
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.pki import passwords
 from etcdops.remote.cluster import auth_state
 from etcdops.remote.hosts import refusals
 from etcdops.remote.hosts.facts import Facts, read_facts, views_of
@@ -87,7 +88,7 @@ def auth_enable(run: Run) -> None:
             folder = application.shown_folder(run.config, client.name)
             run.ui.warn(
                 f"{client.name} must log in with a password from then on; it is in"
-                f" {folder}/{application.PASSWORD}"
+                f" {folder}/{passwords.PASSWORD}"
             )
     question = (
         f"From then on, cluster {run.config.cluster.name} refuses clients that do not"

@@ -5,7 +5,9 @@ from __future__ import annotations
 from functools import partial
 
 from etcdops import atomic_file
+from etcdops.atomic_file import NewFile
 from etcdops.errors import Refused, UsageError
+from etcdops.pki import passwords
 from etcdops.remote.cluster import certificates
 from etcdops.remote.runs.effects import NewLogin
 from etcdops.remote.runs.run import Run
@@ -37,7 +39,10 @@ def renew_password(run: Run, name: str) -> None:
     password = application.make_password()
     folder = application.folder_of(run.keystore, name)
     contents = application.files(run.config, folder, client, password, access.on)
-    files = atomic_file.outdated(contents)
+    # so a restore can tell that the password in a backup is an older one
+    former = sorted(passwords.of_application(run.keystore.folder, name))
+    history = NewFile(folder / passwords.FORMER, b"\n".join([*former, b""]), 0o600)
+    files = atomic_file.outdated([history, *contents])
     write = partial(application.write, run.keystore, files)
     shown = application.shown_folder(run.config, name)
     command = users_and_roles.new_password(client)
@@ -51,6 +56,6 @@ def renew_password(run: Run, name: str) -> None:
             "now: the old one" if access.on else "before inv auth-enable: the old one"
         )
         run.ui.result(
-            f"give {name} the password in {shown}/{application.PASSWORD} {when} no"
+            f"give {name} the password in {shown}/{passwords.PASSWORD} {when} no"
             " longer works"
         )

@@ -23,12 +23,12 @@ from etcdops.recovery.store.folder_record import CONFIG, PKI, Files, Seal, diges
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.config.adapt_config import ConfigText
 from etcdops.tasks.config.folder_script import missing_script
-from etcdops.tasks.config.from_store import Source, present_config, read_source
+from etcdops.tasks.config.from_store import FoundFolder, present_config, read_source
 
 
 def fetch_folder(
     run: Run, address: str, identity: str, hosts: str, name: str
-) -> Source:
+) -> FoundFolder:
     """``hosts``: as for ``write_new``. ``name``: of the cluster, if it is known."""
     present = present_config(run.path)
     if present and name not in ("", present.cluster.name):
@@ -74,7 +74,7 @@ def _exists(run: Run, why: str) -> Refused:
     return Refused(f"{run.path} {why}", hint=hint, kind="config-exists")
 
 
-def _refuse_older_copy(source: Source, origin: Origin) -> None:
+def _refuse_older_copy(source: FoundFolder, origin: Origin) -> None:
     record = source.record
     if record and record.path != origin.path and record.number < origin.number:
         raise Refused(
@@ -152,7 +152,7 @@ def _mode(name: str) -> int:
     return 0o644 if is_public and name.count("/") == 1 else 0o600
 
 
-def report(run: Run, source: Source) -> None:
+def report(run: Run, source: FoundFolder) -> None:
     """Say what was written, what is missing, and what to do next."""
     config = run.config
     for key, path in missing_files(config):

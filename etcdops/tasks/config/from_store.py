@@ -33,7 +33,7 @@ NOT_TRUSTED = ("pki/members/", "pki/clients/", "pki/revoked/", "pki/client.pem")
 
 
 @dataclass(frozen=True)
-class Source:
+class FoundFolder:
     """What a store has of a cluster's folder.
 
     ``store``: the keys of ``backup`` that lead there. ``files``: config.yaml, and those
@@ -52,7 +52,9 @@ class Source:
         return file_encoding.decode(self.files[CONFIG])
 
 
-def read_source(run: Run, address: str, identity: str, cluster: str = "") -> Source:
+def read_source(
+    run: Run, address: str, identity: str, cluster: str = ""
+) -> FoundFolder:
     """``cluster`` is needed only if the store has several."""
     key_file = Path(identity).expanduser().absolute() if identity else None
     keys = _keys(key_file)
@@ -70,7 +72,9 @@ def read_source(run: Run, address: str, identity: str, cluster: str = "") -> Sou
             if names := names | folder_record.clusters_in(store):
                 name = _choose(names, cluster or _own_name(run.path), address)
                 own = [backup for backup in backups if backup.cluster == name]
-                return _read(run, store, keys, name, own, Source(settings, key_file))
+                return _read(
+                    run, store, keys, name, own, FoundFolder(settings, key_file)
+                )
     raise failure
 
 
@@ -132,8 +136,8 @@ def _read(
     keys: AgeKeys,
     cluster: str,
     backups: Sequence[Manifest],
-    source: Source,
-) -> Source:
+    source: FoundFolder,
+) -> FoundFolder:
     """The newest copy that is genuine, or that the operator accepts."""
     passed_over: list[StoredRecord] = []
     for stored in folder_record.read_records(store, cluster, keys):
@@ -164,7 +168,7 @@ def _read(
     return replace(source, files=files, passed_over=passed_over)
 
 
-def _require_identity(source: Source) -> None:
+def _require_identity(source: FoundFolder) -> None:
     if source.identity is None:
         raise UsageError(
             "this store is encrypted",

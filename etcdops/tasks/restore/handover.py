@@ -3,16 +3,16 @@ recover."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from functools import cached_property
 from pathlib import Path
 from typing import Self
 
 from etcdops.errors import Reason, Refused
 from etcdops.formats.etcd_state import snapshots
+from etcdops.pki import revocation
 from etcdops.recovery.execution.restored_snapshot import rewritten
 from etcdops.recovery.replay.edit import editing
 from etcdops.recovery.replay.sites import Sites
@@ -25,7 +25,9 @@ from etcdops.tasks.applications.patroni import restore as patroni
 from etcdops.tasks.applications.patroni.postgres import clusters_in
 from etcdops.tasks.clients import application, users_and_roles
 from etcdops.tasks.clients.application import Application
+from etcdops.tasks.restore import passwords
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.passwords import InSnapshot
 
 
 @dataclass(frozen=True)
@@ -35,6 +37,7 @@ class Handover:
 
     ``is_copy``: the snapshot is of another cluster. Its applications stay with that
     one, so nobody waits for them, and no advice is about them.
+    ``old_passwords``: the applications whose password in pki.dir is known to be old.
     """
 
     run: Run
@@ -44,6 +47,7 @@ class Handover:
     as_it_is: bool
     present: KeysByName | None = None
     is_copy: bool = False
+    old_passwords: Container[str] = ()
 
     @classmethod
     def plan(
@@ -54,9 +58,18 @@ class Handover:
         *,
         as_it_is: bool = False,
         is_copy: bool = False,
+        old_passwords: Container[str] = (),
     ) -> Self:
         restored = own_keys.in_snapshot(snapshot.path)
-        handover = cls(run, old, snapshot, restored, as_it_is, is_copy=is_copy)
+        handover = cls(
+            run,
+            old,
+            snapshot,
+            restored,
+            as_it_is,
+            is_copy=is_copy,
+            old_passwords=old_passwords,
+        )
         return handover.after_look_at(old)
 
     def after_look_at(self, old: OldCluster) -> Self:
@@ -83,16 +96,29 @@ class Handover:
     def _without_user(self) -> list[Application]:
         """The applications of client.add that the snapshot does not know."""
         users = snapshots.users_in(self.snapshot.path).users
-        clients = application.read_all(self.run.keystore)
-        return [client for client in clients if client.name.encode() not in users]
+        return [
+            client
+            for client in application.read_all(self.run.keystore)
+            if client.name.encode() not in users
+        ]
+
+    @cached_property
+    def _passwords(self) -> dict[str, InSnapshot]:
+        return passwords.compare(self.run.keystore, self.snapshot.path)
+
+    @property
+    def known_passwords(self) -> list[str]:
+        """The applications whose password in the snapshot has been in pki.dir."""
+        known = self._passwords
+        return [name for name in known if known[name] is not InSnapshot.UNKNOWN]
 
     @cached_property
     def _with_newer_password(self) -> list[Application]:
         return [
             client
             for client in application.read_all(self.run.keystore)
-            if client not in self._without_user
-            and _has_newer_password(self.run, client, self.snapshot)
+            if self._passwords.get(client.name) is InSnapshot.FORMER
+            and client.name not in self.old_passwords
         ]
 
     def reasons_against(self) -> Iterator[Refused]:
@@ -168,6 +194,16 @@ class Handover:
         to_do = [
             Reason(f"etcd has no user for {name}", f"inv client.add {name}")
             for name in (client.name for client in self._without_user)
+            if not _is_revoked(run, name)
+        ]
+        to_do += [
+            Reason(
+                f"{name} keeps the password of the snapshot, which"
+                f" {run.config.pki.dir} does not have",
+                f"only if it cannot log in, inv client.renew {name} --password",
+            )
+            for name in self._passwords
+            if name not in self.known_passwords
         ]
         postgres = [one for one in self.postgres if one.runs_here or not self.is_copy]
         if postgres:
@@ -178,9 +214,7 @@ class Handover:
         return to_do
 
 
-def _has_newer_password(run: Run, client: Application, snapshot: Snapshot) -> bool:
-    file = application.folder_of(run.keystore, client.name) / application.PASSWORD
-    if not client.kind.uses_gateway or not file.exists():
-        return False
-    written = datetime.fromtimestamp(file.stat().st_mtime, UTC)
-    return not snapshot.manifest or written > snapshot.manifest.taken
+def _is_revoked(run: Run, name: str) -> bool:
+    """An old copy of pki.dir still has the folder of such an application."""
+    file = application.folder_of(run.keystore, name) / "client.pem"
+    return revocation.is_revoked(run.keystore.folder, run.keystore.read(file) or b"")

@@ -23,11 +23,13 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.typed_times import show
 from etcdops.remote.ssh.background import in_background
 from etcdops.remote.ssh.clock import steady
+from etcdops.tasks.backup import store_folder
 from etcdops.tasks.backup.archiver.archiver import NO_AGE, Archiver
 from etcdops.tasks.backup.archiver.new_start import Start
 from etcdops.tasks.backup.archiver.notifications import Notifications
 from etcdops.tasks.backup.archiver.remote_wal import Look
 from etcdops.tasks.backup.archiver.tidy import tidy
+from etcdops.tasks.backup.store_folder import FolderState
 
 TIDY_EVERY = 3600.0  # seconds
 TIDY_SIZE = 64 * MIB  # or after so many bytes
@@ -96,6 +98,8 @@ class Loop:
         # It outlasts an error, or each try might begin with another backup.
         self._archiver: Archiver | None = None
         self._began = 0.0  # the last try
+        self._folder: FolderState | None = None  # as the store has got it
+        self._folder_due = 0.0
 
     def until_config_changes(self, start: Start) -> None:
         while True:
@@ -125,6 +129,7 @@ class Loop:
                 assert archiver.look
                 self._notifications.stored(_how_far(files[-1]))
                 self._tidying.go_on(archiver.look, files)
+                self._store_folder()
                 if not self._tidying.has_failed:  # else a backup may be missing
                     archiver.record_recovery_point(files[-1])
                 elif not self._tidying.is_running:  # an update may have moved a script
@@ -132,6 +137,16 @@ class Loop:
                 if not self._pause(self._every.total_seconds()):
                     return
                 self._began = steady()
+
+    def _store_folder(self) -> None:
+        """Catch up after an edit by hand, or after a task has not reached the store."""
+        state = FolderState.of(self._run.path)
+        if state == self._folder or steady() < self._folder_due:
+            return
+        if store_folder.catch_up(self._run):
+            self._folder = state
+        else:
+            self._folder_due = steady() + TIDY_AGAIN
 
     def _archiver_with(self, run: Run, store: Store) -> Archiver:
         if self._archiver:

@@ -12,7 +12,8 @@ class NoApplications:
     snapshot: Any
     as_it_is: bool = False
     is_copy: bool = False
-    lines = postgres = ()
+    old_passwords: Any = ()
+    lines = postgres = known_passwords = ()
 
     def reasons_against(self):
         return ()

@@ -1,0 +1,102 @@
+"""Keeps a restore from an old copy of the cluster's folder from doing harm unnoticed.
+
+New hosts cannot tell that pki.dir is old. The store can, and so can the snapshot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Self
+
+from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
+from etcdops.output import count
+from etcdops.pki import revocation
+from etcdops.pki.folder import REVOKED
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.repository.stored_folder import StoredFolder
+from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.steps import Step
+
+OTHER_CAS = Reason(
+    "applications are locked out, because the cluster does not have the CAs of their"
+    " certificates",
+    "docs/restore.md#new-hosts",
+)
+
+
+@dataclass(frozen=True)
+class OldFolder:
+    """What pki.dir lacked before the restore. That is nothing if it is up to date."""
+
+    run: Run
+    stored: StoredFolder
+
+    @classmethod
+    def find(cls, repository: Repository) -> Self:
+        run = repository.run
+        stored = StoredFolder(run.config)
+        repository.listing()  # a store that fails is named there, and only once
+        try:
+            if not repository.failure:
+                stored = StoredFolder.read(run.config, repository.store)
+        except OpsError as error:
+            run.ui.warn(f"it is not known whether this folder is up to date: {error}")
+        return cls(run, stored)
+
+    def warn(self) -> None:
+        """Before the question, so that the operator can fetch the newer folder."""
+        if outdated := self.stored.why_outdated:
+            self.run.ui.warn(outdated.text)
+        if self._lacks_cas:
+            way = "" if outdated else f"; {self.stored.way_to_newest}"
+            self.run.ui.warn(
+                f"with this {self.run.config.pki.dir}, no application can connect with"
+                f" the certificate that it has now{way}"
+            )
+
+    @property
+    def old_passwords(self) -> list[str]:
+        """The applications whose present password is not in this folder."""
+        return self.stored.own_facts.lacks_passwords_of(self.stored.facts)
+
+    def revocation(self) -> Step:
+        """Add what the store knows to the list that the hosts get."""
+        run = self.run
+        own = self.stored.own_facts
+        serials = own.lacks_revocations_of(self.stored.facts) if own.cas else set()
+        return Step.on(
+            ["here"] if serials else [],
+            f"add {count(len(serials), 'revoked certificate')} from the store to"
+            f" {run.config.pki.dir}/{REVOKED}",
+            lambda: revocation.add(
+                run.keystore.folder, serials, run.now(), for_members=True
+            ),
+        )
+
+    def require_access(self, known_passwords: list[str]) -> None:
+        """``Unhealthy`` if an application cannot get into the restored cluster.
+
+        ``known_passwords``: those whose password there is one that this folder has had.
+        """
+        if reasons := [*self._lock_outs(known_passwords)]:
+            raise Unhealthy(f"the data is restored, but {join_reasons(reasons)}")
+
+    def _lock_outs(self, known_passwords: list[str]) -> Iterator[Reason]:
+        if self._lacks_cas:
+            yield OTHER_CAS
+        for name in sorted({*self.old_passwords} & {*known_passwords}):
+            yield Reason(
+                f"{name} is locked out, because it has got a password that neither the"
+                " snapshot nor this folder has",
+                f"inv client.renew {name} --password makes a new one",
+            )
+
+    @cached_property
+    def _lacks_cas(self) -> bool:
+        """Without any pki.dir, new CAs are expected, unless the store has the old."""
+        stored = self.stored
+        is_avoidable = bool(stored.own_facts.cas or stored.copy)
+        lacks = stored.own_facts.lacks_cas_of(stored.facts)
+        return self.run.config.cluster.tls and lacks and is_avoidable

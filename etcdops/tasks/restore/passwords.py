@@ -1,0 +1,48 @@
+"""Compares the passwords in a snapshot with those in pki.dir."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from pathlib import Path
+
+import bcrypt
+
+from etcdops.formats.etcd_state.snapshots import password_hashes_in
+from etcdops.pki import passwords
+from etcdops.pki.keystore import Keystore
+from etcdops.tasks.clients import application
+
+
+class InSnapshot(Enum):
+    """What the password of an application in a snapshot is to pki.dir."""
+
+    PRESENT = auto()
+    FORMER = auto()
+    UNKNOWN = auto()  # it may be newer
+
+
+def compare(keystore: Keystore, snapshot: Path) -> dict[str, InSnapshot]:
+    """For each application that has a password both in pki.dir and in the snapshot."""
+    hashes = password_hashes_in(snapshot)
+    result = {}
+    for client in application.read_all(keystore):
+        name = client.name
+        present = application.password_of(keystore, name).encode()
+        hashed = hashes.get(name.encode())
+        if not (client.kind.uses_gateway and present and hashed):
+            continue
+        former = passwords.of_application(keystore.folder, name) - {present}
+        if _matches(present, hashed):
+            result[name] = InSnapshot.PRESENT
+        elif any(_matches(password, hashed) for password in former):
+            result[name] = InSnapshot.FORMER
+        else:
+            result[name] = InSnapshot.UNKNOWN
+    return result
+
+
+def _matches(password: bytes, hashed: bytes) -> bool:
+    try:
+        return bcrypt.checkpw(password, hashed)
+    except ValueError:  # the password is too long, or this is no hash
+        return False
