@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any, TextIO
 
 from etcdops.errors import OpsError
@@ -18,11 +19,11 @@ from etcdops.output.sign_of_life import sign_of_life
 from etcdops.output.text import (
     count,
     error_lines,
-    format_size,
     group_by_line,
     one_line,
     printable,
 )
+from etcdops.output.transfer import Transfer, describe
 from etcdops.program_name import with_typed_name
 
 MANY_CHANGES = 8  # lines; more are counted instead
@@ -127,20 +128,20 @@ class Reporter:
 
     @contextmanager
     def transfer(self, title: str) -> Iterator[Progress]:
-        """Show how far the transfers have come: on a terminal in the sign of life, else
-        in a line every few seconds.
+        """Show how far the transfers have come, their rate and the time that is left:
+        on a terminal in the sign of life, else in a line every few seconds.
 
         Yields ``advance(name, done, total)``.
         """
         if not sign_of_life.is_on:
             yield self._transfer_in_lines(title)
             return
-        transfers: dict[str, tuple[int, int]] = {}
+        transfers: dict[str, Transfer] = {}
 
         def advance(name: str, done: int, total: int) -> None:
             with self._lock:
-                transfers[name] = done, total
-                amount = _amount(*map(sum, zip(*transfers.values(), strict=True)))
+                _update(transfers, name, done, total)
+                amount = describe(transfers.values())
                 names = one_line(", ".join(transfers))
                 sign_of_life.transfer = f"{amount}  {title} {names}"
 
@@ -150,13 +151,15 @@ class Reporter:
             sign_of_life.transfer = ""
 
     def _transfer_in_lines(self, title: str) -> Progress:
+        transfers: dict[str, Transfer] = {}
         due: dict[str, float] = {}
 
         def advance(name: str, done: int, total: int) -> None:
-            now = time.monotonic()
+            transfer = _update(transfers, name, done, total)
+            now = transfer.now
             if now >= due.setdefault(name, now + LINE_SECONDS):
                 due[name] = now + LINE_SECONDS
-                self.line(f"{title} {name}: {_amount(done, total)}")
+                self.line(f"{title} {name}: {describe([transfer])}")
 
         return advance
 
@@ -181,9 +184,15 @@ class Reporter:
             print(text, end=end, file=stream, flush=True)
 
 
-def _amount(done: int, total: int) -> str:
-    """Such as '2.0 MiB of 8.0 MiB'; ``total`` is 0 if it is unknown."""
-    return format_size(done) + (f" of {format_size(total)}" if total else "")
+def _update(
+    transfers: dict[str, Transfer], name: str, done: int, total: int
+) -> Transfer:
+    now = time.monotonic()
+    transfer = transfers.get(name)
+    if not transfer or done < transfer.done:  # it has begun, or begun again
+        transfer = Transfer(began=now, first=done, now=now, done=done, total=total)
+    transfers[name] = replace(transfer, now=now, done=done, total=total)
+    return transfers[name]
 
 
 def _laid_out(text: str, screen: Screen, style: Style = Style.PLAIN) -> str:

@@ -183,8 +183,8 @@ def test_a_long_transfer_is_told_in_lines(
         for part in range(5):
             progress("etcd01", part << 20, 8 << 20)
     assert capsys.readouterr().err.splitlines() == [
-        "    fetch from etcd01: 2.0 MiB of 8.0 MiB",
-        "    fetch from etcd01: 4.0 MiB of 8.0 MiB",
+        "    fetch from etcd01: 2.0 MiB of 8.0 MiB, 186 KiB/s, 33 s left",
+        "    fetch from etcd01: 4.0 MiB of 8.0 MiB, 186 KiB/s, 22 s left",
     ]
 
 
