@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 from paramiko.channel import Channel
 
 from etcdops.errors import HostError
-from etcdops.remote.ssh import Fleet, Host, sudo
+from etcdops.remote.ssh import Fleet, Host, Limit, link, sudo
 
 if TYPE_CHECKING:
     from tests.ssh.conftest import Ground, Sshd
@@ -226,7 +226,7 @@ def test_time_is_up_on_the_host_as_well(host: Host, tmp_path: Path) -> None:
     ) as caught:
         host.run(script, str(tmp_path / "pids"), timeout=0.5, check=False)
     assert time.monotonic() - start < 2
-    assert "ssh.command_timeout" in caught.value.hint
+    assert "command_timeout" not in caught.value.hint  # it would have no effect
     for pid in (tmp_path / "pids").read_text().split():
         assert_gone(pid)
 
@@ -246,13 +246,14 @@ def test_a_host_that_hangs_is_given_up(
     frozen = tmp_path / "session"
     try:
         start = time.monotonic()
-        with pytest.raises(HostError, match=r"^m1: no answer within 0.6 s$"):
+        with pytest.raises(HostError, match=r"^m1: no answer within 0.6 s$") as caught:
             host.run(
                 f'{SESSION}; echo $session > "$1"; kill -STOP $session',
                 str(frozen),
                 timeout=0.4,
             )
         assert time.monotonic() - start < 2
+        assert "command_timeout" not in caught.value.hint  # it would have no effect
         with pytest.raises(HostError, match=r"^m1: no answer within 0.6 s$"):
             endless = (b"x" * MB for _ in range(1000))
             host.run(
@@ -267,6 +268,50 @@ def test_a_host_that_hangs_is_given_up(
         for pid in frozen.read_text().split():
             os.kill(int(pid), signal.SIGCONT)
     assert host.run("echo again").stdout == "again\n"
+
+
+@pytest.fixture
+def impatient(ground: Ground, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
+    """A host whose ssh.command_timeout is a second."""
+    monkeypatch.setattr(sudo, "GRACE", 0)
+    monkeypatch.setattr(link, "LOOK_SECONDS", 0.1)
+    with ground.fleet(ground.sshd().port, command_timeout=1.0) as fleet:
+        yield fleet["m1"]
+
+
+# Each takes more than twice the limit. The input fits into SSH's window, so it is all
+# sent at once, and only the host's acknowledgements show that it moves.
+SLOW = {
+    "down": ("for _ in $(seq 12); do head -c 150000 /dev/zero; sleep 0.2; done", 0),
+    "up": ("for _ in $(seq 12); do head -c 150000 >/dev/null; sleep 0.2; done", 12),
+}
+
+
+@pytest.mark.parametrize(("script", "pieces"), SLOW.values(), ids=SLOW.keys())
+def test_a_transfer_goes_on_while_bytes_move(
+    impatient: Host, script: str, pieces: int
+) -> None:
+    data = bytes(150_000 * pieces)
+    assert impatient.run(script, stdin=data, timeout=Limit.for_transfer()).seconds > 2
+
+
+def test_a_transfer_ends_when_no_byte_moves(impatient: Host) -> None:
+    """The time for the host's work is given only once all input is sent."""
+    with_work = Limit(extra=20, is_transfer=True)
+    for stdin, limit in ((b"", Limit.for_transfer()), (bytes(20 * MB), with_work)):
+        with pytest.raises(
+            HostError, match=r"^m1: no byte has moved for 1 s$"
+        ) as caught:
+            impatient.run("echo begun; sleep 5", stdin=stdin, timeout=limit)
+        assert "ssh.command_timeout" in caught.value.hint
+    done = impatient.run("wc -c; sleep 1.5", stdin=bytes(MB), timeout=with_work)
+    assert done.stdout == "1000000\n"
+
+
+def test_the_usual_limit_names_its_setting(impatient: Host) -> None:
+    with pytest.raises(HostError, match=" 1 s") as caught:
+        impatient.run("sleep 5")
+    assert "ssh.command_timeout" in caught.value.hint
 
 
 def test_output_of_a_background_process_is_read_to_its_end(

@@ -193,6 +193,7 @@ class FakeLink:
         relay: Relay | None = None,
         first_line: bytes = b"",
         password: bytes = b"",
+        stall: float | None = None,
     ) -> Completed:
         start = time.monotonic()
         _exec, *words = shlex.split(os.fsdecode(command).removeprefix(sudo.NOT_CSH))

@@ -12,6 +12,7 @@ from etcdops.formats.etcd.messages import is_damage
 from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.remote.hosts import apply
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import seconds_for
 
 # Seconds that a member gets to answer its peers. It takes nearly as long if one of them
 # is away.
@@ -20,10 +21,10 @@ MESSAGE_AFTER = 5  # seconds of waiting before the operator is told so
 
 
 def start_members(
-    run: Run, verbs: Mapping[str, str], with_data: Collection[str]
+    run: Run, verbs: Mapping[str, str], with_data: Collection[str], size: int = 0
 ) -> None:
     """Start members, and wait until all are ready; ``verbs``: start or restart, for
-    systemctl, by member.
+    systemctl, by member. ``size``: of their database, if it is known.
 
     Some must answer their peers before the others are started: a cluster with data then
     serves in half a second instead of 7 to 15 s, and a new one of nine members in one
@@ -36,12 +37,13 @@ def start_members(
         run.fleet.on(
             name, lambda host: apply.control_etcd(host, "begin", seconds=FIRST_ANSWER)
         )
-    waits = f"waiting: etcd is not ready yet; it gets up to {run.timeout} s"
+    seconds = run.timeout + seconds_for(size)
+    waits = f"waiting: etcd is not ready yet; it gets up to {seconds} s"
     try:
         with run.ui.line_after(MESSAGE_AFTER, waits):
             run.fleet.all(
                 lambda host: apply.control_etcd(
-                    host, verbs[host.name], seconds=run.timeout
+                    host, verbs[host.name], seconds=seconds
                 ),
                 verbs,
             )

@@ -19,11 +19,12 @@ from etcdops.formats.etcd import why_down
 from etcdops.formats.etcd.releases import Archive
 from etcdops.remote.hosts.resources import Change, DataFolder, File, Release, TakenOver
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Host, retry_if_lost
+from etcdops.remote.ssh import Host, Limit, retry_if_lost
 
 BLOCK = 512
 CHUNK = 1 << 18
-PUSH_SECONDS = 3600
+UNPACKED = 4  # times the size of its archive, at most, has a release
+TAKEOVER_SECONDS = 3600  # for the end of an etcd that is taken over
 
 
 def push(
@@ -39,10 +40,11 @@ def push(
     that tests a new etcd.conf; '' for no test. ``progress`` is called with the bytes
     sent and their total.
     """
-    # A release may take longer on a slow line than ssh.command_timeout, and so may the
-    # end of an etcd that is taken over; keepalive notices a dead connection.
-    takes_over = any(isinstance(change.resource, TakenOver) for change in changes)
-    limit = PUSH_SECONDS if archive or takes_over else None
+    limit = Limit()
+    if any(isinstance(change.resource, TakenOver) for change in changes):
+        limit = Limit(TAKEOVER_SECONDS, is_transfer=True)
+    elif archive:
+        limit = Limit.for_transfer(UNPACKED * archive.size)
     retry_if_lost(
         lambda: host.run(
             programs.APPLY,
@@ -135,7 +137,10 @@ def _why_failed(host: Host, said: str) -> Reason:
     service = why_down.parse(Report(report).rows) or why_down.ServiceFacts()
     if said:
         last = f"; its last message: {service.failure}" if service.failure else ""
-        return Reason(f"{said}{last}", "on the host: journalctl -u etcd -e")
+        hint = "on the host: journalctl -u etcd -e"
+        if said.startswith("not ready after"):
+            hint += "; if it still loads a large database, raise cluster.start_timeout"
+        return Reason(f"{said}{last}", hint)
     # systemd may have begun another try since, which says nothing yet
     return why_down.find_cause(
         replace(service, runs=False), host.name, before_failure=""

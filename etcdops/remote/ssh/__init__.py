@@ -14,6 +14,7 @@ from etcdops.remote.ssh.host import (
     Stream,
     retry_if_lost,
 )
+from etcdops.remote.ssh.limits import Limit, seconds_for
 from etcdops.remote.ssh.sudo import Session
 
 __all__ = [
@@ -22,9 +23,11 @@ __all__ = [
     "Completed",
     "Fleet",
     "Host",
+    "Limit",
     "Session",
     "Stream",
     "by_line",
     "endless_input",
     "retry_if_lost",
+    "seconds_for",
 ]

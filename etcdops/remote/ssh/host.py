@@ -13,17 +13,24 @@ from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from etcdops import programs
 from etcdops.config.settings import Member
-from etcdops.errors import ConnectionLost, HostError
+from etcdops.errors import CommandTimeout, ConnectionLost, HostError
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.programs import ShellProgram
 from etcdops.remote.ssh.clock import Clock
 from etcdops.remote.ssh.completed import Completed, last_words, saying
+from etcdops.remote.ssh.limits import Limit, Timeout
 from etcdops.remote.ssh.sudo import Session, become_root
 
 if TYPE_CHECKING:
     from etcdops.remote.ssh.link import Link, Relay
 
 T = TypeVar("T")
+
+RAISE_LIMIT = "ssh.command_timeout in config.yaml sets the limit for a command"
+# for a limit that no setting changes
+HOST_IS_SLOW = (
+    "the host hangs, or its processor or disk is too busy; see docs/hosts.md#slow-hosts"
+)
 
 
 class CommandHooks(Protocol):
@@ -107,7 +114,7 @@ class Host:
         script: ShellProgram | str,
         *args: str,
         stdin: bytes | Iterable[bytes] = b"",
-        timeout: float | None = None,
+        timeout: Timeout = None,
         check: bool = True,
         relay: Relay | None = None,
     ) -> Completed:
@@ -120,33 +127,42 @@ class Host:
 
         ``relay`` gets stdout and stderr as they arrive, and the result has neither.
 
-        After ``timeout`` seconds (default: ssh.command_timeout) the host ends the
-        script and its children. If this run is interrupted, the script goes on there
-        until then.
+        After the ``timeout`` (default: ssh.command_timeout) the host ends the script
+        and its children. If this run is interrupted, the script goes on there until
+        then. The script of a transfer must end when its input or output does.
 
         ``HostError``: the host cannot be reached, root is refused, the connection
         breaks, or time runs out. With ``check`` also for an exit status other than 0,
         with the last lines that the script wrote.
         """
-        limit = timeout or self._access.command_timeout
+        timeout = timeout or Limit()
+        limit, stall = self._seconds(timeout)
+        is_fixed = not isinstance(timeout, Limit)
         program = ShellProgram().then(script) if isinstance(script, str) else script
         with self._name_in_errors():
             session = self.open()
             execute = partial(
-                session.execute, args=args, stdin=stdin, limit=limit, relay=relay
+                session.execute,
+                args=args,
+                stdin=stdin,
+                limit=limit,
+                relay=relay,
+                stall=stall,
             )
-            if self._hooks:
-                output = self._hooks.run(self, session, program, args, execute)
-            else:
-                output = execute(program.text)
-            if output.was_ended and output.seconds >= limit:
+            try:
+                if self._hooks:
+                    output = self._hooks.run(self, session, program, args, execute)
+                else:
+                    output = execute(program.text)
+            except CommandTimeout as error:
+                if is_fixed:
+                    error.hint = HOST_IS_SLOW
+                raise
+            if output.was_ended and output.seconds >= limit and not stall:
                 raise HostError(
                     f"stopped, because it took longer than {limit:g} s"
                     f"{saying(output.stderr)}",
-                    hint=(
-                        "ssh.command_timeout in config.yaml sets the limit for a"
-                        " command"
-                    ),
+                    hint=HOST_IS_SLOW if is_fixed else RAISE_LIMIT,
                 )
             if output.rc < 0:
                 raise HostError(
@@ -159,13 +175,20 @@ class Host:
                 raise HostError(words or silent)
             return output
 
+    def _seconds(self, timeout: Limit | float) -> tuple[float, float | None]:
+        """The ``limit`` and the ``stall`` for ``Session.execute``."""
+        if not isinstance(timeout, Limit):
+            return timeout, None
+        usual = self._access.command_timeout
+        return usual + timeout.extra, usual if timeout.is_transfer else None
+
     def run_with_credentials(
         self,
         script: ShellProgram | str,
         *args: str,
         user: Credentials | None = None,
         stdin: bytes | Iterable[bytes] = b"",
-        timeout: float | None = None,
+        timeout: Timeout = None,
         check: bool = True,
         relay: Relay | None = None,
     ) -> Completed:

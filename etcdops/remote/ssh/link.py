@@ -10,7 +10,7 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import wait
+from concurrent.futures import Future, wait
 from functools import partial
 from typing import Any
 
@@ -32,6 +32,8 @@ from etcdops.remote.ssh.completed import Completed
 # 2.4 s with 16. With a latency of 100 ms, 4 MiB allow 40 MB/s.
 WINDOW = 4 << 20
 PIECE = 512 << 10  # bytes of output in one read. They fit into the processor's cache
+PACKET = 32 << 10  # bytes of input in one write: sshd takes no more at once
+LOOK_SECONDS = 1.0  # between two looks at whether a transfer moves
 
 # The longest wait for a command to begin once sudo has the password. If sudo asks for
 # it again, it takes what follows for passwords, and ends.
@@ -77,9 +79,13 @@ class Link:
         relay: Relay | None = None,
         first_line: bytes = b"",
         password: bytes = b"",
+        stall: float | None = None,
     ) -> Completed:
         """Run ``command`` in the login shell, send it ``stdin`` and read its output,
         for at most ``limit`` seconds.
+
+        With ``stall`` it is a transfer, which may take any time. It ends if no byte
+        moves for ``stall`` seconds, or for ``limit`` once all of ``stdin`` is sent.
 
         ``relay`` gets stdout and stderr as they arrive, and the result has neither. It
         is no error if the command ends before it has read all of ``stdin``.
@@ -92,17 +98,23 @@ class Link:
         begins.
         """
         start = time.monotonic()
-        deadline = start + limit
-        channel = self._session(limit)
+        channel = self._session(stall or limit)
+        traffic = Traffic(channel)
         try:
             self._request(channel, "exec", command)
             out, err = relay or (None, None)
-            stdout = OutputReader(channel.recv, out, first_line)
-            stderr = OutputReader(channel.recv_stderr, err, first_line)
+            stdout = OutputReader(traffic.receive, out, first_line)
+            stderr = OutputReader(traffic.receive_stderr, err, first_line)
             chunks = [stdin] if isinstance(stdin, bytes) else stdin
             if password:
                 chunks = _after_password(password, stdout.ready, chunks)
-            feeding = in_background(partial(self._feed, channel, chunks))
+            feeding = in_background(partial(self._feed, traffic, chunks))
+            deadline = start + limit
+            if stall:
+                traffic.wait_for(
+                    stdout.output, lambda: limit if feeding.done() else stall
+                )
+                deadline = time.monotonic() + limit
             printed = stdout.result(deadline)
             errors = stderr.result(deadline)
             if not channel.status_event.wait(_seconds_until(deadline)):
@@ -132,18 +144,18 @@ class Link:
             stdout.began or stderr.began,
         )
 
-    def _feed(self, channel: Channel, chunks: Iterable[bytes]) -> None:
+    def _feed(self, traffic: Traffic, chunks: Iterable[bytes]) -> None:
         """Send ``chunks``, as far as the command reads them."""
         try:
             for chunk in chunks:
-                if not _send(channel, chunk):
+                if not traffic.send(chunk):
                     return
         except BaseException:  # from the iterable
             self.close()  # to close only the channel would not wake the readers
             raise
         # the connection may be closed by now
         with contextlib.suppress(*BROKEN):
-            channel.shutdown_write()
+            traffic.channel.shutdown_write()
 
     def subsystem(self, name: str, limit: float) -> Channel:
         """Open a channel to a subsystem, such as sftp. It ends at once if the server
@@ -260,6 +272,16 @@ def _silent(limit: float) -> HostError:
     )
 
 
+def _stalled(seconds: float) -> HostError:
+    return CommandTimeout(
+        f"no byte has moved for {seconds:g} s",
+        hint=(
+            "check the network and the host's disk, then run the same command again;"
+            " ssh.command_timeout sets how long a transfer may stand still"
+        ),
+    )
+
+
 def close(stream: Transport | Channel) -> None:
     """Close a connection or one of its channels, in any state."""
     # The last message cannot be sent if another thread is closing the connection, or
@@ -268,15 +290,52 @@ def close(stream: Transport | Channel) -> None:
         stream.close()
 
 
-def _send(channel: Channel, data: bytes) -> bool:
-    """Send ``data``.
+class Traffic:
+    """Sends and receives on a channel, and notices when no byte moves."""
 
-    False if the command does not read it any more; its status and stderr say why.
-    """
-    with contextlib.suppress(*BROKEN):
-        channel.sendall(data)
-        return True
-    return False
+    def __init__(self, channel: Channel) -> None:
+        self.channel = channel
+        self._has_moved = False
+
+    def send(self, data: bytes) -> bool:
+        """False if the command does not read any more; its status and stderr say
+        why."""
+        sent = 0
+        with contextlib.suppress(*BROKEN):
+            while sent < len(data):
+                taken = self.channel.send(data[sent : sent + PACKET])
+                if not taken:
+                    break
+                sent += taken
+                self._has_moved = True
+        return sent == len(data)
+
+    def receive(self, size: int) -> bytes:
+        return self._received(self.channel.recv(size))
+
+    def receive_stderr(self, size: int) -> bytes:
+        return self._received(self.channel.recv_stderr(size))
+
+    def _received(self, data: bytes) -> bytes:
+        self._has_moved = True
+        return data
+
+    def wait_for(self, output: Future[bytes], patience: Callable[[], float]) -> None:
+        """Wait for the end of ``output``. ``CommandTimeout`` if no byte moves for as
+        many seconds as ``patience`` returns."""
+        window = self.channel.out_window_size
+        still = 0.0  # not by the clock, which goes on while this process is stopped
+        while not wait([output], LOOK_SECONDS).done:
+            # Megabytes may still be on their way when we have sent the last byte. sshd
+            # widens the window as they arrive.
+            if self._has_moved or window != self.channel.out_window_size:
+                self._has_moved = False
+                window = self.channel.out_window_size
+                still = 0.0
+            else:
+                still += LOOK_SECONDS
+            if still >= (seconds := patience()):
+                raise _stalled(seconds)
 
 
 class OutputReader:
@@ -301,7 +360,7 @@ class OutputReader:
         self._first_line = first_line
         self._chunks: list[bytes] = []
         self._take = take or self._chunks.append
-        self._output = in_background(self._read)
+        self.output = in_background(self._read)
 
     def _read(self) -> bytes:
         if not self.began:
@@ -325,5 +384,5 @@ class OutputReader:
 
     def result(self, deadline: float) -> str:
         """Wait for the whole output. ``TimeoutError`` at ``deadline``."""
-        output = self._output.result(_seconds_until(deadline))
+        output = self.output.result(_seconds_until(deadline))
         return output.decode(errors="replace")

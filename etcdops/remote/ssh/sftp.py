@@ -23,11 +23,11 @@ from paramiko.message import Message
 from etcdops.config.settings import SshSection
 from etcdops.errors import HostError, OpsError
 from etcdops.remote.ssh.connect import Connector
+from etcdops.remote.ssh.limits import seconds_for
 
 PIECE = 32 << 10  # bytes: as many as paramiko reads with one request
 AHEAD = 256 * PIECE  # bytes that are requested at once
 FULL = 2 << 20  # bytes: a disk with less free space has caused the failure
-SLOWEST_DISK = 10 << 20  # bytes a second, to limit the time for sha256sum
 
 
 class NoPermission(HostError):
@@ -173,7 +173,7 @@ class Sftp:
                 with self._doing(path):
                     file.write(chunk)
                 size += len(chunk)
-            with self._doing(path), closing(file):
+            with self._doing(path), self._waiting_for_disk(size), closing(file):
                 file.flush()
                 try:
                     self._client._request(
@@ -205,7 +205,7 @@ class Sftp:
             said = self._link.execute(
                 f"exec sha256sum < {shlex.quote(path)}",
                 b"",
-                self._limit + size / SLOWEST_DISK,
+                self._limit + seconds_for(size),
             ).stdout
             # a start-up file of the login shell may print something before it
             if expected in said:
@@ -292,6 +292,16 @@ class Sftp:
         return file
 
     @contextmanager
+    def _waiting_for_disk(self, size: int) -> Iterator[None]:
+        """The server is silent while it writes ``size`` bytes to its disk."""
+        channel = self._client.get_channel()
+        channel.settimeout(self._limit + seconds_for(size))
+        try:
+            yield
+        finally:
+            channel.settimeout(self._limit)
+
+    @contextmanager
     def _doing(self, path: str) -> Iterator[None]:
         """Turn errors into ones that name ``path`` and say what to do."""
         try:
@@ -302,7 +312,7 @@ class Sftp:
             self.close()  # late answers would confuse the next request
             raise HostError(
                 f"{path}: no answer within {self._limit:g} s",
-                hint="check whether the host hangs",
+                hint="check whether the host hangs; ssh.command_timeout sets the limit",
             ) from None
         except FileNotFoundError:
             raise OpsError(

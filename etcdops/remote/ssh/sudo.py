@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from etcdops.errors import HostError
 from etcdops.remote.ssh.completed import Completed, saying
+from etcdops.remote.ssh.limits import WEEK
 
 if TYPE_CHECKING:
     from etcdops.remote.ssh.link import Link, Relay
@@ -72,10 +73,12 @@ class Session:
         stdin: bytes | Iterable[bytes],
         limit: float,
         relay: Relay | None = None,
+        stall: float | None = None,
     ) -> Completed:
         """Run ``sh -c SCRIPT etcdops ARGS...``.
 
-        The host ends it after ``limit`` seconds.
+        The host ends it after ``limit`` seconds. With ``stall`` it is a transfer (see
+        ``Link.execute``), which ends there when the connection does.
         """
         words = [
             *self.prefix,
@@ -83,7 +86,7 @@ class Session:
             "timeout",
             "-k",
             str(KILL_AFTER),
-            f"{limit:.3f}",
+            f"{WEEK if stall else limit:.3f}",
             "sh",
             "-c",
             BEGIN + script,
@@ -100,7 +103,7 @@ class Session:
                 " goes to stdin"
             )
         output = self.link.execute(
-            command, stdin, limit + GRACE, relay, FIRST_LINE, self.password
+            command, stdin, limit + GRACE, relay, FIRST_LINE, self.password, stall
         )
         if not output.began and not output.was_ended:
             raise _runs_nothing(self.link.user, output)

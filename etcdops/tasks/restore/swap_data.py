@@ -240,7 +240,7 @@ class DataSwap:
             host_changes.push(run, late)
             run.fleet.all(lambda host: on_host.step(host, "release"))
             restored = run.without_password()
-            views = start(restored, run.names)
+            views = start(restored, run.names, self.snapshot.info.size)
             self._check(restored, views)
             if self.old.is_kubeadm:
                 self._record_pods(views)
@@ -413,9 +413,12 @@ def set_old_data_aside(
     run.fleet.all(lambda host: on_host.step(host, "commit", id_), names)
 
 
-def start(run: Run, names: Sequence[str]) -> Views:
-    """Start these members, which have data, and wait until every one has a quorum."""
-    start_members(run, dict.fromkeys(names, "start"), names)
+def start(run: Run, names: Sequence[str], size: int = 0) -> Views:
+    """Start these members, which have data, and wait until every one has a quorum.
+
+    ``size``: of their database, if it is known.
+    """
+    start_members(run, dict.fromkeys(names, "start"), names, size)
     return wait_for_quorum(run, names)
 
 

@@ -13,9 +13,9 @@ from etcdops.remote.hosts.run_etcdctl import GRACE, EtcdctlFailed, run_client
 from etcdops.remote.runs.effects import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
-from etcdops.remote.ssh import Host
+from etcdops.remote.ssh import Host, seconds_for
 
-COMPACT_TIMEOUT = 600  # seconds
+COMPACT_TIMEOUT = 600  # seconds; a large database gets more
 # if no database gets smaller for so long, all have dropped the history
 QUIET_SECONDS = 1.0
 # bytes by which a database changes if clients write all the time; etcd drops megabytes
@@ -25,8 +25,8 @@ NOISE = 256 << 10
 # etcd refuses to read a revision that has been compacted.
 READ = 'client --command-timeout=10s get --rev="$(($1 - 1))" etcdops'
 # From then on, `inv snapshot.changes` needs a newer record of the revision.
-COMPACT = f"""
-client --command-timeout={COMPACT_TIMEOUT}s compact --physical "$1" || exit
+COMPACT = """
+client --command-timeout="$2"s compact --physical "$1" || exit
 systemctl start --no-block etcdops-times.service 2>/dev/null || :
 """
 
@@ -44,6 +44,7 @@ def compact(run: Run, keep: int) -> None:
     name = max(voters, key=lambda name: voters[name].revision)
     revision = voters[name].revision
     target = revision - keep
+    seconds = COMPACT_TIMEOUT + seconds_for(voters[name].db_size)
     if target <= 1 or not _run_unless_compacted(run, name, READ, target):
         run.ui.result(
             f"nothing to compact: no history before revision {max(target, 1)}"
@@ -54,8 +55,8 @@ def compact(run: Run, keep: int) -> None:
 
     def drop_history() -> None:
         # etcd may have done it by itself meanwhile
-        if _run_unless_compacted(run, name, COMPACT, target):
-            _wait_until_dropped(run, list(voters))
+        if _run_unless_compacted(run, name, COMPACT, target, seconds):
+            _wait_until_dropped(run, list(voters), seconds)
         run.ui.result(f"compacted to revision {target}, of {revision}")
 
     change = f"etcdctl compact {target}, of {revision}"
@@ -63,7 +64,9 @@ def compact(run: Run, keep: int) -> None:
     carry_out(run, [step], effects=[OnClients.COMPACTION])
 
 
-def _run_unless_compacted(run: Run, name: str, script: str, target: int) -> bool:
+def _run_unless_compacted(
+    run: Run, name: str, script: str, target: int, seconds: int = COMPACT_TIMEOUT
+) -> bool:
     """Run a script that needs the history before the revision ``target``; False if that
     is compacted already."""
 
@@ -74,7 +77,8 @@ def _run_unless_compacted(run: Run, name: str, script: str, target: int) -> bool
                 host,
                 script,
                 str(target),
-                timeout=COMPACT_TIMEOUT + GRACE,
+                str(seconds),
+                timeout=seconds + GRACE,
                 failed=failed,
             )
         except EtcdctlFailed as error:
@@ -86,7 +90,7 @@ def _run_unless_compacted(run: Run, name: str, script: str, target: int) -> bool
     return run.fleet.on(name, work)
 
 
-def _wait_until_dropped(run: Run, names: list[str]) -> None:
+def _wait_until_dropped(run: Run, names: list[str], seconds: int) -> None:
     """Wait until all members have dropped the history.
 
     etcdctl waits only for the member that it has asked. The others do not tell, but
@@ -94,7 +98,7 @@ def _wait_until_dropped(run: Run, names: list[str]) -> None:
     """
     last: dict[str, int] | None = None
     with run.ui.line_after(2, "waiting: the members still delete old revisions"):
-        for _ in range(COMPACT_TIMEOUT):
+        for _ in range(seconds):
             views = ask_members(run, names)
             used = {
                 name: status.db_in_use

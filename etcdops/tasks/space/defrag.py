@@ -25,7 +25,7 @@ from etcdops.remote.hosts.run_etcdctl import EtcdctlFailed, etcdctl
 from etcdops.remote.runs.effects import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out
-from etcdops.remote.ssh import Host
+from etcdops.remote.ssh import Host, seconds_for
 
 MAX_SECONDS = 3600.0  # until a member answers again after its defragmentation
 # etcd renames the new database. Before 3.5.37, 3.6.18 and 3.7.5 it does not sync that.
@@ -154,7 +154,7 @@ def _shrink_one(run: Run, name: str) -> str:
             f"{name}: etcdctl stopped waiting, but etcd still defragments; this run"
             " waits until it answers"
         )
-    after = _wait_healthy(run, MAX_SECONDS)[name].status
+    after = _wait_healthy(run, MAX_SECONDS + seconds_for(before.db_size))[name].status
     assert after
     run.fleet.on(name, lambda host: host.run(SYNC_FOLDER))
     seconds = time.monotonic() - began

@@ -67,6 +67,7 @@ class RemoteWal:
         self._requests: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
         self._script: Future[Completed] | None = None
+        self._received = 0  # bytes
         self._auth_revision = ""  # at the end of the last look
 
     def look(self) -> Look:
@@ -136,7 +137,7 @@ class RemoteWal:
         self._requests.put(f"{request}\n".encode())
         lines = []
         try:
-            while line := self._lines.get(timeout=timeout):
+            while line := self._next_line(timeout):
                 lines.append(line)
         except queue.Empty:
             self._host.disconnect()  # the next command would wait as well
@@ -146,6 +147,17 @@ class RemoteWal:
             script.result()  # raises what the script has said
             raise HostError("the script that reads its WAL has ended", host=self.name)
         return Report("\n".join(lines))
+
+    def _next_line(self, timeout: float) -> str | None:
+        """``queue.Empty`` if no byte arrives for ``timeout`` seconds. A line may have
+        megabytes, which take longer on a slow link."""
+        while True:
+            before = self._received
+            try:
+                return self._lines.get(timeout=timeout)
+            except queue.Empty:
+                if self._received == before:
+                    raise
 
     def _start(self) -> Future[Completed]:
         try:
@@ -157,12 +169,18 @@ class RemoteWal:
         return self._script
 
     def _run(self) -> Completed:
+        split = by_line(self._take)
+
+        def receive(chunk: bytes) -> None:
+            self._received += len(chunk)
+            split(chunk)
+
         try:
             return self._host.run_with_credentials(
                 programs.FOLLOW_WAL,
                 stdin=iter(self._requests.get, b""),
                 timeout=LIFETIME,
-                relay=(by_line(self._take), None),
+                relay=(receive, None),
             )
         finally:
             self._lines.put(None)

@@ -241,7 +241,8 @@ def test_failed_start(action: str, done: Completed, said: str) -> None:
     with pytest.raises(HostError) as caught:
         control_etcd(cast(Any, Host(done)), action, seconds=30)
     assert (caught.value.message, caught.value.host) == (said, "etcd01")
-    assert caught.value.hint == "on the host: journalctl -u etcd -e"
+    assert caught.value.hint.startswith("on the host: journalctl -u etcd -e")
+    assert ("cluster.start_timeout" in caught.value.hint) == ("not ready" in said)
 
 
 def test_a_later_try_of_systemd_does_not_hide_why_the_start_failed() -> None:

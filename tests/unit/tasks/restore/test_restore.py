@@ -283,7 +283,7 @@ def undo(
 
     def undo(*broken: str) -> None:
         def start_members(
-            run: Run, verbs: Mapping[str, str], with_data: Sequence[str]
+            run: Run, verbs: Mapping[str, str], with_data: Sequence[str], size: int
         ) -> None:
             output.append(f"started {list(verbs)}")
 

@@ -45,7 +45,7 @@ def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
     )
 
     def start_members(
-        run: Run, verbs: Mapping[str, str], with_data: Sequence[str]
+        run: Run, verbs: Mapping[str, str], with_data: Sequence[str], size: int
     ) -> None:
         calls.append(f"start {','.join(verbs)}")
 
