@@ -24,6 +24,7 @@ HELPERS = {
     "member-log",
     "next-start",
     "old-wal",
+    "pack",
     "pod-log",
     "reach",
     "report-member",
@@ -94,6 +95,7 @@ def _for_member(*scripts: str) -> ShellProgram:
 COMMON = _program()
 MEMBER = _for_member()
 CLIENT = _for_member("client")
+PACK = _for_member("pack")
 ETCDCTL = _for_member("client", "while-connected")
 JOURNAL = _program("pod-log", "while-connected")
 LEAVE_KUBEADM = _for_member("leave-kubeadm").after("set -eu")
@@ -138,16 +140,16 @@ REJECTIONS = _for_member("pod-log", "member-log", "rejected")
 DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS
 
 # Copies of the data
-SNAPSHOT = _for_member("client", "report-member", "snapshot")
-SAVE_STOPPED_MEMBER = _for_member("temporary-etcd", "save-stopped-member")
+SNAPSHOT = _for_member("client", "report-member", "pack", "snapshot")
+SAVE_STOPPED_MEMBER = _for_member("temporary-etcd", "pack", "save-stopped-member")
 DRILL = _for_member("temporary-etcd", "drill")
-REPLAY = _program("temporary-etcd", "replay")
+REPLAY = _program("temporary-etcd", "pack", "replay")
 REPLAY_SITE = _for_member("replay-site")
-SEND_WAL_FILE = _program("find-wal-file", "send-wal-file")
+SEND_WAL_FILE = _program("find-wal-file", "pack", "send-wal-file")
 FOLLOW_WAL = _for_member(
     "client", "member-metric", "wal-files", "find-wal-file", "follow-wal"
 )
-WAL_SINCE = _for_member("wal-files", "wal-since")
+WAL_SINCE = _for_member("wal-files", "pack", "wal-since")
 
 # Changes
 APPLY = _for_member(
@@ -160,7 +162,7 @@ APPLY = _for_member(
     "apply",
 )
 SERVICE = _for_member("old-wal", "service")
-RESTORE = _for_member("selinux", "wal-folder", "restore")
+RESTORE = _for_member("selinux", "wal-folder", "pack", "restore")
 KEEP_BINARIES = _for_member("keep-binaries")
 CANARY = _for_member("client", "canary")
 RAFT_LOG = _for_member("client", "raft-snapshot")  # for the steps that ask etcd

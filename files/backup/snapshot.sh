@@ -2,7 +2,7 @@
 #   $1  l (linearizable): all that the cluster has committed, which needs a quorum
 #       s (serializable): what this member has
 # The snapshot alone goes to standard output; facts about it, or the error, go to standard error.
-# client.sh and report-member.sh come before this.
+# client.sh, report-member.sh and pack.sh come before this.
 set -u
 umask 077
 
@@ -25,7 +25,7 @@ for dir in $places; do
 done
 [ -n "$place" ] || give_up "too little free space for a snapshot of $(size_text "$need") in /var/tmp or /var/lib/etcd"
 find /dev/shm /var/tmp /var/lib/etcd -maxdepth 1 -name '.etcdops-snapshot.*' -mmin +90 \
-    -exec rm -rf -- {} + 2>/dev/null # left by killed runs: none takes longer than an hour
+    -exec rm -rf -- {} + 2>/dev/null # left by killed runs: the others touch theirs with each block
 work=$(mktemp -d "$place/.etcdops-snapshot.XXXXXXXX") || exit 1
 saving=
 trap '[ -z "$saving" ] || kill "$saving" 2>/dev/null; rm -rf -- "$work"' EXIT
@@ -43,22 +43,25 @@ client --command-timeout=5s member list --write-out=json >"$work/members" 2>/dev
 listing=$!
 GOMAXPROCS=1 $CLIENT snapshot save "$work/db" >"$work/said" 2>&1 3<&- 4>&- &
 saving=$! sent=0 still=0
-piece() { dd if=/dev/fd/3 bs=128K iflag=skip_bytes,count_bytes skip="$sent" count="$new" status=none; }
+piece() { part_of /dev/fd/3 "$sent" "$new"; }
 pass_on() { # sends all new bytes
     has=$(stat -L -c %s /dev/fd/3)
-    new=$((has - 32 - sent))
-    [ $new -gt 0 ] || return 0
-    still=0
-    piece >&4 &
-    piece && wait $! || exit 1
-    sent=$((sent + new))
-    fallocate --punch-hole --offset=0 --length=$sent /dev/fd/3 2>/dev/null # some file systems cannot do this
+    while new=$((has - 32 - sent)) && [ $new -gt 0 ]; do
+        [ $new -le "$block_size" ] || new=$block_size
+        still=0
+        piece >&4 &
+        pack_block /dev/fd/3 $sent "$new" && wait $! || exit 1
+        sent=$((sent + new))
+        fallocate --punch-hole --offset=0 --length=$sent /dev/fd/3 2>/dev/null # some file systems cannot do this
+        touch -- "$work"
+    done
 }
 while kill -0 "$saving" 2>/dev/null; do
     sleep 0.05
     kill -0 "$pid" 2>/dev/null || give_up 'etcd stopped before the snapshot was complete'
     still=$((still + 1))
     pass_on
+    [ $((still % 20)) != 19 ] || sign_of_life
     patience=2400
     [ "$has" -lt "${size:-0}" ] || patience=18000
     [ $still -lt $patience ] || give_up "etcd sent nothing more of the snapshot after $has bytes"
@@ -68,7 +71,7 @@ saving=
 pass_on
 exec 4>&-
 size=$has new=$((has - sent))
-piece || exit 1
+pack_block /dev/fd/3 "$sent" $new || exit 1
 [ $((size % 512)) = 32 ] || give_up "the snapshot has $size bytes, but must have a multiple of 512, and 32 more for its digest"
 end=$(piece | od -An -v -tx1 | tr -d ' \n')
 wait "$summing"

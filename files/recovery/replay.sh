@@ -1,6 +1,6 @@
 # Keeps the temporary etcd of a replay until standard input ends. Each line there is a
 # command of replay/temporary_etcd.py, and an empty line ends its answer.
-# temporary-etcd.sh comes before this.
+# temporary-etcd.sh and pack.sh come before this.
 #   $1  where to make its folder   $2  seconds that etcd may take to start
 #   $3  the folder with etcd's binaries   $4  the snapshot to begin with
 # The last two may be relative to its folder, where `receive` puts files.
@@ -29,7 +29,7 @@ require_room() { # BYTES of disk
 size_of() { stat -L -c %s -- "$1"; }
 
 receive() { # NAME SIZE
-    head -c "$2" >"$1" || exit 1
+    unpack >"$1" || exit 1
     [ "$(size_of "$1")" = "$2" ] || give_up "$1 has not arrived whole"
 }
 

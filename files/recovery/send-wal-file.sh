@@ -1,11 +1,8 @@
 # Sends one file of a write-ahead log, and reports whether the WAL goes on after it.
 #   $1  the folder of the WAL   $2  the number of the file
 # The file goes to standard output; the report, or the error, goes to standard error.
-# find-wal-file.sh comes before this.
+# find-wal-file.sh and pack.sh come before this.
 cd -- "$1" 2>/dev/null || give_up 'its WAL is not there any more'
 open_file "$2" >&2
-# Clients of etcd must not feel it. Linux shares the processors among sessions first
-# (autogroup), and `nice` counts only within one of them.
-{ echo 10 >/proc/self/autogroup; } 2>/dev/null
 # shellcheck disable=SC2154 # open_file sets it
-exec nice -n 19 ionice -c 3 cat -- "$file"
+pack_gently "$file"

@@ -7,7 +7,7 @@
 # While /var/lib/etcd/restoring exists, etcd does not start on this host, not even at boot (see its unit).
 # etcd-status.sh reports these files.
 # kubeadm has the data in /var/lib/etcd/member, and its manifests decide who starts.
-# member.sh and wal-folder.sh come before this.
+# member.sh, wal-folder.sh and pack.sh come before this.
 set -u
 umask 077
 home=/var/lib/etcd
@@ -32,7 +32,7 @@ abandon() { # WHY: gives up before anything has changed
     give_up "$1"
 }
 
-# The snapshot comes on standard input.
+# The snapshot comes on standard input, for `unpack`.
 stage() { # ID SIZE SHA256 LOG PROGRAM ARGUMENTS...; LOG: the folder for the write-ahead log, '' for beside the data
     id=$1 size=$2 sum=$3 log_folder=$4 program=$5
     shift 5
@@ -51,7 +51,7 @@ stage() { # ID SIZE SHA256 LOG PROGRAM ARGUMENTS...; LOG: the folder for the wri
     enter "$id"
     mkdir new || exit 1
     trap 'delete_data "$restore"; exit 129' HUP INT TERM PIPE
-    if ! head -c "$size" >snapshot.db || [ "$(digest <snapshot.db | cut -c1-64)" != "$sum" ]; then
+    if ! unpack >snapshot.db || [ "$(digest <snapshot.db | cut -c1-64)" != "$sum" ]; then
         abandon 'the snapshot arrived damaged, or the disk is full'
     fi
     new=./new/default.etcd

@@ -1,6 +1,6 @@
 # Saves the data of a stopped member as a snapshot, including what is only in its write-ahead log. The data is not
 # changed: a copy of it is started as a temporary cluster of one member, which takes all entries of the WAL for
-# committed. temporary-etcd.sh comes before this.
+# committed. temporary-etcd.sh and pack.sh come before this.
 #   $1  seconds that etcd may take to start   $2  how many bytes of the last WAL file are valid
 #   $3  what to append there, as octal escapes: an entry that commits all entries before it (see etcdops/formats/etcd_files/wal.py)
 #   $4  the folder with etcd's binaries
@@ -43,7 +43,7 @@ fi
 client snapshot save "$work/db" >"$work/said" 2>&1 ||
     give_up "the copy of the data cannot be read: $(last_words "$work/said")"
 revision=$(number revision <"$work/status")
-cat -- "$work/db" || exit 1
+pack "$work/db" || exit 1
 {
     report taken "$(date +%s)"
     report revision "$revision"

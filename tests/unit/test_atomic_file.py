@@ -66,7 +66,7 @@ def test_backup_on_macos(
     source = tmp_path / "source"
 
     def send(*, relay: Any, **_: Any) -> Completed:
-        relay[0](b"data")
+        relay[0](b"plain 4\ndata")
         assert macos.wait(10)
         return Completed(0, "", "", 0.1)
 

@@ -50,8 +50,9 @@ class EtcdReplayer:
         self._told = base.info.revision if base else 1  # by ``writes``
 
     def start(self, site: Site, snapshot: Path | None) -> None:
-        self._sites.run.ui.line(f"with {site}")
-        running = temporary_etcd.running(site, snapshot, self._sites.work)
+        ui = self._sites.run.ui
+        ui.line(f"with {site}")
+        running = temporary_etcd.running(site, snapshot, self._sites.work, ui)
         self._etcd = self._running.enter_context(running)
 
     def close(self) -> None:

@@ -15,8 +15,8 @@ from etcdops.programs import ShellProgram
 from etcdops.remote.hosts.local_binaries import ENVIRONMENT
 from etcdops.remote.ssh import Host
 from etcdops.remote.ssh.background import in_background
+from etcdops.remote.ssh.limits import WEEK
 
-LIFETIME = 24 * 3600  # seconds, after which a host ends a script
 STOP_TIMEOUT = 10  # seconds
 # A command like all others, so that a restore does not depend on SSH's port forwarding.
 CONNECT = """
@@ -89,7 +89,7 @@ def _on_host(
                     *words,
                     stdin=sent(),
                     relay=(receive, None),
-                    timeout=LIFETIME,
+                    timeout=WEEK,
                     check=False,
                 )
             finally:

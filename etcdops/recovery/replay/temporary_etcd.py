@@ -23,10 +23,10 @@ from pathlib import Path
 from typing import Any
 
 from etcdops import programs
-from etcdops.atomic_file import file_errors, read_chunks
+from etcdops.atomic_file import file_errors
 from etcdops.formats.etcd_files.raft_messages import RaftMessage
 from etcdops.formats.etcd_state.snapshots import has_unfinished_compaction
-from etcdops.output import MIB
+from etcdops.output import MIB, Reporter
 from etcdops.recovery.replay import channels
 from etcdops.recovery.replay.sites import EtcdFailed, Site
 from etcdops.recovery.snapshots.temporary_certificates import (
@@ -35,8 +35,11 @@ from etcdops.recovery.snapshots.temporary_certificates import (
 )
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.ssh import Host, seconds_for
+from etcdops.remote.ssh.packing import packed
 
-TIMEOUT = 1800  # seconds for one step, such as the compaction of a large database
+# Seconds for one step, such as a compaction. A large database gets more.
+TIMEOUT = 1800
 IDLE_SECONDS = 3  # etcd closes a peer's connection after five
 OUR_URL = "unix://localhost:1"  # a socket in its own folder that is never there
 APPEND = 3  # raft's MsgApp
@@ -83,10 +86,16 @@ class Gauges:
 class _Script:
     """files/recovery/replay.sh while it runs."""
 
-    def __init__(self, site: Site, channel: socket.socket) -> None:
+    def __init__(self, site: Site, channel: socket.socket, ui: Reporter) -> None:
         self._site = site
         self._channel = channel
-        channel.settimeout(TIMEOUT)
+        self._ui = ui
+        self.give_time_for(0)
+
+    def give_time_for(self, size: int) -> None:
+        """From now on, each step may work on a database of ``size`` bytes."""
+        self.seconds = TIMEOUT + seconds_for(size)
+        self._channel.settimeout(self.seconds)
 
     def ask(self, command: str, data: Iterable[bytes] = ()) -> Report:
         with suppress(OSError):  # it has ended, and its answer says why
@@ -103,10 +112,19 @@ class _Script:
                 lines.append(line)
         raise self.failure(lines[-1].strip())
 
-    def send(self, name: str, path: Path) -> None:
+    def send(self, host: Host, name: str, path: Path) -> None:
         size = path.stat().st_size
         self.ask(f"room {size}")
-        self.ask(f"receive {name} {size}", read_chunks(path))
+        with self._ui.transfer("send to") as progress:
+            data = packed(path, lambda done: progress(host.name, done, size))
+            self.ask(f"receive {name} {size}", data)
+
+    def fetch(self, host: Host, source: str, target: Path, size: int) -> None:
+        """Move a file of at most ``size`` bytes to the control machine."""
+        require_free_space(target.parent, size)
+        send = partial(host.run, programs.PACK.then('pack "$1" && rm -- "$1"'), source)
+        with self._ui.transfer("fetch from") as progress:
+            fetch_file(host, send, target, lambda done: progress(host.name, done, size))
 
     def failure(self, why: str) -> EtcdFailed:
         return EtcdFailed(
@@ -193,9 +211,9 @@ class TemporaryEtcd:
         began = began or time.monotonic()
         while not holds(self._look()):
             waited = time.monotonic() - began
-            if waited > TIMEOUT:
+            if waited > self._script.seconds:
                 raise self._script.failure(
-                    f"a step has not ended within {TIMEOUT // 60} min"
+                    f"a step has not ended within {self._script.seconds // 60} min"
                 )
             time.sleep(min(waited / 2, 0.5))
 
@@ -219,9 +237,7 @@ class TemporaryEtcd:
             self._script.ask("defrag")
         copy = f"{self.site.folder}/{folder}/copy/member/snap/db"
         if host := self.site.host:
-            require_free_space(target.parent, self.gauges.size)
-            send = partial(host.run, 'cat -- "$1" && rm -- "$1"', copy)
-            fetch_file(host, send, target)
+            self._script.fetch(host, copy, target, self.gauges.size)
         else:
             with file_errors(target):
                 Path(copy).replace(target)
@@ -246,6 +262,7 @@ class TemporaryEtcd:
         self.gauges = Gauges.parse(text.decode())
         if not self.gauges.revision:
             raise self._script.failure("its metrics have no revision")
+        self._script.give_time_for(self.gauges.size)
         return self.gauges
 
     def _ask(
@@ -261,20 +278,27 @@ class TemporaryEtcd:
 
 
 @contextmanager
-def running(site: Site, base: Path | None, work: Path) -> Iterator[TemporaryEtcd]:
+def running(
+    site: Site, base: Path | None, work: Path, ui: Reporter | None = None
+) -> Iterator[TemporaryEtcd]:
     """An etcd with the data of the verified snapshot ``base``, or without data. It ends
-    and its files go with the block, or with this process."""
+    and its files go with the block, or with this process.
+
+    ``ui`` shows the transfers to and from a host.
+    """
+    size = base.stat().st_size if base else 0
     name = "" if not base else "base" if site.host else str(base.absolute())
-    words = site.folder, str(START_TIMEOUT), site.programs, name
+    words = site.folder, str(START_TIMEOUT + seconds_for(size)), site.programs, name
     keys = certificates()
     with ExitStack() as stack:
         channel = channels.to_script(site.host, programs.REPLAY, *words)
-        script = _Script(site, stack.enter_context(channel))
+        script = _Script(site, stack.enter_context(channel), ui or Reporter())
+        script.give_time_for(size)
         script.ask(f"{keys.decode()}room 0")
-        if site.archive:
-            script.send("release", site.archive)
+        if site.host and site.archive:
+            script.send(site.host, "release", site.archive)
         if site.host and base:
-            script.send(name, base)
+            script.send(site.host, name, base)
         started = script.ask("start")
         port = int(started["port"])
         tls = _tls_with(keys, work)

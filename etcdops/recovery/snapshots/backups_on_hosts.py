@@ -53,10 +53,13 @@ def copy(
     source = f"{run.config.backup.schedule.dir}/{manifest.file}"
     path = work / manifest.file
     require_free_space(work, manifest.size)
-    run.fleet.on(
-        name,
-        lambda host: fetch_file(host, partial(host.run, 'cat -- "$1"', source), path),
-    )
+
+    def fetch(host: Host) -> None:
+        send = partial(host.run, programs.PACK.then('pack "$1"'), source)
+        fetch_file(host, send, path, lambda done: progress(name, done, manifest.size))
+
+    with run.ui.transfer("fetch from") as progress:
+        run.fleet.on(name, fetch)
     try:
         info = verify_snapshot(path)
         manifest.check_file(info, path)

@@ -26,7 +26,11 @@ from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster import compare_data
 from etcdops.remote.cluster.compare_data import MemberData
 from etcdops.remote.hosts.script_report import decode
-from etcdops.remote.ssh import Completed, Host
+from etcdops.remote.ssh import Completed, Host, seconds_for
+
+DATABASE_SIZE = programs.MEMBER.then(
+    'find_member; stat -c %s -- "$member_data/member/snap/db" || echo 0'
+)
 
 
 def take(
@@ -94,7 +98,9 @@ def save_stopped_member(
         program_folder,
     )
     script = partial(host.run, *arguments, stdin=temporary_certificates.certificates())
-    report, info = fetch(host, script, target)
+    size = int(host.run(DATABASE_SIZE).stdout)
+    seconds = temporary_certificates.START_TIMEOUT + seconds_for(size)
+    report, info = fetch(host, script, target, silent_seconds=seconds)
     data = (
         compare_data.from_fields(report)
         if report["revision"] == str(info.revision)
@@ -112,12 +118,14 @@ def fetch(
     script: Callable[..., Completed],
     target: Path,
     advance: Callable[[int], object] = lambda done: None,
+    silent_seconds: float = 0,
 ) -> tuple[dict[str, str], SnapshotInfo]:
-    """Run a script that sends a snapshot, and write that to the new file ``target``.
+    """Run a script that sends a snapshot, and write that to the new file ``target``, as
+    ``fetch_file`` does.
 
     Returns what the script reports, and what the verified snapshot contains.
     """
-    report = fetch_file(host, script, target, advance)
+    report = fetch_file(host, script, target, advance, silent_seconds)
     try:
         return report, verify_snapshot(target)
     except DamagedData as error:

@@ -12,11 +12,10 @@ from etcdops.atomic_file import create_private, file_errors, sync_file
 from etcdops.errors import HostError, OpsError
 from etcdops.output import MIB, format_size
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Completed, Host
+from etcdops.remote.ssh import Completed, Host, Limit
 from etcdops.remote.ssh.background import in_background
+from etcdops.remote.ssh.packing import Unpacker
 
-# seconds to send a file; the scripts notice much earlier if etcd hangs
-TIMEOUT = 3600
 SYNC_INTERVAL = 0.2  # seconds
 MIN_FREE = 64 * MIB  # bytes that must stay free on the control machine
 
@@ -38,10 +37,13 @@ def fetch_file(
     script: Callable[..., Completed],
     path: Path,
     advance: Callable[[int], object] = lambda done: None,
+    silent_seconds: float = 0,
 ) -> dict[str, str]:
-    """Run a script that sends a file, and write that to ``path`` in a workspace.
+    """Run a script that sends a file with pack.sh, and write that to ``path`` in a
+    workspace.
 
-    ``advance`` is told how many bytes have arrived. Returns what the script reports;
+    ``advance`` is told how many bytes of the file have arrived. ``silent_seconds``: how
+    long the script may work without sending anything. Returns what the script reports;
     ``HostError`` with its last lines if it failed.
     """
     messages: list[bytes] = []
@@ -52,28 +54,32 @@ def fetch_file(
         while not ending.wait(SYNC_INTERVAL):
             sync_file(file)
 
-    def receive(chunk: bytes) -> None:
+    def write(chunk: bytes) -> None:
         # else the connection would take an error of the disk for one of its own
         with file_errors(path):
             file.write(chunk)
         advance(file.tell())
 
+    unpacker = Unpacker(write)
+    limit = Limit(silent_seconds, is_transfer=True)
     path.unlink(missing_ok=True)  # a run may need the same file again
     with file_errors(path), create_private(path) as file:
         syncing = in_background(sync)
         try:
             done = script(
-                relay=(receive, messages.append), timeout=TIMEOUT, check=False
+                relay=(unpacker.take, messages.append), timeout=limit, check=False
             )
         finally:
             ending.set()
         syncing.result()
     text = b"".join(messages).decode(errors="replace")
-    if done.rc == 0:
+    if done.rc == 0 and unpacker.is_whole:
         return Report(text)
     # those with a tab are facts, which the script has reported before it failed
     lines = [line for line in text.splitlines() if line.strip() and "\t" not in line]
-    reason = "; ".join(lines[-2:])
-    raise HostError(
-        reason or f"exit status {done.rc} without an error message", host=host.name
+    without_words = (
+        f"exit status {done.rc} without an error message"
+        if done.rc
+        else "a file that it has sent is not complete"
     )
+    raise HostError("; ".join(lines[-2:]) or without_words, host=host.name)

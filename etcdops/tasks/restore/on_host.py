@@ -3,18 +3,18 @@ swap both, or undo the swap."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from etcdops import programs
-from etcdops.atomic_file import read_chunks
 from etcdops.formats.etcd.releases import parse_version
 from etcdops.output import Progress
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Host
+from etcdops.remote.ssh import Host, Limit
+from etcdops.remote.ssh.limits import Timeout
+from etcdops.remote.ssh.packing import packed
 
-STAGE_TIMEOUT = 3600  # seconds to send the snapshot to one host and restore it there
 # Seconds for a step that stops etcd. The kubelet gives the API server 30 s, and
 # restore.sh itself gives up after 100.
 STOP_TIMEOUT = 240
@@ -58,14 +58,6 @@ def stage(
     ``log_folder``: for the write-ahead log, if that is on a disk of its own.
     """
     info = snapshot.info
-
-    def chunks() -> Iterator[bytes]:
-        done = 0
-        for chunk in read_chunks(snapshot.path):
-            yield chunk
-            done += len(chunk)
-            progress(host.name, done, info.size)
-
     step(
         host,
         "stage",
@@ -74,8 +66,8 @@ def stage(
         info.sha256,
         log_folder,
         *command,
-        stdin=chunks(),
-        timeout=STAGE_TIMEOUT,
+        stdin=packed(snapshot.path, lambda done: progress(host.name, done, info.size)),
+        timeout=Limit.for_transfer(info.size),
     )
 
 
@@ -99,7 +91,7 @@ def step(
     ],
     *words: str,
     stdin: bytes | Iterable[bytes] = b"",
-    timeout: float | None = None,
+    timeout: Timeout = None,
 ) -> str:
     """Take one step of a restore, and return what it reports. ``words`` begin with the
     id of the restore.

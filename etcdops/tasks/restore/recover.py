@@ -422,7 +422,7 @@ READ_WAL = r"""
 find_member
 set -- "$member_wal"/*.wal
 [ -e "$1" ] || { report last 0 >&2 && exit; } # only its database is left
-cd -- "$member_wal" && cat -- *.wal || exit 1
+cd -- "$member_wal" && pack *.wal || exit 1
 for file in *.wal; do last=$file; done
 report last "$(stat -c %s -- "$last")" >&2
 """
@@ -598,7 +598,7 @@ def _read_wal(host: Host, path: Path) -> tuple[wal.Wal, int]:
 
     It is copied to ``path`` first, as it may have hundreds of MB.
     """
-    script = partial(host.run, programs.MEMBER.then(READ_WAL))
+    script = partial(host.run, programs.PACK.then(READ_WAL))
     report = fetch_file(host, script, path)
     with path.open("rb") as stream:
         log = wal.read(stream)

@@ -17,6 +17,7 @@ from etcdops.errors import HostError, OpsError
 from etcdops.recovery.snapshots import take_snapshot
 from etcdops.recovery.snapshots.take_snapshot import fetch
 from etcdops.remote.ssh import Completed, Host
+from etcdops.remote.ssh.packing import Unpacker
 from tests.unit import snapshots
 
 pytestmark = pytest.mark.linux
@@ -69,15 +70,19 @@ def saved(
     folder: Path, bytes_: int, pauses: int, snapshot: bytes = SNAPSHOT, fakes: str = ""
 ) -> subprocess.CompletedProcess[bytes]:
     """Run the script with an etcdctl that writes ``bytes_`` and then hangs for
-    ``pauses`` calls of `sleep`."""
+    ``pauses`` calls of `sleep`. The output comes back unpacked."""
     (folder / "snapshot").write_bytes(snapshot)
     subprocess.run(["mkfifo", folder / "fifo"], check=True)
     script = (
         f"FAKE={folder} bytes={bytes_} pauses={pauses}\n{HARNESS}\n{fakes}\n{SCRIPT}"
     )
-    return subprocess.run(
+    done = subprocess.run(
         ["sh", "-c", script, "snapshot", "l"], capture_output=True, timeout=120
     )
+    pieces: list[bytes] = []
+    Unpacker(pieces.append).take(done.stdout)
+    done.stdout = b"".join(pieces)
+    return done
 
 
 @pytest.mark.parametrize(("bytes_", "pauses"), [(1024, 1000), (len(SNAPSHOT), 3000)])
@@ -201,7 +206,12 @@ def fetched(
     output and of its messages."""
 
     def work(*, relay: tuple[Any, Any], **_: object) -> Completed:
-        return Completed(script(*relay), "", "", 0)
+        receive, receive_messages = relay
+
+        def send(data: bytes) -> None:
+            receive(b"plain %d\n%s" % (len(data), data))
+
+        return Completed(script(send, receive_messages), "", "", 0)
 
     host = cast(Host, type("", (), {"name": "etcd01"}))
     return fetch(host, work, path)

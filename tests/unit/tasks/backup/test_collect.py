@@ -31,6 +31,7 @@ def host(name: str) -> Any:
     def run(script: str, path: str, *, relay: Any, **_: Any) -> Completed:
         if name == "etcd03":
             raise Unreachable("no answer", host=name)
+        relay[0](b"plain %d\n" % len(DATA))
         relay[0](DATA if name == "etcd01" else DATA[:-1] + bytes([DATA[-1] ^ 1]))
         return Completed(0, "", "", 0.1)
 
@@ -76,7 +77,7 @@ def test_the_disk_of_this_machine_is_not_filled(
 def test_a_full_disk_here_is_not_blamed_on_a_host(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fetch_file(host: Any, script: object, path: Path) -> None:
+    def fetch_file(host: Any, *_: object) -> None:
         raise OpsError("No space left on device", host=host.name)
 
     monkeypatch.setattr(backups_on_hosts, "fetch_file", fetch_file)

@@ -1,0 +1,109 @@
+"""Compresses files on their way to and from a host. files/common/pack.sh is the other
+end.
+
+A file travels in blocks. Each begins with a line such as "gzip 4096" or "plain 4096".
+To a host, the number counts the bytes that follow, and the line "end" comes last. From
+a host, it counts the bytes of the file, because a script cannot know the other number
+before it has sent them.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from etcdops.atomic_file import CHUNK, read_chunks
+
+BLOCK = 4 << 20  # bytes; the host starts a program for each block
+SAMPLE = 32 << 10  # bytes
+LEVEL = 1  # higher levels take several times as long, and save little
+GZIP = 16 + zlib.MAX_WBITS  # zlib's name for the format of the program gzip
+HEADER = re.compile(rb"(gzip|plain) (\d{1,18})\n")
+LONGEST_HEADER = 25  # bytes
+
+
+def packed(path: Path, advance: Callable[[int], object]) -> Iterator[bytes]:
+    """The input for `unpack` on a host. ``advance`` is told how many bytes of the file
+    have been taken."""
+    done = 0
+    advance(done)
+    for block in read_chunks(path, BLOCK):
+        done += len(block)
+        if _is_worth_packing(block):
+            form, content = b"gzip", zlib.compress(block, LEVEL, GZIP)
+        else:
+            form, content = b"plain", block
+        yield b"%s %d\n" % (form, len(content))
+        yield content
+        advance(done)
+    yield b"end\n"
+
+
+def _is_worth_packing(block: bytes) -> bool:
+    start = max(0, (len(block) - SAMPLE) // 2)
+    sample = block[start : start + SAMPLE]
+    return len(zlib.compress(sample, LEVEL)) < len(sample) // 2
+
+
+class Unpacker:
+    """Takes the output of `pack` in chunks of any size, and gives the bytes of the file
+    to ``write``.
+
+    It ignores all that follows a fault, so that the script can end and say why.
+    """
+
+    def __init__(self, write: Callable[[bytes], object]) -> None:
+        self._write = write
+        self._header = b""
+        self._missing = 0  # bytes of the file that the present block still has to give
+        self._gzip: zlib._Decompress | None = None
+        self._is_damaged = False
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether all blocks so far were good and complete."""
+        return not (self._is_damaged or self._header or self._missing or self._gzip)
+
+    def take(self, chunk: bytes) -> None:
+        while chunk and not self._is_damaged:
+            if self._gzip:
+                chunk = self._take_packed(self._gzip, chunk)
+            elif self._missing:
+                chunk = self._take_plain(chunk)
+            else:
+                chunk = self._take_header(chunk)
+
+    # Each of the following returns the part of the chunk that it has not used.
+
+    def _take_header(self, chunk: bytes) -> bytes:
+        text, newline, rest = chunk.partition(b"\n")
+        self._header += text + newline
+        if header := HEADER.fullmatch(self._header):
+            self._header = b""
+            self._missing = int(header[2])
+            self._gzip = zlib.decompressobj(GZIP) if header[1] == b"gzip" else None
+        elif newline or len(self._header) > LONGEST_HEADER:
+            self._is_damaged = True
+        return rest
+
+    def _take_plain(self, chunk: bytes) -> bytes:
+        content, rest = chunk[: self._missing], chunk[self._missing :]
+        self._missing -= len(content)
+        self._write(content)
+        return rest
+
+    def _take_packed(self, gzip: zlib._Decompress, chunk: bytes) -> bytes:
+        try:
+            content = gzip.decompress(chunk, CHUNK)
+        except zlib.error:
+            self._is_damaged = True
+            return b""
+        self._missing -= len(content)
+        self._write(content)
+        self._is_damaged = self._missing < 0 or (gzip.eof and self._missing > 0)
+        if not gzip.eof:
+            return gzip.unconsumed_tail
+        self._gzip = None
+        return gzip.unused_data
