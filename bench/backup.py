@@ -1,16 +1,20 @@
-"""How fast are backup and restore? Against a floor measured in the same run, with a
-database of half a gigabyte.
+"""How fast are backup and restore, and how many bytes do they move? Beside the way by
+hand, measured in the same run on three hosts.
 
-    ./inv dev.bench --what=backup      # or: python bench/backup.py [ROUNDS]
+    ./inv dev.bench --what=backup [--size=MIB]   # or: python bench/backup.py ROUNDS MIB
 
-backup: `inv backup` against `etcdctl snapshot save` on the host and `ssh cat` to a
-file. restore: for how long nobody can write, against stop, two renames and start by a
-parallel ssh script, with the restored data lying ready.
+By hand, a backup is `etcdctl snapshot save` and `scp`. A restore is `scp` and `etcdutl
+snapshot restore` on all hosts side by side, then stop, two renames and start.
+
+The first part has data that packs to an eighth, and measures each thing once. The
+second has data that does not pack, and compares the medians of ROUNDS rounds with
+those of the last release that sent all data plain.
 """
 
 from __future__ import annotations
 
 import itertools
+import json
 import os
 import resource
 import statistics
@@ -18,46 +22,42 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import astuple, dataclass
+from functools import partial
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "bench")]
 
-from deploy import Bench, seconds  # noqa: E402
+from deploy import Bench  # noqa: E402
 
+from etcdops import paths  # noqa: E402
+from etcdops.output import MIB  # noqa: E402
 from etcdops.tasks.lab import lab_tasks  # noqa: E402
+from etcdops.tasks.lab.network import BRIDGE  # noqa: E402
 
-FLAGS = (
-    "--cacert=/etc/etcd/ssl/ca.pem --cert=/etc/etcd/ssl/server.pem"
+RELEASED = "254640c6"  # 0.1.0
+INCOMING = "etcdops-in"  # a device for what the hosts send: tc limits only what leaves
+ETCDCTL = (
+    "etcdctl --cacert=/etc/etcd/ssl/ca.pem --cert=/etc/etcd/ssl/server.pem"
     " --key=/etc/etcd/ssl/server-key.pem"
 )
-SIZE = 500 << 20  # bytes
-FILL = """
-value=$(head -c 7500 /dev/urandom | base64 -w0)
-n=0
-while [ $n -lt $1 ]; do
-    {
-        echo
-        i=0
-        while [ $i -lt 100 ]; do
-            echo "put /fill/$n/$i \\"$value\\""
-            i=$((i + 1))
-        done
-        echo
-        echo
-    } | etcdctl --endpoints=https://127.0.0.1:2379 FLAGS txn >/dev/null || exit 1
-    n=$((n + 1))
-done
-""".replace("FLAGS", FLAGS)
+LOCAL = f"{ETCDCTL} --endpoints=https://127.0.0.1:2379 --command-timeout=60s"
+# A hundred of these are a value. Only their ids are random.
+RECORD = (
+    "{'uid':'%s','kind':'Pod','namespace':'shop','phase':'Running',"
+    "'image':'registry.example/shop:1.2'}"
+)
+PUTS = 100  # in one transaction
 WRITE = """
 while :; do
-    etcdctl --endpoints=ENDPOINTS --command-timeout=1s --dial-timeout=200ms FLAGS put /probe 1 >/dev/null 2>&1 &&
+    ETCDCTL --endpoints=ENDPOINTS --command-timeout=1s --dial-timeout=200ms put /probe 1 >/dev/null 2>&1 &&
         { date +%s.%N || exit; } # nobody listens any more
     sleep 0.02
 done
-""".replace("FLAGS", FLAGS)
+""".replace("ETCDCTL", ETCDCTL)
 PREPARE = """set -e
 rm -rf /var/lib/etcd/new /var/lib/etcd/old
 etcdutl snapshot restore /root/floor.db --data-dir /var/lib/etcd/new --name {name} --initial-cluster {cluster} \
@@ -71,6 +71,23 @@ SWAP = (
 )
 
 
+@dataclass(frozen=True)
+class Cost:
+    """``serves``: seconds until the cluster served again, or else until the end.
+    ``processor``: seconds, here and on all hosts. ``link``: bytes, both ways."""
+
+    seconds: float
+    serves: float
+    processor: float
+    link: float
+
+    def __str__(self) -> str:
+        return (
+            f"{self.seconds:7.1f} {self.serves:7.1f} {self.processor:10.1f}"
+            f" {self.link / MIB:8.1f}"
+        )
+
+
 class Backups(Bench):
     """A lab of three hosts with a large database."""
 
@@ -79,76 +96,97 @@ class Backups(Bench):
         """Its members."""
         return [member.name for member in self.config.members]
 
-    def fill(self) -> None:
-        """As many keys as it takes."""
-        self.ssh(self.names[0], f"set -- {SIZE // 1_000_000}\n{FILL}")
+    def fill_with_text(self, size: int) -> None:
+        """Values of 10 kB that pack to an eighth."""
+        for batch in range(size // MIB):  # each adds more than a MiB
+            if batch % 5 == 0 and self._database_size() >= size:
+                return
+            puts = "".join(f'put /fill/{batch}/{n} "{text()}"\n' for n in range(PUTS))
+            self.ssh(self.names[0], f"{LOCAL} txn", f"\n{puts}\n\n")
 
-    def ssh(self, name: str, command: str) -> str:
+    def fill_with_noise(self, size: int) -> None:
+        """Values of 1 MiB that do not pack."""
+        put = f"head -c {MIB} /dev/urandom | {LOCAL} put /fill/$n || exit"
+        self.ssh(self.names[0], f"for n in $(seq {size // MIB}); do {put}; done")
+
+    def _database_size(self) -> int:
+        status = self.ssh(self.names[0], f"{LOCAL} endpoint status --write-out=json")
+        return int(json.loads(status)[0]["Status"]["dbSizeInUse"])
+
+    def ssh(self, name: str, command: str, stdin: str = "") -> str:
         """The output of a command on a host."""
         argv = ["ssh", "-F", str(self._ssh), name, command]
         return subprocess.run(
-            argv, check=True, stdout=subprocess.PIPE, text=True
+            argv, check=True, input=stdin, stdout=subprocess.PIPE, text=True
         ).stdout
 
     def all(self, command: str, *names: str) -> None:
         """A command on several hosts, side by side."""
-        running = [
-            subprocess.Popen(["ssh", "-F", self._ssh, name, command])
-            for name in names or self.names
-        ]
-        if any(process.wait(300) for process in running):
-            raise SystemExit(f"failed: {command}")
-
-    def floor(self) -> None:
-        """Save on the host, bring it here."""
-        save = (
-            f"etcdctl --endpoints=https://127.0.0.1:2379 {FLAGS} snapshot save"
-            " /root/floor.db >/dev/null 2>&1"
-        )
-        self.ssh(self.names[1], save)
-        with (self._folder / "floor.db").open("wb") as file:
-            subprocess.run(
-                ["ssh", "-F", self._ssh, self.names[1], "cat /root/floor.db"],
-                stdout=file,
-                check=True,
-            )
-
-    def backup(self) -> None:
-        """The same, proven."""
-        self._quiet([ROOT / "inv", "-f", lab_tasks.CONFIG, "backup", "--new-timeline"])
-
-    def restore(self) -> None:
-        """From what the first backup holds."""
-        self._quiet(
-            [ROOT / "inv", "-f", lab_tasks.CONFIG, "restore", "latest", "--yes"]
+        side_by_side(
+            [["ssh", "-F", self._ssh, name, command] for name in names or self.names]
         )
 
-    def prepare_floor(self) -> None:
+    @property
+    def saved(self) -> Path:
+        """The backup that was made by hand."""
+        return self._folder / "floor.db"
+
+    def backup_by_hand(self) -> None:
+        name = self.names[1]
+        self.ssh(name, f"{LOCAL} snapshot save /root/floor.db 2>/dev/null")
+        side_by_side([["scp", "-qF", self._ssh, f"{name}:/root/floor.db", self.saved]])
+
+    def restore_by_hand(self) -> None:
+        self.stage_by_hand()
+        self.swap_by_hand()
+
+    def stage_by_hand(self) -> None:
         """The restored data beside the old, on every host."""
-        with (self._folder / "floor.db").open("rb") as file:
-            content = file.read()
         token = f"floor-{time.time():.0f}"
-        cluster = ",".join(
-            f"{member.name}={member.for_peers.url('https')}"
-            for member in self.config.members
+        urls = {one.name: one.for_peers.url("https") for one in self.config.members}
+        cluster = ",".join(f"{name}={url}" for name, url in urls.items())
+        side_by_side(
+            [["scp", "-qF", self._ssh, self.saved, f"{name}:/root/"] for name in urls]
         )
-        for member in self.config.members:
-            subprocess.run(
-                ["ssh", "-F", self._ssh, member.name, "cat >/root/floor.db"],
-                input=content,
-                check=True,
-            )
-            url = member.for_peers.url("https")
-            self.ssh(
-                member.name,
-                PREPARE.format(name=member.name, cluster=cluster, token=token, url=url),
-            )
+        prepare = partial(PREPARE.format, cluster=cluster, token=token)
+        side_by_side(
+            [
+                ["ssh", "-F", self._ssh, name, prepare(name=name, url=url)]
+                for name, url in urls.items()
+            ]
+        )
 
-    def swap(self) -> None:
-        """Stop (the leader last), two renames, start."""
+    def swap_by_hand(self) -> None:
+        """Stop, two renames, start. systemctl returns when etcd serves."""
         self.all("systemctl stop etcd", *self.names[1:])
         self.all("systemctl stop etcd", self.names[0])
         self.all(f"{SWAP} && systemctl start etcd")
+
+    def project(self, name: str, code: Path = ROOT) -> Project:
+        """A project for these hosts, with a store of its own."""
+        folder = self._folder / name
+        folder.mkdir()
+        (folder / "config.yaml").write_text(
+            lab_tasks.CONFIG.read_text().replace("dir: pki", f"dir: {self._folder}/pki")
+        )
+        for file in ("id_ed25519", "known_hosts"):
+            (folder / file).symlink_to(paths.LAB / file)
+        return Project(folder / "config.yaml", code)
+
+    def measure(self, work: Callable[[], float | None]) -> Cost:
+        """``work`` may return when the cluster served again."""
+        processor = -self._processor_of_hosts() - processor_here()
+        link = -link_bytes()
+        began = time.monotonic()
+        served = work()
+        ended = time.monotonic()
+        link += link_bytes()
+        processor += processor_here() + self._processor_of_hosts()
+        return Cost(ended - began, (served or ended) - began, processor, link)
+
+    def _processor_of_hosts(self) -> float:
+        read = "sed -n 's/^usage_usec //p' /sys/fs/cgroup/cpu.stat"
+        return sum(int(self.ssh(name, read)) for name in self.names) / 1e6
 
     @contextmanager
     def writer(self) -> Iterator[list[float]]:
@@ -172,43 +210,183 @@ class Backups(Bench):
         gap.append(max(late - early for early, late in itertools.pairwise(times)))
 
 
+@dataclass(frozen=True)
+class Project:
+    """A config.yaml, and the checkout of etcdops that works with it."""
+
+    config: Path
+    code: Path
+
+    def inv(self, *words: str) -> float | None:
+        """Returns when it has reported a restored cluster, which it has checked by
+        then."""
+        main = "from etcdops.cli import main; main()"
+        argv = [sys.executable, "-c", main, "-f", str(self.config), *words]
+        served = None
+        said = ""
+        with subprocess.Popen(
+            argv,
+            cwd=self.code,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        ) as process:
+            for line in process.stdout or ():
+                said += line
+                if line.startswith("restored in"):
+                    served = time.monotonic()
+        if process.returncode:
+            raise SystemExit(f"{words[0]} ended with {process.returncode}:\n{said}")
+        return served
+
+    def backup(self) -> None:
+        self.inv("backup", "--new-timeline")
+
+    def restore(self) -> float | None:
+        return self.inv("restore", "latest", "--yes")
+
+
+def text() -> str:
+    return "".join(RECORD % os.urandom(9).hex() for _ in range(100))
+
+
+def side_by_side(commands: Sequence[Sequence[str | Path]]) -> None:
+    running = [subprocess.Popen(argv) for argv in commands]
+    codes = [process.wait(3600) for process in running]
+    if any(codes):
+        raise SystemExit(f"failed: {commands[0]}")
+
+
+def processor_here() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
+def link_bytes() -> int:
+    """The counters of the bridge leave out what the hosts send each other."""
+    counters = Path("/sys/class/net", BRIDGE, "statistics")
+    return sum(int((counters / name).read_text()) for name in ("rx_bytes", "tx_bytes"))
+
+
+@contextmanager
+def limited_link(megabits: int) -> Iterator[None]:
+    """Limit each direction between this machine and the hosts."""
+    tbf = f"root tbf rate {megabits}mbit burst 128k latency 50ms"
+    try:
+        for command in (
+            f"ip link add {INCOMING} up type ifb",
+            f"tc qdisc add dev {INCOMING} {tbf}",
+            f"tc qdisc add dev {BRIDGE} {tbf}",
+            f"tc qdisc add dev {BRIDGE} ingress",
+            f"tc filter add dev {BRIDGE} ingress u32 match u32 0 0"
+            f" action mirred egress redirect dev {INCOMING}",
+        ):
+            subprocess.run(command.split(), check=True)
+        yield
+    finally:
+        for command in (
+            f"tc qdisc del dev {BRIDGE} ingress",
+            f"tc qdisc del dev {BRIDGE} root",
+            f"ip link del {INCOMING}",
+        ):
+            subprocess.run(command.split(), check=False)
+
+
+def released_code(folder: Path) -> Path:
+    folder.mkdir()
+    archive = subprocess.check_output(["git", "archive", RELEASED], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+    return folder
+
+
+def heading(title: str) -> None:
+    print(f"\n{title:<42} seconds  serves  processor MiB sent", flush=True)
+
+
+def shown(what: str, *costs: Cost) -> Cost:
+    """Print the medians."""
+    cost = Cost(*map(statistics.median, zip(*map(astuple, costs), strict=True)))
+    print(f"{what:<42} {cost}", flush=True)
+    return cost
+
+
+def ratio(what: str, value: float, most: float) -> None:
+    verdict = "" if value <= most else "  MISSED"
+    print(f"{what:<42} {value:7.2f}  (at most {most}){verdict}", flush=True)
+
+
+def with_text(bench: Backups, size: int) -> None:
+    project = bench.project("text")
+    project.inv("deploy")
+    bench.fill_with_text(size)
+    measure = bench.measure
+    heading("data that packs")
+    saved = shown("backup by hand", measure(bench.backup_by_hand))
+    backup = shown("inv backup", measure(project.backup))
+    memory = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
+    restore = shown("inv restore", measure(project.restore))
+    with limited_link(100):
+        slow = shown("inv restore, 100 Mbit/s", measure(project.restore))
+    bench.reset()
+    onto_empty = shown("inv restore onto empty hosts", measure(project.restore))
+    by_hand = shown("restore by hand", measure(bench.restore_by_hand))
+    with limited_link(100):
+        slow_by_hand = shown(
+            "restore by hand, 100 Mbit/s", measure(bench.restore_by_hand)
+        )
+    print(f"the database has {bench.saved.stat().st_size / MIB:.0f} MiB")
+    print(f"until the backup, no process here took more than {memory:.0f} MiB")
+    ratio("bytes: backup / by hand", backup.link / saved.link, 0.25)
+    ratio("bytes: restore / by hand", restore.link / by_hand.link, 0.3)
+    ratio("bytes: onto empty hosts / by hand", onto_empty.link / by_hand.link, 0.4)
+    ratio("serves at 100 Mbit/s / by hand", slow.serves / slow_by_hand.serves, 0.7)
+
+
+def with_noise(bench: Backups, size: int, rounds: int, released: Path) -> None:
+    ours = bench.project("noise")
+    projects = {"inv": ours, "0.1.0": bench.project("released", released)}
+    ours.inv("deploy")
+    bench.fill_with_noise(size)
+    costs: dict[str, list[Cost]] = {}
+    for _, (name, project) in itertools.product(range(rounds), projects.items()):
+        costs.setdefault(f"{name} backup", []).append(bench.measure(project.backup))
+        costs.setdefault(f"{name} restore", []).append(bench.measure(project.restore))
+        bench.all("rm -rf /var/lib/etcd/aside-*")
+    heading("data that does not pack")
+    medians = {what: shown(what, *costs[what]) for what in costs}
+    shown("backup by hand", bench.measure(bench.backup_by_hand))
+    shown("restore by hand", bench.measure(bench.restore_by_hand))
+    for task in ("backup", "restore"):
+        now, then = medians[f"inv {task}"], medians[f"0.1.0 {task}"]
+        ratio(f"seconds: {task} / 0.1.0", now.seconds / then.seconds, 1.15)
+        ratio(f"processor: {task} / 0.1.0", now.processor / then.processor, 1.15)
+    downtime(bench, ours)
+
+
+def downtime(bench: Backups, project: Project) -> None:
+    """Apart from the rest, because the writer takes much of a processor."""
+    bench.stage_by_hand()
+    with bench.writer() as by_hand:
+        bench.swap_by_hand()
+    project.inv("deploy")  # the hosts still have the record of the old cluster
+    with bench.writer() as ours:
+        project.restore()
+    print(f"without writes: by hand {by_hand[0]:.1f} s, inv restore {ours[0]:.1f} s")
+    ratio("without writes: restore / by hand", ours[0] / by_hand[0], 1.3)
+
+
 def main() -> None:
-    """Print the medians, then each ratio beside its limit."""
+    """Print what each thing costs, then each ratio beside its limit."""
     rounds = int(sys.argv[1]) if len(sys.argv) > 1 else 3
+    size = (int(sys.argv[2]) if len(sys.argv) > 2 else 300) * MIB
     os.environ.pop("ETCDOPS_CONFIG", None)
     with tempfile.TemporaryDirectory() as name:
+        released = released_code(Path(name, "code"))
         bench = Backups(Path(name), 3)
+        with_text(bench, size)
         bench.reset()
-        bench.deploy()
-        bench.fill()
-        saved: list[float] = []
-        backed: list[float] = []
-        for _ in range(rounds):
-            saved.append(seconds(bench.floor))
-            backed.append(seconds(bench.backup))
-        memory = resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss / 1024
-        bench.prepare_floor()
-        with bench.writer() as floor:
-            bench.swap()
-        bench.deploy()  # the floor leaves the old incarnation's record
-        with bench.writer() as gap:
-            took = seconds(bench.restore)
+        with_noise(bench, size, rounds, released)
         bench.reset()
-    for what, values in (("save and ssh cat", saved), ("inv backup", backed)):
-        print(
-            f"{what:<17} {statistics.median(values):6.2f} s  ({min(values):.2f} to"
-            f" {max(values):.2f})"
-        )
-    print(
-        "backup / floor             "
-        f" {statistics.median(backed) / statistics.median(saved):5.2f}  (at most 1.15)"
-    )
-    print(f"memory of any process here  {memory:5.0f} MiB (at most 200 MB)")
-    print(
-        f"without writes: floor {floor[0]:.2f} s, inv restore {gap[0]:.2f} s (of"
-        f" {took:.1f} s in all)"
-    )
-    print(f"restore / floor             {gap[0] / floor[0]:5.2f}  (at most 1.3)")
 
 
 if __name__ == "__main__":

@@ -43,18 +43,19 @@ def lock(run: Run, upgrade: bool = False) -> None:
     help={
         "what": "deploy, backup, file, past, plan or follow [deploy]",
         "rounds": "How often each is measured [5]",
+        "size": "MiB of the database, for --what=backup [300]",
     }
 )
-def bench(run: Run, what: str = "deploy", rounds: int = 5) -> None:
+def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> None:
     """Compare the speed with shell scripts, in a new lab.
 
     deploy: deploy and health, with 3 and with 9 hosts, compared with parallel ssh
-    scripts. backup: backup and restore of half a gigabyte, compared with etcdctl,
-    ssh and mv.
+    scripts. backup: the time and the bytes of backup and restore, also on a slow
+    link, compared with etcdctl, scp and etcdutl.
     """
     from .tools import bench
 
-    bench(run, what, rounds)
+    bench(run, what, rounds, size)
 
 
 @task(

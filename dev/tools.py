@@ -30,7 +30,7 @@ PLATFORMS = (
 )
 
 
-def bench(run: Run, what: str, rounds: int) -> None:
+def bench(run: Run, what: str, rounds: int, size: int) -> None:
     """Run a program of bench/, which prints medians and ratios."""
     known = sorted(path.stem for path in (ROOT / "bench").glob("*.py"))
     if what not in known:
@@ -38,7 +38,10 @@ def bench(run: Run, what: str, rounds: int) -> None:
             f"there is no measurement of '{what}'",
             hint=f"there are: {', '.join(known)}",
         )
-    call([sys.executable, str(ROOT / "bench" / f"{what}.py"), str(rounds)], stdout=None)
+    if size < 0 or (size and what != "backup"):
+        raise UsageError("--size is a number of MiB, and only for --what=backup")
+    words = [str(rounds), str(size)] if size else [str(rounds)]
+    call([sys.executable, str(ROOT / "bench" / f"{what}.py"), *words], stdout=None)
 
 
 def mutants(run: Run, only: str, again: bool) -> None:
