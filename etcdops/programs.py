@@ -142,7 +142,6 @@ DISK_LATENCY = _program("disk-latency")  # needs the variables of FACTS
 # Copies of the data
 SNAPSHOT = _for_member("client", "report-member", "pack", "snapshot")
 SAVE_STOPPED_MEMBER = _for_member("temporary-etcd", "pack", "save-stopped-member")
-DRILL = _for_member("temporary-etcd", "drill")
 REPLAY = _program("temporary-etcd", "pack", "replay")
 REPLAY_SITE = _for_member("replay-site")
 SEND_WAL_FILE = _program("find-wal-file", "pack", "send-wal-file")

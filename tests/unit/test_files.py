@@ -127,7 +127,7 @@ def test_temporary_files_are_deleted_after_a_signal(name: str) -> None:
     """A shell that dies of a signal runs no trap for EXIT."""
     # that one runs without a line
     signals = "HUP INT TERM" if name == "backup" else "HUP INT TERM PIPE"
-    text = SCRIPTS["temporary-etcd" if name in ("drill", "replay") else name]
+    text = SCRIPTS["temporary-etcd" if name == "replay" else name]
     assert re.search(rf"trap 'exit \d+' {signals}$", text, flags=re.MULTILINE)
 
 
