@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, BinaryIO
 
-from etcdops.errors import OpsError, Refused
+from etcdops.errors import DiskFull, OpsError, Refused
 
 NO_PERMISSIONS = (
     "if it is yours, its file system has no permissions for files: move the project to"
@@ -215,7 +215,8 @@ def file_errors(path: Path, what: str = "written") -> Iterator[None]:
         if error.errno == errno.EPERM:  # of chmod
             hint = NO_PERMISSIONS
         message = f"{path}: cannot be {what}: {error.strerror or error}"
-        raise OpsError(message, hint=hint) from None
+        kind = DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else OpsError
+        raise kind(message, hint=hint) from None
 
 
 def sync(folder: Path) -> None:

@@ -88,6 +88,10 @@ class DamagedData(OpsError):
     HINT = "use another backup: inv snapshot.list"
 
 
+class DiskFull(OpsError):
+    """A disk of the control machine has no room for a file."""
+
+
 class Refused(OpsError):
     """It would be unsafe to go on. Nothing was changed.
 

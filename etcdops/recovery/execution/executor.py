@@ -11,6 +11,7 @@ from itertools import chain
 
 from etcdops.answers import Answers
 from etcdops.errors import (
+    DiskFull,
     HostError,
     HostsFailed,
     OpsError,
@@ -163,8 +164,8 @@ class Executor:
         """``PlanFailed`` if the backup is damaged."""
         try:
             return self.backups.find(Backup(backup.name))
-        except (HostError, UsageError):
-            raise  # the store is away, or a key is missing: no other backup is better
+        except (HostError, UsageError, DiskFull):
+            raise  # such as a store that is away: no other backup is better
         except OpsError as error:
             damage = Damage({backup.name: str(cause(error))})
             raise PlanFailed(damage, [error]) from None
@@ -216,12 +217,8 @@ class Executor:
 
 def for_lack_of_access(why: Refusal, error: OpsError) -> Refusal:
     """Its advice is to repair the access, and not to give up writes."""
-    refusal = Refusal(
-        f"a part of the way back cannot be read, which does not mean that it is lost:"
-        f" {error}",
-        kind=why.kind,
-        hint=f"repair the access, then run the same command again; {error.hint}",
-    )
+    message = f"{error}; that does not mean that any data is lost"
+    refusal = Refusal(message, kind=why.kind, hint=error.hint)
     refusal.exit_code = error.exit_code
     return refusal
 

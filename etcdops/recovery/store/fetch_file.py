@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, sync_file
-from etcdops.errors import HostError, OpsError
+from etcdops.errors import DiskFull, HostError
 from etcdops.output import MIB, format_size
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Completed, Host, Limit
@@ -25,7 +25,7 @@ def require_free_space(folder: Path, size: int) -> None:
     machine."""
     free = shutil.disk_usage(folder).free
     if free < size + MIN_FREE:
-        raise OpsError(
+        raise DiskFull(
             f"{folder}: {format_size(free)} free,"
             f" {format_size(size + MIN_FREE)} needed",
             hint="free some space there, or set backup.dir to another disk",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -12,6 +14,7 @@ import pytest
 
 from etcdops.answers import Answers
 from etcdops.errors import (
+    DiskFull,
     HostError,
     HostsFailed,
     Reason,
@@ -105,6 +108,62 @@ def test_a_damaged_backup_is_ruled_out(backups: Backups, capsys) -> None:
         assert backup.file in why
         assert f"{why}; going on without {backup.name}" in capsys.readouterr().err
     assert executor.plan(Latest()).base == whole
+
+
+def fail_to_read(monkeypatch: pytest.MonkeyPatch, name: str, number: int) -> None:
+    """As for a user who is not root."""
+    open_ = Path.open
+
+    def open_others(path: Path, *args, **kwargs):
+        if path.name == name:
+            raise OSError(number, os.strerror(number))
+        return open_(path, *args, **kwargs)
+
+    monkeypatch.setattr(Path, "open", open_others)
+    monkeypatch.setattr(os, "access", lambda path, _: path.name != name)
+
+
+@pytest.mark.parametrize("part", ["file", "document"])
+def test_a_backup_that_may_not_be_read_is_not_given_up(backups, monkeypatch, part):
+    name = getattr(store(backups, 1), part)
+    fail_to_read(monkeypatch, name, errno.EACCES)
+    with pytest.raises(Refusal) as refusal:
+        latest_in_store(backups, Latest())
+    why = f"{backups.store.where}/{name}: cannot be read: Permission denied"
+    assert refusal.value.message == f"{why}; that does not mean that any data is lost"
+    assert refusal.value.hint == "correct that, then run the same command again"
+    assert refusal.value.kind in ("stored-log-broken", "no-backup")
+    assert (exit_code(refusal.value), refusal.value.alternatives) == (1, ())
+
+
+def test_a_denial_is_remembered_beside_damage(backups, monkeypatch) -> None:
+    store(backups, 2, is_damaged=True)
+    fail_to_read(monkeypatch, store(backups, 1).file, errno.EACCES)
+    with pytest.raises(Refusal, match="Permission denied; that does not mean"):
+        latest_in_store(backups, Latest())
+
+
+def test_another_backup_with_the_same_writes_needs_no_access(backups, monkeypatch):
+    older = store(backups, 2)
+    fail_to_read(monkeypatch, store(backups, 1).file, errno.EACCES)
+    assert latest_in_store(backups, Latest()).manifest == older
+
+
+def test_a_full_disk_is_no_damage(backups, monkeypatch) -> None:
+    backup = store(backups, 1)
+    fail_to_read(monkeypatch, backup.file, errno.ENOSPC)
+    with pytest.raises(DiskFull):
+        Executor.of_store(backups).fetch(backup)
+
+
+def test_a_store_that_is_away_is_the_cause_of_a_refusal(backups, monkeypatch) -> None:
+    monkeypatch.setattr(FolderStore, "files", Mock(side_effect=HostError("is off")))
+    with open_backups(backups.run) as optional:
+        with pytest.raises(Refusal, match="is off") as refusal:
+            Executor.of_store(optional).plan(AtRevision(5))
+        with pytest.raises(HostError, match="is off"):
+            optional.find(Backup("a-name"))
+    assert exit_code(refusal.value) == 4
 
 
 def test_the_same_gap_twice_ends_the_attempts(backups: Backups) -> None:
