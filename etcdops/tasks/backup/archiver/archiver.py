@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused
@@ -38,12 +38,15 @@ from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.typed_times import show
+from etcdops.tasks.backup.archiver.gaps import ArchiveGap, gaps_in
 from etcdops.tasks.backup.archiver.remote_wal import Look, RemoteWal
 from etcdops.tasks.backup.archiver.tail import MissingEntry, OtherWrites, WalTail
 
 BACKUP_PAUSE = 600.0  # seconds between two backups that a gap has caused
 GAP_PATIENCE = 30.0  # seconds for a silent member that may have what the others lack
-LIST_EVERY = 60.0  # seconds between two looks at which timeline is the chosen one
+FILL_PAUSE = 600.0  # seconds between two tries to fill a gap
+# seconds between two looks for gaps, and at which timeline is the chosen one
+LIST_EVERY = 60.0
 NO_AGE = "set backup.age.recipients: docs/stores.md#encryption"
 
 
@@ -68,6 +71,8 @@ class Archiver:
         self._next_backup = 0.0
         self._next_listing = 0.0
         self._listed: set[str] = set()
+        self._next_check = 0.0
+        self._next_fill: dict[int, float] = {}  # by the entry before the gap
 
     def copy(self) -> list[ArchiveFile]:
         """Store all that was acknowledged until now. It can be called again after an
@@ -77,7 +82,10 @@ class Archiver:
             segment = self._next_segment()
             files.append(self._send(segment))
             if segment.times:
-                return files
+                break
+        if self.look and time.monotonic() >= self._next_check:
+            self._fill_gaps(self.look)
+        return files
 
     def record_recovery_point(self, newest: ArchiveFile) -> None:
         """For the metrics of the member that is followed."""
@@ -218,6 +226,38 @@ class Archiver:
         if self._listed != before:
             self._repository.forget_listing()
         send_records(self._repository)
+
+    def _fill_gaps(self, look: Look) -> None:
+        """The newest segment is stored by now, so lost ones at the end show as well."""
+        now = time.monotonic()
+        self._next_check = now + LIST_EVERY
+        bases = (
+            self._repository.catalog(look.cluster_id).timeline(look.cluster_id).bases
+        )
+        for gap in gaps_in(self._files_of(look), bases):
+            if now < self._next_fill.get(gap.end.entry, 0):
+                continue
+            if not any(self._fill(gap, name) for name in self._names):
+                self._next_fill[gap.end.entry] = now + FILL_PAUSE
+
+    def _fill(self, gap: ArchiveGap, name: str) -> bool:
+        """False if this member does not have the entries, or does not answer."""
+        try:
+            with closing(RemoteWal(self._run.fleet[name])) as remote:
+                tail = WalTail(remote, gap.later.cluster_id, gap.end)
+                for segment in tail.segments_before(gap.later, self._look_at(remote)):
+                    add_segment(self._run.config, self._store, segment)
+        except HostError as error:
+            if error.host != name:
+                raise  # of the store
+            return False
+        except (OtherWrites, NotChosen):
+            return False
+        self._run.ui.warn(
+            f"the store lacked the WAL from {show(gap.end.time)} to"
+            f" {show(gap.later.end.time)}, and has got it from {name}"
+        )
+        return True
 
     def _go_on_after_gap(self, look: Look, errors: list[OpsError]) -> None:
         id_ = look.cluster_id

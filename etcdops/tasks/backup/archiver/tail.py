@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
@@ -13,7 +14,12 @@ from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry
 from etcdops.output import MIB
 from etcdops.recovery.repository.store_health import lost_writes
-from etcdops.recovery.store.archive.file_names import NO_MARK, End, mark_of
+from etcdops.recovery.store.archive.file_names import (
+    NO_MARK,
+    ArchiveFile,
+    End,
+    mark_of,
+)
 from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.revision_times import RevisionTime
 from etcdops.recovery.store.witnesses import Witness
@@ -64,20 +70,35 @@ class WalTail:
             raise MissingEntry("it is in another cluster now", host=self.remote.name)
         if look.status.applied < self.end.entry:
             raise OtherWrites(self.end, self.remote.name)
-        entries = self._read_up_to(look)
-        end = self.end
-        if entries:
-            end = replace(end, entry=entries[-1].index, mark=mark_of(entries[-1]))
+        entries = self._read_up_to(look, look.status.applied)
+        end = self.end = self._end_after(entries)
         if end.entry < look.status.applied:
-            self.end = end
             return Segment(self._cluster_id, end, entries)
-        times = [*self._times_before(look), look.record]
+        times = [*self._times_before(look.record), look.record]
         self.end = replace(end, time=look.time, revision=look.revision)
         self._hash_if_due(look)
         release = look.status.version
         return Segment(
             self._cluster_id, self.end, entries, times, release, self._hashed, look.auth
         )
+
+    def segments_before(self, later: ArchiveFile, look: Look) -> Iterator[Segment]:
+        """The entries that are missing before a file of the archive."""
+        last = later.first - 1
+        if look.cluster_id != self._cluster_id or look.status.applied < last:
+            raise self._gap(last)
+        while self.end.entry < last:
+            entries = self._read_up_to(look, last)[: last - self.end.entry]
+            self.end = self._end_after(entries)
+            is_last = self.end.entry == last
+            times = self._times_before(later.end.record) if is_last else []
+            yield Segment(self._cluster_id, self.end, entries, times)
+
+    def _end_after(self, entries: list[WalEntry]) -> End:
+        """Its time and revision stay: the entries may not have all that came since."""
+        if not entries:
+            return self.end
+        return replace(self.end, entry=entries[-1].index, mark=mark_of(entries[-1]))
 
     def _hash_if_due(self, look: Look) -> None:
         began = time.monotonic()
@@ -88,16 +109,16 @@ class WalTail:
             self._hashed = self.remote.hash_after(look)
         self._next_hash = began + (time.monotonic() - began) / HASH_SHARE
 
-    def _read_up_to(self, look: Look) -> list[WalEntry]:
+    def _read_up_to(self, look: Look, last: int) -> list[WalEntry]:
         entries: list[WalEntry] = []
         size = tries = 0
         seen = -1 if self._file is None else self.end.entry  # at first, it is compared
-        while seen < look.status.applied and size < SEGMENT_SIZE:
+        while seen < last and size < SEGMENT_SIZE:
             committed = self._read_on(look)
             if committed is None:
                 tries += 1
                 if tries == TRIES_AT_END:
-                    message = f"its WAL ends before entry {look.status.applied}"
+                    message = f"its WAL ends before entry {last}"
                     raise HostError(message, host=self.remote.name)
                 time.sleep(PAUSE)
             for entry in committed or ():
@@ -165,14 +186,14 @@ class WalTail:
                 return file
         raise self._gap(self.end.entry + 1)
 
-    def _times_before(self, look: Look) -> list[RevisionTime]:
-        if look.time - self.end.time <= LONG_PAUSE:
+    def _times_before(self, later: RevisionTime) -> list[RevisionTime]:
+        if later.time - self.end.time <= LONG_PAUSE:
             return []
         return [
             record
             for record in self.remote.recorded_times(self._cluster_id)
-            if self.end.time < record.time < look.time
-            and self.end.revision <= record.revision <= look.revision
+            if self.end.time < record.time < later.time
+            and self.end.revision <= record.revision <= later.revision
         ]
 
     def _gap(self, index: int) -> MissingEntry:

@@ -416,3 +416,42 @@ def test_old_disks_lack_what_upkeep_has_archived(
     with pytest.raises(OtherWrites, match="up to revision 4"):
         overtaken.copy()
     assert cluster.stored() == of_term_1(2, 4)
+
+
+def lose_segments(cluster: Cluster, *lost: int) -> Archiver:
+    """An archiver has stored the entries up to 6, one in each segment. Then the store
+    has lost those that end with one of the ``lost`` entries."""
+    archiver = cluster.archiver()
+    for last in range(2, 7):
+        cluster.member(1, committed(1, last), last)
+        archiver.copy()
+    for file in archive_files(cluster.store):
+        if file.end.entry in lost:
+            cluster.store.delete(file.path)
+    return archiver
+
+
+@pytest.mark.parametrize("lost", [(3, 5), (5, 6), (1, 2, 3)])
+def test_lost_segments_are_stored_again(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, lost
+) -> None:
+    monkeypatch.setattr(archiver_module, "LIST_EVERY", 0)
+    archiver = lose_segments(cluster, *lost)
+    cluster.member(1, committed(1, 7), 7)
+    archiver.copy()
+    assert cluster.stored() == of_term_1(2, 7)
+
+
+def test_a_gap_is_filled_by_the_member_that_has_it_and_not_asked_for_each_minute(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archiver_module, "LIST_EVERY", 0)
+    lose_segments(cluster, 3)
+    cluster.member(1, [snapshot(5), *committed(6, 7)], 7)
+    archiver = cluster.archiver()
+    archiver.copy()
+    cluster.member(2, committed(1, 7), 7)
+    archiver.copy()
+    assert cluster.stored() == [(2, 1), *of_term_1(4, 7)]
+    cluster.archiver().copy()
+    assert cluster.stored() == of_term_1(2, 7)

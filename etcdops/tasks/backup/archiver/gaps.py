@@ -1,0 +1,44 @@
+"""Finds the entries that the WAL archive lacks, while a host may still have them.
+
+A store loses segments if somebody deletes them, or if its disk was not mounted when
+they were written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from etcdops.recovery.store.archive.file_names import (
+    ArchiveFile,
+    End,
+    end_of,
+    entry_of,
+    ranges_of,
+)
+from etcdops.recovery.store.manifest import Manifest
+
+
+class ArchiveGap(NamedTuple):
+    """The entries after ``end`` and before the file ``later`` are missing."""
+
+    end: End
+    later: ArchiveFile
+
+
+def gaps_in(
+    files: Sequence[ArchiveFile], backups: Sequence[Manifest]
+) -> Iterator[ArchiveGap]:
+    """Those of one timeline. What lies before its first file is a gap only if no backup
+    leads into that: retention deletes from there."""
+    ranges = ranges_of(files, backups)
+    if ranges and not ranges[0].bases:
+        first = ranges[0].files[0]
+        before = [
+            end_of(one) for one in backups if 0 <= entry_of(one) < first.first - 1
+        ]
+        if before:
+            yield ArchiveGap(max(before), first)
+    for earlier, later in pairwise(ranges):
+        yield ArchiveGap(earlier.end, later.files[0])
