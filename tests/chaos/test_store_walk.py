@@ -127,7 +127,7 @@ class StoreWalk:
             keys = {pair["key"]: pair["value"] for pair in done.json()}
             assert keys in self.states[int(revision)], done
         assert status["recovery_point"]["revision"] == kept.revision(self.project)
-        alone.inv("restore", "latest", "--yes").ok()
+        alone.inv("restore", "latest", "--yes", "--take-over").ok()
         assert everything(alone, SPARE) == everything(self.project)
         self.hosts.sh(SPARE, BARE)
 

@@ -344,7 +344,8 @@ def test_server_that_knows_a_size_only_after_closing(
     ground: Ground, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As SFTPGo with a bucket behind it."""
-    store = store_on(ground, ground.sshd(SUBSYSTEM))
+    store = store_on(ground, ground.sshd(SUBSYSTEM), str(tmp_path / "store"))
+    (tmp_path / "store/log").mkdir(parents=True)
     monkeypatch.setattr(SFTPFile, "stat", Mock(side_effect=FileNotFoundError))
     store.put("log/a.gz", b"abc")
     assert store.files("log") == {"a.gz": 3}
@@ -363,3 +364,13 @@ def test_manifests_are_read_together(
     monkeypatch.delattr(SftpStore, "read")
     assert store.manifests() == backups
     assert store.prefetch({"gone.json": 5, backups[0].document: 5}) == {}
+
+
+def test_no_segment_is_written_below_a_mount_point(
+    ground: Ground, tmp_path: Path
+) -> None:
+    store = store_on(ground, ground.sshd(SUBSYSTEM), str(tmp_path / "mount/store"))
+    assert not store.exists()
+    error = refused(lambda: store.put("log/a.gz", b"abc"), OpsError)
+    assert error.hint == "mount its disk"
+    assert not (tmp_path / "mount").exists()

@@ -31,6 +31,10 @@ TRUST_WAL = "Go on if the replayed WAL contradicts what the cluster has recorded
         "as_it_is": "Restore Patroni's keys, too. Only while no Patroni runs.",
         "timeline": "The id of the timeline to restore [the chosen one]",
         "trust_wal": TRUST_WAL,
+        "take_over": (
+            "Replace the stored cluster of this name, even if it still runs on other"
+            " hosts."
+        ),
     },
 )
 def restore(
@@ -43,6 +47,7 @@ def restore(
     as_it_is: bool = False,
     timeline: str | None = None,
     trust_wal: bool = False,
+    take_over: bool = False,
 ) -> None:
     """Restore a backup, or the data of an earlier point in time.
 
@@ -62,6 +67,7 @@ def restore(
     from etcdops.tasks.restore.restore import restore
 
     run.trusts_wal = trust_wal
+    run.takes_over = take_over
     restore(
         run,
         snapshot,

@@ -38,10 +38,12 @@ class Listing:
     archived: Mapping[str, str] = field(default_factory=dict)  # as ``Store.archived``
     keys: KeyFit = field(default_factory=KeyFit)
     why_gone: str = ""  # the last backup of the control machine, if the store lacks it
+    is_missing: bool = False  # its folder does not exist, and may not be mounted
+    unsent: Sequence[TimelineRecord] = ()  # they wait on the control machine
 
-    def with_records(self, more: Iterable[TimelineRecord]) -> Listing:
-        by_name = {record.name: record for record in (*more, *self.records)}
-        return replace(self, records=[*by_name.values()])
+    def with_records(self, unsent: Iterable[TimelineRecord]) -> Listing:
+        names = {record.name for record in self.records}
+        return replace(self, unsent=[one for one in unsent if one.name not in names])
 
     @property
     def unreadable_backups(self) -> list[RevisionTime]:
@@ -68,6 +70,8 @@ class Catalog:
     listing: Listing
     history: TimelineHistory
     timelines: Mapping[str, Timeline]  # by id
+    # For `latest`: ``history.chosen`` without the records that other folders lack
+    chosen_in_store: Sequence[str] = ()
     from_future: Collection[str] = ()  # names of backups that are dated in the future
     silent: Sequence[str] = ()  # the hosts that were asked, and did not answer
 
@@ -94,6 +98,19 @@ class Catalog:
 
     @cached_property
     def periods(self) -> list[Period]:
+        """The oldest first. A timeline that is chosen again also gets the time in
+        between, if its WAL has that."""
+        periods: list[Period] = []
+        for timeline, begin, end in self._turns:
+            own = [n for n, one in enumerate(periods) if one.timeline is timeline]
+            if own and timeline.has_wal_between(periods[own[-1]].end, begin):
+                periods[own[-1] :] = [periods[own[-1]]._replace(end=end)]
+            else:
+                periods.append(Period(timeline, begin, end))
+        return periods
+
+    @cached_property
+    def _turns(self) -> list[Period]:
         """The oldest first. A timeline has no files from after it was replaced."""
         begins = self._begins()
         spans = [
@@ -108,7 +125,7 @@ class Catalog:
     @property
     def followed(self) -> list[Timeline]:
         """The timelines that have ever been the chosen one, the newest first."""
-        newest_first = (period.timeline for period in reversed(self.periods))
+        newest_first = (turn.timeline for turn in reversed(self._turns))
         return list({timeline.id: timeline for timeline in newest_first}.values())
 
     @property
@@ -116,6 +133,23 @@ class Catalog:
         """The timelines that run on the hosts instead of the chosen one."""
         running = [one for one in self.timelines.values() if one.running]
         return [] if any(self.history.accepts(one.id) for one in running) else running
+
+    def addresses_of(self, id_: str) -> set[str]:
+        """Those of its members: in its last backup, or else in its record."""
+        if bases := self.timeline(id_).bases:
+            return bases[-1].addresses
+        own = (one for one in self.history.records if one.cluster_id == id_)
+        return {address for record in own for address in record.addresses}
+
+    def chosen_elsewhere(self, here: Collection[str]) -> dict[str, str]:
+        """The chosen timelines that have none of the addresses ``here``, each with its
+        own in words."""
+        addresses = {id_: self.addresses_of(id_) for id_ in self.history.chosen}
+        return {
+            id_: ", ".join(sorted(own))
+            for id_, own in addresses.items()
+            if own and here and own.isdisjoint(here)
+        }
 
     def _begins(self) -> list[tuple[str, datetime]]:
         """Which timeline became the chosen one when.
@@ -155,15 +189,17 @@ def catalog_of(
     name = config.cluster.name
     backups = [backup for backup in listing.backups if backup.cluster == name]
     stored = _by_timeline(backups, listing.archive)
-    recorded = {record.cluster_id for record in listing.records}
+    records = [*listing.records, *listing.unsent]
+    recorded = {record.cluster_id for record in records}
     named = {id_: one for id_, one in stored.items() if one.backups or id_ in recorded}
     marks = {*config.peer_hosts, *filter(None, ids)}
     unreadable = [one.time for one in listing.unreadable_backups if one.revision > 1]
-    history = history_of(listing.records, named, marks, unreadable)
+    history = history_of(records, named, marks, unreadable)
+    in_store = history_of(listing.records, named, marks, unreadable)
     own = sorted(named.keys() & {record.cluster_id for record in history.records})
     timelines = {id_: _keep_apart(named[id_]) for id_ in own}
     from_future = {backup.name for backup in backups if is_ahead(backup, now)}
-    return Catalog(name, listing, history, timelines, from_future)
+    return Catalog(name, listing, history, timelines, in_store.chosen, from_future)
 
 
 def _by_timeline(
@@ -230,15 +266,13 @@ def _keep_apart(timeline: Timeline) -> Timeline:
     if not end:
         return timeline
     # A later backup shows it even if no archiver has run since then.
-    has_less = any(
-        backup.taken > end.time + OVERLAP and backup.revision < end.revision
-        for backup in timeline.bases
-    )
+    has_less = any(timeline.went_back(end, one, OVERLAP) for one in timeline.bases)
     if not (is_stopped(timeline.archive) or has_less):
         return timeline
     if timeline.running or not all(wal.aside for _, wal in timeline.wals):
         return replace(timeline, archive=[])
-    return replace(timeline.until(end.time), wals=[])
+    before = [backup for backup in timeline.backups if backup.taken <= end.time]
+    return replace(timeline, backups=before, wals=[])
 
 
 def _without_lost_writes(timeline: Timeline, loss: Reached) -> Timeline:

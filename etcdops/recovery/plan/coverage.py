@@ -5,7 +5,6 @@ from __future__ import annotations
 from bisect import bisect
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
 from operator import attrgetter
 
 from etcdops.recovery.plan.recovery_target import END
@@ -14,6 +13,7 @@ from etcdops.recovery.store.archive.file_names import (
     ArchiveFile,
     End,
     end_of,
+    furthest,
     ranges_of,
 )
 from etcdops.recovery.store.manifest import Manifest
@@ -55,11 +55,6 @@ class Damage:
 NO_DAMAGE = Damage()
 
 
-def progress(end: End) -> tuple[int, datetime, int]:
-    """Sorts the ends of backups and segments. Older backups do not tell their entry."""
-    return end.revision, end.time, end.entry
-
-
 class Coverage:
     """The files of a timeline that can be used. A base of None is the empty cluster."""
 
@@ -83,7 +78,12 @@ class Coverage:
         if place and own.entry <= self.ranges[place - 1].end.entry:
             end = self.ranges[place - 1].end
         end = min([end, *(gap.end for gap in self.gaps if gap.is_after(base))])
-        return max(own, end, key=progress)
+        return furthest([own, end])
+
+    @property
+    def end(self) -> End:
+        """How far the store alone leads at most. There must be a base."""
+        return furthest([*map(self.end_from, self.bases)])
 
     def leads_to(self, revision: int, base: Manifest | None) -> bool:
         """Only a replay shows where the WAL on a host ends, so that counts as whole

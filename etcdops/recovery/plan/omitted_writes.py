@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import pairwise
 
 from etcdops.errors import Reason
 from etcdops.output import count
 from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.plan.coverage import Damage
+from etcdops.recovery.plan.coverage import Coverage, Damage
 from etcdops.recovery.plan.planner import OTHERS, Refusal, describe, plan
-from etcdops.recovery.plan.recovery_target import command_for
+from etcdops.recovery.plan.recovery_target import AtRevision, Typed, command_for
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.plan.timeline_record import LONGEST_RESTORE
+from etcdops.recovery.plan.timeline_record import LONGEST_RESTORE, OVERLAP
 from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store.manifest import Manifest, describe_other
 
@@ -68,13 +69,35 @@ def _writes_beside(catalog: Catalog, other: Timeline, id_: str) -> str:
 
 
 def _way_to_end(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
-    target = Latest("" if catalog.history.chosen == [timeline.id] else timeline.id)
+    """It names the timeline, because another one is chosen after this restore."""
+    target: Typed = Latest(timeline.id)
     try:
         plan(catalog, target, damage)
     except Refusal as why:
-        commands = (f"the furthest is: {command_for(one)}" for one in why.alternatives)
-        return f"not all of them can be restored; {next(commands, OTHERS)}"
+        coverage = Coverage(timeline, damage)
+        if not coverage.bases:
+            return f"not all of them can be restored; {OTHERS}"
+        target = AtRevision(coverage.end.revision, timeline=timeline.id)
+        if why.kind != "latest-unknown":
+            command = command_for(target)
+            return f"not all of them can be restored; the furthest is: {command}"
     return f"to restore them: {command_for(target)}"
+
+
+def command_to_undo(catalog: Catalog, id_: str) -> str:
+    """The command that brings back what the restore of timeline ``id_`` has replaced:
+    its rescue backup, or on new hosts the timeline before. '' if there is none."""
+    for before, record in pairwise(catalog.history.switches):
+        if (record.cluster_id, record.cause) != (id_, "restore"):
+            continue
+        since = max(before.began - OVERLAP, record.began - LONGEST_RESTORE)
+        for backup in catalog.own_backups:
+            is_rescue = backup.purpose == "rescue" and backup.cluster_id != id_
+            if is_rescue and since <= backup.taken:
+                return f"inv restore {backup.name}"
+        if before.cluster_id and catalog.timeline(before.cluster_id).has_data:
+            return command_for(Latest(before.cluster_id))
+    return ""
 
 
 def backups_passed_over(catalog: Catalog, latest: Manifest) -> Iterator[str]:

@@ -14,7 +14,7 @@ from operator import attrgetter
 from etcdops.errors import Refused
 from etcdops.output import count
 from etcdops.recovery.plan.catalog import Catalog
-from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage, progress
+from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage, Damage
 from etcdops.recovery.plan.member_wal import FOREVER
 from etcdops.recovery.plan.recovery_target import (
     END,
@@ -32,12 +32,18 @@ from etcdops.recovery.plan.recovery_target import (
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.snapshots.stored import Latest
 from etcdops.recovery.store import revision_times
-from etcdops.recovery.store.archive.file_names import ArchiveFile, End, end_of
+from etcdops.recovery.store.archive.file_names import (
+    ArchiveFile,
+    End,
+    end_of,
+    furthest,
+)
 from etcdops.recovery.store.manifest import CLOCK_SKEW, Manifest
-from etcdops.recovery.store.revision_times import RevisionTime, by_revision
+from etcdops.recovery.store.revision_times import by_revision
 from etcdops.remote.runs.typed_times import show
 
 OTHERS = "inv snapshot.list shows the backups; inv restore NAME uses one as it is"
+MISSING = "if the backups are there, mount its disk, or correct the path in config.yaml"
 
 
 class Refusal(Refused):
@@ -94,31 +100,22 @@ def plan_or_none(catalog: Catalog, target: Target, damage: Damage) -> Plan | Non
 
 def chosen_timeline(catalog: Catalog, damage: Damage = NO_DAMAGE) -> Timeline:
     """``Refusal`` if the store leaves in doubt which one that is."""
-    timelines = [catalog.timeline(id_) for id_ in catalog.history.chosen]
+    timelines = [catalog.timeline(id_) for id_ in catalog.chosen_in_store]
     if len(timelines) > 1:
         raise _in_doubt(catalog, timelines, Latest(), damage)
     return timelines[0] if timelines else Timeline("")
 
 
 def latest_backup(catalog: Catalog, timeline: Timeline) -> Manifest:
-    """The newest backup of a timeline. ``Refusal`` if dates and revisions disagree: a
-    clock was wrong, or old data has come back."""
+    """The backup of a timeline with the highest revision. ``Refusal`` if one with a
+    lower revision may have come after it."""
     if not timeline.bases:
         raise _no_backup(catalog, timeline)
     highest = timeline.bases[-1]
     for backup in reversed(timeline.bases):
-        is_later = backup.taken - highest.taken > CLOCK_SKEW
+        is_later = timeline.went_back(end_of(highest), backup, CLOCK_SKEW)
         if is_later and backup.name not in catalog.from_future:
-            raise Refusal(
-                f"it is unknown which backup is the latest: {backup.name} is dated"
-                f" later than {highest.name}, but has a lower revision, so a clock was"
-                " wrong",
-                hint=(
-                    "check the clock of the control machine; or name the backup that"
-                    " you want instead of latest: inv snapshot.list"
-                ),
-                kind="latest-unknown",
-            )
+            raise _latest_unknown(catalog, timeline, backup)
     return highest
 
 
@@ -129,14 +126,16 @@ def _plan_latest(catalog: Catalog, target: Latest, damage: Damage) -> Plan:
     if at_fork := _plan_fork(catalog, coverage):
         return at_fork
     newest = end_of(latest_backup(catalog, timeline))
-    stored = max(newest, timeline.archive_end or newest, key=progress)
+    stored = timeline.stored_end or newest
     revision = max([stored.revision, *_unreadable_revisions(catalog, target, newest)])
     if not coverage.bases:
         raise _falls_short(catalog, coverage, None, revision)
-    ends = [(base, coverage.end_from(base)) for base in reversed(coverage.bases)]
-    base, end = max(ends, key=lambda pair: progress(pair[1]))
+    end = coverage.end
+    bases = [one for one in reversed(coverage.bases) if coverage.end_from(one) == end]
+    # One that is dated after the end may be from after a rollback that nobody has seen.
+    base = next((one for one in bases if one.taken <= end.time), bases[0])
     # Users and leases change without a new revision.
-    lacks_entries = stored != newest and end.entry < stored.entry
+    lacks_entries = stored == timeline.archive_end and end.entry < stored.entry
     if end.revision < revision or lacks_entries:
         raise _falls_short(catalog, coverage, end, revision)
     point = RecoveryPoint(end.revision, end.time, end.entry, is_end=True)
@@ -164,8 +163,8 @@ def _plan_fork(catalog: Catalog, coverage: Coverage) -> Plan | None:
             return Plan(parent.timeline, point, backup, replays=False)
     with suppress(Refusal):
         return _plan_point(catalog, parent, point)
-    before = filter(None, _bases_before(parent, point))
-    end = max(map(parent.end_from, before), key=progress, default=None)
+    ends = [parent.end_from(base) for base in _bases_before(parent, point) if base]
+    end = furthest(ends) if ends else None
     raise _falls_short(catalog, parent, end, point.revision)
 
 
@@ -212,6 +211,8 @@ def _named(catalog: Catalog, target: Typed) -> Timeline | None:
 def _timeline_with(catalog: Catalog, target: Wanted) -> Timeline:
     """The timeline that was the chosen one at a time; or the newest of those that come
     nearest to a revision."""
+    if not catalog.periods and catalog.listing.is_missing:
+        raise _no_backup(catalog, Timeline(""))
     if not catalog.periods:
         raise Refusal(
             f"{catalog.listing.where}: has no backup of '{catalog.cluster}', and"
@@ -237,8 +238,7 @@ def _point(coverage: Coverage, target: Wanted) -> RecoveryPoint:
     if isinstance(target, AtRevision):
         return target.choose(timeline.times_near(timeline.began), 1, newest)
     # The recovery window begins with the time of a backup.
-    firsts = (one.bases[0] for one in coverage.ranges if one.bases)
-    times = {RevisionTime(base.taken, base.revision) for base in firsts}
+    times = {wal.start.record for wal in coverage.ranges if wal.start}
     timeline = replace(timeline, archived_times=timeline.archived_times | times)
     end = timeline.archive_end
     is_exact = end is not None and end.time == target.time
@@ -362,30 +362,64 @@ def _falls_short(
     why = "; ".join(reasons[:3]) or "a segment of the WAL archive is missing"
     hint = "while the cluster runs, inv backup makes it safe again"
     if not end:
-        return Refusal(why, hint=f"{hint}; {OTHERS}", kind="stored-log-broken")
-    furthest = _at_revision(catalog, coverage.timeline, end.revision)
+        others = _other_timelines(catalog, coverage.timeline, coverage.damage)
+        return Refusal(why, hint=f"{hint}; {others}", kind="stored-log-broken")
+    target = _at_revision(catalog, coverage.timeline, end.revision)
     return Refusal(
         f"the store leads only to revision {end.revision} ({show(end.time)}), which"
         f" lacks {count(stored - end.revision, 'later write')} of keys: {why}",
-        hint=f"{hint}; to restore what there is: {command_for(furthest)}",
+        hint=f"{hint}; to restore what there is: {command_for(target)}",
         kind="stored-log-broken",
-        alternatives=[furthest],
+        alternatives=[target],
     )
+
+
+def _latest_unknown(catalog: Catalog, timeline: Timeline, later: Manifest) -> Refusal:
+    target = _at_revision(catalog, timeline, Coverage(timeline, NO_DAMAGE).end.revision)
+    return Refusal(
+        f"it is unknown which backup is the latest: {later.name} is dated later than"
+        f" {timeline.bases[-1].name}, but has a lower revision, so a clock was wrong or"
+        " old data has come back",
+        hint=(
+            f"the furthest is: {command_for(target)}; or name the backup that you want"
+            " instead of latest: inv snapshot.list"
+        ),
+        kind="latest-unknown",
+        alternatives=[target],
+    )
+
+
+def _other_timelines(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
+    """What to restore if nothing of a timeline can be."""
+    for other in catalog.followed:
+        coverage = Coverage(other, damage)
+        if other.id not in ("", timeline.id) and coverage.bases:
+            target = AtRevision(coverage.end.revision, timeline=other.id)
+            return f"the furthest is: {command_for(target)}; {OTHERS}"
+    return OTHERS
 
 
 def _no_backup(catalog: Catalog, timeline: Timeline) -> Refusal:
     message = f"{catalog.listing.where}: has no backup of '{catalog.cluster}'"
     hint = "inv backup makes one"
+    others = _other_timelines(catalog, timeline, NO_DAMAGE)
     names = sorted({backup.cluster for backup in catalog.listing.backups})
-    if unreadable := catalog.listing.unreadable:
+    if catalog.listing.is_missing:
+        message = f"{catalog.listing.where}: the folder does not exist"
+        hint = MISSING
+    elif unreadable := catalog.listing.unreadable:
         message += f" that can be used: {unreadable[0]}"
-        hint = f"put a good copy in its place; {OTHERS}"
+        hint = f"put a good copy in its place; {others}"
     elif catalog.cluster in names:
         message += f" on timeline {timeline.id}"
-        hint = OTHERS
+        hint = others
     elif names:
         message += f", only of {', '.join(names)}"
-        hint = "if one of these is this cluster: inv config cluster.name NAME"
+        name = "NAME" if names[1:] else names[0]
+        hint = (
+            f"for a copy beside it: inv restore latest --of-cluster={name}; if it is"
+            " lost, and these hosts replace it: etcdops init --from=STORE"
+        )
     return Refusal(message, hint=hint, kind="no-backup")
 
 
@@ -394,7 +428,7 @@ def _in_doubt(
 ) -> Refusal:
     # No flag names the timeline of backups that do not tell their id.
     named = [replace(target, timeline=one.id) for one in timelines if one.id]
-    targets = [one for one in named if plan_or_none(catalog, one, damage)]
+    targets = [way for one in named for way in _ways_to(catalog, one, damage)]
     commands = "; or ".join(map(command_for, targets))
     return Refusal(
         "it is unknown which timeline is meant:"
@@ -405,9 +439,17 @@ def _in_doubt(
     )
 
 
+def _ways_to(catalog: Catalog, target: Typed, damage: Damage) -> Sequence[Typed]:
+    """The target if it has a plan; else for `latest` the furthest revision."""
+    try:
+        plan(catalog, target, damage)
+    except Refusal as why:
+        return why.alternatives if isinstance(target, Latest) else []
+    return [target]
+
+
 def describe(timeline: Timeline) -> str:
     """Such as '8e9e05c5 (stored up to revision 73 at 2026-12-20 14:31:02 CET)'."""
-    ends = [*map(end_of, timeline.bases), *filter(None, [timeline.archive_end])]
-    if not ends:
+    if not timeline.stored_end:
         return f"{timeline.id} (without a backup)"
-    return f"{timeline.id} (stored up to {max(ends, key=progress).record})"
+    return f"{timeline.id} (stored up to {timeline.stored_end.record})"

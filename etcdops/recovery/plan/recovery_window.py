@@ -24,7 +24,7 @@ def stored_window(catalog: Catalog, damage: Damage = NO_DAMAGE) -> list[Span]:
     spans = []
     for timeline, begin, end in catalog.periods:
         for wal in Coverage(timeline, damage).ranges:
-            first = wal.bases[0].taken if wal.bases else FOREVER
+            first = wal.start.time if wal.start else FOREVER
             times = [first, *(file.end.time for file in wal.files)]
             if times := [time for time in times if max(first, begin) <= time < end]:
                 spans.append((min(times), max(times)))

@@ -7,10 +7,10 @@ WAL leads from a backup to every later revision.
 
 from __future__ import annotations
 
-from bisect import bisect
+from bisect import bisect, bisect_left
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import cached_property
 from operator import attrgetter
 
@@ -18,7 +18,17 @@ from etcdops.formats.etcd.cluster_health import RAISED
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.recovery.plan.member_wal import FOREVER, MemberWal
 from etcdops.recovery.store import revision_times
-from etcdops.recovery.store.archive.file_names import BUNDLE, ArchiveFile, End, hour_of
+from etcdops.recovery.store.archive.file_names import (
+    BUNDLE,
+    ArchiveFile,
+    End,
+    WalRange,
+    end_of,
+    entry_of,
+    furthest,
+    hour_of,
+    ranges_of,
+)
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.revision_times import EARLIEST, RevisionTime, by_revision
 
@@ -55,6 +65,48 @@ class Timeline:
         return max((file.end for file in self.archive), default=None)
 
     @cached_property
+    def stored_end(self) -> End | None:
+        """The furthest that a backup or the archive has. Rescues do not count."""
+        ends = [*map(end_of, self.bases), *filter(None, [self.archive_end])]
+        return furthest(ends) if ends else None
+
+    @cached_property
+    def ranges(self) -> list[WalRange]:
+        return ranges_of(self.archive, self.bases)
+
+    def date_of(self, backup: Manifest) -> datetime:
+        """When a backup was made. If its date is before a segment with a lower
+        revision, or after one with a higher revision, that of the segment counts."""
+        revision = attrgetter("end.revision")
+        lower = bisect_left(self.archive, backup.revision, key=revision)
+        higher = bisect(self.archive, backup.revision, key=revision)
+        time = backup.taken
+        if lower:
+            time = max(time, self.archive[lower - 1].end.time)
+        if higher < len(self.archive):
+            time = min(time, self.archive[higher].end.time)
+        return time
+
+    def went_back(self, end: End, backup: Manifest, skew: timedelta) -> bool:
+        """Whether a backup was made after ``end``, although it has a lower revision.
+
+        Its date says that only if nothing else tells the order. Clocks may differ by
+        ``skew``.
+        """
+        if backup.revision >= end.revision or backup.taken - end.time <= skew:
+            return False
+        if backup.stored_revision is not None:
+            return backup.stored_revision >= end.revision
+        return not self._wal_connects(backup, end)
+
+    def _wal_connects(self, backup: Manifest, end: End) -> bool:
+        entry = entry_of(backup)
+        # Each entry raises the revision by one at most.
+        return end.revision - backup.revision <= end.entry - entry and any(
+            wal.first - 1 <= entry and end.entry <= wal.end.entry for wal in self.ranges
+        )
+
+    @cached_property
     def revision(self) -> int:
         """The newest of which a member or a backup can give a snapshot."""
         statuses = [view.status for view in self.running.values() if view.status]
@@ -62,9 +114,7 @@ class Timeline:
 
     @property
     def stored_revision(self) -> int:
-        """The newest that a backup or the archive has. Rescues do not count."""
-        backed_up = self.bases[-1].revision if self.bases else 0
-        return max(backed_up, self.archive_end.revision if self.archive_end else 0)
+        return self.stored_end.revision if self.stored_end else 0
 
     @property
     def has_data(self) -> bool:
@@ -74,14 +124,14 @@ class Timeline:
     @property
     def last_stored(self) -> datetime:
         """The time of its last backup or segment. Rescues do not count."""
-        times = [backup.taken for backup in self.bases]
+        times = [*map(self.date_of, self.bases)]
         times += [file.end.time for file in self.archive]
         return max(times, default=EARLIEST.time)
 
     @cached_property
     def began(self) -> datetime:
         """The earliest time that is known of it."""
-        times = [backup.since or backup.taken for backup in self.backups]
+        times = [backup.since or self.date_of(backup) for backup in self.backups]
         times += [file.end.time for file in self.archive]
         times += [record.time for record in self.member_times]
         return min(times, default=FOREVER)
@@ -89,7 +139,7 @@ class Timeline:
     @cached_property
     def ended(self) -> datetime:
         """``FOREVER`` if a member is still on this timeline."""
-        times = [backup.taken for backup in self.backups]
+        times = [*map(self.date_of, self.backups)]
         times += [wal.until for _, wal in self.wals]
         times += [file.end.time for file in self.archive]
         return FOREVER if self.running else max(times, default=FOREVER)
@@ -114,8 +164,22 @@ class Timeline:
         # A bundle has segments of one hour, so it may begin before that time.
         if later and later.kind == BUNDLE and hour_of(later.end.time) <= time:
             archive.append(later)
-        backups = [backup for backup in self.backups if backup.taken <= time]
+        backups = [backup for backup in self.backups if self.date_of(backup) <= time]
         return replace(self, backups=backups, archive=archive)
+
+    def has_wal_between(self, begin: datetime, end: datetime) -> bool:
+        """Whether a host or the archive has its WAL of this time without a gap.
+
+        What lies before the oldest segment is no gap: retention has deleted that.
+        """
+        if any(wal.since <= begin and end <= wal.until for _, wal in self.wals):
+            return True
+        end = min(end, self.last_stored)
+        wal = next((one for one in self.ranges if one.end.time >= end), None)
+        if not wal or not wal.start:
+            return False
+        is_oldest = wal is self.ranges[0] and wal.files[0].end.time < end
+        return is_oldest or wal.start.time <= begin
 
     def distance_to(self, revision: int) -> int:
         """How far a revision is from those that this timeline is known to have."""

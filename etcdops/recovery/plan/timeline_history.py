@@ -16,9 +16,12 @@ from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.plan.timeline_record import (
     INFERRED,
     OVERLAP,
+    TIME_TO_NOTICE,
     UNREADABLE,
     TimelineRecord,
 )
+from etcdops.recovery.store.manifest import Manifest
+from etcdops.recovery.store.revision_times import RevisionTime
 
 
 @dataclass
@@ -128,6 +131,9 @@ def _follow(
             history.has_data = True
         rivals = _rivals_of(record, history, stored)
         if rivals is not None:
+            if record.parent in history.chosen[:-1]:  # this ends the doubt for it
+                again = {"cluster_id": record.parent}
+                history.switches.append(record.model_copy(update=again))
             history.chosen = list(dict.fromkeys([*rivals, record.cluster_id]))
             history.switches.append(record)
             history.has_data |= _has_data(record, stored)
@@ -140,14 +146,45 @@ def _rivals_of(
 ) -> list[str] | None:
     """The timelines that may still be the chosen one after this record; None if the
     record changes nothing."""
-    if record.chosen or not before.has_data:
+    earlier = [stored[id_] for id_ in before.chosen if id_ in stored]
+    if not before.has_data or (record.chosen and record.cause == "deploy"):
         return []
+    if record.chosen:
+        return [one.id for one in earlier if _has_gone_on(one, record)]
     if record.cause == UNREADABLE:
         return before.chosen
     if record.cause != INFERRED or not _has_data(record, stored):
         return None
-    earlier = [stored[id_] for id_ in before.chosen if id_ in stored]
     if older_stores.was_restored(record, stored[record.cluster_id], earlier):
         # Old hosts have come back, or the restore was undone: the files look the same.
         return [one.id for one in earlier if one.last_stored > record.began + OVERLAP]
     return None if before.switches and before.switches[-1].chosen else before.chosen
+
+
+def _has_gone_on(timeline: Timeline, record: TimelineRecord) -> bool:
+    """Whether a timeline was still stored after this record had replaced it.
+
+    Then its folder has not seen the record, which may be that of a rehearsal in a copy
+    of the store.
+    """
+    is_announced = record.takes_over or record.cause != "restore"
+    margin = TIME_TO_NOTICE if is_announced else OVERLAP
+    stored = [file.end.record for file in timeline.archive[-1:]]
+    stored += [
+        RevisionTime(timeline.date_of(backup), backup.revision)
+        for backup in timeline.bases
+        if _is_unaware(backup, record)
+    ]
+    return any(
+        one.time - margin
+        > (record.began if one.revision > record.replaced_revision else record.order)
+        for one in stored
+    )
+
+
+def _is_unaware(backup: Manifest, record: TimelineRecord) -> bool:
+    """`inv backup FILE` also stores an old cluster that has come back. If a backup does
+    not tell that, it counts as such on the hosts of the new timeline."""
+    if backup.accepted is None:
+        return backup.addresses.isdisjoint(record.addresses)
+    return backup.accepted

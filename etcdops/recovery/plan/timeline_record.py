@@ -18,6 +18,8 @@ INFERRED = "inferred"
 UNREADABLE = "unreadable"
 # The time of a segment is rounded up, and the clocks of members differ a little.
 OVERLAP = timedelta(seconds=2)
+# An archiver looks at the records each minute, and stores its timeline until then.
+TIME_TO_NOTICE = timedelta(minutes=2)
 LONGEST_RESTORE = timedelta(hours=1)
 
 
@@ -35,8 +37,12 @@ class TimelineRecord(BaseModel):
     fork_revision: int = 0  # the revision of that data
     # Its last entry, if a restore has replayed it: users change without a new revision.
     fork_entry: int = 0
+    # The highest revision that the store had of what it replaces, or 0
+    replaced_revision: int = 0
+    takes_over: bool = False  # the operator has said that this may still run
     began: UtcTime
-    # Records count in this order. It is later than ``began`` if a clock was wrong.
+    # Records count in this order. It is later than ``began`` if a clock was wrong: no
+    # file of what it replaces was dated later.
     order: UtcTime
     addresses: tuple[str, ...] = ()
 

@@ -10,7 +10,7 @@ from typing import ClassVar
 from pydantic import ValidationError
 
 from etcdops import file_encoding
-from etcdops.config.settings import Config
+from etcdops.config.settings import BackupSection, Config
 from etcdops.recovery.plan.catalog import Listing
 from etcdops.recovery.plan.timeline_record import (
     FOLDER,
@@ -61,7 +61,14 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
         dict(store.archived),
         fit_keys(config, store, backups),
         _why_gone(config, store, backups),
+        is_missing=not backups and _is_missing(config, store),
     )
+
+
+def _is_missing(config: Config, store: Store) -> bool:
+    """The usual folder, beside config.yaml, only comes with the first backup."""
+    is_usual = not config.backup.sftp and config.backup.dir == BackupSection().dir
+    return not is_usual and not store.exists()
 
 
 def _why_gone(config: Config, store: Store, backups: list[Manifest]) -> str:

@@ -46,11 +46,16 @@ def store_snapshot(
     with workspace.workspace_for(run.config) as work:
         run.ui.step(f"Back up {run.config.cluster.name} to {store.where}")
         path = work / "snapshot.db"
+        repository.listing()  # before the snapshot, which must not be older
         manifest = snapshot_cluster(run, views, path)
+        catalog = repository.catalog(manifest.cluster_id)
+        known = {
+            "retention": RetentionSettings.of(run.config),
+            "accepted": catalog.history.accepts(manifest.cluster_id),
+            "stored_revision": catalog.timeline(manifest.cluster_id).stored_revision,
+        }
         with run.ui.transfer("store") as progress:
-            retention = {"retention": RetentionSettings.of(run.config)}
-            manifest = manifest.model_copy(update=retention)
-            stored = repository.add(path, manifest, progress)
+            stored = repository.add(path, manifest.model_copy(update=known), progress)
         if copy:
             own = store.read(stored.file) if stored.encrypted else read_chunks(path)
             _copy(own, copy)

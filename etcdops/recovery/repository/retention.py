@@ -178,7 +178,8 @@ def why_backup_is_due(
     try:
         latest = plan(catalog, Latest(id_ if needs_name else ""), damage)
     except Refusal as why:
-        if why.kind in UNDECIDED or (why.kind == "no-backup" and not version):
+        is_unused = why.kind == "no-backup" and not catalog.history.has_data
+        if why.kind in UNDECIDED or (is_unused and not version):
             return ""
         return f"restore latest is refused: {why}"
     return _why_base_is_outdated(latest, id_, version) if version else ""

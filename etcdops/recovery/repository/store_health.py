@@ -14,7 +14,7 @@ from etcdops.errors import Reason
 from etcdops.output import format_duration
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.coverage import Damage
-from etcdops.recovery.plan.planner import Plan, Refusal, describe, plan
+from etcdops.recovery.plan.planner import MISSING, Plan, Refusal, describe, plan
 from etcdops.recovery.plan.recovery_window import Span, stored_window
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.retention import why_backup_is_due
@@ -55,7 +55,12 @@ def lost_writes(end: End, member: str) -> Reason:
 
 
 def lost_cluster(catalog: Catalog) -> Reason | None:
-    """What to say of empty hosts, if the store has data for them."""
+    """What to say of empty hosts, if the store has data for them, or may have."""
+    if catalog.listing.is_missing:
+        return Reason(
+            f"these hosts are empty, and {catalog.listing.where} does not exist",
+            f"{MISSING}, then inv restore latest; to make a new cluster: inv deploy",
+        )
     if not catalog.history.has_data:
         return None
     return Reason(
@@ -73,10 +78,18 @@ def unchosen(catalog: Catalog, id_: str) -> Reason:
     what = "was replaced, and has come back" if was_replaced else "is new"
     stored = " or ".join(describe(catalog.timeline(one)) for one in history.chosen)
     kept = f"timeline {stored}" if stored else "a backup that cannot be read"
+    hint = f"to bring the stored data back: inv restore latest; {KEEP_RUNNING}"
+    if was_replaced and (others := catalog.chosen_elsewhere(catalog.addresses_of(id_))):
+        what = "was replaced"
+        kept += f", which was restored at {' or '.join(others.values())}"
+        hint = (
+            f"if that was a rehearsal, {KEEP_RUNNING}; if clients use that one now,"
+            " stop this one: inv stop"
+        )
     return Reason(
         f"this cluster {what} (timeline {id_}), so it is not backed up: the store keeps"
         f" to {kept}",
-        f"to bring the stored data back: inv restore latest; {KEEP_RUNNING}",
+        hint,
     )
 
 
@@ -126,7 +139,11 @@ class StoreHealth:
         """One line for status."""
         start = "if all hosts were lost now"
         latest = self.latest
-        if isinstance(latest, Refusal) and latest.kind == "no-backup":
+        if self.catalog.listing.is_missing:
+            where = self.catalog.listing.where
+            return f"{start}, the store has no backup to give: {where} does not exist"
+        is_empty = not self.catalog.history.has_data
+        if isinstance(latest, Refusal) and latest.kind == "no-backup" and is_empty:
             return f"{start}, all data would be lost: the store has no backup"
         if isinstance(latest, Refusal) or not latest.end.time:
             return f"{start}, restore latest would be refused"

@@ -28,6 +28,8 @@ from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.runs.run import Run
 
+_what = attrgetter("cluster_id", "cause")
+
 
 class NotChosen(Refused):
     """Only the operator can let this timeline into the store."""
@@ -37,19 +39,6 @@ def require_chosen(catalog: Catalog, id_: str) -> None:
     if not catalog.history.accepts(id_):
         reason = unchosen(catalog, id_)
         raise NotChosen(reason.message, hint=reason.hint, kind="timeline-not-chosen")
-
-
-def warn_of_cluster_elsewhere(run: Run, catalog: Catalog) -> None:
-    """A restore on other hosts may be a rehearsal, while production goes on."""
-    for timeline in map(catalog.timeline, catalog.history.chosen):
-        addresses = timeline.bases[-1].addresses if timeline.bases else set()
-        if addresses and not addresses & run.config.peer_hosts:
-            run.ui.warn(
-                "in the store, this replaces the cluster at"
-                f" {', '.join(sorted(addresses))}: if that still runs, its backups"
-                " stop; for a copy beside it, use another cluster.name, and"
-                f" --of-cluster={catalog.cluster}"
-            )
 
 
 def begin_timeline(
@@ -110,6 +99,7 @@ def _new_record(run: Run, cause: str, id_: str) -> TimelineRecord:
         cluster_id=id_,
         cause=cause,
         chosen=cause != "deploy",
+        takes_over=run.takes_over,
         began=now,
         order=now,
         addresses=tuple(sorted(run.config.peer_hosts)),
@@ -119,9 +109,18 @@ def _new_record(run: Run, cause: str, id_: str) -> TimelineRecord:
 def _add_record(repository: Repository, record: TimelineRecord) -> Catalog:
     """Store a record so that it comes after all others. Returns the catalog with it."""
     before = repository.catalog(record.cluster_id, record.parent)
+    last = before.history.switches[-1:]
+    if record.cause != "backup" and _what(record) in map(_what, last):
+        send_records(repository)  # a run that was killed has made it
+        return repository.catalog(record.cluster_id)
+    replaced = [*map(before.timeline, {*before.history.chosen} - {record.cluster_id})]
     later = [other.order + timedelta(seconds=1) for other in before.history.records]
-    order = max([record.order, *later])
-    _queue(repository.run, record.model_copy(update={"order": order}))
+    later += [timeline.last_stored for timeline in replaced]
+    seen = {
+        "order": max([record.order, *later]),
+        "replaced_revision": max((one.stored_revision for one in replaced), default=0),
+    }
+    _queue(repository.run, record.model_copy(update=seen))
     send_records(repository)
     return repository.catalog(record.cluster_id)
 

@@ -36,6 +36,9 @@ class EncryptedStore(Store):
     def files(self, folder: str = "") -> dict[str, int]:
         return self._store.files(folder)
 
+    def exists(self) -> bool:
+        return self._store.exists()
+
     def read(self, name: str) -> Iterator[bytes]:
         return self._store.read(name)
 

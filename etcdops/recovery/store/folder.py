@@ -94,6 +94,9 @@ class FolderStore(Store):
                         files[entry.name] = entry.stat().st_size
         return files
 
+    def exists(self) -> bool:
+        return self._folder.is_dir()
+
     def read(self, name: str) -> Iterator[bytes]:
         path = self._folder / name
         with _errors_as(NoAccess, PASSING), _errors_as(AccessDenied, NO_PERMISSION):
@@ -103,8 +106,8 @@ class FolderStore(Store):
         path = self._folder / name
         part = self._folder / own_part(name)
         with file_errors(path):
-            if not path.parent.is_dir() and not any(self._folder.glob("*.json")):
-                raise OpsError(f"{self.where}: has no backup", hint="mount its disk")
+            if not path.parent.is_dir():
+                self._require_backup()
             path.parent.mkdir(mode=0o700, exist_ok=True)
             try:
                 with create_private(part) as stream:

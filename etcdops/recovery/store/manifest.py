@@ -84,6 +84,10 @@ class Manifest(BaseModel):
     times: tuple[str, ...] = ()
     scheduled: bool = False  # the member's host made backups by itself then
     retention: RetentionSettings | None = None  # of the folder that stored it
+    # What the store had said of its timeline right before: whether that may be backed
+    # up, and its highest revision. No clock is needed to compare with that.
+    accepted: bool | None = None
+    stored_revision: int | None = None
     size: int = Field(ge=0)
     sha256: HexDigest
     tool_version: str
@@ -165,7 +169,8 @@ class Manifest(BaseModel):
         left_out = {
             key for key in ("compressed", "recipients") if not getattr(self, key)
         }
-        left_out |= set() if self.retention else {"retention"}
+        optional = ("retention", "accepted", "stored_revision")
+        left_out |= {key for key in optional if getattr(self, key) is None}
         values = self.model_dump(mode="json", exclude=left_out)
         return json.dumps(values, indent=2).encode() + b"\n"
 

@@ -49,6 +49,10 @@ class SftpStore(Store):
             files = sftp.listing(self._path(folder))
         return {name: file.size for name, file in files.items()}
 
+    def exists(self) -> bool:
+        with self._open() as sftp:
+            return sftp.exists(self._section.path)
+
     def read(self, name: str) -> Iterator[bytes]:
         with self._open() as sftp:
             yield from sftp.chunks(self._path(name))
@@ -69,7 +73,10 @@ class SftpStore(Store):
         with self._open() as sftp:
             if sftp.size(path) == len(content):
                 return
-            sftp.make_folder(str(PurePosixPath(path).parent))
+            folder = str(PurePosixPath(path).parent)
+            if not sftp.exists(folder):
+                self._require_backup()
+                sftp.make_folder(folder)
             sftp.write(part, [content])
             if sftp.exists(path):
                 sftp.replace(part, path)

@@ -66,6 +66,10 @@ class Store(ABC):
     def files(self, folder: str = "") -> dict[str, int]:
         """The files in the store or in one of its folders, with their size in bytes."""
 
+    def exists(self) -> bool:
+        """False if its folder is not there. ``files`` then shows an empty store."""
+        return True
+
     @abstractmethod
     def read(self, name: str) -> Iterator[bytes]:
         """The content of a file, such as 'NAME.db' or 'log/NAME.gz', in chunks."""
@@ -82,6 +86,12 @@ class Store(ABC):
         Where the store refuses to overwrite, a file of this name and size counts as
         written: the answer to an earlier try may have been lost.
         """
+
+    def _require_backup(self) -> None:
+        """Call it before a folder is made in the store: a disk that is mounted later
+        would hide that."""
+        if not any(name.endswith(".json") for name in self.files()):
+            raise OpsError(f"{self.where}: has no backup", hint="mount its disk")
 
     @abstractmethod
     def delete(self, name: str) -> None:

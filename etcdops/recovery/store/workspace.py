@@ -44,6 +44,7 @@ def roomiest_workspace(config: Config) -> Iterator[Path]:
     beside_config = config.resolve(BESIDE_CONFIG)
     with ExitStack() as stack:
         try:
+            config.resolve(config.backup.dir).stat()  # only a backup may create it
             work = stack.enter_context(workspace_for(config))
         except (OpsError, OSError):
             work = stack.enter_context(workspace(beside_config))

@@ -58,6 +58,7 @@ class Run:
     yes: bool = False
     json: bool = False
     trusts_wal: bool = False  # a replay goes on although a witness contradicts it
+    takes_over: bool = False  # a restore replaces a stored cluster that may still run
     # the members to leave out, with commas between them; None: the task needs them all
     without: str | None = None
     words: tuple[str, ...] = ()  # of the command line, after `--`

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 
 from etcdops.errors import OpsError
@@ -10,6 +10,7 @@ from etcdops.output import format_duration, format_size
 from etcdops.recovery.plan.catalog import Catalog, with_hosts
 from etcdops.recovery.plan.coverage import Damage
 from etcdops.recovery.plan.member_wal import WALS
+from etcdops.recovery.plan.planner import MISSING, describe
 from etcdops.recovery.plan.recovery_window import (
     describe_begin,
     describe_window,
@@ -21,9 +22,10 @@ from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.seen_here import known_loss
 from etcdops.recovery.repository.unreadable_files import describe_cold, for_other_keys
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
-from etcdops.recovery.store.manifest import Manifest, describe_age
+from etcdops.recovery.store.manifest import describe_age
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.runs.run import Run
+from etcdops.remote.runs.typed_times import show
 
 
 def list_(run: Run) -> None:
@@ -48,7 +50,9 @@ def list_(run: Run) -> None:
         for manifest in manifests
     ]
     if not run.json:  # before the hosts are asked, which may be down
-        _show(run, store.where, manifests, own_names, now)
+        _show(run, catalog, own_names, now)
+        for line in describe_timelines(catalog):
+            run.ui.result(line)
         if window or run.config.backup.continuous:
             run.ui.result(describe_window(window))
     back_to = _back_to(run, catalog, damage)
@@ -82,13 +86,15 @@ def _back_to(run: Run, catalog: Catalog, damage: Damage) -> datetime | None:
 
 def _show(
     run: Run,
-    where: str,
-    manifests: Sequence[Manifest],
+    catalog: Catalog,
     own_names: Collection[str],
     now: datetime,
 ) -> None:
+    manifests = catalog.listing.backups
     if not manifests:
-        run.ui.result(f"{where}: no backup")
+        why = f", because the folder does not exist; {MISSING}"
+        missing = why if catalog.listing.is_missing else ""
+        run.ui.result(f"{catalog.listing.where}: no backup{missing}")
         return
     columns = [
         "name",
@@ -125,4 +131,24 @@ def _show(
                 "age" if manifest.encrypted else "no",
             ]
         )
+    if len(catalog.timelines) > 1:
+        columns.append("timeline")
+        for row, manifest in zip(rows, manifests, strict=True):
+            row.append(manifest.cluster_id)
     run.ui.table(columns, rows)
+
+
+def describe_timelines(catalog: Catalog) -> Iterator[str]:
+    """One line for each timeline of this cluster, the newest first."""
+    history = catalog.history
+    followed = [timeline.id for timeline in catalog.followed]
+    for id_ in filter(None, dict.fromkeys([*followed, *catalog.timelines])):
+        state = "replaced" if id_ in followed else "never chosen"
+        if id_ in history.chosen:
+            state = "in doubt" if history.chosen[1:] else "chosen"
+        if fork := history.fork_of(id_):
+            state += (
+                f"; a {fork.cause} began it at {show(fork.began)}, from revision"
+                f" {fork.fork_revision} of {fork.parent}"
+            )
+        yield f"timeline {describe(catalog.timeline(id_))}: {state}"

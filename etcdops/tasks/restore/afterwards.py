@@ -17,9 +17,10 @@ from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.store import older_backups
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.remote.cluster.ask_members import ask_members
+from etcdops.remote.firewall import ports
 from etcdops.remote.hosts.facts import Facts
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import Step
+from etcdops.remote.runs.steps import Step, do_all
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.backup import schedule
 
@@ -38,20 +39,24 @@ def steps(
     facts: Facts,
     stored: Catalog,
     hand_over: Callable[[], Sequence[Reason]],
+    *,
+    may_be_new: bool = False,
 ) -> list[Step]:
     """Wait for the applications, store a backup, schedule backups where the cluster had
     that, and list what is left to the operator. None of it can fail the restore.
 
     ``facts``: of the hosts before it. ``stored``: the store before it.
-    ``hand_over`` returns what is left to do for the applications.
+    ``hand_over`` returns what is left to do for the applications. ``may_be_new``: the
+    ``facts`` do not tell whether the hosts had a cluster before.
     """
     run = repository.run
     lacking = [name for name in facts if paths.BACKUP_TIMER not in facts[name].paths]
     had_schedule = len(lacking) < len(facts)
-    if not any(fact.identity for fact in facts.values()):  # the hosts are new
+    if may_be_new or not any(fact.identity for fact in facts.values()):
         had_schedule = had_schedule or was_scheduled(stored.own_backups)
     left = list(_left_to_do(run, had_schedule))
-    was_archived = any(timeline.archive for timeline in stored.followed[:1])
+    with_data = [timeline for timeline in stored.followed if timeline.bases]
+    was_archived = any(timeline.archive for timeline in with_data[:1])
     if was_archived and not run.config.backup.continuous:
         left.insert(0, NO_ARCHIVE)
 
@@ -88,6 +93,16 @@ def steps(
         ),
         Step([], lambda: run.left_to_do.extend(left)),
     ]
+
+
+def catch_up(
+    repository: Repository,
+    facts: Facts,
+    hand_over: Callable[[], Sequence[Reason]] = lambda: [NOT_HANDED_OVER],
+) -> None:
+    """Do the ``steps`` of a run that was killed when its cluster already served."""
+    do_all(steps(repository, facts, repository.catalog(), hand_over, may_be_new=True))
+    ports.for_restore(repository.run.without_password(), facts).remove.do()
 
 
 def was_scheduled(backups: Sequence[Manifest]) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import chain, filterfalse
 
@@ -23,15 +24,14 @@ from etcdops.recovery.execution.restored_snapshot import (
     without_wal,
 )
 from etcdops.recovery.lost_writes import diverged_member, rollback
+from etcdops.recovery.plan.omitted_writes import command_to_undo
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.repository import find
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.repository.other_cluster import backups_of
 from etcdops.recovery.repository.repository import Repository, open_repository
-from etcdops.recovery.repository.timeline_switch import (
-    begin_timeline,
-    warn_of_cluster_elsewhere,
-)
+from etcdops.recovery.repository.take_over import check_take_over
+from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.recovery.snapshots import create
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, Latest, LocalFile
@@ -89,19 +89,18 @@ def restore(
     if finished and run.dry_run:
         return
     with find.open_backups(run, old.recorded_id) as backups:
-        if finished:
-            _complete(backups, old, source, of_cluster, finished)
-            return
 
-        def replace_data() -> None:
+        def plan() -> Handover:
             snapshot = _snapshot_of(backups, old, source, of_cluster)
             is_copy = of_cluster not in ("", run.config.cluster.name)
-            handover = Handover.plan(
-                run, old, snapshot, as_it_is=as_it_is, is_copy=is_copy
-            )
-            _replace_data(backups, handover, of_cluster)
+            return Handover.plan(run, old, snapshot, as_it_is=as_it_is, is_copy=is_copy)
 
-        if isinstance(source, OfMember):
+        def replace_data() -> None:
+            _replace_data(backups, plan(), of_cluster)
+
+        if finished:
+            _complete(backups, old, source, plan)
+        elif isinstance(source, OfMember):
             _after_saving_member(run, old, source.name, replace_data)
         else:
             replace_data()
@@ -123,16 +122,26 @@ def _snapshot_of(
 
 
 def _complete(
-    backups: Backups, old: OldCluster, source: Source, of_cluster: str, id_: str
+    backups: Backups, old: OldCluster, source: Source, plan: Callable[[], Handover]
 ) -> None:
-    """After restore ``id_`` was finished by this run. Clients may have written to the
-    restored cluster for hours: its data is not replaced before the user knows of it."""
-    run = backups.run
+    """After the interrupted restore was finished by this run. Clients may have written
+    to the restored cluster for hours: its data is not replaced before the user knows of
+    it."""
+    repository = backups.repository
+    restored = None
     try:
-        _check_is_restored(run, id_, _snapshot_of(backups, old, source, of_cluster))
-        run.ui.line(afterwards.NOT_DONE)
+        handover = plan()
+        _require_restored(old, source, handover.snapshot)
+        restored = handover.snapshot
+        _wait(
+            backups.run,
+            "inv status; do not run this again: it would restore the snapshot once more"
+            " and lose newer writes",
+        )
     finally:  # last, so that `latest` means what it meant to the first run
-        begin_timeline(backups.repository, "restore")
+        fork = (restored.manifest, restored.last_entry) if restored else (None, 0)
+        begin_timeline(repository, "restore", *fork)
+    afterwards.catch_up(repository, old.facts, handover.finish)
 
 
 def _after_saving_member(
@@ -194,7 +203,7 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     repository = backups.repository
     _show(repository, old, snapshot)
     stored = repository.catalog()
-    warn_of_cluster_elsewhere(run, stored)
+    check_take_over(repository)
     for line in handover.lines:
         run.ui.line(f"it will {line}")
     patroni.warn_of_lost_login(run, handover.postgres)
@@ -332,13 +341,12 @@ def undo(run: Run) -> None:
         if not run.dry_run:
             with open_repository(run) as repository:
                 begin_timeline(repository, "restore")
-            run.ui.result(
-                "it cannot be undone any more; to go back, restore the -rescue"
-                " snapshot: inv snapshot.list"
-            )
+                afterwards.catch_up(repository, old.facts)
+            way = _way_back(run, old) or "inv snapshot.list shows the -rescue backups"
+            run.ui.result(f"it cannot be undone any more; {way}")
         return
     if not old.unfinished:
-        hint = "inv status"
+        hint = _way_back(run, old) or "inv status"
         if old.stopped:
             hint = f"etcd does not run on {', '.join(old.stopped)}: inv start"
         raise Refused(
@@ -358,6 +366,14 @@ def undo(run: Run) -> None:
         lambda: run.confirm(f"{what[0].upper()}{what[1:]}{newer}", old.facts),
         effects=[OnClients.START],
     )
+
+
+def _way_back(run: Run, old: OldCluster) -> str:
+    """How to undo the restore that has made this cluster; '' if that is unknown."""
+    with suppress(OpsError), open_repository(run, old.recorded_id) as repository:
+        if command := command_to_undo(repository.catalog(), old.recorded_id):
+            return f"to go back to the data from before the last restore: {command}"
+    return ""
 
 
 def _undo_and_report(run: Run, old: OldCluster) -> None:
@@ -492,10 +508,12 @@ def _is_recorded(run: Run, old: OldCluster) -> bool:
     return True
 
 
-def _check_is_restored(run: Run, id_: str, snapshot: Snapshot) -> None:
-    """Check that restore ``id_``, just finished, was of this snapshot, and that its
-    members serve."""
-    if not id_.endswith(snapshot.fingerprint):
+def _require_restored(old: OldCluster, source: Source, snapshot: Snapshot) -> None:
+    """``Refused`` unless the interrupted restore was of this snapshot. If the restored
+    cluster has been backed up since, `latest` means that cluster itself."""
+    id_ = snapshot.manifest and snapshot.manifest.cluster_id
+    is_itself = isinstance(source, Latest) and id_ == old.recorded_id
+    if not (is_itself or old.unfinished_swap.endswith(snapshot.fingerprint)):
         raise Refused(
             f"{snapshot.name} is another snapshot, and was not restored",
             hint=(
@@ -504,11 +522,6 @@ def _check_is_restored(run: Run, id_: str, snapshot: Snapshot) -> None:
             ),
             kind="other-snapshot",
         )
-    _wait(
-        run,
-        "inv status; do not run this again: it would restore the snapshot once more and"
-        " lose newer writes",
-    )
 
 
 def _wait(run: Run, hint: str) -> None:
@@ -554,7 +567,7 @@ def _show(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
             way = "inv restore --at=TIME" if old.is_kubeadm else "inv recover"
             run.ui.warn(
                 f"the WALs on {', '.join(old.damaged)} may have later writes than this"
-                f" snapshot; {way} brings them back"
+                f" snapshot; to get them, use {way} instead of this restore"
             )
         return
     if old.split:

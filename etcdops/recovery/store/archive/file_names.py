@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from bisect import bisect, bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -142,6 +142,16 @@ class WalRange:
     def first(self) -> int:
         return self.files[0].first
 
+    @property
+    def start(self) -> End | None:
+        """The first time that it has: that of its first backup, unless the archive
+        shows that this is dated too late."""
+        if not self.bases:
+            return None
+        base = end_of(self.bases[0])
+        later = (file.end for file in self.files if file.end.revision > base.revision)
+        return min(base, next(later, self.end), key=attrgetter("time"))
+
     def size_until(self, backup: Manifest) -> int:
         """The bytes of the files that begin before a backup."""
         return self._sizes[
@@ -162,6 +172,19 @@ def end_of(backup: Manifest) -> End:
     return End(entry_of(backup), backup.taken, backup.revision)
 
 
+def furthest(ends: Collection[End]) -> End:
+    """The first of these ends of one timeline that has all writes of the others.
+
+    Users and leases change without a new revision, so then the entry decides. Only for
+    an older backup, which does not tell its entry, the date has to.
+    """
+    revision = max(end.revision for end in ends)
+    last = [end for end in ends if end.revision == revision]
+    if all(end.entry >= 0 for end in last):
+        return max(last)
+    return max(last, key=attrgetter("time"))
+
+
 def ranges_of(
     files: Iterable[ArchiveFile], backups: Iterable[Manifest]
 ) -> list[WalRange]:
@@ -172,7 +195,11 @@ def ranges_of(
         end = max(file.end for file in chain)
         first = bisect_left(by_entry, chain[0].first - 1, key=entry_of)
         last = bisect(by_entry, end.entry, key=entry_of)
-        bases = [backup for backup in by_entry[first:last] if backup.taken <= end.time]
+        bases = [
+            backup
+            for backup in by_entry[first:last]
+            if backup.revision < end.revision or backup.taken <= end.time
+        ]
         ranges.append(WalRange(chain, end, bases))
     return ranges
 

@@ -30,6 +30,7 @@ class Cluster:
     keys: tuple[str, ...] = ()
     entries: list[str] = field(default_factory=list)
     archived: int = 0
+    was_chosen: bool = True
 
     @property
     def revision(self) -> int:
@@ -48,6 +49,7 @@ class World:
     segments: list[ArchiveFile] = field(default_factory=list)
     records: list[TimelineRecord] = field(default_factory=list)
     damaged: dict[str, str] = field(default_factory=dict)
+    is_unaware: bool = False  # the records go to a copy of the store
 
     def __post_init__(self) -> None:
         self.chosen = self.running = self._begin("deploy", chosen=True)
@@ -78,15 +80,18 @@ class World:
             entries.append(f"{self.running.id}/{len(entries)}")
 
     def back_up(self, _: int) -> None:
-        """Of whichever cluster runs, as an earlier release would."""
+        """Of whichever cluster runs, as `inv backup FILE` would."""
         one = self.running
         known = {"cluster_id": one.id, "revision": one.revision, "taken": self._tick()}
+        known["accepted"] = one is self.chosen
         self.backups.append(base(len(one.entries), 0, **known))
 
     def archive(self, number: int) -> None:
         if number % 4:
             self.write(number)
         one = self.running
+        if one is not self.chosen and one.was_chosen and not self.is_unaware:
+            return  # the archiver has seen the record that has replaced it
         end = End(len(one.entries), self._tick(), one.revision)
         self.segments.append(ArchiveFile(one.id, one.archived + 1, end, "gz", 100))
         one.archived = end.entry
@@ -103,6 +108,7 @@ class World:
 
     def deploy(self, _: int) -> None:
         self.running = self._begin("deploy")
+        self.running.was_chosen = False
 
     def come_back(self, number: int) -> None:
         self.running = [*self.clusters.values()][number % len(self.clusters)]
@@ -112,6 +118,7 @@ class World:
         self.anchors.append(self.backups[-1])
         self.records.append(record(self.running.id, "backup", self._tick()))
         self.chosen = self.running
+        self.chosen.was_chosen = True
 
     def lose(self, number: int) -> None:
         """Each timeline that was chosen keeps one backup, though perhaps damaged."""

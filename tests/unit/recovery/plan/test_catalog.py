@@ -22,14 +22,20 @@ from etcdops.recovery.plan.recovery_target import (
     AtTime,
     RecoveryPoint,
 )
-from etcdops.recovery.plan.recovery_window import how_far_back
+from etcdops.recovery.plan.recovery_window import how_far_back, stored_window
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
 from etcdops.recovery.store.manifest import Manifest
 from tests.unit.probes import answer_lines, asked
-from tests.unit.recovery.plan.situations import ARCHIVE, BACKUPS, ago
+from tests.unit.recovery.plan.situations import (
+    ARCHIVE,
+    BACKUPS,
+    ago,
+    on_hosts,
+    wal_from,
+)
 from tests.unit.snapshots import manifest
-from tests.unit.stored_log import ID, base, catalog, file, record
+from tests.unit.stored_log import ID, THERE, base, catalog, file, record
 
 RAISED = 1_800_000_000_000_000
 
@@ -226,8 +232,7 @@ def test_of_later_bundles_a_replaced_timeline_has_only_that_of_its_last_hour(
     hours, revision
 ):
     files = [*ARCHIVE, file(41, 50, hours, kind="tar"), file(51, 60, 2, kind="tar")]
-    store = catalog(files, BACKUPS, [record("c2", "recover", ago(5.5), parent=ID)])
-    assert store.followed[-1].stored_revision == revision
+    assert Timeline(ID, BACKUPS, files).until(ago(5.5)).stored_revision == revision
 
 
 def test_a_timeline_that_ran_beside_the_chosen_one_does_not_take_its_past():
@@ -241,10 +246,70 @@ def test_a_timeline_that_ran_beside_the_chosen_one_does_not_take_its_past():
 
 @pytest.mark.parametrize(
     ("marks", "later"),
-    [([], base(35, 1)), ([file(41, 40, 6, kind="stop", size=0)], base(45, 1))],
+    [
+        ([], base(35, 1, stored_revision=40)),
+        ([], base(38, 1, revision=35)),  # two entries cannot make five revisions
+        ([], base(9, 1)),  # no WAL connects it, so its date counts
+        ([file(41, 40, 6, kind="stop", size=0)], base(45, 1)),
+    ],
 )
 def test_the_archive_is_never_mixed_with_what_came_after_a_rollback(marks, later):
     store = catalog([*ARCHIVE, *marks], [*BACKUPS, later])
     assert store.timeline(ID).backups == [*BACKUPS]
     seen = with_hosts(store, {"a": view(runs=0xC1)}, [], None, ago(0)).timeline(ID)
     assert (seen.backups, seen.archive) == ([*BACKUPS, later], [])
+
+
+def chosen_again(*files, cause="backup", id_=ID):
+    """c2 was restored elsewhere at 7.5 hours ago, and 5 hours ago c1 has got its place
+    back, or a restore has gone on from it."""
+    other = base(RAISED, 7.4, cluster_id="c2")
+    records = [
+        record("c2", "restore", ago(7.5), parent=ID, addresses=(THERE,)),
+        record(id_, cause, ago(5), parent="" if id_ == ID else ID),
+    ]
+    return catalog(files, [*BACKUPS, other], records)
+
+
+def owners(store) -> list[str]:
+    return [period.timeline.id for period in store.periods]
+
+
+def test_a_timeline_that_is_chosen_again_owns_the_time_in_between():
+    store = chosen_again(*ARCHIVE, file(41, 45, 4))
+    assert stored_window(store) == [(ago(9), ago(4))]
+    assert plan(store, AtTime(ago(7))).end.revision == 30
+    assert plan(store, AtRevision(RAISED)).timeline.id == "c2"
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ([file(11, 20, 8), file(22, 40, 6)], [ID, "c2", ID]),
+        ([file(11, 20, 8)], [ID, "c2", ID]),
+        ([file(31, 45, 4)], [ID, "c2", ID]),
+        ([file(31, 40, 6), file(41, 45, 4)], [ID]),
+    ],
+    ids=["a gap", "not caught up", "begun later", "the beginning has expired"],
+)
+def test_but_only_if_its_wal_has_no_gap(files, expected):
+    assert owners(chosen_again(*files)) == expected
+
+
+@pytest.mark.parametrize(("hours", "expected"), [(8, [ID]), (7, [ID, "c2", ID])])
+def test_that_wal_may_be_on_a_host(hours, expected):
+    assert owners(on_hosts(chosen_again(), wals=wal_from(5, hours))) == expected
+
+
+def test_a_restore_of_what_has_gone_on_beside_a_rehearsal_chooses_it_again():
+    store = chosen_again(*ARCHIVE, cause="restore", id_="c3")
+    assert owners(store) == [ID, "c3"]
+    assert plan(store, AtTime(ago(6))).end.revision == 40
+
+
+def test_a_restore_of_an_older_timeline_leaves_the_time_in_between_alone():
+    records = [
+        record(id_, "restore", ago(hours), parent=ID)
+        for id_, hours in (("c2", 5), ("c3", 2))
+    ]
+    assert owners(catalog(ARCHIVE, BACKUPS, records)) == [ID, "c2", "c3"]

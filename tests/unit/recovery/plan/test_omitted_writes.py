@@ -6,7 +6,11 @@ import pytest
 
 from etcdops.formats.etcd.cluster_health import RAISED
 from etcdops.recovery.plan.coverage import NO_DAMAGE
-from etcdops.recovery.plan.omitted_writes import backups_passed_over, writes_left_out
+from etcdops.recovery.plan.omitted_writes import (
+    backups_passed_over,
+    command_to_undo,
+    writes_left_out,
+)
 from etcdops.recovery.plan.planner import OTHERS
 from etcdops.recovery.plan.recovery_target import END
 from tests.unit.recovery.plan.situations import (
@@ -19,7 +23,8 @@ from tests.unit.recovery.plan.situations import (
 )
 from tests.unit.stored_log import ID, THERE, at, base, catalog, file, record
 
-LATEST = "to restore them: inv restore latest"
+LATEST = "to restore them: inv restore latest --timeline=c1"
+OF_C2 = "to restore them: inv restore latest --timeline=c2"
 RESTORE = record("c2", "restore", ago(5), parent=ID)
 FIRST, LAST = base(RAISED, 5, cluster_id="c2"), base(RAISED + 7, 1, cluster_id="c2")
 
@@ -37,30 +42,36 @@ def test_later_writes_are_counted():
 
 @pytest.mark.parametrize(
     ("files", "way"),
-    [([TO_40], "the furthest is: inv restore --revision=30"), (BACKUPS, OTHERS)],
+    [
+        ([TO_40], "the furthest is: inv restore --revision=30 --timeline=c1"),
+        (BACKUPS, OTHERS),
+    ],
 )
 def test_only_a_command_that_works_is_named(files, way):
     (text,) = left_out(catalog(ARCHIVE, BACKUPS), ID, 10, damaged(*files))
     assert text.endswith(f"; not all of them can be restored; {way}")
 
 
+def test_dates_in_the_wrong_order_put_no_write_out_of_reach():
+    (text,) = left_out(catalog([], [NEW, base(20, 1)]), ID, 20)
+    assert text.endswith("; to restore them: inv restore --revision=30 --timeline=c1")
+
+
 def test_going_back_before_a_restore_leaves_out_all_that_came_after_it():
     store = catalog(ARCHIVE, [*BACKUPS, FIRST, LAST], [RESTORE])
-    assert left_out(store, ID, 40) == [f"7 stored writes of timeline c2; {LATEST}"]
+    assert left_out(store, ID, 40) == [f"7 stored writes of timeline c2; {OF_C2}"]
     assert left_out(store, "c2", END) == []
 
 
 def test_also_if_retention_has_left_only_one_backup_of_that():
     store = catalog(ARCHIVE, [*BACKUPS, LAST], [RESTORE])
-    assert left_out(store, ID, 40) == [f"all stored writes of timeline c2; {LATEST}"]
+    assert left_out(store, ID, 40) == [f"all stored writes of timeline c2; {OF_C2}"]
 
 
 @pytest.mark.parametrize("kind", ["gz", "tar"])
 def test_writes_of_old_hosts_that_came_back(kind):
     store = catalog([*ARCHIVE, file(41, 43, 2, kind=kind)], [NEW, FIRST], [RESTORE])
-    assert left_out(store, "c2", END) == [
-        f"3 stored writes of timeline c1; {LATEST} --timeline=c1"
-    ]
+    assert left_out(store, "c2", END) == [f"3 stored writes of timeline c1; {LATEST}"]
 
 
 @pytest.mark.parametrize("backups", [[], [base(1, 1, cluster_id="c2")]])
@@ -84,7 +95,10 @@ def test_a_snapshot_of_unknown_origin_may_lack_any_write():
     [
         (base(50, 1, cluster_id="c2", members=at(THERE)), "is newer, but of another"),
         (base(50, 1, purpose="rescue"), f"has later writes than {NEW.name}"),
-        (base(35, 1), "is newer, but the cluster had lost writes before it"),
+        (
+            base(35, 1, stored_revision=40),
+            "is newer, but the cluster had lost writes before it",
+        ),
         (base(50, -1), "is dated in the future; check that"),
     ],
 )
@@ -95,3 +109,16 @@ def test_why_a_newer_backup_is_not_the_latest(backup, words):
     ]
     (text,) = backups_passed_over(catalog(ARCHIVE, [backup, *others, *BACKUPS]), NEW)
     assert text.startswith(f"{backup.name} {words}")
+
+
+@pytest.mark.parametrize(
+    ("hours", "command"),
+    [(5.1, "prod-20261122T145400Z-r45-rescue"), (6.1, "latest --timeline=c1")],
+)
+def test_a_restore_is_undone_by_its_own_rescue_or_else_by_the_old_timeline(
+    hours, command
+):
+    rescue = base(45, hours, purpose="rescue")
+    store = catalog(ARCHIVE, [*BACKUPS, rescue, FIRST], [RESTORE])
+    assert command_to_undo(store, "c2") == f"inv restore {command}"
+    assert command_to_undo(store, ID) == ""

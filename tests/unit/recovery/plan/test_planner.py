@@ -47,6 +47,7 @@ from tests.unit.recovery.plan.situations import (
 )
 from tests.unit.stored_log import ID, base, catalog, file, record
 
+IF_LOST = "if it is lost, and these hosts replace it: etcdops init --from=STORE"
 SAFE_AGAIN = "while the cluster runs, inv backup makes it safe again"
 
 
@@ -126,10 +127,30 @@ class TestLatest:
         assert words(refusal(catalog([], [NEW, late]), Latest())) == (
             "latest-unknown",
             f"it is unknown which backup is the latest: {late.name} is dated later than"
-            f" {NEW.name}, but has a lower revision, so a clock was wrong",
-            "check the clock of the control machine; or name the backup that you want instead"
-            " of latest: inv snapshot.list",
+            f" {NEW.name}, but has a lower revision, so a clock was wrong or old data"
+            " has come back",
+            "the furthest is: inv restore --revision=30; or name the backup that you"
+            " want instead of latest: inv snapshot.list",
         )
+        why = refusal(catalog([TO_40], [NEW, base(20, 6.5)]), Latest())
+        assert why.alternatives == [AtRevision(40)]
+
+    @pytest.mark.parametrize("hours", [-1, 1, 6.5])
+    @pytest.mark.parametrize(("files", "stored"), [(ARCHIVE, None), ([TO_40], 19)])
+    def test_the_wal_or_the_store_itself_tells_the_order(self, hours, files, stored):
+        ahead = base(20, hours, stored_revision=stored)
+        made = plan(catalog(files, [NEW, ahead]), Latest())
+        assert (made.base, made.end.revision) == (NEW, 40)
+
+    def test_a_backup_dated_after_the_end_is_the_last_choice(self):
+        ahead = base(35, 1)
+        assert plan(catalog([TO_40], [NEW, ahead]), Latest()).base == NEW
+        assert plan(catalog([TO_40], [ahead]), Latest()).base == ahead
+
+    def test_a_backup_dated_ahead_hides_no_change_of_users(self):
+        users = replace(TO_40, end=replace(TO_40.end, revision=30))
+        made = plan(catalog([users], [base(30, 1)]), Latest())
+        assert (made.replays, made.end.entry) == (True, 40)
 
     @pytest.mark.parametrize(
         ("backups", "more", "hint"),
@@ -139,7 +160,12 @@ class TestLatest:
             (
                 [base(5, 1, cluster="test"), base(5, 1, cluster="dev")],
                 ", only of dev, test",
-                "if one of these is this cluster: inv config cluster.name NAME",
+                f"for a copy beside it: inv restore latest --of-cluster=NAME; {IF_LOST}",
+            ),
+            (
+                [base(5, 1, cluster="dev")],
+                ", only of dev",
+                f"for a copy beside it: inv restore latest --of-cluster=dev; {IF_LOST}",
             ),
         ],
     )
@@ -198,11 +224,14 @@ class TestAfterARestore:
     def test_the_fork_does_not_stand_in_for_a_damaged_backup(self):
         own = base(RAISED, 4, cluster_id="c2")
         assert plan(forked(25, own), Latest()).base == own
-        assert refusal(forked(25, own), Latest(), damaged(own)).message == "damage 1"
+        why = refusal(forked(25, own), Latest(), damaged(own, TO_40))
+        furthest = "the furthest is: inv restore --revision={} --timeline=c1"
+        assert why.message == "damage 1; damage 2"
+        assert why.hint == f"{SAFE_AGAIN}; {furthest.format(30)}; {OTHERS}"
         assert words(refusal(forked(25, unreadable=["bad"]), Latest())) == (
             "no-backup",
             "store: has no backup of 'prod' that can be used: bad",
-            f"put a good copy in its place; {OTHERS}",
+            f"put a good copy in its place; {furthest.format(40)}; {OTHERS}",
         )
 
     def test_a_time_is_on_the_timeline_that_was_chosen_then(self):
@@ -349,7 +378,8 @@ class TestInDoubt:
 
     def test_only_commands_that_work_are_named(self):
         store = in_doubt()
-        assert refusal(store, Latest(), damaged(TO_40)).alternatives == [Latest("c2")]
+        ways = refusal(store, Latest(), damaged(TO_40)).alternatives
+        assert ways == [AtRevision(30, timeline=ID), Latest("c2")]
         assert refusal(store, Latest(), damaged(*store.own_backups)).hint == OTHERS
 
     def test_backups_without_an_id(self):

@@ -15,6 +15,7 @@ from etcdops.recovery.plan.planner import Plan, Refusal, plan
 from etcdops.recovery.plan.recovery_target import AtRevision, AtTime
 from etcdops.recovery.plan.recovery_window import stored_window
 from etcdops.recovery.repository.retention import retention_of
+from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.snapshots.stored import Latest
 from tests.unit.recovery.plan.model import STEP, World, worlds
 from tests.unit.stored_log import THERE
@@ -96,11 +97,62 @@ def is_without_effect(world: World) -> bool:
 
 
 @given(worlds)
-def test_later_files_of_a_replaced_timeline_change_no_plan(world):
+def test_an_old_cluster_that_comes_back_changes_no_plan(world):
     old = world.chosen
     world.restore(0)
     world.running = old
     assert is_without_effect(world)
+
+
+@given(worlds)
+def test_a_rehearsal_never_becomes_latest_if_production_goes_on(world):
+    production = world.chosen
+    world.restore(0)
+    rehearsal = world.running
+    world.is_unaware = True
+    for world.running in (production, rehearsal):
+        world.archive(1)
+    (latest,) = results(world, [Latest()])
+    assert latest.kind == "timeline-unknown"
+    assert all(f"{one.id} (stored" in latest.message for one in (production, rehearsal))
+
+
+@given(worlds, st.integers(0, 30), st.integers(-3600, 3600))
+def test_one_wrong_clock_changes_neither_latest_nor_status(world, number, seconds):
+    """The archive leads through all backups of the chosen timeline."""
+    world.restore(0)
+    for step in range(3):
+        world.archive(number + step)
+        world.back_up(0)
+    world.archive(1)
+    place = -1 - number % 4
+    backup = world.backups[place]
+    taken = backup.taken + timedelta(seconds=seconds)
+    world.backups[place] = backup.model_copy(update={"taken": taken})
+    world.damaged.clear()
+    health = health_of(world)
+    assert world.replay(health.latest) == world.chosen.keys_at(world.chosen.revision)
+    assert not [*health.reasons(None)]
+    for file in world.segments[-3:]:
+        assert (
+            plan(health.catalog, AtTime(file.end.time)).end.revision
+            == file.end.revision
+        )
+
+
+def health_of(world: World) -> StoreHealth:
+    running = {"etcd01": world.running.id}
+    return StoreHealth(world.catalog(), world.damage, running, world.now)
+
+
+@given(worlds, st.booleans())
+def test_status_has_a_reason_whenever_latest_has_no_plan(world, loses_backups):
+    if loses_backups:
+        world.restore(0)
+        world.records[-1] = world.records[-1].model_copy(update={"parent": ""})
+        world.backups.pop()
+    health = health_of(world)
+    assert isinstance(health.latest, Plan) or [*health.reasons(None)]
 
 
 @given(worlds)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 import pytest
 
 from etcdops.formats.etcd.cluster_health import RAISED
@@ -10,6 +12,7 @@ from etcdops.recovery.snapshots.stored import Latest
 from tests.unit.snapshots import NOW
 from tests.unit.stored_log import HERE, HOUR, THERE, at, base, catalog, file, record
 
+SECOND = timedelta(seconds=1)
 PLACES = {"": HERE, "there": THERE, "v6": "2001:db8::1", "new": "203.0.113.1"}
 REVISIONS = {"data": 36, "empty": 1, "restored": RAISED, "rescue": 40}
 
@@ -47,6 +50,12 @@ CASES = {
     "old hosts come back": ("a:data b:recover<a b:restored a:data", "", "b"),
     "and are chosen": ("a:data b:recover<a b:restored a:data a:backup", "", "a"),
     "restored elsewhere": ("a:data b:restore<a@there b:restored@there", "", "b"),
+    "a rehearsal": ("a:data b:restore<a@there b:restored@there a:data", "", "a b"),
+    "and the real one": (
+        "a:data b:restore<a@there b:restored@there a:data c:restore<a",
+        "",
+        "c",
+    ),
     "restored by an earlier release": ("a:data a:backup b:restored", "", "b"),
     "deployed by an earlier release": ("a:data a:backup b:data", "", "a"),
     "a record cannot be read": ("a:data b:unreadable b:data", "", "a b"),
@@ -170,3 +179,35 @@ def test_a_single_write_is_data():
 def test_two_clusters_that_were_backed_up_at_once_are_apart():
     backups = [base(5, 1), base(5, 1, cluster_id="c2", members=at(THERE))]
     assert catalog([], backups).history.chosen == ["c1"]
+
+
+@pytest.mark.parametrize(
+    ("cause", "takes_over", "margin"),
+    [("restore", False, 2), ("restore", True, 120), ("recover", False, 120)],
+)
+def test_a_timeline_does_not_replace_one_whose_archive_goes_on(
+    cause, takes_over, margin
+):
+    """It does not matter which of the two has stored the last file."""
+    backups = [base(5, 9), base(RAISED, -1, cluster_id="c2")]
+    for seconds, chosen in ((margin, ["c2"]), (margin + 1, ["c1", "c2"])):
+        new = record("c2", cause, NOW - seconds * SECOND, takes_over=takes_over)
+        files = [file(6, 6, 8), file(7, 7, 0)]
+        assert catalog(files, backups, [new]).history.chosen == chosen
+
+
+@pytest.mark.parametrize(
+    ("accepted", "address", "chosen"),
+    [(True, HERE, ["c1", "c2"]), (False, THERE, ["c2"])],
+)
+def test_a_backup_tells_whether_its_folder_knew_that_it_was_replaced(
+    accepted, address, chosen
+):
+    new = record("c2", "restore", NOW - 2 * HOUR, parent="c1", addresses=(address,))
+    backups = [base(5, 9), base(7, 1, accepted=accepted)]
+    assert catalog([], backups, [new]).history.chosen == chosen
+
+
+def test_a_deploy_that_has_replaced_nothing_stays_chosen():
+    records = [record("c2", "deploy", NOW - 2 * HOUR, chosen=True)]
+    assert catalog([file(6, 7, 0)], [base(5, 9)], records).history.chosen == ["c2"]

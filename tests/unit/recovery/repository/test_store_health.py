@@ -12,7 +12,7 @@ from etcdops.recovery.store.archive.file_names import (
     unfinished_in,
 )
 from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HOUR, ID, base, file, health, record
+from tests.unit.stored_log import HOUR, ID, THERE, base, file, health, record
 
 SETTINGS = ContinuousSection(keep="7d")
 NAME = "c1-000000000011-000000000020-20261122T190000Z-r20-00000000.gz.age"
@@ -131,7 +131,8 @@ def test_what_a_disaster_would_cost(files, backups, words) -> None:
 
 
 def test_a_rollback_is_reported_on_a_machine_without_the_setting() -> None:
-    store = health([file(11, 100, 5)], [base(10, 6), base(50, 4), base(900, 1)])
+    backups = [base(10, 6), base(50, 4, stored_revision=100), base(900, 1)]
+    store = health([file(11, 100, 5)], backups)
     (reason,) = store.reasons(None)
     assert "has lost writes that the store has, up to revision 100" in reason.message
 
@@ -140,3 +141,19 @@ def test_a_recovery_of_which_the_store_has_nothing_needs_a_backup() -> None:
     recovered = record("c2", "recover", NOW, parent=ID, fork_revision=120)
     (reason,) = health([], [base(100, 1)], [recovered], "c2").reasons(None)
     assert reason.hint == "inv backup"
+
+
+def test_a_restore_that_was_killed_before_its_backup_needs_one() -> None:
+    store = health([], [base(100, 1)], [record("c2", "restore", NOW)], "c2")
+    (reason,) = store.reasons(None)
+    assert "the furthest is: inv restore --revision=100" in store.latest.hint
+    assert reason.hint == "inv backup"
+    assert store.cost.endswith("restore latest would be refused")
+
+
+def test_production_is_not_told_to_restore_what_may_be_a_rehearsal() -> None:
+    rehearsal = record("c2", "restore", NOW, parent=ID, addresses=(THERE,))
+    (reason,) = health([], [base(100, 1)], [rehearsal]).timeline_reasons()
+    assert f"restored at {THERE}" in reason.message
+    assert "inv backup --new-timeline" in reason.hint
+    assert "inv restore" not in reason.hint

@@ -29,6 +29,8 @@ TEXT = RESTORE.model_dump_json()
 class Desk:
     """A run with its store. ``said`` has its lines and warnings."""
 
+    takes_over = False
+
     def __init__(self, folder, monkeypatch):
         self.config = config(folder)
         self.folder = folder / "backups"
@@ -68,7 +70,8 @@ def desk(tmp_path, monkeypatch) -> Desk:
 
 def test_a_restore_records_its_fork(desk):
     desk.begin("c2", "restore", NEW)
-    expected = record("c2", "restore", NOW, parent=ID, fork_revision=30)
+    revisions = {"fork_revision": 30, "replaced_revision": 30}
+    expected = record("c2", "restore", NOW, parent=ID, **revisions)
     assert desk.catalog.listing.records == [expected]
     assert [*desk.store.files("timelines")] == ["prod-20261122T200000Z-c2.json"]
     assert (desk.said, UnsentRecords.of(desk.config)) == ([], ())
@@ -76,7 +79,15 @@ def test_a_restore_records_its_fork(desk):
 
 def test_a_backup_of_another_cluster_is_no_parent(desk):
     desk.begin("c2", "restore", base(5, 1, cluster="test"))
-    assert desk.catalog.listing.records == [record("c2", "restore", NOW)]
+    assert [one.parent for one in desk.catalog.listing.records] == [""]
+
+
+def test_a_backup_that_is_dated_after_the_restore_raises_no_doubt(desk):
+    desk.add(base(40, -1, accepted=True))
+    desk.begin("c2", "restore", NEW)
+    assert desk.catalog.history.chosen == ["c2"]
+    desk.add(base(41, -0.5, accepted=True))
+    assert desk.catalog.history.chosen == [ID, "c2"]
 
 
 def test_an_empty_cluster_is_backed_up_only_when_the_operator_says_so(desk):
@@ -166,3 +177,9 @@ def test_only_our_own_manifests_count_as_unreadable(desk):
     listing = desk.catalog.listing
     assert [why.partition(":")[0] for why in listing.unreadable] == [ours]
     assert listing.records == []
+
+
+def test_the_second_run_of_a_restore_records_nothing_twice(desk):
+    desk.begin("c2", "restore", NEW)
+    desk.begin("c2", "restore")
+    assert [one.parent for one in desk.catalog.listing.records] == [ID]

@@ -95,6 +95,9 @@ def test_list_shows_newest_first_and_warns_of_damaged(
 
 def test_list_of_an_empty_store(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     list_(run)
+    assert "the folder does not exist" in printed(capsys)[0]
+    run.config.resolve("store").mkdir()
+    list_(run)
     assert printed(capsys) == [f"{run.config.resolve('store')}: no backup"]
 
 
@@ -303,6 +306,9 @@ HOSTS = "the hosts may have newer ones: inv ssh all ls /var/backups/etcd; then n
 def test_restore_warns_that_hosts_may_have_newer_backups(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    with pytest.raises(OpsError, match="the folder does not exist"):
+        latest_in_store(backups(run), Latest())
+    run.config.resolve("store").mkdir()
     with pytest.raises(OpsError, match="has no backup of 'prod'") as caught:
         latest_in_store(backups(run), Latest())
     assert HOSTS in caught.value.hint
@@ -323,7 +329,7 @@ def test_latest_names_the_clusters_that_the_store_has(run: Run) -> None:
     store(run, cluster="blog")
     with pytest.raises(OpsError, match="of 'prod', only of blog, shop") as caught:
         latest_in_store(backups(run), Latest())
-    assert "cluster.name" in caught.value.hint
+    assert "--of-cluster=" in caught.value.hint
 
 
 def test_restore_warns_of_later_writes_that_only_a_rescue_has(
@@ -598,6 +604,7 @@ def test_a_new_cluster_with_old_backups_is_told_how_to_get_its_data(
     run: Run, capsys: pytest.CaptureFixture[str]
 ) -> None:
     warn_of_lost_cluster(run)
+    assert "does not exist" in capsys.readouterr().err
     store(run, 3, cluster="other")
     warn_of_lost_cluster(run)
     assert capsys.readouterr().err == ""

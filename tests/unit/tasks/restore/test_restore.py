@@ -109,6 +109,9 @@ def restore_again(
         monkeypatch.setattr(restore, "without_wal", lambda *_: source)
         monkeypatch.setattr(restore, "begin_timeline", lambda *_: None)
         monkeypatch.setattr(
+            restore.afterwards, "catch_up", lambda *_: output.append("the last steps")
+        )
+        monkeypatch.setattr(
             restore.find, "open_backups", lambda run, id_: nullcontext(backups)
         )
         monkeypatch.setattr(restore.restore_refusals, "check", check)
@@ -142,7 +145,7 @@ def test_restore_that_had_succeeded_is_finished(
     restore_again: Callable[..., None], output: list[str], case: str
 ) -> None:
     restore_again(SUCCEEDED[case])
-    assert output == [*FINISHED, restore.afterwards.NOT_DONE]
+    assert output == [*FINISHED, "the last steps"]
 
 
 def test_latest_warns_of_a_newer_backup_on_a_host(
@@ -182,7 +185,6 @@ def test_member_that_another_restore_keeps_down_is_not_restored(
 def test_another_snapshot_is_only_restored_by_the_next_command(
     restore_again: Callable[..., None], output: list[str], case: str
 ) -> None:
-    """For example 'latest', after a backup of the restored cluster."""
     with pytest.raises(Refused, match="asked is another snapshot") as caught:
         restore_again(SUCCEEDED[case], sha="ffffffff")
     assert output == FINISHED

@@ -1,0 +1,91 @@
+"""A restore on other hosts replaces the stored cluster, which may still be running."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
+
+from etcdops.errors import OpsError, Refused
+from etcdops.output import format_duration
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.store.archive.wal_archive import archive_files
+
+USUAL_INTERVAL = timedelta(seconds=10)  # between two segments
+LONGEST_INTERVAL = timedelta(
+    minutes=1
+)  # a longer one was a pause, or is that of upkeep
+MARGIN = timedelta(seconds=10)
+LOOK_EVERY = 2.0  # seconds
+
+
+def check_take_over(repository: Repository) -> None:
+    """Say that this restore is no rehearsal. ``Refused`` if the cluster that it would
+    replace stores another segment, unless the operator has given --take-over."""
+    run = repository.run
+    catalog = repository.catalog()
+    name = catalog.cluster
+    copy = (
+        "to rehearse, or for a copy: etcdops init --from=STORE --identity=FILE"
+        f" --of-cluster={name} --name=staging ADDRESS..."
+    )
+    for id_, addresses in catalog.chosen_elsewhere(run.config.peer_hosts).items():
+        if id_ == repository.id_:  # its hosts have got new addresses
+            continue
+        if not run.takes_over and _stores_more(repository, catalog.timeline(id_)):
+            raise Refused(
+                f"{name} still runs at {addresses}, and writes to"
+                f" {catalog.listing.where}: this restore would replace it there",
+                hint=f"{copy}; to replace it: the same command with --take-over",
+                kind="cluster-still-writes",
+            )
+        run.ui.warn(
+            f"this is no rehearsal: in the store, it replaces {name} at {addresses},"
+            f" whose backups stop if it still runs; {copy}"
+        )
+
+
+def time_to_watch(timeline: Timeline, now: datetime) -> timedelta:
+    """For how long its archive must still be silent, to show that it has ended.
+
+    A recent segment proves nothing: the hosts may have been lost right after it.
+    """
+    times = [file.end.time for file in timeline.archive[-2:]]
+    if not times:
+        return timedelta()
+    silence = 2 * _interval(times) + MARGIN
+    return min(max(times[-1] + silence - now, timedelta()), silence)
+
+
+def _interval(times: Sequence[datetime]) -> timedelta:
+    interval = times[-1] - times[0]
+    is_known = timedelta() < interval <= LONGEST_INTERVAL
+    return interval if is_known else USUAL_INTERVAL
+
+
+def _stores_more(repository: Repository, timeline: Timeline) -> bool:
+    """Whether its archive has grown since it was listed, or does so soon."""
+    run = repository.run
+    wait = time_to_watch(timeline, run.now())
+    if wait:
+        run.ui.step(
+            f"See whether the stored cluster still writes: {format_duration(wait)} at"
+            " most, or add --take-over"
+        )
+    until = time.monotonic() + wait.total_seconds()
+    while not _has_grown(repository, timeline):
+        if time.monotonic() >= until:
+            return False
+        time.sleep(LOOK_EVERY)
+    return True
+
+
+def _has_grown(repository: Repository, timeline: Timeline) -> bool:
+    known = timeline.archive_end
+    with suppress(OpsError):  # the store is a side matter by now
+        files = archive_files(repository.store)
+        ends = [file.end for file in files if file.cluster_id == timeline.id]
+        return bool(ends) and (known is None or max(ends) > known)
+    return False

@@ -1,0 +1,170 @@
+"""A rehearsal, a wrong clock or a killed run does not change what comes back."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import signal
+from pathlib import Path
+
+import pytest
+
+from tests.hosts import BARE, Hosts, Project, members
+from tests.lab import kept
+from tests.lab.archiver import (
+    CONTINUOUS,
+    ArchiverProcess,
+    everything,
+    hinted,
+    stored_files,
+)
+from tests.lab.conftest import NewProject
+from tests.lab.held_commands import let_go
+from tests.lab.restores import KILL_SCRIPTS
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+
+HOST, SPARE = "etcd01", "etcd02"
+BY_UPKEEP = {"keep": "7d", "every": "6h"}
+AHEAD = """#!/bin/sh
+if [ "$*" = +%s ]; then echo $(($(/usr/bin/date +%s) + 1200)); else exec /usr/bin/date "$@"; fi"""
+
+
+def deployed(project: NewProject, **backup: object) -> Project:
+    cluster = project(members=members(HOST), backup=backup)
+    cluster.inv("deploy").ok()
+    kept.fill(cluster, "first")
+    return cluster
+
+
+def new_folder(hosts: Hosts, folder: Path, store: Path, host: str) -> Project:
+    folder.mkdir()
+    return Project(hosts, folder, members=members(host), backup={"dir": str(store)})
+
+
+def test_a_rehearsal_in_a_copy_of_the_store_does_not_become_latest(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    store, copy = tmp_path / "backups", tmp_path / "off-site"
+    production = deployed(project, continuous=CONTINUOUS)
+    rehearsal = new_folder(hosts, tmp_path / "rehearsal", copy, SPARE)
+    with ArchiverProcess(production) as archiver:
+        archiver.catches_up()
+        shutil.copytree(store, copy, ignore=shutil.ignore_patterns("*.part", ".*"))
+        said = rehearsal.inv("restore", "latest", "--yes").ok().stderr
+        assert "this is no rehearsal" in said
+        kept.fill(production, "later")
+        later = f"--at={archiver.catches_up():%FT%TZ}"
+        archiver.catches_up()
+    kept.fill(rehearsal, "rehearsed", name=SPARE)
+    rehearsal.inv("backup").ok()
+    shutil.copytree(store, copy, dirs_exist_ok=True)
+    last = everything(production)
+    ids = f"{kept.cluster_id(production):x}", f"{kept.cluster_id(rehearsal, SPARE):x}"
+    hosts.bare()
+
+    new = new_folder(hosts, tmp_path / "new", copy, HOST)
+    task = ("restore", "latest", "--yes")
+    said = new.refuses(3, *ids, task=task, kind="timeline-unknown").stderr
+    new.inv(*hinted(said, f"restore latest --timeline={ids[0]}"), "--yes").ok()
+    assert everything(new) == last
+    assert "later0" in new.inv("get", "/", "--prefix", later).ok().stdout
+    new.inv("status").ok()
+
+
+def test_other_hosts_take_over_only_with_the_flag_and_production_gets_its_time_back(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    production = deployed(project, continuous=CONTINUOUS)
+    other = new_folder(hosts, tmp_path / "other", tmp_path / "backups", SPARE)
+    task = ("restore", "latest", "--yes")
+    with ArchiverProcess(production) as archiver:
+        archiver.catches_up()
+        ways = "--of-cluster=test", "--take-over"
+        other.refuses(3, *ways, task=task, kind="cluster-still-writes")
+        other.inv(*task, "--take-over").ok()
+        kept.fill(production, "between")
+        between = f"--at={archiver.catches_up():%FT%TZ}"
+    other.inv("restore", "latest", "--dry-run").ok()
+    said = production.inv("status").failed(5, "if that was a rehearsal").stderr
+    assert "inv restore" not in said
+
+    production.inv(*hinted(said, "backup")).ok()
+    with ArchiverProcess(production) as archiver:
+        archiver.catches_up()
+        assert len(production.inv("status", "--json").ok().json()["stored_log"]) == 1
+    hosts.bare()
+    assert "between0" in production.inv("get", "/", "--prefix", between).ok().stdout
+
+
+def test_a_wrong_clock_loses_nothing_and_printed_commands_work_afterwards(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    cluster = deployed(project, continuous=BY_UPKEEP)
+    cluster.inv("upkeep").ok()
+    early = kept.revision(cluster)
+    kept.fill(cluster, "ahead")
+    hosts.put(HOST, "/usr/local/sbin/date", AHEAD)
+    ahead = cluster.inv("backup", "--json").ok().json()
+    hosts.sh(HOST, "rm /usr/local/sbin/date")
+    kept.fill(cluster, "right")
+    assert cluster.inv("backup", "--json").ok().json()["taken"] < ahead["taken"]
+    kept.fill(cluster, "archived")
+    cluster.inv("upkeep").ok()
+    cluster.inv("status").ok()
+    last = everything(cluster)
+    old = f"{kept.cluster_id(cluster):x}"
+    hosts.bare()
+
+    said = cluster.inv("restore", f"--revision={early}", "--yes").ok().stderr
+    too_early = everything(cluster)
+    assert f"timeline {old} (stored up to" in cluster.inv("snapshot.list").ok().stdout
+    cluster.inv(*hinted(said, "restore"), "--yes").ok()
+    assert everything(cluster) == last
+
+    said = cluster.inv("restore-undo", "--yes").failed(3, "-rescue").stderr
+    cluster.inv(*hinted(said, "restore"), "--yes").ok()
+    assert everything(cluster) == too_early
+
+
+def test_a_gap_is_filled_a_missing_folder_is_named_and_a_killed_restore_is_completed(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    store = tmp_path / "share"
+    cluster = deployed(project, dir=str(store), continuous=CONTINUOUS)
+    with ArchiverProcess(cluster, store) as archiver:
+        archiver.catches_up()
+        kept.fill(cluster, "lost")
+        archiver.catches_up()
+        lost = [file for file in stored_files(store) if file.first <= file.end.entry]
+        (store / lost[-1].path).unlink()
+        kept.fill(cluster, "after")
+        archiver.says("the store lacked the WAL")
+        archiver.catches_up()
+    last = everything(cluster)
+    hosts.sh(HOST, BARE)
+
+    new = new_folder(hosts, tmp_path / "new", store, HOST)
+    away = store.rename(tmp_path / "away")
+    new.inv("status").failed(5, "does not exist", "mount its disk")
+    new.inv("restore", "latest", "--yes").failed(1, "does not exist", "mount its disk")
+    assert not store.exists()
+    away.rename(store)
+
+    held = hosts.hold(
+        HOST, "sync", when="ls /var/lib/etcd/restore-*/sealed* >/dev/null 2>&1"
+    )
+    run = new.start("restore", "latest", "--yes")
+    held.reached()
+    run.signal(signal.SIGKILL)
+    run.end()
+    hosts.sh(HOST, KILL_SCRIPTS)
+    let_go(hosts, "sync")
+    assert "is complete now" in new.inv("restore", "latest", "--yes").ok().stdout
+    assert everything(new) == last
+    first, second = (
+        json.loads(one.read_text()) for one in sorted(store.glob("timelines/*"))
+    )
+    assert second["parent"] == first["cluster_id"]
+    promised = new.inv("status", "--json").ok().json()["recovery_point"]
+    assert promised["timeline"] == second["cluster_id"]

@@ -1,0 +1,80 @@
+"""A restore on other hosts, while the stored cluster may still write."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from etcdops.errors import HostError, Refused
+from etcdops.recovery.plan.timeline import Timeline
+from etcdops.recovery.repository import take_over
+from tests.unit.snapshots import NOW
+from tests.unit.stored_log import HERE, ID, THERE, base, catalog, file
+
+
+def segments(*seconds_ago: int):
+    return [file(n + 6, n + 6, ago / 3600) for n, ago in enumerate(seconds_ago)]
+
+
+@pytest.mark.parametrize(
+    ("seconds_ago", "wait"),
+    [
+        ((), 0),
+        ((13, 3), 27),
+        ((40, 30), 0),
+        ((3, 2), 10),
+        ((80, 20), 110),
+        ((3600, 5), 25),
+        ((5,), 25),
+        ((-990, -1000), 30),
+    ],
+)
+def test_how_long_the_archive_is_watched(seconds_ago, wait):
+    timeline = Timeline(ID, archive=segments(*seconds_ago))
+    assert take_over.time_to_watch(timeline, NOW).total_seconds() == wait
+
+
+def check(later, address=THERE, id_="", takes_over=False) -> list[str]:
+    """The archive had ended a minute ago. ``later`` returns what the store has now."""
+    said: list[str] = []
+    run = SimpleNamespace(
+        config=SimpleNamespace(peer_hosts={address}),
+        ui=SimpleNamespace(warn=said.append),
+        now=lambda: NOW,
+        takes_over=takes_over,
+    )
+    store = SimpleNamespace(files=lambda _: {one.name: 1 for one in later()})
+    stored = catalog(segments(70, 60), [base(5, 1)], address=address)
+    take_over.check_take_over(
+        SimpleNamespace(run=run, id_=id_, store=store, catalog=lambda: stored)
+    )
+    return said
+
+
+def grown():
+    return segments(70, 60, 50)
+
+
+def away():
+    raise HostError("away")
+
+
+def test_a_new_segment_refuses_it_whatever_its_date():
+    with pytest.raises(Refused, match=f"prod still runs at {HERE}") as why:
+        check(grown)
+    assert "--of-cluster=prod --name=staging" in why.value.hint
+    assert "--take-over" in why.value.hint
+
+
+@pytest.mark.parametrize(
+    ("later", "takes_over"),
+    [(lambda: segments(70, 60), False), (away, False), (grown, True)],
+)
+def test_otherwise_it_says_that_it_is_the_real_thing(later, takes_over):
+    (warning,) = check(later, takes_over=takes_over)
+    assert warning.startswith("this is no rehearsal")
+
+
+def test_the_own_hosts_take_nothing_over():
+    assert check(grown, address=HERE) == check(grown, id_=ID) == []
