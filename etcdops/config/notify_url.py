@@ -17,6 +17,15 @@ from etcdops.errors import UsageError
 HINT = "docs/upkeep.md#notifications"
 
 
+def why_unreadable(config: Config) -> str:
+    """Why this machine does not have the URL, or ''."""
+    try:
+        with_real_url(config)
+    except UsageError as error:
+        return error.message
+    return ""
+
+
 def with_real_url(config: Config) -> NotifySection:
     """The section ``notify``, with the URL itself for env:NAME and file:PATH."""
     scheme, _, name = config.notify.url.partition(":")

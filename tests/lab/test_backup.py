@@ -43,11 +43,13 @@ def store(cluster: Project, tmp_path: Path) -> Iterator[Path]:
 
 def backups(store: Path) -> list[Manifest]:
     """Every backup there, whole and private; and nothing else is there, but the records
-    of timelines and the file that keeps them out of git."""
+    of timelines and of the folder, and the file that keeps them out of git."""
     if not store.exists():
         return []
     files = [
-        path for path in store.iterdir() if path.name not in (".gitignore", "timelines")
+        path
+        for path in store.iterdir()
+        if path.name not in (".gitignore", "timelines", "folder")
     ]
     names = sorted(path.name for path in files)
     manifests = [

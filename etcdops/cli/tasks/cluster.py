@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from etcdops import program_name
+from etcdops import paths, program_name
 from etcdops.cli.task import FLAGS, Run, end, task
 from etcdops.errors import UsageError
+
+if TYPE_CHECKING:
+    from etcdops.remote.runs.steps import Step
 
 
 @task(
@@ -264,16 +269,32 @@ def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
     """
     from etcdops.tasks.deploy.deploy import deploy
 
+    timers = {
+        paths.BACKUP_TIMER: _update_schedule,
+        paths.METRICS_TIMER: _update_metrics,
+    }
     run.ui.details = details
     if from_kubeadm:
         from etcdops.tasks.adopt.leave_kubeadm import leave_kubeadm
 
         run.task = "deploy --from-kubeadm"
         leave_kubeadm(run)
-    elif deploy(run, before_first=_warn_of_lost_cluster):
+    elif deploy(run, before_first=_warn_of_lost_cluster, timers=timers):
         from etcdops.tasks.deploy.new_cluster import record_timeline
 
         record_timeline(run)
+
+
+def _update_schedule(run: Run, hosts: Sequence[str]) -> Step:
+    from etcdops.tasks.backup import schedule
+
+    return schedule.update(run, hosts)
+
+
+def _update_metrics(run: Run, hosts: Sequence[str]) -> Step:
+    from etcdops.tasks.monitoring import export_metrics
+
+    return export_metrics.update(run, hosts)
 
 
 def _warn_of_lost_cluster(run: Run) -> None:

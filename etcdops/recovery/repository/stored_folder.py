@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Self
 
 from etcdops.config.settings import Config
-from etcdops.errors import Reason
+from etcdops.errors import OpsError, Reason
 from etcdops.pki.folder import PkiFolder
 from etcdops.pki.public_facts import PublicFacts
 from etcdops.recovery.repository.folder_files import Origin, read_files
@@ -96,6 +96,15 @@ class StoredFolder:
         if self.copy:
             message = f"the store's copy of {what} is older than this folder"
         return Reason(message, "inv backup stores them")
+
+    @property
+    def warning(self) -> Reason | None:
+        return self.why_outdated or self.why_unstored
+
+    @property
+    def way_back(self) -> str:
+        """The command that writes the folder again; '' if the store has no copy."""
+        return f"etcdops {init_command(self.config)}" if self.copy else ""
 
     def save(
         self,
@@ -192,6 +201,16 @@ class StoredFolder:
     @property
     def _pki(self) -> Path:
         return self.config.resolve(self.config.pki.dir)
+
+
+def look_at_folder(config: Config, store: Store) -> tuple[str, Reason | None]:
+    """``way_back`` and ``warning``, for a task that only looks."""
+    try:
+        stored = StoredFolder.read(config, store)
+        return stored.way_back, stored.warning
+    except (OpsError, OSError) as error:
+        unknown = Reason(f"it is not known whether the store has this folder: {error}")
+        return "", unknown if config.backup.include_folder else None
 
 
 def init_command(config: Config) -> str:

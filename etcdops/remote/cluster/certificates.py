@@ -53,7 +53,8 @@ def step(
 
 
 def plan(run: Run, *, is_new: bool = False, without: Sequence[str] = ()) -> list[str]:
-    """What ``issue`` would do to the files in pki.dir, one line each.
+    """What ``issue`` would do to the files in pki.dir, one line each. That a key
+    becomes private is none: every checkout of git would have a plan.
 
     ``without``: members whose present certificates are moved away before.
     """
@@ -61,9 +62,10 @@ def plan(run: Run, *, is_new: bool = False, without: Sequence[str] = ()) -> list
     moved = tuple(f"{MEMBERS}/{name}/" for name in without)
     items = [
         replace(item, action="make", why=MISSING)
-        if item.path.startswith(moved) and item.action != "tighten"
+        if item.path.startswith(moved)
         else item
         for item in items
+        if item.action != "tighten"
     ]
     return [
         f"{item.action} {run.config.pki.dir}/{item.path}  ({item.why})"

@@ -7,13 +7,14 @@ import os
 import shlex
 import subprocess
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from etcdops import atomic_file, paths
 from etcdops.atomic_file import NewFile
 from etcdops.config.settings import Config
-from etcdops.errors import OpsError
+from etcdops.errors import OpsError, Reason
 from etcdops.remote.runs.steps import Step
 
 
@@ -58,6 +59,23 @@ class Units:
             )
             raise OpsError(f"{shlex.join(argv)}: {done.stderr.strip()}", hint=hint)
         return done.stdout.strip()
+
+    def lingering_is_off(self) -> Reason | None:
+        """Without lingering, systemd ends the units of a user who has logged out."""
+        if not self.options or not self.timer.exists():
+            return None
+        user = str(os.getuid())
+        argv = ["loginctl", "show-user", user, "--property=Linger"]
+        with suppress(OSError, subprocess.SubprocessError):
+            if b"yes" in subprocess.check_output(
+                argv, stderr=subprocess.PIPE, timeout=10
+            ):
+                return None
+        return Reason(
+            "lingering is off, so upkeep and the WAL archiver run only while you are"
+            " logged in",
+            f"to turn it on: sudo loginctl enable-linger {user}",
+        )
 
     def starting(
         self, unit: Path, wanted: Sequence[NewFile], *, works: bool = True

@@ -8,11 +8,12 @@ makes the backup.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from etcdops import paths, programs
 from etcdops.config import edit_config
-from etcdops.config.settings import Config
+from etcdops.config.notify_url import why_unreadable
+from etcdops.config.settings import Config, NotifySection
 from etcdops.errors import Refused
 from etcdops.formats.etcd.credentials import PASSWORD
 from etcdops.output import format_duration
@@ -53,21 +54,7 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
     refusals.refuse_hosts(facts, lambda fact: _not_ready(run.config, fact))
     refusals.refuse(_folders_of_others(run, facts))
     warn_of_v2_keys(run)
-    unwanted = [] if run.config.notify else backup_units.NOTIFICATIONS
-    timers = {}
-    for name, fact in facts.items():
-        installed = SCHEDULE.of(fact.view)
-        timers[name] = HostTimer(
-            fact,
-            backup_units.resources(run.config, fact),
-            runs=installed is not None and installed.timer_runs,
-            unwanted=[path for path in unwanted if path in fact.paths],
-            writes_to=[run.config.backup.schedule.dir],
-        )
-    steps = [
-        host_timers.install(run, "Schedule backups on", "etcdops-backup", timers),
-        first_backup(run, facts),
-    ]
+    steps = [_install(run, facts), first_backup(run, facts)]
     if edit and edit.new != edit.old:
         line = f"here  {edit.path.name}: {', '.join(changes)}"
         steps.insert(0, Step([line], edit.write))
@@ -89,6 +76,38 @@ def schedule(run: Run, given: Mapping[str, object]) -> None:
         f" {format_duration(settings.every)}, the next at {due:%Y-%m-%d %H:%M} UTC;"
         f" each host keeps its newest {settings.keep} in {settings.dir}"
     )
+
+
+def update(run: Run, hosts: Sequence[str]) -> Step:
+    """For deploy: the step that applies config.yaml to the timers on these hosts.
+
+    A machine that cannot read notify.url leaves the script with the URL as it is.
+    """
+    facts = _read_hosts(run, hosts)
+    refusals.refuse(_folders_of_others(run, facts))
+    if why_unreadable(run.config):
+        some = {"notify": NotifySection(command=":")}
+        other = run.with_config(run.config.model_copy(update=some))
+        return _install(other, facts, staying=backup_units.NOTIFICATIONS)
+    return _install(run, facts)
+
+
+def _install(
+    run: Run, facts: Mapping[str, HostFacts], staying: Sequence[str] = ()
+) -> Step:
+    unwanted = [] if run.config.notify else backup_units.NOTIFICATIONS
+    timers = {}
+    for name, fact in facts.items():
+        installed = SCHEDULE.of(fact.view)
+        files = backup_units.resources(run.config, fact)
+        timers[name] = HostTimer(
+            fact,
+            [file for file in files if file.path not in staying],
+            runs=installed is not None and installed.timer_runs,
+            unwanted=[path for path in unwanted if path in fact.paths],
+            writes_to=[run.config.backup.schedule.dir],
+        )
+    return host_timers.install(run, "Schedule backups on", "etcdops-backup", timers)
 
 
 def unschedule(run: Run) -> None:
@@ -118,13 +137,15 @@ def unschedule(run: Run) -> None:
         )
 
 
-def _read_hosts(run: Run) -> dict[str, HostFacts]:
+def _read_hosts(run: Run, names: Sequence[str] | None = None) -> dict[str, HostFacts]:
     """Read every host before the first is changed.
 
     ``Refused`` if one belongs to another cluster.
     """
     folder = run.config.backup.schedule.dir
-    facts = run.fleet.all(lambda host: read_facts(host, folder, also=(SCHEDULE,)))
+    facts = run.fleet.all(
+        lambda host: read_facts(host, folder, also=(SCHEDULE,)), names
+    )
     refusals.refuse_other_members(run.config, facts)
     return facts
 

@@ -19,14 +19,13 @@ def list_(run: Run) -> None:
     If the cluster does not answer, show what is known here, then raise its error.
     """
     clients = application.read_all(run.keystore)
-    known: Access | None = Access()
+    known: Access | None = None
     failed: OpsError | None = None
-    if clients:
-        try:
-            _, known = users_and_roles.read(run, [client.name for client in clients])
-        except OpsError as error:
-            known = None
-            failed = error
+    try:
+        _, known = users_and_roles.read(run, ())
+    except OpsError as error:
+        failed = error
+    others = users_and_roles.unknown_here(run, known) if known else []
     rows = [_row(run.keystore, client, known, run.now()) for client in clients]
 
     def show() -> None:
@@ -54,9 +53,16 @@ def list_(run: Run) -> None:
             )
 
     document = {"authentication": known.on if known else None, "clients": rows}
-    run.emit(document, show)
-    if failed:
+    run.emit(document | {"other_users": others}, show)
+    if others:
+        run.ui.warn(
+            f"etcd has users that {run.config.pki.dir} does not know:"
+            f" {', '.join(others)}; {users_and_roles.IF_ADDED_ELSEWHERE}"
+        )
+    if failed and clients:
         raise failed
+    if failed:
+        run.ui.warn(f"it is not known which users etcd has: {failed}")
 
 
 def _row(

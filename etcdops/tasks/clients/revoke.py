@@ -3,11 +3,13 @@ on every member."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 
 from etcdops import paths
-from etcdops.errors import Refused
+from etcdops.errors import HostError, HostsFailed, Refused, UsageError
 from etcdops.formats.etcd.credentials import PROMETHEUS
 from etcdops.pki import revocation
 from etcdops.pki.folder import REVOKED
@@ -30,6 +32,7 @@ def revoke(run: Run, name: str) -> None:
     """Each step can be repeated; the application's folder is moved away at the end."""
     certificates.require_tls(run)
     keystore = run.keystore
+    _refuse_user_of_other_copy(run, name)
     own = _serials(keystore, name) - revocation.in_use(keystore.folder)
     for_members = keystore.members_let_clients_in
     plan = deploy.decide(run, deploy.look_and_check(run))
@@ -88,6 +91,21 @@ def revoke(run: Run, name: str) -> None:
             f"connections that {name} has open now stay open until the members restart:"
             " inv restart"
         )
+
+
+def _refuse_user_of_other_copy(run: Run, name: str) -> None:
+    """Only the copy of pki.dir that has issued a certificate can revoke it."""
+    if application.folder_of(run.keystore, name).exists():
+        return
+    with suppress(HostError, HostsFailed):  # then the name is reported as unknown
+        _, access = users_and_roles.read(run, [name])
+        if name in users_and_roles.unknown_here(run, access):
+            raise UsageError(
+                f"etcd has a user {name}, but {run.config.pki.dir} does not have its"
+                " certificate",
+                hint=f"{users_and_roles.IF_ADDED_ELSEWHERE}; to delete only the user:"
+                f" inv etcdctl user delete {shlex.quote(name)}",
+            )
 
 
 def _serials(keystore: Keystore, name: str) -> frozenset[int]:

@@ -10,13 +10,14 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from etcdops.errors import HostError, Refused
+from etcdops.formats.etcd.credentials import PROMETHEUS, ROOT
 from etcdops.formats.etcd.key_format import range_end
 from etcdops.remote.cluster import auth_state, health_gate
 from etcdops.remote.hosts.run_etcdctl import etcdctl, run_client
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
-from etcdops.tasks.clients.application import Application
+from etcdops.tasks.clients.application import Application, read_all
 
 SCRIPT = r"""
 ask() { client --command-timeout=10s "$@"; }
@@ -27,6 +28,9 @@ for name; do
     report "role $name" "$(ask --write-out=json role get "$name" 2>/dev/null)"
 done
 """
+IF_ADDED_ELSEWHERE = (
+    "if client.add has run with another copy of it, get that: docs/install.md#a-team"
+)
 # as etcd numbers them
 READ = 0
 READWRITE = 2
@@ -84,6 +88,12 @@ def read(run: Run, names: Sequence[str] = ()) -> tuple[str, Access]:
         health_gate.require_quorum(run, HostError)
         answers.raise_errors()
     return next(iter(answers.items()))
+
+
+def unknown_here(run: Run, access: Access) -> list[str]:
+    """The users that neither etcdops needs itself, nor has added from this pki.dir."""
+    own = {client.name for client in read_all(run.keystore)}
+    return sorted(access.users.keys() - own - {ROOT, PROMETHEUS, run.config.auth.user})
 
 
 def parse(report: str) -> Access:

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from etcdops import paths
+from etcdops.config.notify_url import why_unreadable
 from etcdops.config.settings import Config
 from etcdops.errors import Unhealthy, reason_lines
 from etcdops.formats.etcd.cluster_health import check_health
@@ -21,6 +22,7 @@ from etcdops.formats.etcd.quorum_and_leader import even_number, leader_last
 from etcdops.formats.etcd.why_down import changed_unit
 from etcdops.formats.etcd.why_unhealthy import hanging_members
 from etcdops.output import count
+from etcdops.pki.keystore import MemberPki
 from etcdops.remote.cluster import (
     certificates,
     compare_data,
@@ -46,19 +48,24 @@ from etcdops.remote.hosts.resources import (
 )
 from etcdops.remote.runs.effects import OnClients
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import host_lines
+from etcdops.remote.runs.steps import Step, do_all, host_lines, lines_of
 from etcdops.tasks.deploy import unused_settings
+
+# applies config.yaml to a timer on these hosts
+TimerUpdate = Callable[[Run, Sequence[str]], Step]
 
 
 def deploy(
     run: Run,
     rollbacks: Mapping[str, Rollback] = {},
     before_first: Callable[[Run], None] = lambda run: None,
+    timers: Mapping[str, TimerUpdate] = {},
 ) -> bool:
     """Bring every host to what config.yaml says. True: a new, empty cluster runs.
 
     ``rollbacks``: what to do with these members if they do not come back from their
     restart. ``before_first`` is called before any change if no host has data.
+    ``timers``: by the path of each timer's unit.
     """
     began = time.monotonic()
     facts = look_and_check(run, skip_empty=True)
@@ -68,7 +75,11 @@ def deploy(
     plan = decide(run, facts)
     without_hosts.refuse_if_unsafe(run, facts, plan.restart)
     plan = check_ports(run, plan)
+    of_timers = update_timers(run, facts, timers)
     plan = issue_certificates(run, plan)
+    plan = replace(
+        plan, timers=of_timers, not_compared=[*what_is_not_compared(run, facts)]
+    )
     record_plan(run, plan)
     if run.dry_run:
         warn_of_config(run, facts)
@@ -82,10 +93,31 @@ def deploy(
     restart_members(run, plan, rollbacks)
     plan.firewall.remove.do()
     check_cluster(run, plan)
+    do_all(plan.timers)
     report(run, plan, began, is_checked=True)
     warn_of_config(run, facts)
     without_hosts.remind(run)
     return is_new
+
+
+def update_timers(
+    run: Run, facts: Facts, updates: Mapping[str, TimerUpdate]
+) -> list[Step]:
+    """The timers of an adopted member wait until deploy has taken it over."""
+    own = [fact for fact in facts.values() if not fact.runtime.is_adopted]
+    steps = []
+    for path, update in updates.items():
+        if hosts := [fact.name for fact in own if path in fact.paths]:
+            steps.append(update(run, hosts))
+    return steps
+
+
+def what_is_not_compared(run: Run, facts: Facts) -> Iterator[str]:
+    """What this machine lacks the secrets for."""
+    if _looks_without_pki(run, facts):
+        yield f"CAs, certificates and revocations: {run.config.pki.dir} is not here"
+    if any(paths.BACKUP_TIMER in fact.paths for fact in facts.values()):
+        yield from filter(None, [why_unreadable(run.config)])
 
 
 @dataclass(frozen=True)
@@ -104,6 +136,8 @@ class DeployPlan:
     restart: Mapping[str, str]  # as members_to_restart
     by_hand: Sequence[HandMade] = ()  # what the changes replace
     firewall: ports.RuleChanges = ports.NO_CHANGES
+    timers: Sequence[Step] = ()
+    not_compared: Sequence[str] = ()
 
     @property
     def joining(self) -> list[str]:
@@ -158,12 +192,14 @@ class DeployPlan:
     def lines(self) -> list[str]:
         """Everything that happens, each line with its place: 'here', or the name of a
         host."""
-        return [
+        lines = [
             *host_lines({"here": self.certificates}),
             *self.firewall.add.lines,
             *host_lines(self.host_lines()),
             *self.firewall.remove.lines,
         ]
+        # the program of the backups is among the changes of both
+        return lines + [line for line in lines_of(self.timers) if line not in lines]
 
 
 def look_and_check(
@@ -204,12 +240,17 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan
     restarts = groups == desired.GROUPS
     if desired.configure in groups:
         refusals.refuse(refusals.settings.would_not_work(run.config, facts))
+    token = host_changes.find_token(run.config, facts)
+    wanted = host_changes.desired_states(run, facts, token)
+    lacks_pki = restarts and _looks_without_pki(run, facts)
+    if lacks_pki:
+        wanted = {name: _with_own_cas(want) for name, want in wanted.items()}
+        groups = tuple(group for group in groups if group is not desired.distribute)
+        is_sent = False
     missing = []
     if is_sent and _has_certificates(run, facts):
         missing = certificates.plan(run, is_new=_is_new(facts))
-    token = host_changes.find_token(run.config, facts)
-    wanted = host_changes.desired_states(run, facts, token)
-    if is_sent or starts:
+    if (is_sent or starts) and not lacks_pki:
         refuse_unfit_pki_folder(wanted, restarts=restarts, is_sent=is_sent)
     changes = host_changes.changes_for(wanted, *groups)
     refusals.refuse(
@@ -236,6 +277,27 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan
     return DeployPlan(
         facts, token, missing, changes, reasons, start, restart, by_hand=by_hand
     )
+
+
+def _looks_without_pki(run: Run, facts: Facts) -> bool:
+    """Whether this is a dry run of deploy in a clone that has only config.yaml."""
+    has_cas = any(fact.has_data and fact.ca_files for fact in facts.values())
+    is_look = run.dry_run and run.task == "deploy" and run.config.cluster.tls
+    return is_look and has_cas and not any(run.keystore.folder.glob("*.pem"))
+
+
+def _with_own_cas(want: desired.DesiredHost) -> desired.DesiredHost:
+    """As if pki.dir had the CAs and the revocation list that the host has."""
+    facts = want.facts
+    cas = {path: pem.encode() for path, pem in facts.ca_files.items()}
+    pki = MemberPki(
+        client_ca=cas.get(paths.CLIENT_CA),
+        peer_ca=cas.get(paths.PEER_CA),
+        server=None,
+        peer=None,
+        revoked=facts.revocation_list or None,
+    )
+    return replace(want, pki=pki)
 
 
 def members_to_start(
@@ -345,7 +407,10 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
     if plan.restart:
         closes = closed_client_ports(run.config, plan.facts)
         run.announce(OnClients.RESTARTS, *([OnClients.CLOSED_PORT] if closes else []))
-    run.record_plan(plan.lines())
+    for what in plan.not_compared:
+        run.ui.warn(f"not compared with the hosts: {what}")
+    document = {"not_compared": plan.not_compared} if plan.not_compared else {}
+    run.record_plan(plan.lines(), document)
     if run.dry_run:
         _test_config(run, plan)
         host_changes.fetch_archives(run, plan.facts, plan.changes)

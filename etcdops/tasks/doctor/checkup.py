@@ -33,6 +33,7 @@ from etcdops.recovery.lost_writes import diverged_member, rollback
 from etcdops.recovery.lost_writes.rollback import Rollback
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import StoreHealth
+from etcdops.recovery.repository.stored_folder import look_at_folder
 from etcdops.recovery.store.manifest import Manifest, is_ahead
 from etcdops.remote.cluster import certificates, host_changes
 from etcdops.remote.cluster.handshake import (
@@ -52,6 +53,7 @@ from etcdops.remote.hosts.probe import Probe, Probes
 from etcdops.remote.hosts.release_archives import ReleaseArchives
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.hosts.tls_stage import HTTPS
+from etcdops.remote.runs.local_units import Units
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.remote.ssh import Host
@@ -217,6 +219,8 @@ class Checkup:
     stored: Mapping[str, Manifest] = field(default_factory=dict)  # by name
     store_health: StoreHealth | None = None  # None: the store was not read
     store_error: OpsError | None = None
+    folder_warning: Reason | None = None  # this folder or its stored copy is old
+    lingering: Reason | None = None
     rollback: Rollback | None = None
     diverged_members: Sequence[Reason] = ()  # those that were thrown out
     unused_settings: Sequence[Unused] = ()
@@ -368,6 +372,9 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
     with open_repository(run) as repository:
         state = with_store(repository, state)
         missing = rollback.find(repository, state.answers, [*state.stored.values()])
+        if state.stored:
+            _, warning = look_at_folder(run.config, repository.store)
+            state = replace(state, folder_warning=warning)
     timelines = state.store_health.catalog.followed if state.store_health else []
     backups = [
         backup
@@ -379,6 +386,7 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
         state,
         newest_backup=max(backups, key=attrgetter("taken"), default=None),
         rollback=missing,
+        lingering=Units.of(run.config).lingering_is_off(),
         diverged_members=[*diverged_member.of_former_members(run, state.answers)],
     )
 

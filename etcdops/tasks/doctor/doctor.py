@@ -63,6 +63,7 @@ DOCTOR = HOSTS | named(
     applications.applications,
     applications.watchers,
     backups.backup,
+    backups.folder,
     backups.upkeep,
 )
 # They compare a host with what deploy would make of it.

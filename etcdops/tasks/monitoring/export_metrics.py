@@ -7,7 +7,7 @@ need not follow later changes.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from etcdops import paths, programs
@@ -28,7 +28,7 @@ from etcdops.remote.hosts.resources import (
 )
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
-from etcdops.remote.runs.steps import carry_out
+from etcdops.remote.runs.steps import Step, carry_out
 
 ENABLED = f"{paths.ENABLED_TIMERS}/etcdops-metrics.timer"
 INSTALLED = (paths.METRICS_TIMER, ENABLED, paths.METRICS_SERVICE, paths.METRICS)
@@ -54,6 +54,26 @@ def install(run: Run) -> None:
     A host where it runs as configured is left alone.
     """
     hosts = _read_hosts(run)
+    step = _install(run, hosts)
+    carry_out(run, [step], effects=())
+    if not run.dry_run:
+        folders = ", ".join(sorted({host.textfiles for host in hosts.values()}))
+        run.ui.result(
+            f"{'done' if step.lines else 'nothing to do'}: each host writes"
+            f" {folders}/etcdops.prom every minute"
+        )
+
+
+def update(run: Run, names: Sequence[str]) -> Step:
+    """For deploy: the step that applies config.yaml to the timers on these hosts.
+
+    Where neither that nor a running node-exporter names a folder, nothing changes.
+    """
+    hosts = _read_hosts(run, names)
+    return _install(run, {name: one for name, one in hosts.items() if one.textfiles})
+
+
+def _install(run: Run, hosts: Mapping[str, HostMetrics]) -> Step:
     refusals.refuse(
         reason for host in hosts.values() for reason in not_ready(run.config, host)
     )
@@ -63,7 +83,7 @@ def install(run: Run) -> None:
         )
         for name, host in hosts.items()
     }
-    step = host_timers.install(
+    return host_timers.install(
         run,
         "Export metrics on",
         "etcdops-metrics",
@@ -71,13 +91,6 @@ def install(run: Run) -> None:
         # once now, so that a mistake shows here and not in a journal
         "systemctl start etcdops-metrics.service",
     )
-    carry_out(run, [step], effects=())
-    if not run.dry_run:
-        folders = ", ".join(sorted({host.textfiles for host in hosts.values()}))
-        run.ui.result(
-            f"{'done' if step.lines else 'nothing to do'}: each host writes"
-            f" {folders}/etcdops.prom every minute"
-        )
 
 
 def remove(run: Run) -> None:
@@ -100,11 +113,11 @@ def remove(run: Run) -> None:
         )
 
 
-def _read_hosts(run: Run) -> dict[str, HostMetrics]:
+def _read_hosts(run: Run, names: Sequence[str] | None = None) -> dict[str, HostMetrics]:
     """Look at every host. ``Refused`` if one belongs to another cluster."""
     state = programs.METRICS_STATE.given(TEXTFILES=run.config.monitoring.textfiles)
     hosts = run.fleet.all(
-        lambda host: parse(*read_output_and_facts(host, *MANAGED, program=state))
+        lambda host: parse(*read_output_and_facts(host, *MANAGED, program=state)), names
     )
     refusals.refuse_other_members(run.config, hosts)
     return hosts

@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from etcdops.answers import Answers
 from etcdops.config.settings import Config
@@ -35,6 +35,7 @@ from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.seen_here import known_loss
 from etcdops.recovery.repository.store_health import StoreHealth
+from etcdops.recovery.repository.stored_folder import look_at_folder
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.firewall import ports
 from etcdops.remote.firewall.closed_ports import ClosedPort
@@ -44,6 +45,7 @@ from etcdops.remote.hosts.next_start import NEXT_START
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.hosts.tls_stage import STAGE
+from etcdops.remote.runs.local_units import Units
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.remote.ssh.background import in_background
@@ -80,12 +82,15 @@ class Situation:
     expired_ca: str  # the name of its file
     ca_rotation: CaRotation | None
     upkeep: LastRun | None
+    way_back: str = ""  # the command that writes the folder again
+    # about this machine: its copy of the folder, and its timer
+    warnings: Sequence[Reason] = ()
 
 
 def look(run: Run) -> Situation:
     config = run.config
     with open_repository(run) as repository:
-        listing = in_background(repository.listing)
+        listing = in_background(lambda: _read_store(repository))
         views = ask_members(run, also=PROBES)
         facts = run.fleet.try_all(read_facts) if find_split(views) else {}
         views = _with_moved_hosts(run, _with_older_clusters(views, facts))
@@ -95,6 +100,7 @@ def look(run: Run) -> Situation:
         deployed = [name for name, view in views.items() if not view.is_new]
         closed_ports = ports.find_closed(run, deployed)
         error = _wait_for(listing)
+        way_back, of_folder = ("", None) if error else listing.result()
         return Situation(
             config=config,
             now=run.now(),
@@ -108,10 +114,17 @@ def look(run: Run) -> Situation:
             expired_ca=_expired_ca(run),
             ca_rotation=_ca_rotation(run),
             upkeep=LastRun.read(config),
+            way_back=way_back,
+            warnings=[*filter(None, [of_folder, Units.of(config).lingering_is_off()])],
         )
 
 
-def _wait_for(listing: Future[Listing]) -> OpsError | None:
+def _read_store(repository: Repository) -> tuple[str, Reason | None]:
+    repository.listing()
+    return look_at_folder(repository.run.config, repository.store)
+
+
+def _wait_for(listing: Future[Any]) -> OpsError | None:
     try:
         listing.result(PATIENCE)
     except TimeoutError:

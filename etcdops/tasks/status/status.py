@@ -92,6 +92,7 @@ def _document(situation: Situation, verdict: Verdict) -> dict[str, Any]:
         "backup": verdict.scheduled and verdict.scheduled.document(back_to),
         "stored_log": window_document(situation.store.window),
         "recovery_point": situation.store.document,
+        "warnings": verdict.warnings,
         "upkeep": upkeep
         and {
             "ended": upkeep.ended.isoformat(),
@@ -116,9 +117,10 @@ def _show(
     run.ui.table(COLUMNS, [_status_cells(row, limit) for row in verdict.rows])
     for note in (
         scheduled and backup_line(scheduled),
-        verdict.back_to and describe_begin(verdict.back_to),
+        not store.window and verdict.back_to and describe_begin(verdict.back_to),
         store.window and describe_window(store.window),
         verdict.has_cost and store.cost,
+        situation.way_back and f"if this folder is lost, too: {situation.way_back}",
         situation.upkeep,
         rotation and f"{rotation}; {rotation.hint}",
         document["transport"] and f"transport: {document['transport']}",

@@ -78,7 +78,7 @@ def judge(situation: Situation) -> Verdict:
     lost = lost_cluster(store.catalog) if is_empty else None
     if lost:
         reasons = _advise_restore(views, lost, rows)
-    warnings = [*_warnings(views)]
+    warnings = [*_warnings(views), *(reason.text for reason in situation.warnings)]
     scheduled = schedule_status.summarize(views)
     backup_reasons = [*scheduled.reasons] if scheduled else []
     backup_reasons += _too_new(situation)

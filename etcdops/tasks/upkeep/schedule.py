@@ -66,7 +66,8 @@ def schedule(run: Run) -> None:
     if carry_out(run, steps, effects=()) is None:
         return
     started = datetime.now(UTC) if is_started else None
-    _warn_of_lingering(run, units)
+    if lingering := units.lingering_is_off():
+        run.ui.warn(lingering.text)
     every = format_duration(config.upkeep.every)
     run.ui.result(
         f"{'done' if steps else NOTHING}: upkeep runs every {every}; what it says:"
@@ -143,24 +144,6 @@ def _calendar(config: Config) -> list[str]:
     return calendar(
         config.upkeep.every, due_offset(config.cluster.name, config.upkeep.every)
     )
-
-
-def _warn_of_lingering(run: Run, units: Units) -> None:
-    """Without lingering, systemd ends the timers of a user who has logged out."""
-    if not units.options:
-        return
-    user = str(os.getuid())
-    done = subprocess.run(
-        ["loginctl", "show-user", user, "--property=Linger"],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if "yes" not in done.stdout:
-        run.ui.warn(
-            "lingering is off, so the timer runs only while you are logged in; to turn"
-            f" it on: sudo loginctl enable-linger {user}"
-        )
 
 
 def _stores(config: Config) -> bool:

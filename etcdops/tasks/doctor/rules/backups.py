@@ -16,7 +16,11 @@ from etcdops.recovery.store.age_keys import key_misfit
 from etcdops.remote.hosts import backup_units
 from etcdops.tasks.doctor.checkup import Checkup
 from etcdops.tasks.doctor.rules.certificates import of_applications, of_prometheus
-from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
+from etcdops.tasks.doctor.rules.rule import (
+    Finding,
+    FindingsAndSummary,
+    findings,
+)
 from etcdops.tasks.status.status import backup_line
 
 # without a schedule: one backup a day, and an hour to make it
@@ -117,7 +121,28 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
     yield "; ".join(summary)
 
 
+def folder(cluster: Checkup) -> FindingsAndSummary:
+    """Whether config.yaml and pki.dir would come back with the data."""
+    config = cluster.config
+    yield from findings(filter(None, [cluster.folder_warning]), level="warning")
+    if not cluster.stored:
+        return
+    if config.backup.include_folder is None:
+        cost = "all settings are lost"
+        if config.cluster.tls:
+            cost += ", and every client needs a new certificate"
+        needs = "" if config.backup.age else "set backup.age, then "
+        yield Finding(
+            "note",
+            f"no backup has this folder: if it is lost with the hosts, {cost}",
+            hint=f"{needs}inv config backup.include_folder true; or set that to false,"
+            " and copy the folder after each change",
+        )
+    yield "it is in the store" if config.backup.include_folder else "you keep its copy"
+
+
 def upkeep(cluster: Checkup) -> FindingsAndSummary:
+    yield from findings(filter(None, [cluster.lingering]), level="warning")
     if last := cluster.last_upkeep:
         shown = [made.reason for made in cluster.by_hand]
         shown += [*of_applications(cluster), *of_prometheus(cluster)]

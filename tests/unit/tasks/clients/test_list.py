@@ -62,6 +62,7 @@ def listed(folder: Path, monkeypatch: pytest.MonkeyPatch, known: Access) -> str:
         now=Clock().now,
         keystore=Keystore(folder, config().pki),
         ui=ui,
+        config=config(),
         emit=lambda document, show: show(),
     )
     list_(run)

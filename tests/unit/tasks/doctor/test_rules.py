@@ -203,7 +203,7 @@ def test_nothing_is_found_on_healthy_members_and_new_hosts() -> None:
     assert all(
         result.summary
         for result in apply(DOCTOR, cluster())
-        if result.rule not in {"config", "trust", "pki"}
+        if result.rule not in {"config", "trust", "pki", "folder"}
     )
 
 
@@ -1588,6 +1588,16 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             "error -: writes are missing, because old data has come back, for example"
             " after a VM snapshot rollback: the cluster is at revision 106, but"
             " was at 211 before (data of etcd03); inv restore etcd03"
+        ],
+    ),
+    "nobody has decided where the folder is kept": (
+        "folder",
+        cluster(stored={"a backup": None}),
+        [
+            "note -: no backup has this folder: if it is lost with the hosts, all"
+            " settings are lost, and every client needs a new certificate; set"
+            " backup.age, then inv config backup.include_folder true; or set that to"
+            " false, and copy the folder after each change"
         ],
     ),
     "no backup of nothing": ("backup", hosts(newest_backup=None), []),
