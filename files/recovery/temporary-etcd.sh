@@ -69,4 +69,4 @@ start_temporary_etcd() {
 }
 has_started() { client --command-timeout=2s endpoint status --write-out=json; }
 client() { "$programs/etcdctl" --endpoints "$url" --cacert "$work/ca.pem" --cert "$work/pair.pem" --key "$work/pair.pem" "$@"; }
-ask() { client --command-timeout=60s "$@" 2>/dev/null; }
+ask() { client --command-timeout="${seconds}s" "$@" 2>/dev/null; }

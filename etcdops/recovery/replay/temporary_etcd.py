@@ -136,8 +136,10 @@ class _Script:
 class _Port(http.client.HTTPConnection):
     """HTTPS to a port of the temporary etcd."""
 
-    def __init__(self, site: Site, port: int, tls: ssl.SSLContext) -> None:
-        super().__init__("127.0.0.1", port)
+    def __init__(
+        self, site: Site, port: int, tls: ssl.SSLContext, seconds: int
+    ) -> None:
+        super().__init__("127.0.0.1", port, seconds)
         self._site = site
         self._tls = tls
         self._channel = ExitStack()
@@ -149,7 +151,7 @@ class _Port(http.client.HTTPConnection):
         plain = self._channel.enter_context(
             channels.to_port(self._site.host, self.port)
         )
-        plain.settimeout(TIMEOUT)
+        plain.settimeout(self.timeout)
         self.sock = self._tls.wrap_socket(plain, server_hostname=self.host)
 
     def end(self) -> None:
@@ -302,8 +304,8 @@ def running(
         started = script.ask("start")
         port = int(started["port"])
         tls = _tls_with(keys, work)
-        peer = _Port(site, port + 1, tls)
-        metrics = _Port(site, port + 2, tls)
+        peer = _Port(site, port + 1, tls, script.seconds)
+        metrics = _Port(site, port + 2, tls, script.seconds)
         stack.callback(peer.end)
         stack.callback(metrics.end)
         etcd = TemporaryEtcd(site, script, peer, metrics)

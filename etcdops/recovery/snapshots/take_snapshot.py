@@ -20,6 +20,7 @@ from etcdops.formats.etcd_files.verify import (
     verify_snapshot,
 )
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
+from etcdops.output import Progress
 from etcdops.recovery.snapshots import temporary_certificates
 from etcdops.recovery.store.fetch_file import fetch_file
 from etcdops.recovery.store.manifest import Manifest
@@ -62,7 +63,8 @@ def take(
         )
     data = MemberData()
     with suppress(OpsError):  # without an answer the backup is still good
-        data = compare_data.ask(host, info.revision)  # a test restore compares that
+        # a test restore compares that
+        data = compare_data.ask(host, info.revision, info.size)
     manifest = manifest_of(host, cluster, report, info, data)
     return manifest.model_copy(update={"entry": last_entry_in(target)})
 
@@ -74,6 +76,7 @@ def save_stopped_member(
     target: Path,
     log: wal.Wal,
     log_end: int,
+    progress: Progress,
 ) -> tuple[Manifest, bool]:
     """Save a snapshot of the stopped member on ``host``, with everything that is in its
     write-ahead ``log``.
@@ -89,18 +92,24 @@ def save_stopped_member(
             "its write-ahead log is damaged: a record has a wrong checksum",
             host=host.name,
         )
+    size = int(host.run(DATABASE_SIZE).stdout)
+    seconds = temporary_certificates.START_TIMEOUT + seconds_for(size)
     record = "".join(f"\\{byte:03o}" for byte in log.commit_record())
     arguments = (
         programs.SAVE_STOPPED_MEMBER,
-        str(temporary_certificates.START_TIMEOUT),
+        str(seconds),
         str(log_end),
         record,
         program_folder,
     )
     script = partial(host.run, *arguments, stdin=temporary_certificates.certificates())
-    size = int(host.run(DATABASE_SIZE).stdout)
-    seconds = temporary_certificates.START_TIMEOUT + seconds_for(size)
-    report, info = fetch(host, script, target, silent_seconds=seconds)
+    report, info = fetch(
+        host,
+        script,
+        target,
+        lambda done: progress(host.name, done, max(done, size)),
+        silent_seconds=seconds,
+    )
     data = (
         compare_data.from_fields(report)
         if report["revision"] == str(info.revision)

@@ -19,12 +19,14 @@ from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.hosts.run_etcdctl import run_client
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Host
+from etcdops.remote.ssh import Host, seconds_for
 
 DIFFERS_HINT = "change nothing yet; see docs/night.md#check-data"
 SCRIPT = r"""
-ask() { client --command-timeout=60s "$@" 2>/dev/null; }
+seconds=60
+ask() { client --command-timeout=${seconds}s "$@" 2>/dev/null; }
 revision=$(ask endpoint status --write-out=json | number revision)
+[ -z "$revision" ] || seconds=$((seconds + $2)) # it answers, and now reads all its data
 report revision "$revision"
 report keys "$(ask get '' --prefix --count-only --consistency=s --rev="$1" \
     --write-out=fields | sed -n 's/^"Count" : //p')"
@@ -56,12 +58,15 @@ class MemberData:
 DataByMember = Answers[MemberData]
 
 
-def ask(host: Host, revision: int) -> MemberData:
-    """Ask the member on ``host`` what it holds at ``revision``.
+def ask(host: Host, revision: int, size: int) -> MemberData:
+    """Ask the member on ``host`` what it holds at ``revision``. ``size``: of its
+    database.
 
     Works without a quorum.
     """
-    return parse(run_client(host, SCRIPT, str(revision), timeout=120))
+    extra = seconds_for(size)
+    words = str(revision), str(extra)
+    return parse(run_client(host, SCRIPT, *words, timeout=2 * (60 + extra)))
 
 
 def parse(text: str) -> MemberData:
@@ -176,7 +181,9 @@ def _ask_all(run: Run, views: Views) -> DataAtRevision:
             views.raise_errors()
         raise Unhealthy("no member reports its revision", hint="inv status")
     revision = min(status.revision for status in statuses.values())
-    answers = run.fleet.try_all(lambda host: ask(host, revision), statuses)
+    answers = run.fleet.try_all(
+        lambda host: ask(host, revision, statuses[host.name].db_size), statuses
+    )
     errors = views.errors | answers.errors
     by_member = Answers(
         {

@@ -78,7 +78,7 @@ def _check_cluster(run: Run, restored: MemberData, manifest: Manifest) -> bool:
         if f"{view.status.cluster_id:x}" == manifest.cluster_id
     ]
     answers = run.fleet.try_all(
-        lambda host: compare_data.ask(host, manifest.revision), names[:1]
+        lambda host: compare_data.ask(host, manifest.revision, manifest.size), names[:1]
     )
     for error in answers.errors.values():
         run.ui.warn(f"the test restore is not compared with the cluster: {error}")

@@ -538,7 +538,11 @@ def _save_stopped(
         path = work / f"{host.name}.db"
         cluster = run.config.cluster
         folder = runtime.programs(cluster.version)
-        return save_stopped_member(host, cluster.name, folder, path, *wals[host.name])
+        log, log_end = wals[host.name]
+        with run.ui.transfer("fetch from") as progress:
+            return save_stopped_member(
+                host, cluster.name, folder, path, log, log_end, progress
+            )
 
     for name in sorted(names, key=lambda name: wals[name][0].position, reverse=True):
         saved = run.fleet.try_all(save_host, [name])

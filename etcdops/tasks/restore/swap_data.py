@@ -316,7 +316,10 @@ class DataSwap:
                 f"the alarm {', '.join(sorted(alarms))} came with the snapshot, and"
                 " nobody can write until it is ended: inv alarms"
             )
-        by_member = run.fleet.all(lambda host: compare_data.ask(host, self.revision))
+        size = self.snapshot.info.size
+        by_member = run.fleet.all(
+            lambda host: compare_data.ask(host, self.revision, size)
+        )
         check_restored_data(
             by_member, self.snapshot.manifest, self.revision, bumped=bool(self.bump)
         )

@@ -200,7 +200,7 @@ def test_a_member_with_a_damaged_log_is_not_saved(tmp_path: Path) -> None:
     damaged = replace(read([]), is_damaged=True)
     host: Any = SimpleNamespace(name="etcd02")
     with pytest.raises(HostError, match="etcd02: its write-ahead log is damaged"):
-        save_stopped_member(host, "test", "/opt", tmp_path / "a.db", damaged, 0)
+        save_stopped_member(host, "test", "/opt", tmp_path / "a.db", damaged, 0, print)
 
 
 def test_a_value_of_zeros_is_no_damage() -> None:

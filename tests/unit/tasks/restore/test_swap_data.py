@@ -60,7 +60,7 @@ def swap(calls: list[str], monkeypatch: pytest.MonkeyPatch) -> DataSwap:
     monkeypatch.setattr(swap_data, "wait_for_quorum", lambda run, names: new)
     monkeypatch.setattr(swap_data.health_gate, "wait_healthy", lambda run, look: new)
     monkeypatch.setattr(
-        swap_data.compare_data, "ask", lambda host, revision: SimpleNamespace(hash=1)
+        swap_data.compare_data, "ask", lambda *_: SimpleNamespace(hash=1)
     )
     monkeypatch.setattr(swap_data, "check_restored_data", lambda *_, **__: None)
     monkeypatch.setattr(swap_data.host_changes, "push", lambda *_: calls.append("push"))
