@@ -13,6 +13,7 @@ from etcdops.tasks.lab import image
 from etcdops.tasks.lab.image import SUDO_PASSWORD
 from tests import hosts as lab
 from tests.hosts import BARE, NEW, VERSION, Hosts, Project
+from tests.lab import kept
 from tests.lab.conftest import NewProject
 from tests.lab.members import CLEAN, REMAINS
 from tests.lab.releases import archives
@@ -71,6 +72,24 @@ def test_deploy_backup_remove_and_upgrade(
     project.inv("remove-member", HARDENED, "--yes").ok()
     assert hosts.sh(HARDENED, REMAINS) == CLEAN
     project.inv("upgrade", f"--to={NEW}", "--no-canary").ok()
+
+
+@pytest.mark.slow
+def test_packed_and_plain_blocks(
+    hosts: Hosts, two: list[dict[str, Any]], tmp_path: Path
+) -> None:
+    """Each `dd` must read its block of a pipe, and not a byte of the next."""
+    hosts.each(lab.BARE, (PLAIN, HARDENED))
+    project = Project(hosts, tmp_path, members=two[:1], ssh={"user": "ops"})
+    project.inv("deploy").ok()
+    for number, source in enumerate(["/dev/urandom"] * 7 + ["/dev/zero"] * 7):
+        hosts.sh(PLAIN, f"head -c 1000000 {source} >/run/big")
+        project.etcdctl(PLAIN, f"put /big/{number} </run/big")
+    then = kept.keys(project, PLAIN)
+    name = project.inv("backup", "--json").ok().json()["name"]
+    kept.wipe(project, PLAIN)
+    project.inv("restore", name, "--yes").ok()
+    assert kept.keys(project, PLAIN) == then
 
 
 @pytest.mark.slow
