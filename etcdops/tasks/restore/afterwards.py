@@ -6,7 +6,7 @@ no point-in-time recovery until it has a backup of its own.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 
 from etcdops import paths
 from etcdops.errors import OpsError, Reason
@@ -23,6 +23,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, do_all
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.backup import schedule
+from etcdops.tasks.monitoring import export_metrics
 
 # for a run that only completes one which was interrupted
 NOT_DONE = "left to do: inv backup; on new hosts also inv snapshot.schedule"
@@ -31,6 +32,7 @@ NO_BACKUP = Reason("the new cluster has no backup", "inv backup")
 NO_ARCHIVE = Reason(
     "the WAL is not archived any more", "inv config backup.continuous.keep 7d"
 )
+NO_METRICS = Reason("the hosts export no metrics", "inv export-metrics")
 NO_SCHEDULE = Reason("not all hosts make backups again", "inv snapshot.schedule")
 
 
@@ -39,6 +41,7 @@ def steps(
     facts: Facts,
     stored: Catalog,
     hand_over: Callable[[], Sequence[Reason]],
+    timers: Collection[str] = (),
     *,
     may_be_new: bool = False,
 ) -> list[Step]:
@@ -47,13 +50,17 @@ def steps(
 
     ``facts``: of the hosts before it. ``stored``: the store before it.
     ``hand_over`` returns what is left to do for the applications. ``may_be_new``: the
-    ``facts`` do not tell whether the hosts had a cluster before.
+    ``facts`` do not tell whether the hosts had a cluster before. ``timers``: the tasks
+    whose timers the hosts had, as far as the store knows.
     """
     run = repository.run
     lacking = [name for name in facts if paths.BACKUP_TIMER not in facts[name].paths]
     had_schedule = len(lacking) < len(facts)
+    had_metrics = False
     if may_be_new or not any(fact.identity for fact in facts.values()):
-        had_schedule = had_schedule or was_scheduled(stored.own_backups)
+        had_schedule |= "snapshot.schedule" in timers
+        had_schedule |= was_scheduled(stored.own_backups)
+        had_metrics = "export-metrics" in timers
     left = list(_left_to_do(run, had_schedule))
     with_data = [timeline for timeline in stored.followed if timeline.bases]
     was_archived = any(timeline.archive for timeline in with_data[:1])
@@ -91,6 +98,13 @@ def steps(
                 NO_SCHEDULE,
             ),
         ),
+        Step.on(
+            facts if had_metrics else [],
+            "export metrics again",
+            lambda: attempt(
+                lambda: export_metrics.install(run.without_password()), NO_METRICS
+            ),
+        ),
         Step([], lambda: run.left_to_do.extend(left)),
     ]
 
@@ -99,9 +113,11 @@ def catch_up(
     repository: Repository,
     facts: Facts,
     hand_over: Callable[[], Sequence[Reason]] = lambda: [NOT_HANDED_OVER],
+    timers: Collection[str] = (),
 ) -> None:
     """Do the ``steps`` of a run that was killed when its cluster already served."""
-    do_all(steps(repository, facts, repository.catalog(), hand_over, may_be_new=True))
+    stored = repository.catalog()
+    do_all(steps(repository, facts, stored, hand_over, timers, may_be_new=True))
     ports.for_restore(repository.run.without_password(), facts).remove.do()
 
 

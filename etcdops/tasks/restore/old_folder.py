@@ -22,7 +22,7 @@ from etcdops.remote.runs.steps import Step
 OTHER_CAS = Reason(
     "applications are locked out, because the cluster does not have the CAs of their"
     " certificates",
-    "docs/restore.md#new-hosts",
+    "docs/restore.md#an-old-copy-of-the-folder",
 )
 
 
@@ -37,11 +37,11 @@ class OldFolder:
     def find(cls, repository: Repository) -> Self:
         run = repository.run
         stored = StoredFolder(run.config)
-        repository.listing()  # a store that fails is named there, and only once
         try:
-            if not repository.failure:
+            # a store that fails has no backups, and is named there
+            if repository.manifests():
                 stored = StoredFolder.read(run.config, repository.store)
-        except OpsError as error:
+        except (OpsError, OSError) as error:
             run.ui.warn(f"it is not known whether this folder is up to date: {error}")
         return cls(run, stored)
 
@@ -55,6 +55,10 @@ class OldFolder:
                 f"with this {self.run.config.pki.dir}, no application can connect with"
                 f" the certificate that it has now{way}"
             )
+
+    @property
+    def timers(self) -> tuple[str, ...]:
+        return self.stored.timers or ()
 
     @property
     def old_passwords(self) -> list[str]:

@@ -55,6 +55,7 @@ from etcdops.tasks.restore import (
 )
 from etcdops.tasks.restore.handover import Handover
 from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.old_folder import OldFolder
 from etcdops.tasks.restore.recover import restart_survivors, save_survivors
 from etcdops.tasks.restore.source import OfMember, Source, parse_source
 from etcdops.tasks.restore.swap_data import DataSwap
@@ -89,17 +90,25 @@ def restore(
     if finished and run.dry_run:
         return
     with find.open_backups(run, old.recorded_id) as backups:
+        folder = OldFolder.find(backups.repository)
 
         def plan() -> Handover:
             snapshot = _snapshot_of(backups, old, source, of_cluster)
             is_copy = of_cluster not in ("", run.config.cluster.name)
-            return Handover.plan(run, old, snapshot, as_it_is=as_it_is, is_copy=is_copy)
+            return Handover.plan(
+                run,
+                old,
+                snapshot,
+                as_it_is=as_it_is,
+                is_copy=is_copy,
+                old_passwords=folder.old_passwords,
+            )
 
         def replace_data() -> None:
-            _replace_data(backups, plan(), of_cluster)
+            _replace_data(backups, plan(), folder, of_cluster)
 
         if finished:
-            _complete(backups, old, source, plan)
+            _complete(backups, old, source, plan, folder)
         elif isinstance(source, OfMember):
             _after_saving_member(run, old, source.name, replace_data)
         else:
@@ -122,7 +131,11 @@ def _snapshot_of(
 
 
 def _complete(
-    backups: Backups, old: OldCluster, source: Source, plan: Callable[[], Handover]
+    backups: Backups,
+    old: OldCluster,
+    source: Source,
+    plan: Callable[[], Handover],
+    folder: OldFolder,
 ) -> None:
     """After the interrupted restore was finished by this run. Clients may have written
     to the restored cluster for hours: its data is not replaced before the user knows of
@@ -141,7 +154,8 @@ def _complete(
     finally:  # last, so that `latest` means what it meant to the first run
         fork = (restored.manifest, restored.last_entry) if restored else (None, 0)
         begin_timeline(repository, "restore", *fork)
-    afterwards.catch_up(repository, old.facts, handover.finish)
+    afterwards.catch_up(repository, old.facts, handover.finish, folder.timers)
+    folder.require_access(handover.known_passwords)
 
 
 def _after_saving_member(
@@ -192,11 +206,14 @@ def _latest_backup(backups: Backups, target: Latest) -> Snapshot:
     return snapshot
 
 
-def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None:
+def _replace_data(
+    backups: Backups, handover: Handover, folder: OldFolder, of_cluster: str
+) -> None:
     """Refuse, show what is lost, ask, and restore the snapshot on all hosts."""
     run = backups.run
     old = handover.old
     snapshot = handover.snapshot
+    folder.warn()
     restore_refusals.check(run, old, snapshot, of_cluster)
     refusals.refuse(handover.reasons_against())
     firewall = ports.for_restore(run, old.facts)
@@ -209,12 +226,23 @@ def _replace_data(backups: Backups, handover: Handover, of_cluster: str) -> None
     patroni.warn_of_lost_login(run, handover.postgres)
     restoration = Restoration(backups, old, snapshot, handover)
     later = afterwards.steps(
-        repository, old.facts, stored, lambda: restoration.handover.finish()
+        repository,
+        old.facts,
+        stored,
+        lambda: restoration.handover.finish(),
+        folder.timers,
     )
-    steps = [firewall.add, *restoration.steps(), *later, firewall.remove]
+    steps = [
+        firewall.add,
+        folder.revocation(),
+        *restoration.steps(),
+        *later,
+        firewall.remove,
+    ]
     # the handover asks the applications
     carry_out(run, steps, restoration.ask, effects=())
     if not run.dry_run:
+        folder.require_access(restoration.handover.known_passwords)
         patroni.require_resumed(run.without_password(), restoration.handover.postgres)
 
 
