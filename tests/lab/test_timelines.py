@@ -102,7 +102,7 @@ def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
 
     by_name = new.inv("restore", older["name"], "--dry-run").ok().stderr
     assert "leaves out 8 stored writes" in by_name
-    assert hinted(by_name, "restore") == restore
+    assert hinted(by_name, "restore") == [*restore, f"--timeline={older['cluster_id']}"]
     assert "revision 9 " in new.inv(*restore, between, "--dry-run").ok().stderr
     end = f"--at={promised['stored_log'][-1]['to']}"
     assert "revision 13 " in new.inv("restore", end, "--dry-run").ok().stderr

@@ -73,11 +73,11 @@ def catalog(
 ) -> Catalog:
     """That of a store, as a folder sees it whose member has this ``address``."""
     listing = Listing("store", list(backups), list(files), list(records), unreadable)
-    return catalog_of(listing, _config(address), NOW, ids)
+    return catalog_of(listing, config_at(address), NOW, ids)
 
 
 @cache
-def _config(address: str) -> Config:
+def config_at(address: str) -> Config:
     return Config.model_validate(
         {
             "cluster": {"name": "prod", "version": "3.6.16"},

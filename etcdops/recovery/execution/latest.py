@@ -10,6 +10,7 @@ from etcdops.recovery.execution.executor import Executor, for_lack_of_access
 from etcdops.recovery.plan import planner
 from etcdops.recovery.plan.omitted_writes import backups_passed_over
 from etcdops.recovery.plan.planner import Plan, Refusal
+from etcdops.recovery.plan.recovery_target import AtRevision, command_for
 from etcdops.recovery.repository.find import Backups
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.stored import Backup, Latest, Stored
@@ -77,13 +78,12 @@ def _require_last_backup(executor: Executor, plan: Plan | None) -> None:
         return
     is_same = plan and plan.timeline.id == last.manifest.cluster_id
     if not (plan and is_same and plan.end.revision >= last.manifest.revision):
-        raise executor.backups.store.denied.get(last.manifest.document) or OpsError(
-            why,
-            hint=(
-                "mount its disk; or name the backup that you want instead of latest:"
-                " inv snapshot.list"
-            ),
-        )
+        way = "name the backup that you want instead of latest: inv snapshot.list"
+        if plan and plan.timeline.id:
+            furthest = AtRevision(plan.end.revision, timeline=plan.timeline.id)
+            way = f"restore the furthest that it has: {command_for(furthest)}; or {way}"
+        denial = executor.backups.store.denied.get(last.manifest.document)
+        raise denial or OpsError(why, hint=f"mount its disk; or {way}")
 
 
 def warn_of_doubts(backups: Backups, name: str, latest: Manifest) -> None:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 
+from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Refused
 from etcdops.output import format_duration
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository.repository import Repository
+from etcdops.recovery.store.address import address_of
 from etcdops.recovery.store.archive.wal_archive import archive_files
 
 USUAL_INTERVAL = timedelta(seconds=10)  # between two segments
@@ -28,8 +31,8 @@ def check_take_over(repository: Repository) -> None:
     catalog = repository.catalog()
     name = catalog.cluster
     copy = (
-        "to rehearse, or for a copy: etcdops init --from=STORE --identity=FILE"
-        f" --of-cluster={name} --name=staging ADDRESS..."
+        "to rehearse, or for a copy, in a new folder: etcdops init"
+        f" {_store_flags(run.config)} --of-cluster={name} --name=staging ADDRESS..."
     )
     for id_, addresses in catalog.chosen_elsewhere(run.config.peer_hosts).items():
         if id_ == repository.id_:  # its hosts have got new addresses
@@ -45,6 +48,14 @@ def check_take_over(repository: Repository) -> None:
             f"this is no rehearsal: in the store, it replaces {name} at {addresses},"
             f" whose backups stop if it still runs; {copy}"
         )
+
+
+def _store_flags(config: Config) -> str:
+    flags = [f"--from={address_of(config)}"]
+    if age := config.backup.age:
+        identity = config.resolve(age.identity) if age.identity else "FILE"
+        flags.append(f"--identity={identity}")
+    return shlex.join(flags)
 
 
 def time_to_watch(timeline: Timeline, now: datetime) -> timedelta:

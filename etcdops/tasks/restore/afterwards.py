@@ -25,8 +25,6 @@ from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.tasks.backup import schedule
 from etcdops.tasks.monitoring import export_metrics
 
-# for a run that only completes one which was interrupted
-NOT_DONE = "left to do: inv backup; on new hosts also inv snapshot.schedule"
 NOT_HANDED_OVER = Reason("nobody has looked at the applications", "inv doctor")
 NO_BACKUP = Reason("the new cluster has no backup", "inv backup")
 NO_ARCHIVE = Reason(

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -38,7 +39,7 @@ from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.output import format_size
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.repository.find import Backups, open_backups
-from etcdops.recovery.repository.repository import open_repository
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.timeline_switch import begin_timeline
 from etcdops.recovery.snapshots.create import warn_of_v2_keys
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -344,12 +345,12 @@ def _keep_restored_data(run: Run, part: Run, hosts: OldCluster) -> None:
         swap_data.record_joined(part, hosts.facts, views, token)
     swap_data.set_old_data_aside(part, id_, part.names)
     if hosts.with_quorum:
-        with open_repository(part) as repository:
+        with closing(Repository(part, is_optional=True)) as repository:
             begin_timeline(repository, "recover")
+            afterwards.catch_up(repository, hosts.facts)
         run.ui.result(
             f"recovery {id_} was interrupted in its last step, and is complete now"
         )
-        run.ui.line(afterwards.NOT_DONE)
         run.announce(OnClients.START)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from itertools import chain, filterfalse
 
@@ -144,7 +144,7 @@ def _complete(
     restored = None
     try:
         handover = plan()
-        _require_restored(old, source, handover.snapshot)
+        _require_restored(handover, source)
         restored = handover.snapshot
         _wait(
             backups.run,
@@ -367,7 +367,7 @@ def undo(run: Run) -> None:
     if _is_sealed(old):
         _finish_interrupted(run, old)
         if not run.dry_run:
-            with open_repository(run) as repository:
+            with closing(Repository(run, is_optional=True)) as repository:
                 begin_timeline(repository, "restore")
                 afterwards.catch_up(repository, old.facts)
             way = _way_back(run, old) or "inv snapshot.list shows the -rescue backups"
@@ -536,12 +536,18 @@ def _is_recorded(run: Run, old: OldCluster) -> bool:
     return True
 
 
-def _require_restored(old: OldCluster, source: Source, snapshot: Snapshot) -> None:
-    """``Refused`` unless the interrupted restore was of this snapshot. If the restored
-    cluster has been backed up since, `latest` means that cluster itself."""
-    id_ = snapshot.manifest and snapshot.manifest.cluster_id
-    is_itself = isinstance(source, Latest) and id_ == old.recorded_id
-    if not (is_itself or old.unfinished_swap.endswith(snapshot.fingerprint)):
+def _require_restored(handover: Handover, source: Source) -> None:
+    """``Refused`` unless the interrupted restore was of this snapshot.
+
+    If an archiver has followed the restored cluster since, `latest` means its present
+    data, and nothing is left to restore.
+    """
+    old = handover.old
+    snapshot = handover.snapshot
+    is_followed = handover.run.config.backup.continuous and isinstance(source, Latest)
+    is_itself = snapshot.manifest and snapshot.manifest.cluster_id == old.recorded_id
+    is_same = old.unfinished_swap.endswith(snapshot.fingerprint)
+    if not (is_same or (is_followed and is_itself)):
         raise Refused(
             f"{snapshot.name} is another snapshot, and was not restored",
             hint=(

@@ -10,7 +10,7 @@ from etcdops.errors import HostError, Refused
 from etcdops.recovery.plan.timeline import Timeline
 from etcdops.recovery.repository import take_over
 from tests.unit.snapshots import NOW
-from tests.unit.stored_log import HERE, ID, THERE, base, catalog, file
+from tests.unit.stored_log import HERE, ID, THERE, base, catalog, config_at, file
 
 
 def segments(*seconds_ago: int):
@@ -39,7 +39,7 @@ def check(later, address=THERE, id_="", takes_over=False) -> list[str]:
     """The archive had ended a minute ago. ``later`` returns what the store has now."""
     said: list[str] = []
     run = SimpleNamespace(
-        config=SimpleNamespace(peer_hosts={address}),
+        config=config_at(address),
         ui=SimpleNamespace(warn=said.append),
         now=lambda: NOW,
         takes_over=takes_over,
@@ -63,7 +63,7 @@ def away():
 def test_a_new_segment_refuses_it_whatever_its_date():
     with pytest.raises(Refused, match=f"prod still runs at {HERE}") as why:
         check(grown)
-    assert "--of-cluster=prod --name=staging" in why.value.hint
+    assert "backups --of-cluster=prod --name=staging" in why.value.hint
     assert "--take-over" in why.value.hint
 
 

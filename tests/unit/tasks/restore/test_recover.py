@@ -78,6 +78,7 @@ def run(output: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> R
     backups = nullcontext(SimpleNamespace(work=tmp_path, repository=repository))
     monkeypatch.setattr(recover, "open_backups", lambda *_: backups)
     monkeypatch.setattr(recover.afterwards, "steps", lambda *_: [])
+    monkeypatch.setattr(recover.afterwards, "catch_up", lambda *_: None)
     monkeypatch.setattr(recover, "begin_timeline", lambda *_: None)
     for name in ("show_stored", "without_survivor", "beyond"):
         monkeypatch.setattr(recover_from_wal, name, lambda *_: None)

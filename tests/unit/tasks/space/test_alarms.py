@@ -210,6 +210,7 @@ def test_interrupted_recovery_is_completed_even_if_the_snapshot_has_an_alarm(
         lambda part, id_, names: done.append("set aside"),
     )
     restores = {name: RestoreState(swapped=("A",)) for name in facts}
+    monkeypatch.setattr(recover.afterwards, "catch_up", lambda *_: None)
     monkeypatch.setattr(recover, "begin_timeline", lambda *_: None)
     assert not recover._end_unfinished(
         run, part, recover.OldCluster(with_restores(facts, restores))
