@@ -25,7 +25,7 @@ from tests.stores.conftest import (  # noqa: F401
     credentials,
     s3,
 )
-from tests.stores.faulty_s3 import DENIED, faulty_s3, only
+from tests.stores.faulty_s3 import DENIED, FaultyS3, error, faulty_s3, only
 
 NAMES = ("etcd01", "etcd02")
 NOBODY = "127.0.0.1:1"
@@ -71,14 +71,17 @@ class Trouble:
 
     def store_denies_access(self) -> None:
         shutil.copytree(self.store, self.s3.bucket, dirs_exist_ok=True)
+        self.use_bucket().faults = [only(r"\w+ .+", DENIED)]  # all but a listing
+
+    def use_bucket(self) -> FaultyS3:
         server = self.undo.enter_context(faulty_s3(self.s3.port))
-        server.faults = [only(r"\w+ .+", DENIED)]  # all but a listing
         self.cluster.env |= {
             "AWS_ACCESS_KEY_ID": KEY,
             "AWS_SECRET_ACCESS_KEY": SECRET,
             "AWS_EC2_METADATA_DISABLED": "true",
         }
         self.configure(backup={"s3": server.section().model_dump(exclude_unset=True)})
+        return server
 
     def firewall(self) -> None:
         hosts = self.cluster.hosts
@@ -179,6 +182,39 @@ def test_every_way_back(
         assert after_restoring in left_to_do(recovered)
     recovered.ok()
     assert kept.keys(cluster) == before, recovered
+
+
+@pytest.mark.slow
+def test_what_may_not_be_read_is_not_given_up(trouble: Trouble) -> None:
+    """KMS denies single objects. After the repair, the restore has every write, and the
+    archive goes on from the backup that the restore has made."""
+    cluster = trouble.cluster
+    server = trouble.use_bucket()
+    cluster.config["backup"]["continuous"] = {"keep": "7d", "every": "6h"}
+    cluster.write()
+    for balance in (100, 80):
+        cluster.etcdctl("etcd01", f"put /balance {balance}")
+        cluster.inv("upkeep").ok()
+    denial = error(403, "AccessDenied", "not authorized to perform: kms:Decrypt")
+    for files in ("log/.*", r"test-.*\.db", r"test-.*\.json"):
+        server.faults = [only(f"GET {files}", denial)]
+        for task in ("restore latest --yes", "snapshot.verify latest --drill"):
+            done = cluster.inv(*task.split()).failed(1)
+            last = done.stderr.splitlines()[-1]
+            assert "kms:Decrypt" in last and "GetObject" in last, done
+            assert "--revision" not in done.stderr and "damaged" not in done.stderr
+    assert "GetObject" in cluster.inv("status").failed(5).stderr
+    server.faults = []
+    cluster.inv("status").ok()
+    cluster.inv("restore", "latest", "--yes").ok()
+    assert kept.keys(cluster) == {"/balance": "80"}
+
+    backups = {*trouble.s3.bucket.glob("*.db")}
+    cluster.etcdctl("etcd01", "put /balance 60")
+    assert "the WAL comes from" in cluster.inv("upkeep").ok().stderr
+    assert {*trouble.s3.bucket.glob("*.db")} == backups
+    stored = cluster.inv("restore", "latest", "--dry-run").ok().stderr
+    assert f"with the WAL up to revision {kept.revision(cluster)}" in stored
 
 
 @pytest.mark.slow

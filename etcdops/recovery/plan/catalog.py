@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from etcdops.config.settings import Config
+from etcdops.errors import OpsError
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import cluster_ids_of
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
@@ -40,6 +41,8 @@ class Listing:
     why_gone: str = ""  # the last backup of the control machine, if the store lacks it
     is_missing: bool = False  # its folder does not exist, and may not be mounted
     unsent: Sequence[TimelineRecord] = ()  # they wait on the control machine
+    # why one of the ``unreadable`` backups may be whole: we may not read it
+    denial: OpsError | None = None
 
     def with_records(self, unsent: Iterable[TimelineRecord]) -> Listing:
         names = {record.name for record in self.records}

@@ -45,11 +45,14 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
     """``backups`` is what ``store.manifests`` has returned last."""
     cluster = config.cluster.name
     stored = list(_read_records(store, cluster))
-    unreadable = [why for why in store.damaged if is_backup_of(cluster, why)]
+    unreadable = [why for why in store.damaged if _is_backup_of(cluster, why)]
     unreadable += [
         f"{FOLDER}/{record.name}: is not a timeline record"
         for record in stored
         if record.cause == UNREADABLE
+    ]
+    denials = [
+        why for name, why in store.denied.items() if _is_backup_of(cluster, name)
     ]
     archive = archive_files(store)
     return Listing(
@@ -62,6 +65,7 @@ def read_listing(config: Config, store: Store, backups: list[Manifest]) -> Listi
         fit_keys(config, store, backups),
         _why_gone(config, store, backups),
         is_missing=not backups and _is_missing(config, store),
+        denial=next(iter(denials), None),
     )
 
 
@@ -80,7 +84,7 @@ def _why_gone(config: Config, store: Store, backups: list[Manifest]) -> str:
     return last.why_gone(store.files())
 
 
-def is_backup_of(cluster: str, why: str) -> bool:
+def _is_backup_of(cluster: str, why: str) -> bool:
     """A snapshot without a manifest is no backup: a run may be storing it right now."""
     name = FILE_NAME.search(why)
     return NO_MANIFEST not in why and (not name or name["cluster"] == cluster)

@@ -15,7 +15,6 @@ from etcdops.recovery.plan.recovery_target import command_for
 from etcdops.recovery.plan.recovery_window import stored_window
 from etcdops.recovery.repository.listing import (
     UnsentRecords,
-    is_backup_of,
     read_listing,
 )
 from etcdops.recovery.repository.seen_here import (
@@ -111,8 +110,11 @@ class Repository:
         listing = self._unless_failing(self._read_listing)
         if not listing:
             return Listing(self.store.where, why_gone=str(self.failure))
-        if is_new and listing.why_gone and self._is_optional:
-            self._go_on_without("what the store has lost", listing.why_gone, MOUNT_IT)
+        if is_new and self._is_optional:
+            if denial := listing.denial:
+                self._go_on_without("a part of the store", str(denial), denial.hint)
+            elif why := listing.why_gone:
+                self._go_on_without("what the store has lost", why, MOUNT_IT)
         return listing
 
     def require_store(self) -> None:
@@ -124,12 +126,8 @@ class Repository:
     @property
     def no_access(self) -> OpsError | None:
         """Why the listing may lack backups that are whole."""
-        denied = (
-            error
-            for name, error in self.store.denied.items()
-            if is_backup_of(self.run.config.cluster.name, name)
-        )
-        return self.failure or next(denied, None)
+        denial = self.listing().denial
+        return self.failure or denial
 
     def _read_manifests(self) -> list[Manifest]:
         if self._manifests is None:

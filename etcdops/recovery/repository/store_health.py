@@ -238,7 +238,9 @@ class StoreHealth:
         damage = self.damage.without(whole)
         if damaged := [*damage.reasons, *self.catalog.listing.unreadable]:
             more = f" (and {len(damaged) - 1} more files)" if damaged[1:] else ""
-            yield Reason(f"in the store, {damaged[0]}{more}", REPAIR)
+            denial = self.catalog.listing.denial
+            hint = denial.hint if denial and denial.message == damaged[0] else REPAIR
+            yield Reason(f"in the store, {damaged[0]}{more}", hint)
 
     def archive_reasons(
         self, settings: ContinuousSection, timeline: Timeline

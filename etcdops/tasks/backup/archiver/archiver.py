@@ -10,11 +10,13 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
+from datetime import timedelta
 
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused
 from etcdops.formats.etcd.quorum_and_leader import quorum, statuses_of
 from etcdops.formats.etcd.releases import minor, saves_index_too_early
 from etcdops.formats.etcd.separate_clusters import find_split
+from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.timeline_record import FOLDER as TIMELINES
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.metric import objective
@@ -34,6 +36,7 @@ from etcdops.recovery.store.archive.file_names import (
 )
 from etcdops.recovery.store.archive.segments import Segment
 from etcdops.recovery.store.archive.wal_archive import add_segment, archive_files
+from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.runs.run import Run
@@ -47,6 +50,9 @@ GAP_PATIENCE = 30.0  # seconds for a silent member that may have what the others
 FILL_PAUSE = 600.0  # seconds between two tries to fill a gap
 # seconds between two looks for gaps, and at which timeline is the chosen one
 LIST_EVERY = 60.0
+# A new archive begins at a backup of up to this age. After an older one, there may be
+# more WAL to copy than a new backup has bytes.
+FRESH = timedelta(hours=1)
 NO_AGE = "set backup.age.recipients: docs/stores.md#encryption"
 
 
@@ -208,10 +214,13 @@ class Archiver:
         return [file for file in files if file.cluster_id == look.cluster_id]
 
     def _end_of(self, look: Look, files: list[ArchiveFile]) -> End:
-        """Where the WAL archive of this cluster ends; without one, at a new backup."""
+        """Where the WAL archive of this cluster ends; without one, at a backup."""
         id_ = look.cluster_id
         if not files and id_ not in self._begins:
-            self._begins[id_] = back_up(self._repository, look)
+            fresh = fresh_backup(self._repository.catalog(id_), look)
+            self._begins[id_] = (
+                _begin_at(fresh) if fresh else back_up(self._repository, look)
+            )
         ends = [file.end for file in files]
         if id_ in self._begins:
             ends.append(self._begins[id_])
@@ -261,7 +270,8 @@ class Archiver:
 
     def _go_on_after_gap(self, look: Look, errors: list[OpsError]) -> None:
         id_ = look.cluster_id
-        end = self._end_of(look, self._files_of(look))
+        files = self._files_of(look)
+        end = self._end_of(look, files)
         later = [
             end_of(backup)
             for backup in self._store.manifests()
@@ -274,10 +284,12 @@ class Archiver:
         self._begins[id_] = begin = (
             min(later) if later else back_up(self._repository, look)
         )
-        self._on_gap(
-            f"the WAL archive has a gap from {show(end.time)} to {show(begin.time)},"
-            f" and goes on from a backup: {'; '.join(map(str, errors))}"
-        )
+        if files:  # else the archive only begins later
+            self._on_gap(
+                f"the WAL archive has a gap from {show(end.time)} to"
+                f" {show(begin.time)}, and goes on from a backup:"
+                f" {'; '.join(map(str, errors))}"
+            )
 
 
 def _refuse_split_off(run: Run, remote: RemoteWal, look: Look) -> None:
@@ -300,6 +312,21 @@ def _refuse_split_off(run: Run, remote: RemoteWal, look: Look) -> None:
         )
 
 
+def fresh_backup(catalog: Catalog, look: Look) -> Manifest | None:
+    """The newest backup, if it is as good as a new one. A restore has just made one."""
+    keys = catalog.listing.keys
+    for backup in catalog.timeline(look.cluster_id).bases[-1:]:
+        if (
+            abs(look.time - backup.taken) <= FRESH
+            and 0 <= entry_of(backup) <= look.status.applied
+            and backup.revision <= look.revision
+            and minor(backup.etcd_version) == minor(look.status.version)
+            and not keys.is_outdated(backup)
+        ):
+            return backup
+    return None
+
+
 def back_up(repository: Repository, look: Look) -> End:
     """From a member like the one that has answered ``look``: others may be on an old
     timeline, or in the middle of an upgrade."""
@@ -312,6 +339,10 @@ def back_up(repository: Repository, look: Look) -> End:
         if (status.cluster_id, minor(status.version)) != kind
     ]
     backup = new_backup.backup_without_pruning(run, views.without(others), repository)
+    return _begin_at(backup)
+
+
+def _begin_at(backup: Manifest) -> End:
     end = end_of(backup)
     if saves_index_too_early(backup.etcd_version):  # so the archive needs that entry
         return replace(end, entry=end.entry - 1)

@@ -84,6 +84,7 @@ def test_a_backup_is_from_the_future_only_by_the_clocks_of_the_hosts(
     store = SimpleNamespace(
         where="backups",
         damaged=[],
+        denied={},
         archived={},
         manifests=lambda: [backup],
         files=lambda folder: {},

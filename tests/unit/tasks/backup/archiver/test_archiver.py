@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import shutil
 import time
 from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -84,9 +86,9 @@ class Cluster:
     def stop(self, number: int) -> None:
         self.hosts[f"etcd0{number}"].path("/run/read").unlink()
 
-    def back_up(self, entry: int) -> Manifest:
+    def back_up(self, entry: int, **more) -> Manifest:
         source = self.folder / f"{entry}.db"
-        known = {"cluster": self.run.config.cluster.name, "cluster_id": "c1"}
+        known = {"cluster": self.run.config.cluster.name, "cluster_id": "c1"} | more
         backup = make(source, 10, entry=entry, revision=entry, **known)
         return self.store.add(source, backup, no_progress)
 
@@ -455,3 +457,32 @@ def test_a_gap_is_filled_by_the_member_that_has_it_and_not_asked_for_each_minute
     assert cluster.stored() == [(2, 1), *of_term_1(4, 7)]
     cluster.archiver().copy()
     assert cluster.stored() == of_term_1(2, 7)
+
+
+@pytest.mark.parametrize(
+    ("minutes_old", "records", "backups", "first"),
+    [
+        (1, committed(1, 8), 1, 6),
+        (90, committed(1, 8), 2, 9),
+        (1, [snapshot(6), *committed(7, 8)], 2, 9),
+    ],
+    ids=["as after a restore", "it is old", "no member has the WAL after it"],
+)
+def test_a_new_archive_begins_at_the_newest_backup(
+    cluster: Cluster, minutes_old: int, records, backups: int, first: int
+) -> None:
+    shutil.rmtree(cluster.store.where)
+    cluster.back_up(5, taken=datetime.now(UTC) - timedelta(minutes=minutes_old))
+    cluster.member(1, records, 8)
+    (segment,) = cluster.archiver().copy()
+    assert (len(cluster.store.manifests()), segment.first) == (backups, first)
+    assert cluster.gaps == []
+
+
+def test_no_archive_begins_at_a_backup_that_is_ahead(cluster: Cluster) -> None:
+    """Old disks have come back."""
+    shutil.rmtree(cluster.store.where)
+    cluster.back_up(20, taken=datetime.now(UTC))
+    cluster.member(1, committed(1, 8), 8)
+    (segment,) = cluster.archiver().copy()
+    assert segment.first == 9
