@@ -79,7 +79,7 @@ def test_packed_and_plain_blocks(
     hosts: Hosts, two: list[dict[str, Any]], tmp_path: Path
 ) -> None:
     """Each `dd` must read its block of a pipe, and not a byte of the next."""
-    hosts.each(lab.BARE, (PLAIN, HARDENED))
+    hosts.sh(PLAIN, BARE)
     project = Project(hosts, tmp_path, members=two[:1], ssh={"user": "ops"})
     project.inv("deploy").ok()
     for number, source in enumerate(["/dev/urandom"] * 7 + ["/dev/zero"] * 7):
