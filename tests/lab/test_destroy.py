@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import signal
+from pathlib import Path
 
 import pytest
 
-from tests.hosts import NAMES, Hosts, members
+from etcdops.tasks.lab.host_kind import ENTERPRISE
+from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.archiver import hinted
 from tests.lab.conftest import NewProject
 from tests.lab.held_commands import let_go
+from tests.lab.members import address
 from tests.lab.writer import Writer
 
 pytestmark = pytest.mark.slow
@@ -103,3 +106,24 @@ def test_what_forbids_it_and_a_run_that_is_killed(
     ]
     new.inv("deploy").ok()
     assert kept.keys(new) == {}
+
+
+def test_only_our_firewall_rules_are_removed(hosts: Hosts, tmp_path: Path) -> None:
+    name = "etcd04"
+    rules = "firewall-cmd --list-rich-rules; firewall-cmd --permanent --list-rich-rules"
+    own_rule = 'rule port port="9100" protocol="tcp" accept'
+    hosts.bare()
+    with hosts.more(4, kinds=[ENTERPRISE]):
+        hosts.sh(name, "dnf -y install tar; systemctl start firewalld")
+        hosts.sh(name, f"firewall-cmd --add-rich-rule='{own_rule}'")
+        new = Project(
+            hosts,
+            tmp_path,
+            members=[{"name": name, "address": address(name)}],
+            ssh={"user": "ops", "connect_timeout": 10},
+            firewall={"clients": [address(FIRST)]},
+        )
+        new.inv("deploy").ok()
+        assert "2379" in hosts.sh(name, rules)
+        new.as_planned(*DESTROY)
+        assert hosts.sh(name, rules) == own_rule
