@@ -26,6 +26,7 @@ if TYPE_CHECKING:
         "yes": "Do not ask for the name.",
         "from": "The store of a cluster: a folder, sftp://... or s3://...",
         "identity": "With --from: the file with the secret key of age",
+        "of_cluster": "With --from: write a folder for a copy of this cluster",
     },
 )
 def init(
@@ -35,6 +36,7 @@ def init(
     yes: bool = False,
     from_: str = "",
     identity: str = "",
+    of_cluster: str = "",
 ) -> None:
     """Write a new config.yaml to start from.
 
@@ -48,6 +50,9 @@ def init(
 
     With --from, it writes config.yaml and pki/ as the store has them, or brings them up
     to date. Addresses replace those of the members. What it replaces is set aside.
+
+    With --of-cluster and another --name, the folder is for a copy on other hosts, which
+    only reads that store: docs/rehearse.md.
     """
     from etcdops.tasks.config.first_config import add_firewall
     from etcdops.tasks.config.init import write_new
@@ -55,7 +60,7 @@ def init(
     script = run.path.with_name("inv")
     is_new = not os.path.lexists(script)
     is_terminal = os.isatty(0) and os.isatty(2)
-    if from_:
+    if from_ and not of_cluster:
         from etcdops.tasks.config.fetch_folder import fetch_folder, report
 
         source = fetch_folder(run, from_, identity, hosts, name)
@@ -63,9 +68,14 @@ def init(
             program_name.recommend(script)
         report(run, source)
         return
-    if identity:
+    if of_cluster:
+        from etcdops.tasks.config.copy_config import write_copy
+
+        result = write_copy(run, from_, identity, of_cluster, hosts, name)
+    elif identity:
         raise UsageError("--identity needs --from=STORE")
-    result = write_new(run.path, hosts, name, ask=is_terminal and not yes)
+    else:
+        result = write_new(run.path, hosts, name, ask=is_terminal and not yes)
     if is_new:
         program_name.recommend(script)
     if hosts.replace(",", "").strip():  # otherwise the addresses are examples

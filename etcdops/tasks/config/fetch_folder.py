@@ -24,6 +24,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.config.adapt_config import ConfigText
 from etcdops.tasks.config.folder_script import missing_script
 from etcdops.tasks.config.from_store import FoundFolder, present_config, read_source
+from etcdops.tasks.config.init import logins_in
 
 
 def fetch_folder(
@@ -36,7 +37,7 @@ def fetch_folder(
     source = read_source(run, address, identity, name)
     if present and not source.record:
         raise _exists(run, "exists already, and the store has no copy of the folder")
-    logins = [host.strip() for host in hosts.split(",") if host.strip()]
+    logins = logins_in(hosts)
 
     def adapted(text: str) -> ConfigText:
         new = ConfigText(text, run.path).on_machine_of(present)
@@ -155,10 +156,7 @@ def _mode(name: str) -> int:
 def report(run: Run, source: FoundFolder) -> None:
     """Say what was written, what is missing, and what to do next."""
     config = run.config
-    for key, path in missing_files(config):
-        run.ui.warn(
-            f"{key} names {path}, which is not here; copy it, or change the key"
-        )
+    warn_of_missing_files(run)
     hosts = ", ".join(f"{one.name} at {one.address}" for one in config.members)
     run.ui.line(
         f"cluster {config.cluster.name}, etcd {config.cluster.version}: {hosts}"
@@ -179,6 +177,13 @@ def report(run: Run, source: FoundFolder) -> None:
             hint="if the cluster is lost: inv restore latest",
         )
     run.ui.result(f"wrote {what}; if the cluster is lost: inv restore latest")
+
+
+def warn_of_missing_files(run: Run) -> None:
+    for key, path in missing_files(run.config):
+        run.ui.warn(
+            f"{key} names {path}, which is not here; copy it, or change the key"
+        )
 
 
 def missing_files(config: Config) -> Iterator[tuple[str, Path]]:

@@ -53,9 +53,9 @@ class FoundFolder:
 
 
 def read_source(
-    run: Run, address: str, identity: str, cluster: str = ""
+    run: Run, address: str, identity: str, cluster: str = "", flag: str = "--name"
 ) -> FoundFolder:
-    """``cluster`` is needed only if the store has several."""
+    """``cluster`` is needed only if the store has several. ``flag`` names it."""
     key_file = Path(identity).expanduser().absolute() if identity else None
     keys = _keys(key_file)
     failure: OpsError = UsageError(
@@ -70,7 +70,7 @@ def read_source(
                 continue
             names = {backup.cluster for backup in backups}
             if names := names | folder_record.clusters_in(store):
-                name = _choose(names, cluster or _own_name(run.path), address)
+                name = _choose(names, cluster or _own_name(run.path), address, flag)
                 own = [backup for backup in backups if backup.cluster == name]
                 return _read(
                     run, store, keys, name, own, FoundFolder(settings, key_file)
@@ -120,13 +120,13 @@ def _own_name(path: Path) -> str:
     return present.cluster.name if present else ""
 
 
-def _choose(names: set[str], wanted: str, address: str) -> str:
+def _choose(names: set[str], wanted: str, address: str, flag: str) -> str:
     if wanted in names or (len(names) == 1 and not wanted):
         return wanted or min(names)
     what = f"no cluster {wanted}" if wanted else "several clusters"
     raise UsageError(
         f"{address} has {what}",
-        hint=f"in an empty folder, choose one with --name: {', '.join(sorted(names))}",
+        hint=f"in an empty folder, choose one with {flag}: {', '.join(sorted(names))}",
     )
 
 

@@ -42,18 +42,27 @@ def write_new(path: Path, hosts: str, name: str = "", *, ask: bool = False) -> s
     ``hosts``: the members, as ADDRESS or USER@ADDRESS, with commas between them.
     ``ask``: without a ``name`` for the cluster, ask for one.
     """
-    _refuse_existing(path)
-    logins = [host.strip() for host in hosts.split(",") if host.strip()]
-    text = _text(path, logins or EXAMPLE, name or DEFAULT_NAME)
+    refuse_existing(path)
+    logins = logins_in(hosts)
+    text = first_text(path, logins or EXAMPLE, name or DEFAULT_NAME)
     if ask and not name:  # after the hosts were checked
-        text = _text(path, logins or EXAMPLE, _ask_name(path), "the name")
-        _refuse_existing(path)
+        text = first_text(path, logins or EXAMPLE, _ask_name(path), "the name")
+        refuse_existing(path)
+    first = "" if logins else "write the addresses of your hosts into it, then "
+    return f"{write_folder(path, text)}; next: {first}inv check"
+
+
+def logins_in(hosts: str) -> list[str]:
+    return [host.strip() for host in hosts.split(",") if host.strip()]
+
+
+def write_folder(path: Path, text: str) -> str:
+    """Write the config.yaml ``path`` and the script ./inv; return words for that."""
     script = missing_script(path)
     # config.yaml comes last: once it is there, the same command is refused
     atomic_file.write([*script, atomic_file.NewFile(path, text.encode(), 0o644)])
     beside = ", and the script 'inv' beside it" if script else ""
-    first = "" if logins else "write the addresses of your hosts into it, then "
-    return f"wrote {path}{beside}; next: {first}inv check"
+    return f"wrote {path}{beside}"
 
 
 def offered_name(path: Path) -> str:
@@ -72,7 +81,7 @@ def _ask_name(path: Path) -> str:
     return answer.strip() or offered
 
 
-def _refuse_existing(path: Path) -> None:
+def refuse_existing(path: Path) -> None:
     if path.is_symlink() or (path.exists() and not is_practice(path.read_bytes())):
         variable = "ETCDOPS_CONFIG"
         named = f", and {variable} names it" if os.environ.get(variable) else ""
@@ -83,7 +92,7 @@ def _refuse_existing(path: Path) -> None:
         )
 
 
-def _text(
+def first_text(
     path: Path, logins: Sequence[str], name: str, given_as: str = "--name"
 ) -> str:
     """The content of the new file; ``UsageError`` if a login or the name is wrong."""

@@ -87,8 +87,9 @@ class Handover:
     @cached_property
     def _kubernetes(self) -> Kubernetes | None:
         known = Kubernetes.after_restore_of(self.restored, self.present or {})
-        if known and self.is_copy and known.any_will_do:  # no API server runs here
-            known = None
+        original = Kubernetes.find(self.restored) if self.is_copy else None
+        if known and original and {*known.servers} <= {*original.servers}:
+            known = None  # no API server of its own runs on the copy
         # its keys may have any prefix
         return known or (Kubernetes("", ()) if self.old.is_kubeadm else None)
 

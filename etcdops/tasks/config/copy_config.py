@@ -1,0 +1,102 @@
+"""init --of-cluster: writes the folder for a copy of another cluster.
+
+The copy runs etcd as that cluster does. It has hosts, CAs and a store of its own, and
+only reads the store of the other one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from etcdops.config.load import parse_config
+from etcdops.config.settings import Config, Member
+from etcdops.errors import UsageError
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.config import init
+from etcdops.tasks.config.adapt_config import ConfigText
+from etcdops.tasks.config.fetch_folder import warn_of_missing_files
+from etcdops.tasks.config.from_store import FoundFolder, read_source
+
+# What a copy takes over; True: the whole section. It lists what may come along, so that
+# a new key never leads a copy to the applications, monitors or files of production.
+INHERITED = {
+    "cluster": True,
+    "ssh": True,
+    "release": True,
+    "auth": True,
+    "pki": {"key"},
+    "backup": {"compress", "age"},
+}
+
+
+def write_copy(
+    run: Run, address: str, identity: str, of_cluster: str, hosts: str, name: str
+) -> str:
+    """Write config.yaml and the script ./inv; return what to do next.
+
+    ``address``: of the store of the cluster ``of_cluster``. ``hosts``: as for
+    ``write_new``.
+    """
+    init.refuse_existing(run.path)
+    logins = init.logins_in(hosts)
+    if not (address and logins and name) or name == of_cluster:
+        raise UsageError(
+            f"a copy needs the store of {of_cluster}, another name, and other hosts",
+            hint=(
+                f"inv init --from={address or 'STORE'} --of-cluster={of_cluster}"
+                " --name=NAME ADDRESS..."
+            ),
+        )
+    source = read_source(run, address, identity, of_cluster, "--of-cluster")
+    text = copy_text(run.path, source, logins, name)
+    wrote = init.write_folder(run.path, text)
+    warn_of_missing_files(run)
+    if not source.record:
+        run.ui.warn(
+            f"the store has no copy of the folder of {of_cluster}, so the copy has its"
+            " etcd version, but none of its settings"
+        )
+    return f"{wrote}; next: inv restore latest --of-cluster={of_cluster}"
+
+
+def copy_text(path: Path, source: FoundFolder, logins: Sequence[str], name: str) -> str:
+    """The config.yaml of the copy."""
+    original = parse_config(source.text, path)
+    copy = ConfigText(init.first_text(path, logins, name), path)
+    _refuse_hosts_of(original, copy.config)
+    own = {"cluster.name"}
+    if any("@" in login for login in logins):
+        own.add("ssh.user")
+    for key, value in _inherited(original):
+        if key not in own:
+            copy = copy.with_value(key, value)
+    config = copy.config
+    own_store = config.resolve(config.backup.dir).resolve()
+    if "dir" in source.store and Path(source.store["dir"]).resolve() == own_store:
+        copy = copy.with_value("backup.dir", f"{config.backup.dir}-{name}")
+    place = {"cluster": original.cluster.name, **source.store}
+    return copy.with_value("copy_of", place).with_identity(source.identity).text
+
+
+def _inherited(original: Config) -> Iterator[tuple[str, object]]:
+    for section, keys in INHERITED.items():
+        values = getattr(original, section).model_dump(
+            mode="json", exclude_unset=True, include=None if keys is True else keys
+        )
+        for key, value in values.items():
+            yield f"{section}.{key}", value
+
+
+def _refuse_hosts_of(original: Config, copy: Config) -> None:
+    taken = {name for member in original.members for name in _names_of(member)}
+    for member in copy.members:
+        if member.address in taken:
+            raise UsageError(
+                f"{member.address} is a host of {original.cluster.name}",
+                hint="a copy needs hosts of its own",
+            )
+
+
+def _names_of(member: Member) -> list[str]:
+    return [*member.own_addresses, member.ssh.rpartition("@")[2]]

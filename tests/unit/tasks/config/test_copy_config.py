@@ -1,0 +1,96 @@
+"""The config.yaml of a copy runs etcd as production does, and leads nowhere there."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from etcdops.config.load import parse_config
+from etcdops.config.settings import Config
+from etcdops.errors import UsageError
+from etcdops.recovery.store.folder_record import CONFIG
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.config.copy_config import copy_text, write_copy
+from etcdops.tasks.config.from_store import FoundFolder
+
+RECIPIENT = "age190xgcznzk6md0qedst54dn8m7zne0qdu6pfa2gllq9s629j5wprse7g74t"
+PRODUCTION = f"""
+cluster:
+  name: prod
+  version: 3.5.30
+  client_port: 12379
+  listen: [0.0.0.0]
+  wal_dir: /disks/log
+  start_timeout: 300
+  settings: {{snapshot-count: 7000, auto-compaction-retention: '1', pre-vote: true}}
+  unit: {{Service: {{MemoryMax: 4G}}}}
+members:
+  - {{name: a, address: 10.0.0.11, ssh: ops@a.example.net}}
+ssh: {{user: ops, gateway: jump.example.net, connect_timeout: 3}}
+firewall: {{clients: [10.0.0.0/24]}}
+pki: {{dir: /srv/prod/pki, key: rsa-2048, names: [etcd.example.net]}}
+backup:
+  s3: {{bucket: backups, prefix: prod}}
+  keep: {{last: 2}}
+  continuous: {{keep: 7d}}
+  include_folder: true
+  age: {{recipients: [{RECIPIENT}], identity: /old/age.txt}}
+upkeep: {{delete_old_data: 7d}}
+notify: {{url: 'https://hc.example.net/prod'}}
+"""
+BUCKET = {"s3": {"bucket": "backups", "prefix": "prod"}}
+
+
+def copy_of(folder: Path, login: str, store: dict[str, object] = BUCKET) -> Config:
+    source = FoundFolder(store, folder / "key.txt", {CONFIG: PRODUCTION.encode()})
+    path = folder / "config.yaml"
+    return parse_config(copy_text(path, source, [login], "staging"), path)
+
+
+def test_a_copy_runs_etcd_as_production_does(tmp_path: Path) -> None:
+    production = parse_config(PRODUCTION, tmp_path / "config.yaml")
+    copy = copy_of(tmp_path, "10.0.9.11")
+    assert copy.cluster == production.cluster.model_copy(update={"name": "staging"})
+    assert copy.ssh == production.ssh
+    assert copy.pki.key == "rsa-2048"
+    assert copy.backup.age.recipients == [RECIPIENT]
+    assert copy.backup.age.identity == "key.txt"
+
+
+def test_it_has_nothing_that_leads_to_production(tmp_path: Path) -> None:
+    copy = copy_of(tmp_path, "root@10.0.9.11")
+    assert [member.address for member in copy.members] == ["10.0.9.11"]
+    assert copy.ssh.user == "root"
+    assert (copy.pki.dir, copy.pki.names) == ("pki", None)
+    assert copy.backup.model_fields_set == {"dir", "age"}
+    assert not (copy.notify or copy.firewall or copy.upkeep.delete_old_data)
+    assert (copy.copy_of.cluster, copy.copy_of.s3.prefix) == ("prod", "prod")
+
+
+def test_its_store_is_never_that_of_production(tmp_path: Path) -> None:
+    copy = copy_of(tmp_path, "10.0.9.11", {"dir": str(tmp_path / "backups")})
+    assert copy.backup.dir == "backups-staging"
+
+
+@pytest.mark.parametrize("login", ["root@10.0.0.11", "a.example.net"])
+def test_a_host_of_production_is_refused(tmp_path: Path, login: str) -> None:
+    with pytest.raises(UsageError, match="is a host of prod"):
+        copy_of(tmp_path, login)
+
+
+@pytest.mark.parametrize(
+    ("store", "hosts", "name"),
+    [
+        ("", "10.0.9.11", "staging"),
+        ("store", "", "staging"),
+        ("store", "10.0.9.11", ""),
+        ("store", "10.0.9.11", "prod"),
+    ],
+)
+def test_it_needs_a_store_a_name_and_hosts(
+    tmp_path: Path, store: str, hosts: str, name: str
+) -> None:
+    with pytest.raises(UsageError, match="a copy needs"):
+        write_copy(Run(tmp_path / "config.yaml"), store, "", "prod", hosts, name)
+    assert list(tmp_path.iterdir()) == []
