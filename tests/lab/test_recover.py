@@ -578,11 +578,12 @@ def test_the_furthest_cannot_be_saved(
 
 # Killed at every step, and the same again
 
+PACKS = "case $(readlink /proc/$$/fd/5) in {file}) true ;; *) false ;; esac"
 MOMENTS: dict[str, tuple[str, str]] = {
-    "reading the log": ("cat", "case $* in *.wal*) true ;; *) false ;; esac"),
+    "reading the log": ("dd", PACKS.format(file="*.wal")),
     "copying": ("cp", "true"),
     "starting the copy": ("nice", "true"),
-    "sending": ("cat", "case $* in *.etcdops-salvage*) true ;; *) false ;; esac"),
+    "sending": ("dd", PACKS.format(file="*.etcdops-salvage*")),
     "staging": ("chown", "case $* in *new/default.etcd*) true ;; *) false ;; esac"),
     "before the swap": ("tar", "case $* in *old/host.tar*) true ;; *) false ;; esac"),
     "old data going": ("mv", "case $* in *old/default.etcd*) true ;; *) false ;; esac"),
