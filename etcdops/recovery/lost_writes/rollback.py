@@ -33,7 +33,7 @@ DATA_SECONDS = "5"
 
 
 @dataclass(frozen=True)
-class Rollback:
+class ClusterRollback:
     """The cluster is at ``revision``, and was at that of ``furthest`` before."""
 
     revision: int
@@ -126,7 +126,7 @@ def of_members_ahead(views: Mapping[str, View]) -> dict[str, Reached]:
 
 def compare(
     views: Mapping[str, View], reached: Sequence[Reached], own: Iterable[Manifest] = ()
-) -> Rollback | None:
+) -> ClusterRollback | None:
     """None if the cluster is as far as it has ever been, or if nobody can tell: without
     a quorum, the members that are away may have the rest.
 
@@ -165,7 +165,7 @@ def compare(
     newest = max(useful, key=lambda one: (one.revision, bool(one.taken)), default=None)
     if not newest or newest.taken:  # what a member has now is newer than any backup
         newest = _under_later_id(newest or furthest, own) or newest
-    return Rollback(revision, furthest, newest.command if newest else "")
+    return ClusterRollback(revision, furthest, newest.command if newest else "")
 
 
 def _under_later_id(best: Reached, own: Iterable[Manifest]) -> Reached | None:
@@ -188,7 +188,7 @@ def _under_later_id(best: Reached, own: Iterable[Manifest]) -> Reached | None:
 
 def find(
     repository: Repository, views: Views, backups: Sequence[Manifest] = ()
-) -> Rollback | None:
+) -> ClusterRollback | None:
     """Compare the cluster with its ``backups``, the last one that this machine has
     made, the hosts' records, the data of members that do not serve, and what an earlier
     run has found.
@@ -227,7 +227,7 @@ def find(
     return missing
 
 
-def _remember(run: Run, missing: Rollback) -> None:
+def _remember(run: Run, missing: ClusterRollback) -> None:
     # Its way may no longer work later: the backup may be deleted.
     furthest = replace(missing.furthest, command="")
     if not furthest.behind_since:

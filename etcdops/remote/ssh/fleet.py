@@ -15,7 +15,7 @@ from etcdops.config.settings import Member, SshSection
 from etcdops.errors import HostError, LockLost, OpsError, WrongRuntime
 from etcdops.formats.etcd.credentials import Credentials, Denied
 from etcdops.remote.ssh.clock import Clock
-from etcdops.remote.ssh.host import Access, CommandHooks, Host
+from etcdops.remote.ssh.host import CommandHooks, Host, HostAccess
 
 if TYPE_CHECKING:
     from etcdops.remote.ssh.connect import Connector
@@ -71,7 +71,7 @@ class Fleet:
         self._resolve = resolve
         self._connector: Connector | None = None
         self._lock = threading.Lock()
-        self._access = Access(
+        self._access = HostAccess(
             self.connect,
             self.password.of,
             ssh.command_timeout,

@@ -73,7 +73,7 @@ class Stream(Protocol):
 
 
 @dataclass(frozen=True)
-class Access:
+class HostAccess:
     """What all hosts of a fleet share. ``Fleet`` says what each part is."""
 
     connect: Callable[[Member], Link]
@@ -92,7 +92,7 @@ class Host:
     """
 
     def __init__(
-        self, member: Member, dns_names: frozenset[str], access: Access
+        self, member: Member, dns_names: frozenset[str], access: HostAccess
     ) -> None:
         self.member = member
         self.name = member.name

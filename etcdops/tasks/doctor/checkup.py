@@ -30,7 +30,7 @@ from etcdops.pki import ca_rollover, revocation
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.keystore import FileAction
 from etcdops.recovery.lost_writes import diverged_member, rollback
-from etcdops.recovery.lost_writes.rollback import Rollback
+from etcdops.recovery.lost_writes.rollback import ClusterRollback
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.recovery.repository.stored_folder import look_at_folder
@@ -221,7 +221,7 @@ class Checkup:
     store_error: OpsError | None = None
     folder_warning: Reason | None = None  # this folder or its stored copy is old
     lingering: Reason | None = None
-    rollback: Rollback | None = None
+    rollback: ClusterRollback | None = None
     diverged_members: Sequence[Reason] = ()  # those that were thrown out
     unused_settings: Sequence[Unused] = ()
     release_errors: Sequence[OpsError] = ()

@@ -16,7 +16,7 @@ from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.lost_writes import last_copy, rollback
 from etcdops.recovery.lost_writes.rollback import (
     PROBES,
-    Rollback,
+    ClusterRollback,
     compare,
     find,
     of_backup,
@@ -56,7 +56,7 @@ def backup(revision: int, cluster: int = CLUSTER_ID, hours: int = 1) -> str:
     return f"{revision} {cluster:x} {hours}"
 
 
-def found(views: dict[str, View], *backups: str) -> Rollback | None:
+def found(views: dict[str, View], *backups: str) -> ClusterRollback | None:
     manifests = []
     for text in backups:
         revision, cluster, hours = text.split()

@@ -24,7 +24,7 @@ from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.pki.ca import CA
 from etcdops.pki.keystore import FileAction, MemberPki
 from etcdops.pki.read_certificate import inspect
-from etcdops.recovery.lost_writes.rollback import Rollback
+from etcdops.recovery.lost_writes.rollback import ClusterRollback
 from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.repository.seen_here import MOUNT_IT
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
@@ -1580,7 +1580,7 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
     "old data has come back": (
         "data",
         cluster(
-            rollback=Rollback(
+            rollback=ClusterRollback(
                 106, Reached(1, 211, "data of etcd03"), "inv restore etcd03"
             )
         ),
