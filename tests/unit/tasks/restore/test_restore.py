@@ -477,6 +477,7 @@ def chosen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
             where="store",
             files=lambda folder: {},
             damaged=[],
+            denied={},
             archived={},
         )
         (tmp_path / "work").mkdir()
