@@ -57,6 +57,9 @@ def _writes_beside(catalog: Catalog, other: Timeline, id_: str) -> str:
     """The writes of an ``other`` timeline that the one with this id does not have."""
     history = catalog.history
     before = other.until(catalog.timeline(id_).began).stored_revision
+    fork = history.fork_of(id_)
+    if fork and fork.parent == other.id:  # also if the new hosts' clocks were behind
+        before = max(before, fork.fork_revision)
     # A timeline that nobody has chosen did not begin with the data of the chosen one.
     is_stranger = all(one.cluster_id != id_ for one in history.switches)
     if before and not (is_stranger and other.id in history.chosen):

@@ -212,7 +212,7 @@ def _timeline_with(catalog: Catalog, target: Wanted) -> Timeline:
     """The timeline that was the chosen one at a time; or the newest of those that come
     nearest to a revision."""
     if not catalog.periods and catalog.listing.is_missing:
-        raise _no_backup(catalog, Timeline(""))
+        raise _missing_folder(catalog)
     if not catalog.periods:
         raise Refusal(
             f"{catalog.listing.where}: has no backup of '{catalog.cluster}', and"
@@ -399,15 +399,19 @@ def _other_timelines(catalog: Catalog, timeline: Timeline, damage: Damage) -> st
     return OTHERS
 
 
+def _missing_folder(catalog: Catalog) -> Refusal:
+    message = f"{catalog.listing.where}: the folder does not exist"
+    return Refusal(message, hint=MISSING, kind="no-backup")
+
+
 def _no_backup(catalog: Catalog, timeline: Timeline) -> Refusal:
+    if catalog.listing.is_missing:
+        return _missing_folder(catalog)
     message = f"{catalog.listing.where}: has no backup of '{catalog.cluster}'"
-    hint = "inv backup makes one"
+    hint = "inv backup makes one; if it has had backups, mount its disk"
     others = _other_timelines(catalog, timeline, NO_DAMAGE)
     names = sorted({backup.cluster for backup in catalog.listing.backups})
-    if catalog.listing.is_missing:
-        message = f"{catalog.listing.where}: the folder does not exist"
-        hint = MISSING
-    elif unreadable := catalog.listing.unreadable:
+    if unreadable := catalog.listing.unreadable:
         message += f" that can be used: {unreadable[0]}"
         hint = f"put a good copy in its place; {others}"
     elif catalog.cluster in names:

@@ -169,16 +169,16 @@ def _has_gone_on(timeline: Timeline, record: TimelineRecord) -> bool:
     """
     is_announced = record.takes_over or record.cause != "restore"
     margin = TIME_TO_NOTICE if is_announced else OVERLAP
-    stored = [file.end.record for file in timeline.archive[-1:]]
+    stored = [timeline.archive_end.record] if timeline.archive_end else []
     stored += [
         RevisionTime(timeline.date_of(backup), backup.revision)
         for backup in timeline.bases
         if _is_unaware(backup, record)
     ]
-    return any(
-        one.time - margin
-        > (record.began if one.revision > record.replaced_revision else record.order)
-        for one in stored
+    # What the store had before the record may be dated up to its ``order``.
+    new = [one for one in stored if one.revision > record.replaced_revision]
+    return any(one.time > record.began + margin for one in new) or any(
+        one.time > record.order + margin for one in stored
     )
 
 

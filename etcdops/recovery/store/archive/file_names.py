@@ -150,7 +150,7 @@ class WalRange:
             return None
         base = end_of(self.bases[0])
         later = (file.end for file in self.files if file.end.revision > base.revision)
-        return min(base, next(later, self.end), key=attrgetter("time"))
+        return min(base, next(later, base), key=attrgetter("time"))
 
     def size_until(self, backup: Manifest) -> int:
         """The bytes of the files that begin before a backup."""

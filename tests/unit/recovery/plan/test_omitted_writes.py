@@ -122,3 +122,9 @@ def test_a_restore_is_undone_by_its_own_rescue_or_else_by_the_old_timeline(
     store = catalog(ARCHIVE, [*BACKUPS, rescue, FIRST], [RESTORE])
     assert command_to_undo(store, "c2") == f"inv restore {command}"
     assert command_to_undo(store, ID) == ""
+
+
+def test_a_restore_under_a_clock_that_is_behind_has_left_nothing_out():
+    fork = record("c2", "restore", ago(8), parent=ID, fork_revision=40)
+    store = catalog(ARCHIVE, [*BACKUPS, base(RAISED, 8, cluster_id="c2")], [fork])
+    assert left_out(store, "c2", END) == []

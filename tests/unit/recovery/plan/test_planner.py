@@ -9,6 +9,7 @@ import pytest
 from etcdops.formats.etcd.cluster_health import RAISED
 from etcdops.recovery.plan.coverage import NO_DAMAGE, Coverage
 from etcdops.recovery.plan.planner import (
+    MISSING,
     OTHERS,
     Plan,
     Refusal,
@@ -16,6 +17,7 @@ from etcdops.recovery.plan.planner import (
     chosen_timeline,
     describe,
     plan,
+    plan_or_none,
 )
 from etcdops.recovery.plan.recovery_target import (
     END,
@@ -134,6 +136,7 @@ class TestLatest:
         )
         why = refusal(catalog([TO_40], [NEW, base(20, 6.5)]), Latest())
         assert why.alternatives == [AtRevision(40)]
+        assert NEW.name in refusal(catalog([], [OLD, NEW, late]), Latest()).message
 
     @pytest.mark.parametrize("hours", [-1, 1, 6.5])
     @pytest.mark.parametrize(("files", "stored"), [(ARCHIVE, None), ([TO_40], 19)])
@@ -146,6 +149,7 @@ class TestLatest:
         ahead = base(35, 1)
         assert plan(catalog([TO_40], [NEW, ahead]), Latest()).base == NEW
         assert plan(catalog([TO_40], [ahead]), Latest()).base == ahead
+        assert plan(catalog([TO_40], [NEW, base(35, 6)]), Latest()).base.entry == 35
 
     def test_a_backup_dated_ahead_hides_no_change_of_users(self):
         users = replace(TO_40, end=replace(TO_40.end, revision=30))
@@ -155,7 +159,7 @@ class TestLatest:
     @pytest.mark.parametrize(
         ("backups", "more", "hint"),
         [
-            ([], "", "inv backup makes one"),
+            ([], "", "inv backup makes one; if it has had backups, mount its disk"),
             ([base(5, 1, purpose="rescue")], " on timeline c1", OTHERS),
             (
                 [base(5, 1, cluster="test"), base(5, 1, cluster="dev")],
@@ -430,3 +434,24 @@ def test_a_refusal_names_at_most_three_damaged_files(target):
 
 def test_an_empty_store_has_a_timeline_without_an_id():
     assert chosen_timeline(catalog()) == Timeline("")
+
+
+@pytest.mark.parametrize("target", [Latest(), AtRevision(5)])
+def test_a_missing_folder_is_not_an_empty_store(target):
+    store = replace(catalog(), listing=replace(catalog().listing, is_missing=True))
+    message = "store: the folder does not exist"
+    assert words(refusal(store, target)) == ("no-backup", message, MISSING)
+
+
+def test_no_flag_can_name_another_timeline_without_an_id():
+    records = [record("c2", "restore", ago(5))]
+    assert (
+        refusal(catalog([], [base(5, 9, cluster_id="")], records), Latest()).hint
+        == OTHERS
+    )
+
+
+def test_a_plan_or_none():
+    store = catalog(ARCHIVE, BACKUPS)
+    assert plan_or_none(store, Latest(), NO_DAMAGE) == plan(store, Latest())
+    assert plan_or_none(store, Latest(), damaged(TO_40)) is None

@@ -211,3 +211,20 @@ def test_a_backup_tells_whether_its_folder_knew_that_it_was_replaced(
 def test_a_deploy_that_has_replaced_nothing_stays_chosen():
     records = [record("c2", "deploy", NOW - 2 * HOUR, chosen=True)]
     assert catalog([file(6, 7, 0)], [base(5, 9)], records).history.chosen == ["c2"]
+
+
+@pytest.mark.parametrize(
+    ("later", "chosen"),
+    [
+        (file(7, 6, 0), ["c2"]),
+        (file(7, 7, 1 - 2 / 3600), ["c2"]),
+        (file(7, 7, 0.5), ["c1", "c2"]),
+        (file(7, 6, -2 / 3600), ["c2"]),
+        (file(7, 6, -1), ["c1", "c2"]),
+    ],
+)
+def test_a_file_that_the_restore_has_seen_may_be_dated_after_it(later, chosen):
+    """The old hosts' clocks were an hour ahead, and the store had revision 6."""
+    new = record("c2", "restore", NOW - HOUR, replaced_revision=6)
+    new = new.model_copy(update={"order": NOW})
+    assert catalog([later], [base(5, 9)], [new]).history.chosen == chosen

@@ -196,6 +196,11 @@ def test_only_the_archiver_asks_for_a_backup_under_the_wal(backups, words):
     assert words in why_backup_is_due(store, NO_DAMAGE, ID, "3.6.16")
 
 
+def test_a_backup_is_due_for_a_restored_cluster_without_one():
+    store = catalog([], BACKUPS, [record("c2", "restore", NOW)])
+    assert "has no backup" in why_backup_is_due(store, NO_DAMAGE, "c2")
+
+
 def test_nothing_is_said_of_an_empty_store_or_deleted_of_another_cluster() -> None:
     for store in (
         catalog(records=[record(ID, "deploy", NOW)]),

@@ -13,6 +13,7 @@ from etcdops.recovery.store.archive.file_names import (
     End,
     entry_of,
     files_in,
+    furthest,
     hour_of,
     is_stopped,
     mark_of,
@@ -94,3 +95,20 @@ def test_the_backups_from_which_a_range_leads_on():
     assert wal.bases == inside
     assert [*map(entry_of, unknown)] == [-1, -1]
     assert [wal.size_until(base(entry, 0)) for entry in (10, 11, 40)] == [0, 100, 300]
+
+
+def test_the_entry_says_what_is_further_and_the_date_only_without_one():
+    early, late = End(5, ago(2), 1), End(0, ago(1), 1)
+    assert furthest([late, early]) == early
+    assert furthest([early, replace(late, entry=-1)]).time == late.time
+
+
+@pytest.mark.parametrize(("hours", "start"), [(9, 9), (8.2, 8.2), (1, 8)])
+def test_a_range_starts_with_its_backup_unless_that_is_dated_too_late(hours, start):
+    (wal,) = ranges_of([file(11, 10, 8.5), *ARCHIVE], [base(10, hours)])
+    assert wal.start.time == ago(start)
+
+
+def test_so_does_that_of_a_quiet_cluster():
+    (wal,) = ranges_of([file(11, 10, 8)], [base(10, 9)])
+    assert wal.start.time == ago(9)
