@@ -173,7 +173,7 @@ def test_flags_for_snapshots_are_not_ignored_with_a_cluster(inv, nowhere) -> Non
     assert "needs --snapshot" in inv("keys", "--namespace=a", config=nowhere).stderr
 
 
-@pytest.mark.parametrize("task", ["sizes"])
+@pytest.mark.parametrize("task", ["verify", "sizes", "changes"])
 def test_each_task_takes_a_file_without_a_configuration(read, tmp_path, task) -> None:
     snapshots.put(tmp_path / "a.db", zipped(SMALL))
     before = {*tmp_path.rglob("*")}
@@ -191,6 +191,7 @@ def test_one_wrong_bit_leaves_the_other_keys_readable(read, tmp_path, pack) -> N
     done = read(f"get /wanted {flag}")
     assert (done.returncode, done.stdout) == (0, "intact")
     assert "a.db: is damaged: the SHA-256" in done.stderr
+    assert read("snapshot.verify").returncode == 1
 
 
 @pytest.mark.parametrize(

@@ -40,6 +40,7 @@ LEFT_OUT = {
     "lab.*",
     "restore-undo",
     "snapshot.drop",
+    "snapshot.rebuild",
     "verify",
     "watch",
 }

@@ -18,6 +18,7 @@ from etcdops.paths import ROOT
 from etcdops.pki.ca import CA, LeafRequest
 from etcdops.tasks.clients.application import PROGRAMS
 from tests.hosts import VERSION, install
+from tests.lab import dead_folder
 from tests.lab.kubernetes_cluster import download
 from tests.lab.plain_etcd import ENV, Member, until
 from tests.lab.releases import unpack
@@ -185,6 +186,34 @@ def with_tls(new_members: NewMembers) -> tuple[Member, Path, Path, Path]:
     return member.start(), authority, valid, expired
 
 
+def dead_single_member(new_members: NewMembers) -> Iterator[str]:
+    (member,) = started(new_members(1, "--snapshot-count=5"))
+    until("saved snapshot", lambda: member.ctl("put", "/a", "1") + member.said())
+    member.ctl("put", "/last/", "value 17" * 200)
+    member.process.terminate()  # so that its database has this key
+    member.process.wait(60)
+    data = member.folder / "data"
+    whole = data.rename(member.folder / "whole")
+
+    def lose_snap_files_of_an_old_member(data: Path) -> None:
+        dead_folder.lose_snap_files(data)
+        wal = dead_folder.wal_in(data)
+        wal.rename(wal.with_name(f"{1:016x}-{3:016x}.wal"))
+
+    for damage in (
+        dead_folder.zero_a_page,
+        dead_folder.spoil_freelist,
+        dead_folder.cut_database,
+        dead_folder.lose_database,
+        lose_snap_files_of_an_old_member,
+        dead_folder.damage_wal,
+    ):
+        shutil.copytree(whole, data)
+        damage(data)
+        yield member.last_words()
+        shutil.rmtree(data)
+
+
 def wrong_certificates(new_members: NewMembers) -> Iterator[str]:
     member, authority, valid, expired = with_tls(new_members)
 
@@ -204,6 +233,7 @@ CAUSES = {
     "A request gets no answer": lost_quorum,
     "The cluster is slow": paused_leader,
     "A member does not start or join": damaged_member,
+    "The only member does not start": dead_single_member,
     "TLS fails": wrong_certificates,
 }
 

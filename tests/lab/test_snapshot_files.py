@@ -1,11 +1,13 @@
-"""keys and get with a snapshot that a real API server has filled. It takes the objects
-back. etcd and the API server run on loopback, without hosts."""
+"""keys, get and snapshot.rebuild with data that a real API server has written. It takes
+the result back. etcd and the API server run on loopback, without hosts."""
 
 from __future__ import annotations
 
 import base64
 import json
 import os
+import re
+import shlex
 import socket
 import subprocess
 import time
@@ -18,7 +20,7 @@ import pytest
 
 from etcdops.paths import ROOT
 from tests.hosts import VERSION
-from tests.lab import kubernetes_cluster
+from tests.lab import dead_folder, kubernetes_cluster
 from tests.lab.kubernetes_objects import DEFINITION, Document, document
 from tests.lab.random_requests import Etcd
 from tests.lab.releases import unpack
@@ -46,11 +48,11 @@ class Server:
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
         self.url = f"https://127.0.0.1:{self.port}"
+        (folder / "encryption.json").write_text(json.dumps(encryption()))
 
     @contextmanager
     def running(self, etcd: Etcd) -> Iterator[None]:
         (self.folder / "tokens").write_text("test,admin,1,system:masters\n")
-        (self.folder / "encryption.json").write_text(json.dumps(encryption()))
         argv = [
             self.programs / "kube-apiserver",
             f"--etcd-servers={etcd.url}",
@@ -79,8 +81,22 @@ class Server:
             process.kill()
             process.wait(60)
 
-    def kubectl(self, words: str, stdin: bytes = b"", check: bool = True) -> bytes:
-        argv = [
+    @contextmanager
+    def proxy(self) -> Iterator[str]:
+        """The address of a `kubectl proxy`."""
+        argv = self._kubectl("proxy --port=0")
+        home = {"HOME": str(self.folder)}
+        with subprocess.Popen(
+            argv, env=home, stdout=subprocess.PIPE, text=True
+        ) as proxy:
+            try:
+                assert proxy.stdout
+                yield proxy.stdout.readline().split()[-1]
+            finally:
+                proxy.kill()
+
+    def _kubectl(self, words: str) -> list[str | Path]:
+        return [
             self.programs / "kubectl",
             f"--server={self.url}",
             "--token=test",
@@ -88,6 +104,9 @@ class Server:
             "--namespace=shop",
             *words.split(),
         ]
+
+    def kubectl(self, words: str, stdin: bytes = b"", check: bool = True) -> bytes:
+        argv = self._kubectl(words)
         home = {"HOME": str(self.folder)}
         done = subprocess.run(
             argv, input=stdin, env=home, capture_output=True, timeout=120
@@ -230,3 +249,41 @@ def test_objects_come_back(tmp_path: Path) -> None:
     assert ours["value"].encode() == base64.b64decode(theirs["value"])
     for field in ("create_revision", "mod_revision", "version"):
         assert ours[field] == int(theirs[field])
+
+
+def test_a_dead_folder_and_a_whole_namespace_come_back(tmp_path: Path) -> None:
+    programs = unpack(VERSION, tmp_path / "release")
+    etcd = Etcd(programs, tmp_path / "data")
+    server = Server(tmp_path)
+    everything = "get secrets,configmaps,deployments --output=json"
+    with etcd.running(), server.running(etcd):
+        server.kubectl("create namespace shop")
+        etcd.save(tmp_path / "base.db")
+        server.kubectl("create secret generic db --from-literal=password=secret")
+        server.kubectl("create configmap colours --from-literal=sky=blue")
+        server.kubectl("create deployment web --image=web:1")
+        before = json.loads(server.kubectl(everything))["items"]
+    dead_folder.cut_database(etcd.data)
+    flags = "--data=data", "--to=new.db", "--base=base.db", f"--etcd={programs}/etcd"
+    done = dead_folder.inv(tmp_path, "snapshot.rebuild", *flags)
+    etcd = dead_folder.restored(done, programs, tmp_path)
+    with etcd.running(), server.running(etcd), server.proxy() as proxy:
+        assert json.loads(server.kubectl(everything))["items"] == before
+        server.kubectl("delete secret/db configmap/colours deployment/web")
+        source = "--snapshot=new.db", "--encryption-config=encryption.json"
+        done = dead_folder.inv(tmp_path, "get", "--namespace=shop", *source)
+        server.kubectl("apply -f -", done.stdout.encode())
+        (command,) = re.findall(r"proxy runs: \S+ (.*)", done.stderr)
+        command = f"{shlex.quote(str(ROOT / 'inv'))} {command}"
+        command = command.replace("127.0.0.1:8001", proxy)
+        deployment = subprocess.check_output(
+            ["sh", "-c", command],
+            cwd=tmp_path,
+            env=os.environ | {"no_proxy": "127.0.0.1"},
+            timeout=60,
+        )
+        server.kubectl("apply -f -", deployment)
+        after = json.loads(server.kubectl(everything))["items"]
+    assert len(before) == 3
+    for old, new in zip(before, after, strict=True):
+        assert (new.get("data"), new.get("spec")) == (old.get("data"), old.get("spec"))

@@ -75,10 +75,11 @@ def test_the_readme_leads_to_every_page() -> None:
 
 @pytest.mark.parametrize("page", MANUAL, ids=lambda page: page.name)
 def test_the_program_has_one_spelling(page: Path) -> None:
-    """There is no ``./inv`` before init or adopt, nor beside a snapshot file."""
+    """There is no ``./inv`` before init or adopt, nor beside a snapshot file or a
+    data folder."""
     commands = re.findall(
         r"(?:`|\$ |^ {4,})((?:\S*/)?(?:inv|etcdops))\s([\w.-]+)",
-        re.sub(r"etcdops (keys|get) .*--snapshot=snapshot\.db", "", page.read_text()),
+        re.sub(r"etcdops .*(--snapshot=snapshot\.db|etcd-copy)", "", page.read_text()),
         re.MULTILINE,
     )
     others = [

@@ -51,7 +51,8 @@ GROUPS = {
         " enable-tls disable-tls certs rotate-certs rotate-ca trust-ca"
     ),
     "If something is wrong": (
-        "start stop space alarms check-data verify recover restore-undo snapshot.drop"
+        "start stop space alarms check-data verify recover snapshot.rebuild"
+        " restore-undo snapshot.drop"
     ),
     "For monitoring and scripts": "health monitoring export-metrics",
     "Single steps of other tasks": (

@@ -14,8 +14,10 @@ def _is_key_prefix(word: str) -> bool:
     """Whether a word in the place of a backup is the beginning of keys, as /app/ is."""
     if not word.startswith("/") or word.endswith((".db", ".db.gz", ".age")):
         return False
+    from etcdops.recovery.data_folder.files import members_in
+
     try:
-        return not Path(word).is_file()
+        return not (Path(word).is_file() or members_in(Path(word)))
     except OSError:  # it is too long for a path
         return True
 
@@ -40,7 +42,10 @@ def list_(run: Run, set_aside: bool = False) -> None:
 @task(
     "json",
     help={
-        "snapshot": "A file, the name of a backup, or latest [the running cluster]",
+        "snapshot": (
+            "A file, a data folder, the name of a backup, or latest [the running"
+            " cluster]"
+        ),
         "prefix": "Only keys that begin with this text [all]",
         "since": (
             "Only what happened from then on: a time such as 14:00, 10m for ten minutes"
@@ -49,6 +54,8 @@ def list_(run: Run, set_aside: bool = False) -> None:
         "noise": "Also show Kubernetes' routine: leases, events, replaced pods.",
         "hex": "Read and print keys in hexadecimal.",
         "raw": RAW,
+        "base": "With a data folder: an earlier snapshot, from which its WAL leads on",
+        "etcd": "With a data folder: the etcd program, if one has to replay the WAL",
     },
 )
 def changes(
@@ -59,6 +66,8 @@ def changes(
     hex: bool = False,
     raw: bool = False,
     noise: bool = False,
+    base: str | None = None,
+    etcd: str | None = None,
 ) -> None:
     """Show what happened to the keys, and how to go back to before it.
 
@@ -74,7 +83,17 @@ def changes(
         snapshot = None
     from etcdops.tasks.keys.past.changes import changes
 
-    changes(run, snapshot, prefix, since, in_hex=hex, raw=raw, with_noise=noise)
+    changes(
+        run,
+        snapshot,
+        prefix,
+        since,
+        in_hex=hex,
+        raw=raw,
+        with_noise=noise,
+        base=base,
+        etcd=etcd,
+    )
 
 
 @task(
@@ -129,6 +148,37 @@ def sizes(
     from etcdops.tasks.backup.sizes import sizes
 
     sizes(run, snapshot, prefix, by=by, in_hex=hex, raw=raw)
+
+
+@task(
+    help={
+        "data": "etcd's data folder, its member/, or a tar or zip file of it",
+        "to": "The new snapshot file",
+        "base": "A snapshot to start from, if the folder's database cannot be used",
+        "revision": "Stop right after this revision [the end of the WAL]",
+        "etcd": "The etcd program that writes it [a download of the data's version]",
+    },
+)
+def rebuild(
+    run: Run,
+    data: str,
+    to: str,
+    base: str | None = None,
+    revision: str | None = None,
+    etcd: str | None = None,
+) -> None:
+    """Make a snapshot from the data folder of a dead etcd.
+
+        inv snapshot.rebuild --data=/var/lib/etcd --to=rebuilt.db
+
+    Use it when the only member no longer starts, or to undo a mistake with --revision.
+    Replays the folder's WAL, and says what the result has and lacks. Needs no
+    config.yaml and no host, and does not change the folder.
+    """
+    from etcdops.recovery.data_folder.source import FolderFlags
+    from etcdops.tasks.backup.rebuild_snapshot import rebuild_snapshot
+
+    rebuild_snapshot(run, FolderFlags(data, base, etcd), to, revision)
 
 
 @task("dry_run", help={"keep": "How many of the newest to keep [as backup.keep says]"})

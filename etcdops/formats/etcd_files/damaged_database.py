@@ -16,6 +16,7 @@ from etcdops.errors import DamagedData
 from etcdops.formats.etcd_files.bbolt import Database, Meta, Page
 from etcdops.formats.etcd_files.protobuf import message, read_fields
 from etcdops.formats.etcd_files.verify import SnapshotInfo, compaction
+from etcdops.formats.etcd_files.wal import SECTOR
 
 # The key of a record is its revision, "_", and its number within that revision. After
 # a deletion, a "t" follows.
@@ -81,6 +82,14 @@ def _is_sound(place: bytes, record: bytes) -> bool:
     is_canonical = record == message(*(field for field in fields if field[1]))
     revision = int.from_bytes(place[:8])
     return is_canonical and 0 < numbers[2] <= numbers[3] == revision and numbers[4] > 0
+
+
+def seems_zeroed(record: bytes) -> bool:
+    """Whether a record has zeros for a whole sector, or for its part of the last one.
+
+    A large value goes on in pages without a header. Nothing else shows their loss.
+    """
+    return SECTOR in record or record.endswith(bytes(16))
 
 
 @dataclass(frozen=True)

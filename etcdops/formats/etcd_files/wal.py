@@ -127,25 +127,28 @@ class Beginning:
     cluster_id: int = 0
     has_first_entry: bool = False
     is_empty: bool = False
+    member_id: int = 0
 
 
 def read_beginning(stream: BinaryIO) -> Beginning:
     """The first entries of a cluster add its members. Before the first leader writes
     one, only a restore has recorded a snapshot."""
-    cluster_id = 0
-    has_first_entry = False
+    cluster_id = member_id = 0
+    has_first_entry = is_empty = False
     for kind, content, _, _ in records(stream):
         numbers, _ = read_fields(content)
         if kind == METADATA:
+            member_id = numbers[1]
             cluster_id = numbers[2]
-        elif kind == SNAPSHOT and numbers[1]:
+        elif (kind == SNAPSHOT and numbers[1]) or (kind == DAMAGED and has_first_entry):
             break
         elif kind == ENTRY:
             has_first_entry = has_first_entry or numbers[3] == 1
             changes_members = numbers[1] > 0
             if not changes_members:
-                return Beginning(cluster_id, has_first_entry, is_empty=has_first_entry)
-    return Beginning(cluster_id, has_first_entry)
+                is_empty = has_first_entry
+                break
+    return Beginning(cluster_id, has_first_entry, is_empty, member_id)
 
 
 def records(stream: BinaryIO) -> Iterator[tuple[int, bytes, int, int]]:

@@ -106,11 +106,14 @@ class EntryReader:
     """Reads the files of one WAL, one after the other.
 
     ``tail`` has the last entries, of which the WAL does not say that they are
-    committed. A new leader may replace them.
+    committed. A new leader may replace them. ``end``: where in its file the last
+    complete record ends. ``ends_in_damage``: no entry follows the last damaged record.
     """
 
     def __init__(self) -> None:
         self.tail: deque[WalEntry] = deque()
+        self.end = 0
+        self.ends_in_damage = False
         self._committed = 0
 
     def committed_in(self, stream: BinaryIO) -> Iterator[WalEntry]:
@@ -129,6 +132,7 @@ class EntryReader:
         tail = self.tail
         ready: list[WalEntry] = []
         limit = READ_AHEAD
+        end = 0
         for kind, content, _, end in wal.records(stream):
             try:
                 if kind == wal.ENTRY:
@@ -143,18 +147,21 @@ class EntryReader:
                     tail.pop()
                 data = b"" if entry.changes_members else entry.data
                 tail.append(WalEntry(index, entry.term, data))
+                self.ends_in_damage = False
             elif kind == wal.SNAPSHOT:  # what it stands for may be other entries
                 index = read_fields(content)[0][1]
                 while tail and tail[0].index <= index:
                     tail.popleft()
             elif kind == wal.DAMAGED:
                 tail.clear()  # it may have replaced them
+                self.ends_in_damage = True
             while tail and tail[0].index <= self._committed:
                 ready.append(tail.popleft())
             if end > limit:
                 yield from ready
                 ready.clear()
                 limit = end + READ_AHEAD
+        self.end = end
         yield from ready
 
 

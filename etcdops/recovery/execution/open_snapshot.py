@@ -21,7 +21,7 @@ from etcdops.remote.runs.run import Run
 
 def plain_file(run: Run, stored: Stored) -> LocalFile | None:
     """``stored``, if it is a file that can be read without config.yaml."""
-    if isinstance(stored, Backup) and not run.path.exists():  # there is no store
+    if isinstance(stored, Backup) and not run.has_config:  # there is no store
         stored = LocalFile(stored.word, Path(stored.word))
     if isinstance(stored, LocalFile) and not encrypted_backup_in(run.ui, stored):
         return stored
@@ -53,6 +53,6 @@ def _advice_that_works(run: Run) -> Iterator[None]:
     try:
         yield
     except OpsError as error:
-        if "inv snapshot.list" in error.hint and not run.path.exists():
+        if "inv snapshot.list" in error.hint and not run.has_config:
             error.hint = "name another file"
         raise

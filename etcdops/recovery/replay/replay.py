@@ -250,7 +250,8 @@ class WalReplay(Generic[R]):
         releases = self._recording.releases
         nearest = sorted(releases, key=lambda entry: abs(entry - self.next_entry))
         known = [releases[entry] for entry in nearest]
-        known += [self._run.config.cluster.version, NEWEST[version]]
+        if version not in map(minor, known):  # only then it needs config.yaml
+            known += [self._run.config.cluster.version, NEWEST[version]]
         self._release = next(one for one in known if minor(one) == version)
 
     def _read_ahead(self) -> None:

@@ -24,21 +24,24 @@ from etcdops.recovery.store.fetch_file import require_free_space
 LEASE_SECONDS = 30
 
 
-def rewind(sites: Sites, later: Snapshot, revision: int) -> tuple[SavedData, int]:
+def rewind(
+    sites: Sites, later: Snapshot, revision: int, release: str = ""
+) -> tuple[SavedData, int]:
     """The new snapshot, and how many of its keys have a lease that has ended since.
 
     Such a lease is added again. Without it the key would stay for ever, and PostgreSQL,
     for example, would never elect a new primary.
     """
     path = sites.work / f"revision-{revision}.db"
-    _copy(sites, later, path)
+    _copy(sites, later, path, release)
     _cut_history(path, revision)
     manifest = later.manifest and later.manifest.model_copy(update={"keys": None})
     with snapshots.empty_state(sites.work) as then:
         snapshots.load(then, later.path, revision)
         by_lease = then.keys.count_by_lease()
         ended = by_lease.keys() - then.leases
-        with editing(sites, replace(later, path=path, manifest=manifest)) as editor:
+        cut = replace(later, path=path, manifest=manifest)
+        with editing(sites, cut, release) as editor:
             editor.grant_leases(ended, LEASE_SECONDS)
             saved = editor.save(path, defragment=True)
         if saved.info.revision != revision or not snapshots.has_keys_of(then, path):
@@ -50,12 +53,12 @@ def rewind(sites: Sites, later: Snapshot, revision: int) -> tuple[SavedData, int
     return saved, sum(by_lease[id_] for id_ in ended)
 
 
-def _copy(sites: Sites, snapshot: Snapshot, target: Path) -> None:
+def _copy(sites: Sites, snapshot: Snapshot, target: Path, release: str) -> None:
     target.unlink(missing_ok=True)  # of a replay that has failed
     require_free_space(sites.work, snapshot.info.size)
     if snapshots.has_unfinished_compaction(snapshot.path):
         # etcd finishes it now, because it must delete nothing after the cut
-        with editing(sites, snapshot) as editor:
+        with editing(sites, snapshot, release) as editor:
             editor.save(target)
     else:
         with file_errors(target):

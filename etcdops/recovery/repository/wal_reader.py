@@ -191,7 +191,7 @@ class WalReader:
             with path.open("rb") as stream:
                 path.unlink()
                 yield from reader.committed_in(stream)
-                if _has_more(stream):
+                if has_more(stream):
                     end = self.next_entry + len(reader.tail)
                     self._ends_early[_name_of(host, member_wal)] = end
             number += 1
@@ -232,7 +232,7 @@ def fetch_wal_file(host: Host, member_wal: MemberWal, number: int, path: Path) -
     return "goes_on" in fetch_file(host, send, path)
 
 
-def _has_more(stream: BinaryIO) -> bool:
+def has_more(stream: BinaryIO) -> bool:
     """Whether the rest of a file has more than the zeros that follow a WAL."""
     chunks = iter(partial(stream.read, MIB), b"")
     return any(chunk != bytes(len(chunk)) for chunk in chunks)

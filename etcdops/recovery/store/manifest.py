@@ -39,10 +39,16 @@ FILE_NAME = re.compile(rf"(?P<name>{NAME})\.(?P<kind>json|db(\.gz)?(\.age)?)")
 
 HexDigest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 Hex = Annotated[str, Field(pattern=r"^[0-9a-f]{0,16}$")]
-UtcTime = Annotated[
-    AwareDatetime,
-    AfterValidator(lambda value: value.astimezone(UTC).replace(microsecond=0)),
-]
+
+
+def _in_utc(time: datetime) -> datetime:
+    try:
+        return time.astimezone(UTC).replace(microsecond=0)
+    except OverflowError as error:  # pydantic reports only a ValueError
+        raise ValueError(error) from None
+
+
+UtcTime = Annotated[AwareDatetime, AfterValidator(_in_utc)]
 
 
 class NoManifest(OpsError):
@@ -130,8 +136,11 @@ class Manifest(BaseModel):
     @property
     def addresses(self) -> set[str]:
         """At which the members reached each other."""
-        urls = (url for member in self.members for url in member.peer_urls)
-        return {urlsplit(url).hostname or "" for url in urls}
+        addresses = set()
+        for url in (url for member in self.members for url in member.peer_urls):
+            with suppress(ValueError):  # such as http://[
+                addresses.add(urlsplit(url).hostname or "")
+        return addresses
 
     def fields(self) -> dict[str, Any]:
         """For --json: its names and all that it says, but for the list of times, which

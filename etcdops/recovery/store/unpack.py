@@ -13,6 +13,7 @@ import tarfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from io import BufferedIOBase
 from pathlib import Path
 from typing import Any, cast
@@ -89,17 +90,29 @@ def unpack(compressed: Path, target: Path) -> None:
         )
 
 
+def names_in(compressed: Path) -> Iterator[str]:
+    with _errors_of(compressed, "read"):
+        for name, _ in _files_in(compressed):
+            yield name
+
+
 def extract(
     compressed: Path, folder: Path, target_of: Callable[[str, bytes], Path | None]
 ) -> None:
     """Write each file in ``compressed`` to the new file in ``folder`` that
     ``target_of`` gives for its name and its first bytes."""
-    with file_errors(compressed, f"decompressed into {folder}"):
+    with _errors_of(compressed, f"decompressed into {folder}"):
+        for name, stream in _files_in(compressed):
+            start = stream.read(BBOLT_AT + len(BBOLT))
+            if target := target_of(name, start):
+                _copy(start, stream, compressed, target)
+
+
+@contextmanager
+def _errors_of(compressed: Path, what: str) -> Iterator[None]:
+    with file_errors(compressed, what):
         try:
-            for name, stream in _files_in(compressed):
-                start = stream.read(BBOLT_AT + len(BBOLT))
-                if target := target_of(name, start):
-                    _copy(start, stream, compressed, target)
+            yield
         except UNREADABLE as error:
             raise DamagedData(
                 f"{compressed}: cannot be decompressed: {error}",

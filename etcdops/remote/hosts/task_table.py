@@ -25,6 +25,7 @@ TABLE = {
         " export-metrics --remove, gen-ca, gen-server-cert, get, health, history, init,"
         " keys, lab.*, members, monitoring, move-leader, put, restore-keys,"
         " snapshot.changes, snapshot.drop, snapshot.list, snapshot.prune,"
+        " snapshot.rebuild,"
         " snapshot.sizes, snapshot.unschedule, snapshot.verify, space, ssh, status,"
         " upkeep, upkeep.schedule, upkeep.unschedule, watch, who"
     ),

@@ -93,6 +93,11 @@ class Run:
         self._loaded = load_config(self.path)
         return self._loaded
 
+    @property
+    def has_config(self) -> bool:
+        """Tasks that are given a file work without one."""
+        return "config" in vars(self) or self.path.exists()
+
     def reload_config(self) -> None:
         """Call this when the run itself has changed the file: another change would be
         refused."""
@@ -197,7 +202,7 @@ class Run:
     def cache(self) -> Path:
         """The folder that keeps downloads between runs."""
         home = os.environ.get("XDG_CACHE_HOME")
-        return (Path(home) if home else self.config.resolve("~/.cache")) / "etcdops"
+        return (Path(home) if home else Path.home() / ".cache") / "etcdops"
 
     @property
     def can_confirm(self) -> bool:

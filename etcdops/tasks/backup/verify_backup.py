@@ -10,9 +10,11 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.output import count, format_size
 from etcdops.recovery.execution.latest import find_snapshot
+from etcdops.recovery.execution.open_snapshot import open_snapshot
 from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.snapshot_file import Tolerates
 from etcdops.recovery.snapshots.stored import parse_stored
 from etcdops.recovery.store.manifest import describe_age
 from etcdops.remote.runs.run import Run
@@ -28,14 +30,19 @@ def verify(
 
     ``id_`` is the id of this cluster, if known.
     """
-    with find.open_backups(run, id_) as backups:
-        snapshot = find_snapshot(backups, parse_stored(which, raw=raw))
-        keys = _count_keys(snapshot)
-        sites = Sites(run, backups.work)
-        drilled = drill(sites, snapshot, keys) if with_drill else None
-        replayed = drill_archive(backups, snapshot) if drilled else None
-        if drilled and (replayed or run.config.backup.continuous):
-            drilled["log"] = replayed
+    stored = parse_stored(which, raw=raw)
+    drilled = None
+    if with_drill:
+        with find.open_backups(run, id_) as backups:
+            snapshot = find_snapshot(backups, stored)
+            keys = _count_keys(snapshot)
+            drilled = drill(Sites(run, backups.work), snapshot, keys)
+            replayed = drill_archive(backups, snapshot)
+            if replayed or run.config.backup.continuous:
+                drilled["log"] = replayed
+    else:
+        with open_snapshot(run, stored, Tolerates.NOTHING, id_) as snapshot:
+            keys = _count_keys(snapshot)
     manifest = snapshot.manifest
     if not manifest:
         run.ui.warn(

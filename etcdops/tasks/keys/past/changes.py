@@ -40,6 +40,13 @@ from etcdops.tasks.keys.past.seen_changes import (
     seen_in_backup,
     seen_until_now,
 )
+from etcdops.tasks.keys.past.without_cluster import (
+    folder_flags,
+    foreign_file,
+    seen_in_file,
+    seen_in_folder,
+    show_way_back,
+)
 from etcdops.tasks.keys.past.writers import UNKNOWN, one_for_each_client
 
 ROWS = 20
@@ -62,23 +69,36 @@ def changes(
     in_hex: bool = False,
     raw: bool = False,
     with_noise: bool = False,
+    base: str | None = None,
+    etcd: str | None = None,
 ) -> None:
     """Show the largest changes of the keys that begin with ``prefix``, the newest
     first.
 
     ``since`` is a time or a revision; '' means all that the backup has.
-    ``with_noise``: also what Kubernetes writes all the time.
+    ``with_noise``: also what Kubernetes writes all the time. ``base`` and ``etcd`` are
+    for a data folder.
     """
-    named = None if which is None else parse_stored(which, raw=raw)
+    named = which is not None
+    folder = folder_flags(which, base, etcd)
+    stored = None if which is None or folder else parse_stored(which, raw=raw)
+    file = stored and foreign_file(run, stored)
     start = parse_key(prefix, in_hex)
-    wanted = _parse_since(run, since)
+    wanted = _parse_since(run, since, asks_hosts=not (folder or file))
     keys = KeyFilter(start, with_noise)
-    with find.open_backups(run) as backups:
-        if named:
-            seen = seen_in_backup(backups, named, wanted, keys)
-        else:
-            seen = seen_until_now(backups, wanted, keys)
-        manifests = backups.repository.manifests()
+    manifests: Sequence[Manifest] = ()
+    if folder:
+        seen = seen_in_folder(run, folder, wanted, keys)
+    elif file:
+        seen = seen_in_file(run, file, wanted, keys)
+    else:
+        with find.open_backups(run) as backups:
+            if stored:
+                seen = seen_in_backup(backups, stored, wanted, keys)
+            else:
+                seen = seen_until_now(backups, wanted, keys)
+            manifests = backups.repository.manifests()
+    has_cluster = not folder and (not file or run.has_config)
     _refuse_unreached(wanted, seen)
     groups = seen.groups
     known = seen.known
@@ -122,7 +142,12 @@ def changes(
         if deletions:
             run.ui.line(OF_KUBERNETES)
         if named:
-            run.ui.line(f"this backup ends with revision {seen.revision}")
+            what = "WAL" if folder else "backup"
+            run.ui.line(f"this {what} ends with revision {seen.revision}")
+        if not has_cluster:
+            before = _revision_before(mistake) if mistake else None
+            show_way_back(run, folder or which or "", mistake, before)
+            return
         if any(group.changes_objects for group in largest):
             run.ui.result(
                 "etcd cannot tell a person's change of an object from a controller's;"
@@ -197,10 +222,12 @@ def _revision_before(mistake: Group) -> int | None:
     return first - 1 if all(map(_has_begin, parts)) else None
 
 
-def _parse_since(run: Run, since: str) -> Wanted | None:
+def _parse_since(run: Run, since: str, *, asks_hosts: bool = True) -> Wanted | None:
     """None for '' and for revision 0, which leave nothing out."""
     if since.isdecimal():
         return AtRevision(int(since)) if int(since) else None
+    if since and not asks_hosts:
+        return AtTime(typed_times.take_time(run, since, "--since"))
     return AtTime(typed_times.parse_by_hosts(run, since, "--since")) if since else None
 
 

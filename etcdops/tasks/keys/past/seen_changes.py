@@ -4,12 +4,13 @@ begins too late, from a WAL."""
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 from itertools import pairwise
 from typing import NamedTuple
 
+from etcdops.config.settings import Config
 from etcdops.errors import Refused
 from etcdops.formats.etcd.key_format import KeyValue
 from etcdops.formats.etcd_files.change_groups import Groups, group
@@ -196,55 +197,70 @@ def _in_snapshot(
 def _in_wal(
     executor: Executor, last: Snapshot | None, after: int, keys: KeyFilter, plan: Plan
 ) -> Seen:
-    """The changes in the history of the plan's base, and those in the WAL after it."""
+    """The changes along a plan, which are checked against the ``last`` snapshot."""
     run = executor.backups.run
     timeline = plan.timeline
     members = member_names(timeline.running, timeline.backups)
     end = plan.end.revision
     replay = PlanReplay(executor, plan, last)
 
-    @cache
-    def writer(kind: str, client: str, member: int) -> Writer:
-        return find_writer([Request(kind, client, member, b"")], members, run.config)
-
     def work(wal: WalReplay[Replayer]) -> Seen:
-        base = wal.base
-        oldest = (base and base.info.compact_revision) or 0
-        first = max(after, oldest)
-        newest = wal.revision
-        # of the two newest revisions: a revision is known to end when the next begins
-        writers: deque[Writer] = deque(maxlen=2)
-
-        def writer_of(revision: int) -> Writer:
-            age = newest - revision
-            return writers[-1 - age] if age < len(writers) else UNKNOWN
-
-        def changes() -> Iterator[KeyValue]:
-            nonlocal newest
-            if base:
-                yield from read_changes(base.path)
-            for request, written in wal.writes(end):
-                newest = written[0].changed
-                writers.append(
-                    writer(request.kind, request.client, request.member)
-                    if request
-                    else UNKNOWN
-                )
-                yield from written
-
-        groups, deletions = sort_out(changes(), keys, first, writer_of)
+        seen = seen_in_replay(wal, end, after, keys, members, run.config)
         replay.go_to_end(wal)
         if last:
             wal.compare(last)
         if trouble := end == END and replay.trouble:
             run.ui.warn(f"later changes may be missing: {trouble}")
         name = last.name if last else wal.origin
-        known = _times_since(timeline, first)
-        has_writers = isinstance(wal.replayer, PythonReplayer)
-        if not has_writers:
+        known = _times_since(timeline, seen.after)
+        if not seen.has_writers:
             run.ui.warn(NO_WRITERS)
-        return Seen(
-            name, "", first, wal.revision, groups, known, has_writers, True, deletions
-        )
+        return replace(seen, name=name, revision=wal.revision, known=known)
 
     return replay.to_look(work)
+
+
+def seen_in_replay(
+    wal: WalReplay[Replayer],
+    end: int,
+    after: int,
+    keys: KeyFilter,
+    members: Mapping[int, str],
+    config: Config | None,
+) -> Seen:
+    """The changes in the history of the replay's base, and those in the WAL up to the
+    revision ``end``."""
+
+    @cache
+    def writer(kind: str, client: str, member: int) -> Writer:
+        return find_writer([Request(kind, client, member, b"")], members, config)
+
+    base = wal.base
+    oldest = (base and base.info.compact_revision) or 0
+    first = max(after, oldest)
+    newest = wal.revision
+    # of the two newest revisions: a revision is known to end when the next begins
+    writers: deque[Writer] = deque(maxlen=2)
+
+    def writer_of(revision: int) -> Writer:
+        age = newest - revision
+        return writers[-1 - age] if age < len(writers) else UNKNOWN
+
+    def changes() -> Iterator[KeyValue]:
+        nonlocal newest
+        if base:
+            yield from read_changes(base.path)
+        for request, written in wal.writes(end):
+            newest = written[0].changed
+            writers.append(
+                writer(request.kind, request.client, request.member)
+                if request
+                else UNKNOWN
+            )
+            yield from written
+
+    groups, deletions = sort_out(changes(), keys, first, writer_of)
+    has_writers = isinstance(wal.replayer, PythonReplayer)
+    return Seen(
+        wal.origin, "", first, wal.revision, groups, (), has_writers, True, deletions
+    )

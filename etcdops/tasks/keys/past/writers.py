@@ -63,10 +63,12 @@ class Writer(NamedTuple):
 UNKNOWN = Writer("unknown", "", "")
 
 
-def kind_of(client: str, config: Config) -> str:
+def kind_of(client: str, config: Config | None) -> str:
     """What a client is that has this name in the WAL."""
     if not client:
         return "unknown"
+    if not config:
+        return "operator" if client == ROOT else "application"
     if client in config.names:  # the gateway has used the certificate of its member
         return "gateway"
     return "operator" if client in (ROOT, config.auth.user) else "application"
@@ -145,7 +147,7 @@ def find_writers(
 
 
 def find_writer(
-    requests: Iterable[Request], members: Mapping[int, str], config: Config
+    requests: Iterable[Request], members: Mapping[int, str], config: Config | None
 ) -> Writer:
     """Who has sent one of these ``requests``; ``UNKNOWN`` if it may be one of several
     clients."""

@@ -119,7 +119,7 @@ def test_unpacking_does_not_fill_the_disk(
     disk = SimpleNamespace(free=len(WHOLE))
     monkeypatch.setattr(shutil, "disk_usage", lambda folder: disk)
     put(Path("a.gz"), gzip.compress(WHOLE))
-    with pytest.raises(OpsError, match=r"takes more than the .*/store has free"):
+    with pytest.raises(OpsError, match=r"takes more than the .* has free"):
         verify(run, "a.gz")
     assert files() == {"a.gz", "config.yaml"}
 

@@ -1,0 +1,124 @@
+"""Finds the database and the WAL in a data folder, or in an archive of one."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+
+from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.recovery.plan.member_wal import FILE_NAME
+from etcdops.recovery.snapshots.snapshot_file import unchanged
+from etcdops.recovery.store import unpack
+
+EXAMPLES = "such as /var/lib/etcd or /var/lib/rancher/k3s/server/db/etcd"
+
+
+@dataclass(frozen=True)
+class MemberFiles:
+    """``database`` is None if it is missing. ``wal_files`` are in their order."""
+
+    database: Path | None
+    wal_files: list[Path]
+
+    @classmethod
+    def of_member(cls, member: Path) -> MemberFiles:
+        database = member / "snap/db"
+        wal = member / "wal"
+        files = sorted(wal.iterdir()) if wal.is_dir() else []
+        return cls(
+            database if database.is_file() else None,
+            [file for file in files if FILE_NAME.fullmatch(file.name)],
+        )
+
+    @property
+    def files(self) -> list[Path]:
+        return [*filter(None, [self.database]), *self.wal_files]
+
+
+def members_in(folder: Path) -> list[Path]:
+    """The folders with a database or a WAL. etcd calls them `member`."""
+    places = [folder, folder / "member", *sorted(folder.glob("*/member"))]
+    return [place for place in places if MemberFiles.of_member(place).files]
+
+
+def has_wal(archive: Path) -> bool:
+    """Whether a file is an archive of a data folder, and not of a snapshot alone."""
+    names = unpack.names_in(archive) if unpack.is_compressed(archive) else []
+    return any(FILE_NAME.fullmatch(PurePosixPath(name).name) for name in names)
+
+
+@contextmanager
+def open_data_folder(path: Path, work: Path) -> Iterator[MemberFiles]:
+    """An archive is unpacked into ``work``. The end of the block checks that no file
+    has changed."""
+    if path.is_file() and unpack.is_compressed(path):
+        members = _unpack(path, work)
+    elif path.exists():
+        members = members_in(path)
+    else:
+        raise UsageError(f"{path}: No such file or directory")
+    if not members:
+        raise UsageError(
+            f"{path}: has neither member/snap/db nor files in member/wal",
+            hint=f"name etcd's data folder, {EXAMPLES}, or a tar or zip file of it",
+        )
+    if len(members) > 1:
+        raise _several(path, *members)
+    folder = MemberFiles.of_member(members[0])
+    if any(map(_is_locked, folder.files)):
+        raise Refused(
+            f"{path}: a running etcd holds this folder",
+            hint="stop it first; or take its snapshot with etcdctl snapshot save",
+            kind="folder-in-use",
+        )
+    with ExitStack() as checks:
+        for file in folder.files:
+            checks.enter_context(unchanged(file))
+        yield folder
+
+
+def _unpack(archive: Path, work: Path) -> list[Path]:
+    member = work / "member"
+    origins: list[PurePosixPath] = []
+
+    def target_of(name: str, start: bytes) -> Path | None:
+        path = PurePosixPath(name)
+        if path.parts[-2:] == ("snap", "db"):
+            target = member / "snap/db"
+        elif path.parent.name == "wal" and FILE_NAME.fullmatch(path.name):
+            target = member / "wal" / path.name
+        else:
+            return None
+        origins.append(path.parent.parent)
+        if origins[-1] != origins[0]:
+            raise _several(archive, origins[0], origins[-1])
+        target.parent.mkdir(parents=True, exist_ok=True)
+        return target
+
+    unpack.extract(archive, work, target_of)
+    return [member] if origins else []
+
+
+def _several(path: Path, *members: os.PathLike[str]) -> OpsError:
+    first, second, *_ = map(os.fspath, members)
+    return UsageError(
+        f"{path}: has several data folders, such as {first!r} and {second!r}",
+        hint="name one of them; unpack an archive first",
+    )
+
+
+def _is_locked(file: Path) -> bool:
+    """etcd locks its database with flock, and on Linux its WAL with fcntl."""
+    with file.open("rb") as stream:
+        for lock in (fcntl.flock, fcntl.lockf):
+            try:
+                lock(stream, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except (BlockingIOError, PermissionError):
+                return True
+            except OSError:  # this file system has no locks, so no etcd runs on it
+                return False
+    return False

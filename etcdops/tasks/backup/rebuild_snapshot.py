@@ -1,0 +1,156 @@
+"""snapshot.rebuild: makes a snapshot from a member's data folder, and says what it
+has."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+
+from etcdops import atomic_file
+from etcdops.errors import UsageError
+from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.output import Reporter, count
+from etcdops.recovery.data_folder.folder_wal import FolderWal
+from etcdops.recovery.data_folder.rebuild import Rebuilt, rebuild
+from etcdops.recovery.data_folder.source import FolderFlags, open_source, typed_path
+from etcdops.recovery.snapshots.snapshot_file import temporary_folder
+from etcdops.remote.runs.run import Run
+
+# Clients remember the revisions that they have seen, and Kubernetes caches by them.
+BUMP = ("--bump-revision=1000000000", "--mark-compacted")
+
+
+def rebuild_snapshot(
+    run: Run, flags: FolderFlags, to: str, revision: str | None
+) -> None:
+    target = typed_path(to, "--to")
+    _check_target(target, typed_path(flags.data, "--data"))
+    wanted = _parse_revision(revision)
+    # on the disk of the result, because $TMPDIR may be small
+    with temporary_folder(target.parent) as work:
+        with open_source(run, flags, work) as source:
+            result = rebuild(source, wanted)
+        verify_snapshot(result.saved.path)
+        _put_in_place(result.saved.path, target)
+    ui = run.ui
+    saved = result.saved
+    ui.result(
+        f"{to}: revision {saved.info.revision}, {count(saved.keys, 'key')}, from"
+        f" {result.start}, written by etcd {saved.release}"
+    )
+    _show_confirmation(ui, result)
+    _show_uncommitted(ui, result, source.wal)
+    if wanted:
+        ui.result(f"all writes after revision {wanted} are left out, as you have asked")
+    has_gone_back = bool(wanted) or _show_losses(ui, result, source.wal)
+    ui.result(
+        "to restore it, add the member's --name, --initial-cluster and"
+        " --initial-advertise-peer-urls to this command; for kubeadm, k3s, RKE2 and"
+        " Talos, see docs/rebuild.md#restore-the-result"
+    )
+    ui.command(_restore_command(target, saved.release, has_gone_back))
+
+
+def _check_target(target: Path, data: Path) -> None:
+    if os.path.lexists(target):
+        raise UsageError(f"{target} exists already", hint="name a new file with --to")
+    if not target.parent.is_dir():
+        raise UsageError(f"there is no folder {target.parent} for --to")
+    if target.resolve().is_relative_to(data.resolve()):
+        raise UsageError(
+            f"{target} is in the data folder, which stays unchanged",
+            hint="name another place with --to",
+        )
+
+
+def _parse_revision(text: str | None) -> int | None:
+    if text is not None and not (text.isdecimal() and int(text)):
+        raise UsageError(
+            f"--revision is the number of a revision, such as 4711, not {text!r}"
+        )
+    return int(text) if text else None
+
+
+def _put_in_place(path: Path, target: Path) -> None:
+    atomic_file.make_private(path)
+    with atomic_file.file_errors(target), path.open("rb") as file:
+        atomic_file.sync_file(file)
+    atomic_file.move(path, target)
+
+
+def _show_confirmation(ui: Reporter, result: Rebuilt) -> None:
+    comparison = result.comparison
+    if result.same_from:
+        ui.result(f"confirmed: {result.same_from} leads to the same keys")
+    elif comparison.equal:
+        ui.result(
+            f"confirmed by {count(comparison.equal, 'record')} that the folder's"
+            f" database still has, up to revision {comparison.last_equal}"
+        )
+    elif result.start.is_own_database:
+        ui.warn(
+            "nothing confirms the result: a database has no checksums, so a changed"
+            " byte in a value would go unnoticed; a --base from which the WAL leads on"
+            " would show that"
+        )
+    else:
+        ui.warn(
+            "nothing confirms the result: the folder's database has no record to"
+            " compare it with"
+        )
+    if comparison.different:
+        ui.warn(
+            f"the folder's database differs in {count(comparison.different, 'record')},"
+            f" first at revision {comparison.first_different}; that counts as its"
+            " damage"
+        )
+
+
+def _show_uncommitted(ui: Reporter, result: Rebuilt, wal: FolderWal) -> None:
+    revision = result.saved.info.revision
+    if revision == result.committed:
+        return
+    text = (
+        f"the WAL does not say that the writes after revision {result.committed} were"
+        " committed, so their clients may have got no answer; they are included"
+    )
+    if len(wal.members) > 1:
+        text += ", although a new leader may have dropped them"
+    ui.warn(f"{text}; --revision={result.committed} leaves them out")
+
+
+def _show_losses(ui: Reporter, result: Rebuilt, wal: FolderWal) -> bool:
+    """Returns whether writes may be lost."""
+    revision = result.saved.info.revision
+    reached = result.comparison.reached
+    trouble = wal.trouble_after(result.saved.last_entry)
+    if reached > revision:
+        ui.warn(
+            f"the writes of the revisions {revision + 1} to at least {reached} are"
+            f" lost: {trouble or 'the WAL ends before the database'}; this reads what"
+            " is left of them: inv get '' --prefix --snapshot=FOLDER/member/snap/db"
+            " --allow-damage"
+        )
+    elif trouble:
+        ui.warn(f"writes after revision {revision} may be lost: {trouble}")
+    elif wal.is_torn:
+        ui.warn(
+            "the last record of the WAL is incomplete, and left out; after a power cut,"
+            " no client was told that it is stored"
+        )
+    else:
+        ui.result(f"nothing is lost that the WAL has, up to its last entry, {wal.last}")
+    if len(wal.members) > 1:
+        ui.warn("the cluster had other members, and these may have later writes")
+    return reached > revision or bool(trouble) or wal.is_torn or len(wal.members) > 1
+
+
+def _restore_command(file: Path, release: str, has_gone_back: bool) -> str:
+    version = parse_version(release)
+    tool = "etcdctl" if version < (3, 5) else "etcdutl"
+    can_bump = version >= (3, 5, 10) or (3, 4, 27) <= version < (3, 5)
+    bump = BUMP if has_gone_back and can_bump else ()
+    name = f"./{file}" if str(file).startswith("-") else str(file)
+    return shlex.join([tool, "snapshot", "restore", name, "--data-dir=restored", *bump])

@@ -1,0 +1,235 @@
+"""The data folder of a real etcd, what that etcd had at each revision, and damage."""
+
+from __future__ import annotations
+
+import base64
+import os
+import random
+import re
+import shlex
+import shutil
+import subprocess
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from etcdops.formats.etcd_files import bbolt, wal
+from etcdops.formats.etcd_files.read_keys import read_changes
+from etcdops.formats.etcd_files.verify import verify_snapshot
+from etcdops.paths import ROOT
+from tests.lab.random_requests import Etcd, RandomClient, coded
+from tests.lab.recorded import put
+
+Keys = dict[bytes, tuple[bytes, int, int]]  # value, revision of the change, version
+PAGE = 4096
+LARGE = "large " * 3000  # it goes on in pages without a header
+DATABASE = "member/snap/db"
+
+
+def keys_of(etcd: Etcd) -> tuple[int, Keys]:
+    answer = etcd.ask("kv/range", {"key": coded("\0"), "range_end": coded("\0")})
+    return int(answer["header"]["revision"]), {
+        base64.b64decode(one["key"]): (
+            base64.b64decode(one.get("value", "")),
+            int(one["mod_revision"]),
+            int(one["version"]),
+        )
+        for one in answer.get("kvs", ())
+    }
+
+
+def keys_in(snapshot: Path) -> tuple[int, Keys]:
+    last = {one.key: one for one in read_changes(snapshot)}
+    return verify_snapshot(snapshot).revision, {
+        key: (one.value, one.changed, one.version)
+        for key, one in last.items()
+        if one.version
+    }
+
+
+def inv(folder: Path, *words: str, **env: str) -> subprocess.CompletedProcess[str]:
+    """Without a config.yaml."""
+    done = subprocess.run(
+        [ROOT / "inv", "-f", "none", *words],
+        cwd=folder,
+        env=os.environ | env,
+        capture_output=True,
+        text=True,
+        timeout=300,
+    )
+    print(done.stderr, done.stdout)
+    assert "Traceback" not in done.stderr
+    return done
+
+
+@dataclass
+class History:
+    """What an etcd has written. ``base`` is a snapshot from the middle of that."""
+
+    etcd: Etcd
+    states: dict[int, Keys] = field(default_factory=dict)
+
+    @property
+    def base(self) -> Path:
+        return self.etcd.data.with_name("base.db")
+
+    @property
+    def last(self) -> int:
+        return max(self.states)
+
+    def write(self, seed: int = 1) -> History:
+        """Requests of all kinds. The database has the history of the last 30 puts."""
+        self.etcd.flags.append("--snapshot-count=40")
+        client = RandomClient(self.etcd, seed)
+        with self.etcd.running():
+            self._note()
+            for number in range(160):
+                client.send(1)
+                self._note()
+                if number == 80:
+                    self.etcd.save(self.base)
+            client.end_alarms()
+            for number in range(30):
+                value = LARGE if number % 10 == 5 else f"value {number}"
+                self.etcd.ask("kv/put", put(f"/last/{number}", value))
+                self._note()
+        # so that a copy is quick; etcd has prepared 64 MB of zeros in each
+        for prepared in self.etcd.data.glob("member/wal/*.tmp"):
+            prepared.unlink()
+        os.truncate(wal_in(self.etcd.data), 1 << 20)
+        return self
+
+    def _note(self) -> None:
+        revision, keys = keys_of(self.etcd)
+        self.states[revision] = keys
+
+    def copy(self, folder: Path) -> Path:
+        return Path(shutil.copytree(self.etcd.data, folder / "data"))
+
+    def rebuild(self, folder: Path, *flags: str) -> subprocess.CompletedProcess[str]:
+        """Of ``folder``/data. A result must be what etcd had at the named revision."""
+        target = folder / "new.db"
+        target.unlink(missing_ok=True)
+        etcd = f"--etcd={self.etcd.programs}/etcd"
+        done = inv(folder, "snapshot.rebuild", "data", "new.db", etcd, *flags)
+        assert not list(folder.glob("etcdops-*"))
+        if done.returncode:
+            assert not target.exists()
+        else:
+            revision = named_revision(done)
+            assert keys_in(target) == (revision, self.states[revision])
+        return done
+
+
+def restored(done: subprocess.CompletedProcess[str], programs: Path, at: Path) -> Etcd:
+    """Type the last command that was printed."""
+    tool, *words = shlex.split(done.stdout.splitlines()[-1])
+    subprocess.run([programs / tool, *words], cwd=at, check=True, timeout=60)
+    return Etcd(programs, at / "restored")
+
+
+def named_revision(done: subprocess.CompletedProcess[str]) -> int:
+    (revision,) = re.findall(r"^\S+: revision (\d+),", done.stdout)
+    return int(revision)
+
+
+def wal_in(data: Path) -> Path:
+    return max(data.glob("member/wal/*.wal"))
+
+
+def overwrite(path: Path, offset: int, data: bytes) -> None:
+    with path.open("r+b") as file:
+        file.seek(offset)
+        file.write(data)
+
+
+def replace_in(path: Path, old: bytes, new: bytes) -> None:
+    content = path.read_bytes()
+    assert old in content
+    path.write_bytes(content.replace(old, new))
+
+
+def _place_of_value(data: Path, part: bytes) -> int:
+    """In the pages that are in use."""
+    with bbolt.Database(data / DATABASE) as db:
+        place = next(place for place, record in db.bucket(b"key") if part in record)
+        return db.place_of(b"key", place)
+
+
+def zero_a_page(data: Path) -> None:
+    offset = _place_of_value(data, b"/last/")
+    overwrite(data / DATABASE, offset // PAGE * PAGE, bytes(PAGE))
+
+
+def zero_inside_a_value(data: Path) -> None:
+    offset = _place_of_value(data, b"large large")
+    overwrite(data / DATABASE, (offset // PAGE + 2) * PAGE, bytes(PAGE))
+
+
+def change_a_value(data: Path) -> None:
+    replace_in(data / DATABASE, b"value 17", b"value 97")
+
+
+def spoil_freelist(data: Path) -> None:
+    """Add one that calls the root page free."""
+    path = data / DATABASE
+    with bbolt.Database(path) as db:
+        meta = db.meta
+    page = bbolt.PAGE.pack(meta.pages, bbolt.FREELIST, 1, 0)
+    page += meta.root.to_bytes(8, "little")
+    overwrite(path, meta.size, page.ljust(PAGE, b"\0"))
+    offset = meta.transaction % 2 * PAGE + bbolt.HEADER
+    fields = bytearray(path.read_bytes()[offset : offset + 56])
+    fields[32:40] = meta.pages.to_bytes(8, "little")
+    fields[40:48] = (meta.pages + 1).to_bytes(8, "little")
+    checksum = bbolt.fnv64a(bytes(fields)).to_bytes(8, "little")
+    overwrite(path, offset, bytes(fields) + checksum)
+
+
+def cut_database(data: Path) -> None:
+    os.truncate(data / DATABASE, 3 * PAGE)
+
+
+def lose_database(data: Path) -> None:
+    (data / DATABASE).unlink()
+
+
+def lose_snap_files(data: Path) -> None:
+    files = list(data.glob("member/snap/*.snap"))
+    assert files
+    for file in files:
+        file.unlink()
+
+
+def tear_wal(data: Path) -> None:
+    """The power failed in the middle of the last put."""
+    path = wal_in(data)
+    overwrite(path, path.read_bytes().rindex(b"value 29"), bytes(PAGE))
+
+
+def damage_wal(data: Path) -> None:
+    replace_in(wal_in(data), b"value 17", b"value 97")
+
+
+def damage_at_random(data: Path, chance: random.Random) -> None:
+    """Zeros, other bytes or a cut, in the database, in the WAL, or in both.
+
+    With both, the database gets only zeros or a cut, as after a power cut: nothing can
+    show a changed byte in it if the WAL does not lead there.
+    """
+    with wal_in(data).open("rb") as stream:
+        sizes = {wal_in(data): wal.read(stream).end}
+    with bbolt.Database(data / DATABASE) as db:
+        sizes[data / DATABASE] = db.meta.size
+    chosen = chance.sample(sorted(sizes), chance.choice([1, 1, 2]))
+    for path in chosen:
+        may_change = len(chosen) == 1 or path.suffix == ".wal"
+        kind = chance.choice(["zeros", "zeros", "cut", *["bytes"] * 3 * may_change])
+        for _ in range(chance.randint(1, 4)):
+            offset = chance.randrange(sizes[path])
+            if kind == "bytes":
+                overwrite(path, offset, chance.randbytes(chance.choice([1, 1, 40])))
+            elif kind == "zeros":
+                size = chance.choice([512, PAGE])
+                overwrite(path, offset // size * size, bytes(size))
+            else:
+                os.truncate(path, min(offset, path.stat().st_size))

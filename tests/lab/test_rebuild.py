@@ -1,0 +1,194 @@
+"""snapshot.rebuild with the damaged folders of a real etcd on loopback."""
+
+from __future__ import annotations
+
+import os
+import random
+import shlex
+import shutil
+import subprocess
+from collections.abc import Callable
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from etcdops.formats.etcd.releases import NEWEST
+from tests.hosts import OLD, VERSION
+from tests.lab import dead_folder as dead
+from tests.lab.dead_folder import History, inv, keys_in, keys_of, named_revision
+from tests.lab.random_requests import Etcd, coded
+from tests.lab.recorded import put
+from tests.lab.releases import unpack
+
+OWN = "from the folder's own database"
+FIRST = "from the first entry of the WAL"
+BASE = "from base.db"
+Histories = Callable[[str], History]
+
+
+@pytest.fixture(scope="module")
+def histories(tmp_path_factory: pytest.TempPathFactory) -> Histories:
+    @cache
+    def of(version: str) -> History:
+        folder = tmp_path_factory.mktemp(version)
+        return History(
+            Etcd(unpack(version, folder / "release"), folder / "data")
+        ).write()
+
+    return of
+
+
+@pytest.fixture
+def history(histories: Histories) -> History:
+    return histories(VERSION)
+
+
+def contents(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def test_a_damaged_folder_becomes_a_snapshot(history: History, tmp_path: Path) -> None:
+    data = history.copy(tmp_path)
+    dead.zero_a_page(data)
+    before = contents(data)
+    done = history.rebuild(tmp_path, f"--base={history.base}")
+    assert BASE in done.stdout
+    assert "that the folder's database still has" in done.stdout
+    assert "nothing is lost" in done.stdout
+    assert contents(data) == before
+    assert (tmp_path / "new.db").stat().st_mode & 0o777 == 0o600
+    etcd = dead.restored(done, history.etcd.programs, tmp_path)
+    with etcd.running():
+        assert keys_of(etcd) == (history.last, history.states[history.last])
+        refused = inv(tmp_path, "snapshot.rebuild", "restored", "other.db")
+    assert refused.returncode == 3
+    assert "a running etcd holds" in refused.stderr
+
+
+# the damage, the start, how many revisions are lost, and what is said
+CASES = [
+    ([dead.spoil_freelist, dead.lose_snap_files], OWN, 0, "leads to the same keys"),
+    ([dead.zero_inside_a_value], FIRST, 0, "has zeros"),
+    ([dead.change_a_value], FIRST, 0, "differs in 1 record"),
+    ([dead.cut_database], FIRST, 0, "nothing confirms"),
+    ([dead.lose_database, dead.tear_wal], FIRST, 1, "last record of the WAL is incom"),
+    ([dead.damage_wal], OWN, 0, "nothing confirms"),
+    ([dead.zero_a_page, dead.damage_wal], FIRST, 13, "are lost: the WAL is damaged"),
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [NEWEST["3.4"], OLD, VERSION, NEWEST["3.7"]])
+def test_each_kind_of_damage(
+    histories: Histories, tmp_path: Path, version: str
+) -> None:
+    history = histories(version)
+    for number, (damages, start, lost, said) in enumerate(CASES):
+        folder = tmp_path / str(number)
+        data = history.copy(folder)
+        for damage in damages:
+            damage(data)
+        done = history.rebuild(folder)
+        assert start in done.stdout
+        assert said in done.stdout + done.stderr
+        assert named_revision(done) == history.last - lost
+    etcd = dead.restored(done, history.etcd.programs, folder)
+    with etcd.running():
+        assert keys_of(etcd)[1] == history.states[history.last - lost]
+
+
+@pytest.mark.slow
+def test_random_damage_gives_a_true_state_or_a_refusal(
+    history: History, tmp_path: Path
+) -> None:
+    first = int(os.environ.get("ETCDOPS_DAMAGE_SEED", "0"))
+    codes = []
+    for seed in range(first, first + 20):
+        print(f"seed {seed}")
+        chance = random.Random(seed)
+        data = history.copy(tmp_path)
+        dead.damage_at_random(data, chance)
+        flags = chance.choice([[], [f"--base={history.base}"]])
+        done = history.rebuild(tmp_path, *flags)
+        if not done.returncode and named_revision(done) < history.last:
+            assert "lost:" in done.stderr or "is incomplete" in done.stderr
+        codes.append(done.returncode)
+        shutil.rmtree(data)
+    assert {*codes} <= {0, 3}
+    assert codes.count(0) > len(codes) / 2
+
+
+@pytest.mark.slow
+def test_a_snapshot_of_another_cluster_is_refused(
+    history: History, tmp_path: Path
+) -> None:
+    dead.lose_database(history.copy(tmp_path))
+    stranger = Etcd(history.etcd.programs, tmp_path / "stranger")
+    # as a cluster that was set up again: its member gets the same id
+    twin = Etcd(history.etcd.programs, tmp_path / "twin")
+    twin.peer = history.etcd.peer
+    twin.flags[1:] = history.etcd.flags[1:]
+    for other, why in ((stranger, "other members"), (twin, "last write is not in")):
+        with other.running():
+            for number in range(20):
+                other.ask("kv/put", put(f"/other/{number}"))
+            other.save(tmp_path / "other.db")
+        done = history.rebuild(tmp_path, "--base=other.db")
+        assert done.returncode == 3
+        assert "other.db (revision 21, entry " in done.stderr
+        assert why in done.stderr
+
+
+@pytest.mark.slow
+def test_an_undo_after_etcd_has_dropped_its_first_wal_file(tmp_path: Path) -> None:
+    """As in a cluster that has run for days. Its etcd comes from the cache."""
+    programs = unpack(OLD, tmp_path / "cache/etcdops/programs")
+    etcd = Etcd(programs, tmp_path / "data")
+
+    def compact() -> None:
+        revision, _ = keys_of(etcd)
+        assert "code" not in etcd.ask("kv/compaction", {"revision": revision})
+
+    def run(*words: str, code: int = 0) -> subprocess.CompletedProcess[str]:
+        done = inv(tmp_path, *words, XDG_CACHE_HOME=str(tmp_path / "cache"))
+        assert done.returncode == code
+        return done
+
+    with etcd.running():
+        etcd.ask("kv/put", put("/filler"))
+        etcd.save(tmp_path / "too-old.db")
+        for _ in range(66):
+            # it is logged, but not stored
+            etcd.ask("kv/put", put("/filler", "x" * 1_000_000, lease=7))
+        etcd.ask("kv/put", put("/filler"))
+        etcd.save(tmp_path / "base.db")
+        for number in range(30):
+            etcd.ask("kv/put", put(f"/shop/{number}"))
+        before = keys_of(etcd)
+        shop = {"key": coded("/shop/"), "range_end": coded("/shop0")}
+        etcd.ask("kv/deleterange", shop)
+        etcd.ask("kv/put", put("/later"))
+        compact()
+        recent = keys_of(etcd)
+        etcd.ask("kv/put", put("/latest"))
+    min(etcd.data.glob("member/wal/*.wal")).unlink()
+    subprocess.run(["tar", "czf", "data.tgz", "data"], cwd=tmp_path, check=True)
+
+    changes = run("snapshot.changes", "data.tgz", "--base=base.db").stdout
+    assert "deleted 30 keys below /shop/" in changes
+    _, _, _, *words = shlex.split(changes.splitlines()[-1])
+    assert "--bump-revision" in run(*words).stdout
+    assert keys_in(tmp_path / f"revision-{before[0]}.db") == before
+
+    rebuild = "snapshot.rebuild", "--data=data/member"
+    run(*rebuild, "--to=recent.db", f"--revision={recent[0]}")
+    assert keys_in(tmp_path / "recent.db") == recent
+    for revision, why in ((before[0], "from before that"), (999, "leads only to")):
+        assert (
+            why in run(*rebuild, "--to=no.db", f"--revision={revision}", code=3).stderr
+        )
+    dead.lose_database(etcd.data)
+    assert "add --base" in run(*rebuild, "--to=no.db", code=3).stderr
+    said = run(*rebuild, "--to=no.db", "--base=too-old.db", code=3).stderr
+    assert "not go on from too-old.db (revision 2, entry " in said
