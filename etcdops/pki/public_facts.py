@@ -49,10 +49,16 @@ class PublicFacts(BaseModel):
             passwords=passwords.counts(pki.folder),
         )
 
+    def is_related_to(self, other: PublicFacts) -> bool:
+        """Whether both come from one folder. One that was made anew shares no CA."""
+        return bool({*self.cas, *self.former_cas} & {*other.cas, *other.former_cas})
+
+    def trusts_retired_cas_of(self, stored: PublicFacts) -> bool:
+        return bool({*self.cas} & {*stored.former_cas})
+
     def lacks_cas_of(self, stored: PublicFacts) -> bool:
-        """Also if it still trusts one that was retired since."""
         unknown = {*stored.cas} - {*self.cas, *self.former_cas}
-        return bool(unknown or {*self.cas} & {*stored.former_cas})
+        return bool(unknown) or self.trusts_retired_cas_of(stored)
 
     def lacks_revocations_of(self, stored: PublicFacts) -> set[int]:
         return {int(serial, 16) for serial in {*stored.revoked} - {*self.revoked}}

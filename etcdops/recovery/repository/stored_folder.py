@@ -27,44 +27,46 @@ from etcdops.recovery.store.folder_record import (
 )
 from etcdops.recovery.store.store import Store
 
+NO_FACTS = PublicFacts()
 USE_NEWEST = "use the newest copy: docs/certificates.md#several-copies-of-pki"
 
 
 @dataclass(frozen=True)
 class StoredFolder:
-    """``newest``: the last record that is whole. ``copy``: the last one with files.
-    ``number``: the highest in the store, also of a record that is broken."""
+    """``own_facts``: of pki.dir. ``facts``: the last ones in the store that are related
+    to them; a folder with new CAs, as after a rehearsal, says nothing about this one.
+
+    ``newest``: the last record that is whole. ``copy``: the last one with files.
+    ``number``: the highest in the store, also of a record that is broken.
+    """
 
     config: Config
+    own_facts: PublicFacts = NO_FACTS
+    facts: PublicFacts = NO_FACTS
     newest: FolderRecord | None = None
     copy: StoredRecord | None = None
     number: int = 0
 
     @classmethod
     def read(cls, config: Config, store: Store) -> Self:
-        newest = None
-        number = 0
+        own = PublicFacts.of(PkiFolder(config.resolve(config.pki.dir)))
         keys = AgeKeys(config.backup.age, config.resolve)
+        facts = newest = copy = None
+        number = 0
         for stored in folder_record.read_records(store, config.cluster.name, keys):
             number = max(number, stored.number)
-            newest = newest or stored.record
-            if stored.record and stored.record.encrypted:
-                return cls(config, newest, stored, number)
-            if newest and not config.backup.age:  # it could not open a copy
+            if record := stored.record:
+                newest = newest or record
+                copy = copy or (stored if record.encrypted else None)
+                if not own.cas or own.is_related_to(record.facts):
+                    facts = facts or record.facts
+            if facts and (copy or not config.backup.age):  # only age opens a copy
                 break
-        return cls(config, newest, None, number)
-
-    @property
-    def facts(self) -> PublicFacts:
-        return self.newest.facts if self.newest else PublicFacts()
+        return cls(config, own, facts or NO_FACTS, newest, copy, number)
 
     @property
     def timers(self) -> tuple[str, ...] | None:
         return self.newest.timers if self.newest else None
-
-    @cached_property
-    def own_facts(self) -> PublicFacts:
-        return PublicFacts.of(PkiFolder(self._pki))
 
     @property
     def way_to_newest(self) -> str:
@@ -124,8 +126,9 @@ class StoredFolder:
             return None
         known = self.facts.without_passwords(new_passwords)
         outdated = self._why_older_than(known)
-        if with_other_cas and self.own_facts.lacks_cas_of(known):
-            known = PublicFacts()
+        of_copy = self.copy.record.facts if self.copy and self.copy.record else known
+        if with_other_cas and any(map(self.own_facts.lacks_cas_of, (known, of_copy))):
+            known = NO_FACTS
             outdated = None
         is_copied = self._is_included and not outdated
         record = FolderRecord(

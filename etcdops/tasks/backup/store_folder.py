@@ -92,7 +92,7 @@ def catch_up(
                 store,
                 timers,
                 new_passwords=[name for name in now if now[name] != earlier.get(name)],
-                with_other_cas=bool(before and _has_chosen_cas(run, before, stored)),
+                with_other_cas=bool(before and _has_chosen_cas(run, stored)),
             )
     except (OpsError, OSError) as error:
         what = "the store does not know this folder as it is now"
@@ -103,14 +103,15 @@ def catch_up(
     return True
 
 
-def _has_chosen_cas(run: Run, before: PublicFacts, stored: StoredFolder) -> bool:
+def _has_chosen_cas(run: Run, stored: StoredFolder) -> bool:
     """Whether the CAs that the hosts have from this folder are meant to stay.
 
-    After a restore from an old copy they are not. And those that stand in for lost ones
-    must not hide a copy of these.
+    Somebody may have renewed a CA by hand before a deploy. But an old copy stays one,
+    and CAs that stand in for lost ones must not hide a copy of these.
     """
-    is_chosen = run.task == "deploy" or (run.task == "restore" and not before.cas)
-    return run.task == "rotate-ca" or (is_chosen and not stored.has_other_copy)
+    is_old = stored.own_facts.trusts_retired_cas_of(stored.facts)
+    is_renewed = run.task == "deploy" and not (is_old or stored.has_other_copy)
+    return is_renewed or run.task == "rotate-ca"
 
 
 @contextmanager

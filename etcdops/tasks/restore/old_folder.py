@@ -55,6 +55,11 @@ class OldFolder:
                 f"with this {self.run.config.pki.dir}, no application can connect with"
                 f" the certificate that it has now{way}"
             )
+        elif self._is_unrelated:
+            self.run.ui.warn(
+                "the store has last seen this cluster with other CAs than those in"
+                f" {self.run.config.pki.dir}: their certificates will be refused"
+            )
 
     @property
     def timers(self) -> tuple[str, ...]:
@@ -103,4 +108,14 @@ class OldFolder:
         stored = self.stored
         is_avoidable = bool(stored.own_facts.cas or stored.copy)
         lacks = stored.own_facts.lacks_cas_of(stored.facts)
+        if stored.copy and (copied := stored.copy.record):
+            lacks |= stored.has_other_copy and stored.own_facts.lacks_cas_of(
+                copied.facts
+            )
         return self.run.config.cluster.tls and lacks and is_avoidable
+
+    @property
+    def _is_unrelated(self) -> bool:
+        own = self.stored.own_facts
+        last = self.stored.newest.facts if self.stored.newest else own
+        return bool(own.cas and last.cas) and not own.is_related_to(last)

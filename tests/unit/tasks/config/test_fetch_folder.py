@@ -203,6 +203,18 @@ def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> 
     assert machines.stored("first").why_outdated is None
 
 
+def test_new_cas_make_no_other_folder_an_old_one(machines: Machines) -> None:
+    """As after a rehearsal without pki.dir."""
+    machines.write("anew/config.yaml", machines.text)
+    anew = machines.run("anew")
+    keystore.make_ca(anew.keystore, keystore.NOW)
+    catch_up(anew)
+    assert "newer copy" in machines.stored("anew").why_outdated.message
+    assert machines.stored("first").warning is None
+    machines.fetch("new")
+    assert machines.pki("new") == machines.pki("first")
+
+
 def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> None:
     evil = f"{machines.text}notify: {{command: do-harm}}\npki: {{dir: ../out}}\n"
     ca = machines.pki("first")["ca.pem"]

@@ -1,0 +1,265 @@
+"""The store brings back the cluster's folder, and an old copy of it is found out."""
+
+from __future__ import annotations
+
+import copy
+import re
+import shlex
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pyrage
+import pytest
+
+from etcdops import paths
+from tests.hosts import BARE, Hosts, Project, members
+from tests.lab.archiver import CONTINUOUS, ArchiverProcess, everything
+from tests.lab.conftest import NewProject
+from tests.lab.members import address
+from tests.lab.postgres import Postgres
+
+HOST = "etcd01"
+LONG = 400  # seconds
+CERTIFICATES = f"sha256sum {paths.SERVER} {paths.PEER} {paths.CLIENT}"
+
+
+@pytest.fixture
+def safe(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A place that outlasts the control machine, for the store and the key."""
+    return tmp_path_factory.mktemp("safe")
+
+
+def stored_in(safe: Path, **more: object) -> dict[str, object]:
+    identity = pyrage.x25519.Identity.generate()
+    (safe / "age.txt").write_text(f"{identity}\n")
+    age = {"recipients": [str(identity.to_public())], "identity": f"{safe}/age.txt"}
+    return {"dir": f"{safe}/store", "age": age, "include_folder": True, **more}
+
+
+def run_all(project: Project, *tasks: str) -> None:
+    for task in tasks:
+        project.start(*task.split()).end(LONG).ok()
+
+
+def elsewhere(project: Project, folder: Path, *, copied: bool = False) -> Project:
+    """The same cluster from an empty ``folder``, or from a copy of its own."""
+    other = copy.copy(project)
+    other.folder = folder
+    if copied:
+        shutil.copytree(project.folder, folder)
+    folder.mkdir(exist_ok=True)
+    return other
+
+
+def way_back(project: Project) -> list[str]:
+    """The command that status prints for the loss of the folder."""
+    (command,) = re.findall("etcdops (init .*)", project.inv("status").stdout)
+    return shlex.split(command)
+
+
+def keep_files(project: Project, name: str, host: str = HOST) -> None:
+    """The application gets its files, once."""
+    for file in ("ca.pem", "client.pem", "client-key.pem"):
+        text = (project.folder / "pki/clients" / name / file).read_text()
+        project.hosts.put(host, f"/root/{name}/{file}", text)
+
+
+def gets_in(project: Project, name: str) -> bool:
+    files = "--cacert=ca.pem --cert=client.pem --key=client-key.pem"
+    options = f"{files} --endpoints=https://{address(HOST)}:2379 --command-timeout=2s"
+    put = f"cd /root/{name}; /usr/local/bin/etcdctl {options} put /{name}/a 1"
+    return project.hosts.sh(HOST, put, check=False) == "OK"
+
+
+def test_two_commands_bring_everything_back(project: NewProject, safe: Path) -> None:
+    lost = project(members=members(HOST), backup=stored_in(safe))
+    run_all(lost, "deploy", "backup", "client.add shop --prefix=/shop/")
+    keep_files(lost, "shop")
+    lost.inv("snapshot.schedule").ok()
+    with (lost.folder / "config.yaml").open("a") as file:
+        file.write("\n# by hand\n")
+    assert "older than this folder" in lost.inv("status").ok().stderr
+    lost.inv("deploy").ok()
+    assert "older than this folder" not in lost.inv("status").ok().stderr
+    command = way_back(lost)
+    text = (lost.folder / "config.yaml").read_text()
+    lost.hosts.bare()
+    shutil.rmtree(lost.folder)
+
+    new = elsewhere(lost, safe / "laptop")
+    assert "inv restore latest" in new.inv(*command).ok().stdout
+    assert (new.folder / "config.yaml").read_text() == text
+    new.inv("restore", "latest", "--yes").ok()
+    assert gets_in(new, "shop")
+    assert new.hosts.sh(HOST, "systemctl is-active etcdops-backup.timer") == "active"
+    assert new.inv("status", "--json").ok().json()["warnings"] == []
+
+
+@pytest.mark.slow
+def test_an_old_copy_does_no_harm_unnoticed(project: NewProject, safe: Path) -> None:
+    """The store has no copy of the folder, and no key is involved."""
+    new = project(members=members(HOST), backup={"dir": f"{safe}/store"})
+    run_all(new, "deploy", "client.add patroni", "client.add laptop --prefix=/laptop/")
+    keep_files(new, "laptop")
+    old = elsewhere(new, safe / "old", copied=True)
+
+    run_all(new, "rotate-certs", "client.add shop --prefix=/shop/")
+    keep_files(new, "shop")
+    rotated = new.hosts.sh(HOST, CERTIFICATES)
+    for _ in range(2):  # the first run notes the serial numbers
+        assert old.inv("deploy").ok().stdout.startswith("nothing to do")
+    assert new.hosts.sh(HOST, CERTIFICATES) == rotated
+    assert old.inv("client.list", "--json").ok().json()["other_users"] == ["shop"]
+    old.inv("client.revoke", "shop", "--yes").failed(2, "etcd has a user shop")
+
+    before = new.inv("backup", "--json").ok().json()["name"]
+    run_all(new, "client.renew patroni --password", "client.revoke laptop --yes")
+    run_all(new, "auth-enable --yes", "backup")
+    password = (new.folder / "pki/clients/patroni/password").read_text().strip()
+    log_in = f"--user=patroni:{password} put /service/a 1"
+    assert "old password of patroni" in old.inv("status").stderr
+    new.hosts.bare()
+    done = old.inv("restore", "latest", "--yes").ok()
+    assert "is an old copy" in done.stderr and "client.add laptop" not in done.stderr
+    assert old.etcdctl(HOST, log_in) == "OK"
+    assert gets_in(old, "shop")
+
+    # in this backup authentication is off, so only the revocation keeps laptop out
+    old.inv("restore", before, "--yes").failed(5, "patroni is locked out")
+    assert gets_in(old, "shop") and not gets_in(old, "laptop")
+
+
+@pytest.mark.slow
+def test_a_copy_from_before_rotate_ca_ends_with_5(
+    project: NewProject, safe: Path
+) -> None:
+    new = project(members=members(HOST), backup=stored_in(safe))
+    run_all(new, "deploy", "client.add shop --prefix=/shop/", "put /a 1", "backup")
+    old = elsewhere(new, safe / "old", copied=True)
+    run_all(new, "rotate-ca --yes", "client.renew")
+    keep_files(new, "shop")
+    new.hosts.bare()
+    done = old.inv("restore", "latest", "--yes").failed(5, "are locked out")
+    assert old.inv("get", "/a").ok().stdout == "1"
+    assert not gets_in(old, "shop")
+
+    (command,) = set(re.findall("inv (init .*)", done.stderr))
+    run_all(old, "destroy --yes", command, "restore latest --yes")
+    assert gets_in(old, "shop")
+
+
+@pytest.fixture
+def textfiles(hosts: Hosts) -> Iterator[str]:
+    hosts.sh(HOST, "mkdir -p /var/textfiles/a /var/textfiles/b")
+    yield "/var/textfiles"
+    hosts.sh(HOST, "rm -r /var/textfiles")
+
+
+@pytest.mark.slow
+def test_a_clone_sees_each_change_that_reaches_a_host(
+    project: NewProject, safe: Path, textfiles: str
+) -> None:
+    new = project(members=members(HOST), monitoring={"textfiles": f"{textfiles}/a"})
+    run_all(new, "deploy", "snapshot.schedule", "export-metrics")
+    run_all(new, "client.add shop --prefix=/shop/", "client.revoke shop --yes")
+    clone = elsewhere(new, safe / "clone")
+    original = (new.folder / "config.yaml").read_text()
+
+    def plan(key: str = "", value: str = "", where: Project = clone) -> str:
+        (where.folder / "config.yaml").write_text(original)
+        if key:
+            where.inv("config", key, value).ok()
+        document = where.inv("deploy", "--dry-run", "--json").ok().json()
+        assert ("not_compared" in document) == (where is clone)
+        return "\n".join(document["plan"])
+
+    assert plan() == ""
+    assert plan("notify.url", "env:NOT_SET") != ""  # the unit has no OnFailure yet
+    for key, value, path in [
+        ("cluster.client_port", "12379", paths.CONF),
+        ("cluster.listen", "[0.0.0.0]", paths.CONF),
+        ("cluster.settings.snapshot-count", "777", paths.CONF),
+        ("cluster.unit.Service.MemoryMax", "3G", paths.UNIT),
+        ("backup.old_wal_percent", "7", paths.TIMES),
+        ("backup.schedule.every", "1h", paths.BACKUP_TIMER),
+        ("backup.schedule.at", "02:31", paths.BACKUP_TIMER),
+        ("backup.schedule.keep", "3", paths.BACKUP_SERVICE),
+        ("backup.schedule.dir", "/var/backups/other", paths.BACKUP_SERVICE),
+        ("notify.url", "http://127.0.0.1:9/ping", paths.NOTIFY),
+        ("notify.command", "logger done", paths.NOTIFY),
+        ("monitoring.textfiles", f"{textfiles}/b", paths.METRICS_SERVICE),
+    ]:
+        assert path in plan(key, value), key
+    assert not (clone.folder / "pki").exists()
+    assert paths.SERVER in plan("pki.names", "[lb.example]", new)
+
+    (new.folder / "pki/ca-key.pem").chmod(0o644)  # as after a checkout
+    assert plan(where=new) == ""
+    run_all(new, "config backup.schedule.every 1h", "config notify.command date")
+    new.as_planned("deploy")
+    timer = "systemctl show -P TimersCalendar etcdops-backup.timer"
+    assert "*-*-* *:" in new.hosts.sh(HOST, timer)
+    assert new.inv("deploy", "--dry-run").ok().lines == ["nothing to do"]
+    assert f"remove {paths.NOTIFY}" in plan()
+
+
+@pytest.mark.third_party
+@pytest.mark.timeout(1200)
+def test_patroni_comes_back_with_the_files_that_it_has(
+    project: NewProject, hosts: Hosts, safe: Path
+) -> None:
+    """All changes come after the last backup."""
+    with hosts.more(5):
+        hosts.each(BARE, ["etcd04", "etcd05"])
+        lost = project(backup=stored_in(safe, continuous=CONTINUOUS))
+        run_all(lost, "deploy", "backup")
+        with ArchiverProcess(lost, safe / "store") as archiver:
+            archiver.catches_up()
+            backups = {*safe.glob("store/*.json")}
+            run_all(
+                lost,
+                "client.add patroni",
+                "client.add laptop --prefix=/laptop/",
+                "auth-enable --yes",
+                "client.renew patroni --password",
+                "rotate-ca --yes",
+                "client.renew",
+            )
+            keep_files(lost, "laptop")
+            assert gets_in(lost, "laptop")
+            # its user comes back, so only the revocation keeps the old certificate out
+            run_all(lost, "client.revoke laptop --yes")
+            run_all(lost, "client.add laptop --prefix=/laptop/")
+            postgres = Postgres(lost, "etcd04", "etcd05")
+            postgres.install()
+            postgres.update_patroni()
+            postgres.start()
+            postgres.let_replica_lag()
+            lost.inv("put", "/last", "write").ok()
+            archiver.catches_up()
+            command = way_back(lost)
+        written = of_others(lost)
+        assert {*safe.glob("store/*.json")} == backups
+        since = time.time_ns()
+        hosts.each(BARE)
+        shutil.rmtree(lost.folder)
+        hosts.eventually(postgres.is_read_only, 90)
+
+        new = elsewhere(lost, safe / "laptop")
+        new.inv(*command).ok()
+        done = new.start("restore", "latest", "--yes").end(LONG).ok()
+        print(done.stderr, done.stdout)
+        assert postgres.type_what_is_left(done.stderr)[-1] == "resume"
+        postgres.has_lost_nothing(since, failed_writes=True)
+        assert of_others(new) == written
+        assert not gets_in(new, "laptop")
+        keep_files(new, "laptop")
+        assert gets_in(new, "laptop")
+
+
+def of_others(project: Project) -> dict[object, object]:
+    """The keys that are not Patroni's, in base64, with their values."""
+    pairs = {pair["key"]: pair.get("value") for pair in everything(project)}
+    return {key: pairs[key] for key in pairs if not str(key).startswith("L3NlcnZpY2Uv")}
