@@ -66,6 +66,8 @@ def read_source(
             try:
                 backups = store.manifests()
             except OpsError as error:
+                # there is no config.yaml yet
+                error.hint = error.hint.replace("backup.sftp in config.yaml", "--from")
                 failure = error
                 continue
             names = {backup.cluster for backup in backups}

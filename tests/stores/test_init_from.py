@@ -1,0 +1,51 @@
+"""The address that status prints leads ``init --from`` to real servers."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.choose import open_store
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.store_folder import catch_up
+from etcdops.tasks.config.fetch_folder import fetch_folder
+from tests.stores.conftest import SFTP_ONLY, age
+from tests.unit import keystore
+from tests.unit.snapshots import make, no_progress
+
+
+@pytest.mark.parametrize("kind", ["s3", pytest.param("sftp", marks=pytest.mark.sshd)])
+def test_the_folder_comes_back(
+    request: pytest.FixtureRequest, tmp_path: Path, kind: str
+) -> None:
+    keys = age(tmp_path)
+    settings = {
+        "cluster": {"name": "prod", "version": "3.6.16"},
+        "members": [{"name": "etcd01", "address": "192.0.2.1"}],
+    }
+    if kind == "s3":
+        place = request.getfixturevalue("s3").section(prefix="etcd/prod").model_dump()
+    else:
+        ground = request.getfixturevalue("ground")
+        port = ground.sshd(*SFTP_ONLY).port
+        place = {"host": "127.0.0.1", "port": port, "path": f"{ground.folder}/backups"}
+        settings["ssh"] = ground.ssh().model_dump(exclude_unset=True)
+    backup = {kind: place, "age": keys.model_dump(), "include_folder": True}
+    first, second = (Run(tmp_path / name / "config.yaml") for name in "ab")
+    for run in (first, second):
+        run.path.parent.mkdir()
+    first.path.write_text(json.dumps({**settings, "backup": backup}))
+    if kind == "sftp":  # a new machine would have the key in its agent
+        second.path.write_bytes(first.path.read_bytes())
+    keystore.make_ca(first.keystore, keystore.NOW)
+    with open_store(first.config) as store:
+        source = tmp_path / "snapshot"
+        store.add(source, make(source, 10, cluster="prod"), no_progress)
+    assert catch_up(first)
+
+    fetch_folder(second, address_of(first.config), keys.identity, "", "")
+    assert second.path.read_bytes() == first.path.read_bytes()
+    assert keystore.files(second.keystore) == keystore.files(first.keystore)
