@@ -6,12 +6,14 @@ interrupted. config.yaml and pki.dir stay, and nothing is deleted from the store
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
 from etcdops import paths
 from etcdops.errors import OpsError, Refused
+from etcdops.output import group_by_line
 from etcdops.remote.cluster.host_changes import on_hosts
 from etcdops.remote.firewall import ports
 from etcdops.remote.hosts import connected_clients, refusals
@@ -94,7 +96,11 @@ class Destruction:
     def ask(self, steps: list[Step]) -> None:
         run = self.run
         name = run.config.cluster.name
+        changes = defaultdict(list)
         for line in lines_of(steps):
+            host, _, change = line.partition("  ")
+            changes[host].append(change)
+        for line in group_by_line(changes):
             run.ui.line(line)
         data = "delete its data there" if self.deletes_data else "set its data aside"
         run.confirm(

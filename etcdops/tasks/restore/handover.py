@@ -169,7 +169,7 @@ class Handover:
             editor.drop_history()  # or a watch could still see an old leader
             return rewritten(snapshot, editor.save(work / "for-patroni.db"))
 
-    def finish(self, *, waits: bool = True) -> list[Reason]:
+    def finish(self) -> list[Reason]:
         """In the restored cluster. Returns what is left to do."""
         with self.when_restored():
             return self._finish(self.run.without_password())

@@ -230,7 +230,7 @@ class Recovery:
         hosts_with_old_data.warn_of_given_up(self.run, self.hosts)
 
     def hand_over(self) -> list[Reason]:
-        return self._handover.finish(waits=True)
+        return self._handover.finish()
 
     def _newest_data(self) -> Snapshot:
         """Save what the survivors hold, and what the store and damaged members add."""

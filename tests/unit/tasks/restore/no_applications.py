@@ -27,5 +27,5 @@ class NoApplications:
     def data(self, work):
         return self.snapshot
 
-    def finish(self, waits=True):
+    def finish(self):
         return []
