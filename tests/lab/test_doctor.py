@@ -59,7 +59,8 @@ def test_all_well(patient: Project, hosts: Hosts) -> None:
     assert document["cluster"] == "test"
     assert list(states(done)) == list(DOCTOR)
     remarked = {check for check, state in states(done).items() if state != "ok"}
-    assert remarked <= {*MEASURED, "release"}  # a note that it has later fixes
+    # notes that it has later fixes, and that backup.include_folder is not set
+    assert remarked <= {*MEASURED, "release", "folder"}
     rows = document["members"]
     assert [row["member"] for row in rows] == list(NAMES)
     assert sorted(row["role"] for row in rows) == ["follower", "follower", "leader"]

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.paths import ROOT
-from tests.hosts import NAMES, VERSION, Hosts, Project, members
+from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.archiver import (
     CONTINUOUS,
@@ -24,13 +24,12 @@ from tests.lab.archiver import (
     stored_files,
 )
 from tests.lab.conftest import NewProject
-from tests.lab.members import address
 from tests.stores.conftest import age
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 OLD = NAMES[:2]
-SFTP = "sftp '{host: backup.example.net, user: etcd-backup, path: prod}'"
+SFTP = "sftp://etcd-backup@backup.example.net/prod"
 BY_UPKEEP = {"keep": "7d", "every": "6h"}
 
 
@@ -82,20 +81,14 @@ def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
     new = Project(hosts, tmp_path / "empty")
     (new.folder / "config.yaml").unlink()
     shutil.copy(key.identity, new.folder / "age.txt")
-    *set_up, restore = recipe_for_a_lost_folder(
-        {
-            **{f"10.0.0.1{name[-1]}": address(name) for name in NAMES},
-            SFTP: f"dir {store}",
-            "PUBLIC_KEY": key.recipients[0],
-        }
+    init, restore = recipe_for_a_lost_folder(
+        {SFTP: str(store), "age.txt": str(new.folder / "age.txt")}
     )
-    for words in set_up:
-        new.inv(*words).ok()
+    new.inv(*init).ok()
     # The lab has an SSH key of its own, and cannot download a release.
     for section in ("ssh", "release"):
         for name, value in new.config[section].items():
             new.inv("config", f"{section}.{name}", str(value)).ok()
-    new.inv("config", "cluster.version", VERSION).ok()
     for task in (["status"], ["doctor"], ["deploy", "--dry-run"]):
         said = new.inv(*task)
         assert re.findall(r"inv (\w+)", said.stderr)[0] == "restore", said
@@ -107,9 +100,9 @@ def test_hosts_and_folder_are_lost_and_the_newest_backup_is_damaged(
     end = f"--at={promised['stored_log'][-1]['to']}"
     assert "revision 13 " in new.inv("restore", end, "--dry-run").ok().stderr
     done = new.inv(*restore, "--yes").ok()
-    print(done.stderr, new.inv("status").ok().stdout)
+    print(done.stderr, new.inv("status").stdout)
     assert f"going on without {newest['name']}" in done.stderr
-    assert "backup.continuous.keep" in done.stderr
+    assert new.inv("config", "backup.continuous.keep").ok().stdout.strip() == "7d"
     assert everything(new) == last
     first, second = records(store)
     assert (first["cause"], first["chosen"]) == ("deploy", True)

@@ -14,6 +14,7 @@ import hashlib
 import json
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
 from hmac import compare_digest
@@ -23,7 +24,7 @@ from cryptography.hazmat.primitives import hashes, hmac
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from pydantic import BaseModel, ConfigDict, TypeAdapter, ValidationError
 
-from etcdops.errors import DamagedData
+from etcdops.errors import DamagedData, OpsError
 from etcdops.pki.public_facts import PublicFacts
 from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.store import Store
@@ -116,6 +117,12 @@ def add_record(store: Store, record: FolderRecord, keys: AgeKeys) -> str:
     seals = json.dumps(_seals(line, keys)).encode()
     path = _path(record, line)
     store.put(path, line + b"\n" + seals + b"\n")
+    with suppress(OpsError):  # the login need not have the right to delete
+        for name in store.files(FOLDER):
+            parts = NAME.match(name)
+            is_own = parts and parts["cluster"] == record.cluster
+            if is_own and name.endswith(".part"):  # of a run that was killed
+                store.delete(f"{FOLDER}/{name}")
     return path
 
 

@@ -76,4 +76,5 @@ def _backup(
     if retention and retention.keep.deletes:
         yield "keep", retention.keep.model_dump(exclude_defaults=True)
     if retention and retention.wal_s:
-        yield "continuous", {"keep": f"{max(1, retention.wal_s // HOUR)}h"}
+        days, hours = divmod(max(1, retention.wal_s // HOUR), 24)
+        yield "continuous", {"keep": f"{24 * days + hours}h" if hours else f"{days}d"}

@@ -92,7 +92,9 @@ def heard(event: str, arguments: tuple[Any, ...]) -> None:
         if isinstance(arguments[NAMES[event]], str | bytes | os.PathLike)
         else ""
     )
-    if path.startswith(f"{ROOT}/"):
+    # That comes when the task has ended, so the same command would be a second one.
+    is_record_of_folder = path.startswith(f"{ROOT}/backups/folder")
+    if path.startswith(f"{ROOT}/") and not is_record_of_folder:
         # what is in the folder may have a new name each time
         name = os.path.relpath(path, ROOT).partition("/")[0]
         _, here = boundary("here", f"{event.removeprefix('os.')} {name}")

@@ -203,6 +203,18 @@ def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> 
     assert machines.stored("first").why_outdated is None
 
 
+def test_the_next_run_makes_up_for_a_killed_one(machines: Machines) -> None:
+    machines.write("first/pki/notes.txt", "new")
+    first = machines.run("first")
+    assert keystore.killed(1, lambda: catch_up(first), "replace")
+    assert machines.stored("first").why_unstored
+    assert keystore.killed(2, lambda: catch_up(first), "replace")
+    assert catch_up(first)
+    assert [path.suffix for path in machines.records] == [".jsonl", ".jsonl"]
+    machines.write("first/pki/notes.txt", "newer")
+    assert machines.stored("first").why_outdated is None
+
+
 def test_new_cas_make_no_other_folder_an_old_one(machines: Machines) -> None:
     """As after a rehearsal without pki.dir."""
     machines.write("anew/config.yaml", machines.text)
