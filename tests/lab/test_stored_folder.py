@@ -120,6 +120,7 @@ def test_an_old_copy_does_no_harm_unnoticed(project: NewProject, safe: Path) -> 
     password = (new.folder / "pki/clients/patroni/password").read_text().strip()
     log_in = f"--user=patroni:{password} put /service/a 1"
     assert "old password of patroni" in old.inv("status").stderr
+    assert "is an old copy" in old.inv("client.renew", "patroni").ok().stderr
     new.hosts.bare()
     done = old.inv("restore", "latest", "--yes").ok()
     assert "is an old copy" in done.stderr and "client.add laptop" not in done.stderr

@@ -23,6 +23,14 @@ from etcdops.remote.runs.run import Run
 
 # These look at the store even if they have changed nothing.
 CATCH_UP = {"backup", "upkeep", "deploy", "restore", "recover"}
+# So do these, because they hand out what is in pki.dir: an old copy must be found out.
+CATCH_UP |= {
+    "auth-enable",
+    "client.add",
+    "client.renew",
+    "gen-server-cert",
+    "monitoring",
+}
 LOOK_AT_TIMERS = {
     "backup",
     "upkeep",
