@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import shlex
 import shutil
 import signal
 from pathlib import Path
@@ -20,6 +22,7 @@ from tests.lab.archiver import (
 )
 from tests.lab.conftest import NewProject
 from tests.lab.held_commands import let_go
+from tests.lab.members import address
 from tests.lab.restores import KILL_SCRIPTS
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
@@ -80,8 +83,14 @@ def test_other_hosts_take_over_only_with_the_flag_and_production_gets_its_time_b
     task = ("restore", "latest", "--yes")
     with ArchiverProcess(production) as archiver:
         archiver.catches_up()
-        ways = "--of-cluster=test", "--take-over"
-        other.refuses(3, *ways, task=task, kind="cluster-still-writes")
+        refused = other.refuses(
+            3, "--take-over", task=task, kind="cluster-still-writes"
+        )
+        (init,) = re.findall(r"(init --from=.*) ADDRESS\.\.\.", refused.stderr)
+        staging = new_folder(hosts, tmp_path / "staging", tmp_path, SPARE)
+        (staging.folder / "config.yaml").unlink()
+        staging.inv(*shlex.split(init), address(SPARE)).ok()
+        assert staging.inv("config", "cluster.name").ok().lines == ["staging"]
         other.inv(*task, "--take-over").ok()
         kept.fill(production, "between")
         between = f"--at={archiver.catches_up():%FT%TZ}"
