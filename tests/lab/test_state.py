@@ -3,6 +3,8 @@ random ones."""
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from etcdops.formats.etcd_files.bbolt import Database
@@ -107,6 +109,39 @@ def test_requests_that_releases_treat_differently(live: Recorded) -> None:
         sequence(live)
         live.put("/later", sequence.__name__)
         live.check()
+
+
+@pytest.mark.parametrize("version", ["3.4.23", "3.6.14"])
+def test_python_goes_on_while_users_change(live: Recorded, capsys) -> None:
+    """etcd rejects a transaction that was on its way during a change of users."""
+
+    def rejected() -> int:
+        """Those with an older auth revision than the change of users before them."""
+        requests = filter(None, map(parse_request, live.etcd.entries()))
+        number = changed_at = 0
+        for request in requests:
+            if request.kind == "role add":
+                changed_at = request.auth_revision
+            number += request.kind == "txn" and request.auth_revision <= changed_at
+        return number
+
+    def send(number: int) -> None:
+        if number % 4:
+            live.send("kv/txn", txn(put=put(f"/{number}")))
+        else:
+            live.send("auth/role/add", {"name": f"role{number}"})
+
+    live.add_users()
+    live.put("/a")
+    live.back_up()
+    with ThreadPoolExecutor(8) as clients:
+        for first in range(0, 2000, 100):
+            list(clients.map(send, range(first, first + 100)))
+            if rejected():
+                break
+    assert rejected()
+    live.check()
+    assert "takes over" not in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("version", ["3.4.23"])

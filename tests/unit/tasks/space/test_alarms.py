@@ -426,6 +426,21 @@ def test_with_corrupt_raised_no_old_backup_is_deleted(
     assert document["pruned"] == pruned
 
 
+def test_a_backup_of_an_unknown_release_advises_an_update(monkeypatch, tmp_path):
+    run: Any = run_of({name: asked(view(name), *PROBES) for name in NAMES})
+    run.ui.transfer = lambda what: nullcontext(snapshots.no_progress)
+    run.emit = lambda shown, text: None
+    run.config = snapshots.config(tmp_path)
+    run.now = lambda: snapshots.NOW
+
+    def take(run, views, path):
+        return snapshots.make(path, cluster_id="c1", etcd_version="3.99.0")
+
+    monkeypatch.setattr(new_backup, "snapshot_cluster", take)
+    backup.backup(run)
+    assert run.ui.said[-1].endswith("; update etcdops")
+
+
 @pytest.mark.parametrize(
     ("answer", "ends"),
     [(view, True), (full, True), (corrupt, False), (old_corrupt, False)],
