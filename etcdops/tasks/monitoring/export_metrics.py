@@ -25,6 +25,7 @@ from etcdops.remote.hosts.resources import (
     File,
     Resource,
     Symlink,
+    diff,
 )
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
@@ -54,6 +55,9 @@ def install(run: Run) -> None:
     A host where it runs as configured is left alone.
     """
     hosts = _read_hosts(run)
+    refusals.refuse(
+        reason for host in hosts.values() for reason in not_ready(run.config, host)
+    )
     step = _install(run, hosts)
     carry_out(run, [step], effects=())
     if not run.dry_run:
@@ -68,15 +72,17 @@ def update(run: Run, names: Sequence[str]) -> Step:
     """For deploy: the step that applies config.yaml to the timers on these hosts.
 
     Where neither that nor a running node-exporter names a folder, nothing changes.
+    A timer that stays as it is never stops deploy, which may be repairing the member.
     """
-    hosts = _read_hosts(run, names)
-    return _install(run, {name: one for name, one in hosts.items() if one.textfiles})
+    found = _read_hosts(run, names)
+    hosts = {name: host for name, host in found.items() if host.textfiles}
+    for name, host in hosts.items():
+        if diff(resources(run.config, name, host.textfiles), host):
+            refusals.refuse(_unusable_folder(host))
+    return _install(run, hosts)
 
 
 def _install(run: Run, hosts: Mapping[str, HostMetrics]) -> Step:
-    refusals.refuse(
-        reason for host in hosts.values() for reason in not_ready(run.config, host)
-    )
     timers = {
         name: HostTimer(
             host, resources(run.config, name, host.textfiles), host.timer_runs
@@ -135,6 +141,10 @@ def parse(report: Report, facts: HostFacts) -> HostMetrics:
 
 def not_ready(config: Config, host: HostMetrics) -> Iterator[Refused]:
     yield from refusals.host.nothing_to_start(config, host)
+    yield from _unusable_folder(host)
+
+
+def _unusable_folder(host: HostMetrics) -> Iterator[Refused]:
     if not host.textfiles:
         yield host.refused(
             "node-exporter does not run, or reads no files",

@@ -6,13 +6,18 @@ from __future__ import annotations
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from etcdops import paths, programs
+from etcdops.errors import Refused
 from etcdops.pki.ca import CA
 from etcdops.pki.read_certificate import inspect
 from etcdops.remote.hosts.script_report import Report
+from etcdops.remote.runs.steps import Step
+from etcdops.tasks.monitoring import export_metrics
 from etcdops.tasks.monitoring.export_metrics import not_ready, parse
 from tests.unit.build import config, serving
 
@@ -46,6 +51,20 @@ def test_reasons_to_refuse(report: str, reason: str) -> None:
     assert [reason.message for reason in not_ready(config(), host)] == (
         [reason] if reason else []
     )
+
+
+def test_deploy_is_not_refused_for_files_that_it_will_write(monkeypatch) -> None:
+    run: Any = SimpleNamespace(config=config())
+
+    def update(report: str) -> Step:
+        hosts = {"etcd01": parse(Report(report), serving(paths={}))}
+        monkeypatch.setattr(export_metrics, "_read_hosts", lambda run, names: hosts)
+        return export_metrics.update(run, ["etcd01"])
+
+    assert paths.METRICS_SERVICE in " ".join(update(f"exists\tyes\n{FOLDER}").lines)
+    with pytest.raises(Refused) as caught:
+        update(FOLDER)
+    assert [reason.kind for reason in caught.value.reasons] == ["no-textfile-folder"]
 
 
 # The `date` of uutils does not know the last days of the year 9999.
