@@ -7,7 +7,7 @@ from typing import Annotated, Self
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 
 from etcdops.config.types import Name
 from etcdops.output import count
@@ -42,11 +42,12 @@ class PublicFacts(BaseModel):
             for path in pki.folder.glob("*/*ca.pem")
             if path.parent.name not in (NEXT, FOR_CLIENTS, FOR_PEERS)
         ]
+        counts = passwords.counts(pki.folder)
         return cls(
             cas=tuple(sorted(cas)),
             former_cas=tuple(sorted(_fingerprints(b"\n".join(former)) - cas)),
             revoked=tuple(sorted(f"{one:X}" for one in revocation.read(pki.folder))),
-            passwords=passwords.counts(pki.folder),
+            passwords={name: counts[name] for name in counts if _is_name(name)},
         )
 
     def is_related_to(self, other: PublicFacts) -> bool:
@@ -101,6 +102,15 @@ class PublicFacts(BaseModel):
 def fingerprint(certificate: x509.Certificate) -> str:
     """As `openssl x509 -fingerprint -sha256` prints it."""
     return certificate.fingerprint(hashes.SHA256()).hex(":").upper()
+
+
+def _is_name(folder: str) -> bool:
+    """Not so for a folder that somebody has copied by hand, such as 'shop (old)'."""
+    try:
+        TypeAdapter(Name).validate_python(folder)
+    except ValidationError:
+        return False
+    return True
 
 
 def _fingerprints(pem: bytes | None) -> set[str]:

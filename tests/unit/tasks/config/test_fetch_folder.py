@@ -203,6 +203,13 @@ def test_without_a_copy_the_public_facts_show_an_old_one(machines: Machines) -> 
     assert machines.stored("first").why_outdated is None
 
 
+def test_a_folder_that_was_copied_by_hand_is_no_application(machines) -> None:
+    machines.write("first/pki/clients/shop/password", "new")
+    machines.write("first/pki/clients/shop (old)/password", "old")
+    assert catch_up(machines.run("first"))
+    assert machines.stored("first").facts.passwords == {"shop": 1}
+
+
 def test_the_next_run_makes_up_for_a_killed_one(machines: Machines) -> None:
     machines.write("first/pki/notes.txt", "new")
     first = machines.run("first")
