@@ -30,7 +30,7 @@ from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.store import Store
 
 FOLDER = "folder"
-NAME = re.compile(r"(?P<cluster>.+)-(?P<number>\d{6,18})-[0-9a-f]{8}\.jsonl")
+NAME = re.compile(r"(?P<cluster>.+)-(?P<number>\d{6,})-[0-9a-f]{8}\.jsonl")
 MAX_SIZE = 32 << 20  # bytes
 CONFIG = "config.yaml"
 PKI = "pki/"  # how the names of the other files begin, whatever pki.dir is

@@ -184,10 +184,16 @@ def _files_of(run: Run, stored: StoredRecord, keys: AgeKeys) -> Files | None:
         run.ui.warn(f"{stored.path} is damaged or forged, and is not used")
         return None
     try:
-        return folder_record.decrypt(stored.path, stored.record.encrypted, keys)
+        files = folder_record.decrypt(stored.path, stored.record.encrypted, keys)
+        if stored.seal is not Seal.GENUINE:  # a forged one must not end the search
+            parse_config(file_encoding.decode(files[CONFIG]), run.path)
+    except ConfigError:
+        run.ui.warn(f"{stored.path}: its {CONFIG} has mistakes; it is not used")
     except OpsError as error:
         run.ui.warn(f"{error}; it is not used")
-        return None
+    else:
+        return files
+    return None
 
 
 def _is_accepted(run: Run, stored: StoredRecord, files: Files) -> bool:

@@ -263,6 +263,22 @@ def test_no_name_leaves_the_folder(machines: Machines, name: str) -> None:
     assert not [*machines.root.rglob("x")]
 
 
+def test_a_forged_config_with_mistakes_does_not_hide_the_folder(machines) -> None:
+    machines.forge({"config.yaml": b"cluster: ["})
+    with pytest.raises(NeedsCare, match="000001"):
+        machines.fetch("new")
+    assert machines.pki("new") == machines.pki("first")
+
+
+def test_a_forged_high_number_does_not_hide_later_copies(machines) -> None:
+    record = FolderRecord(cluster="test", number=10**18 - 1, facts=PublicFacts())
+    folder_record.add_record(machines.store, record, AgeKeys(None, Path))
+    machines.write("first/pki/notes.txt", "new")
+    catch_up(machines.run("first"))
+    machines.fetch("new")
+    assert machines.pki("new")["notes.txt"] == b"new"
+
+
 def test_a_changed_or_renamed_record_is_not_used(machines: Machines) -> None:
     (old,) = machines.records
     machines.write("first/pki/notes.txt", "new")
