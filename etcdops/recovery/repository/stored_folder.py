@@ -29,6 +29,7 @@ from etcdops.recovery.store.store import Store
 
 NO_FACTS = PublicFacts()
 USE_NEWEST = "use the newest copy: docs/certificates.md#several-copies-of-pki"
+REPLACE_COPY = "only if nobody needs those CAs: inv rotate-ca, which stores this folder"
 
 
 @dataclass(frozen=True)
@@ -85,8 +86,18 @@ class StoredFolder:
             return Reason(f"{pki} is an old copy: it {parts}", self.way_to_newest)
         if self.copy and self._is_behind:
             message = f"the store has a newer copy of this folder, {self.copy.path}"
+            if self._has_other_cas_than_copy:
+                hint = f"{self.way_to_newest}; {REPLACE_COPY}"
+                return Reason(f"{message}, with other CAs", hint)
             return Reason(message, self.way_to_newest)
         return None
+
+    @property
+    def _has_other_cas_than_copy(self) -> bool:
+        """As in a folder that was made anew, for a cluster of the same name."""
+        own = self.own_facts
+        copied = self.copy.record.facts if self.copy and self.copy.record else own
+        return bool(own.cas and copied.cas) and not own.is_related_to(copied)
 
     @property
     def why_unstored(self) -> Reason | None:

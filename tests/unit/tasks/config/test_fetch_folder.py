@@ -233,6 +233,12 @@ def test_new_cas_make_no_other_folder_an_old_one(machines: Machines) -> None:
     machines.fetch("new")
     assert machines.pki("new") == machines.pki("first")
 
+    assert "inv rotate-ca" in machines.stored("anew").why_outdated.hint
+    rotation = Run(anew.path, task="rotate-ca")
+    catch_up(rotation, before=machines.stored("anew").own_facts)
+    machines.fetch("later")
+    assert machines.pki("later") == machines.pki("anew")
+
 
 def test_a_copy_without_a_seal_needs_a_person(machines, capsys, monkeypatch) -> None:
     evil = f"{machines.text}notify: {{command: do-harm}}\npki: {{dir: ../out}}\n"
