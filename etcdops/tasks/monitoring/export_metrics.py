@@ -74,8 +74,8 @@ def update(run: Run, names: Sequence[str]) -> Step:
     Where neither that nor a running node-exporter names a folder, nothing changes.
     A timer that stays as it is never stops deploy, which may be repairing the member.
     """
-    found = _read_hosts(run, names)
-    hosts = {name: host for name, host in found.items() if host.textfiles}
+    asked = _read_hosts(run, names)
+    hosts = {name: host for name, host in asked.items() if host.textfiles}
     for name, host in hosts.items():
         if diff(resources(run.config, name, host.textfiles), host):
             refusals.refuse(_unusable_folder(host))
