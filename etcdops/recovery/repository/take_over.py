@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 
-from etcdops.config.settings import Config
+from etcdops.config.settings import Config, ContinuousSection
 from etcdops.errors import OpsError, Refused
 from etcdops.output import format_duration
 from etcdops.recovery.plan.timeline import Timeline
@@ -17,9 +17,10 @@ from etcdops.recovery.store.address import address_of
 from etcdops.recovery.store.archive.wal_archive import archive_files
 
 USUAL_INTERVAL = timedelta(seconds=10)  # between two segments
-LONGEST_INTERVAL = timedelta(
-    minutes=1
-)  # a longer one was a pause, or is that of upkeep
+# A longer time between two segments was a pause, or is that of upkeep.
+LONGEST_INTERVAL = timedelta(minutes=1)
+# Nobody waits for an archiver that config.yaml makes slower than this.
+LONGEST_SETTING = timedelta(minutes=5)
 MARGIN = timedelta(seconds=10)
 LOOK_EVERY = 2.0  # seconds
 
@@ -58,7 +59,9 @@ def _store_flags(config: Config) -> str:
     return shlex.join(flags)
 
 
-def time_to_watch(timeline: Timeline, now: datetime) -> timedelta:
+def time_to_watch(
+    timeline: Timeline, now: datetime, settings: ContinuousSection | None
+) -> timedelta:
     """For how long its archive must still be silent, to show that it has ended.
 
     A recent segment proves nothing: the hosts may have been lost right after it.
@@ -66,7 +69,10 @@ def time_to_watch(timeline: Timeline, now: datetime) -> timedelta:
     times = [file.end.time for file in timeline.archive[-2:]]
     if not times:
         return timedelta()
-    silence = 2 * _interval(times) + MARGIN
+    interval = _interval(times)
+    if settings and settings.every <= LONGEST_SETTING:
+        interval = max(interval, settings.every)
+    silence = 2 * interval + MARGIN
     return min(max(times[-1] + silence - now, timedelta()), silence)
 
 
@@ -79,7 +85,7 @@ def _interval(times: Sequence[datetime]) -> timedelta:
 def _stores_more(repository: Repository, timeline: Timeline) -> bool:
     """Whether its archive has grown since it was listed, or does so soon."""
     run = repository.run
-    wait = time_to_watch(timeline, run.now())
+    wait = time_to_watch(timeline, run.now(), run.config.backup.continuous)
     if wait:
         run.ui.step(
             f"See whether the stored cluster still writes: {format_duration(wait)} at"
