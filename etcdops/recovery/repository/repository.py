@@ -102,8 +102,9 @@ class Repository:
 
     def manifests(self) -> list[Manifest]:
         """The backups of any cluster, the newest first. This is quicker than the whole
-        ``listing``."""
-        return self._unless_failing(self._read_manifests) or []
+        ``listing``, and also works if only the rest of that fails."""
+        self._unless_failing(self._read_manifests)
+        return self._manifests or []
 
     def listing(self) -> Listing:
         is_new = self._listing is None
@@ -153,9 +154,12 @@ class Repository:
             return None
 
     def _go_on_without(self, what: str, why: str, repair: str) -> None:
+        way = "inv snapshot.list"  # after a restore, plain `latest` means its result
+        if self.id_:
+            way = f"{command_for(Latest(self.id_))} --dry-run"
         self.run.go_on_despite(
             f"going on without {what}, which may have later writes: {why}; when it is"
-            f" back, this shows them: {command_for(Latest(self.id_))} --dry-run",
+            f" back, this shows them: {way}",
             Reason(f"the store cannot be used ({why})", repair),
         )
 

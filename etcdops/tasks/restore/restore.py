@@ -89,12 +89,14 @@ def restore(
     finished = _finish_interrupted(run, old)
     if finished and run.dry_run:
         return
+    is_copy = of_cluster not in ("", run.config.cluster.name)
     with find.open_backups(run, old.recorded_id) as backups:
+        if isinstance(source, Latest) and not (is_copy or finished):
+            backups.repository.require_store()  # before anything goes on without it
         folder = OldFolder.find(backups.repository)
 
         def plan() -> Handover:
             snapshot = _snapshot_of(backups, old, source, of_cluster)
-            is_copy = of_cluster not in ("", run.config.cluster.name)
             return Handover.plan(
                 run,
                 old,

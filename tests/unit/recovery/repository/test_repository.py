@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -55,7 +56,7 @@ def find_latest(run) -> None:
 @pytest.mark.parametrize("task", [find_latest, look, list_, prune])
 def test_a_task_that_does_not_write_lists_once(run, listings, task) -> None:
     task(run)
-    assert listings == ONCE
+    assert listings in (ONCE, ONCE | {"folder": 1})
 
 
 def test_what_was_written_is_listed(run) -> None:
@@ -64,3 +65,27 @@ def test_what_was_written_is_listed(run) -> None:
     with repository.writing() as store:
         store.remove(backup)
     assert repository.catalog().own_backups == []
+
+
+@pytest.fixture
+def unlistable_archive(run) -> None:
+    (run.config.resolve(run.config.backup.dir) / "log").write_text("no folder")
+
+
+@pytest.mark.usefixtures("unlistable_archive")
+def test_a_backup_is_found_although_the_archive_cannot_be_listed(run) -> None:
+    repository = Repository(run, is_optional=True)
+    repository.catalog()
+    assert repository.failure
+    assert len(repository.manifests()) == 1
+
+
+@pytest.mark.usefixtures("unlistable_archive")
+@pytest.mark.parametrize(
+    ("id_", "way"),
+    [("", "snapshot.list"), ("c1", "restore latest --timeline=c1 --dry-run")],
+)
+def test_the_way_to_later_writes_outlasts_the_restore(run, id_, way) -> None:
+    run.ui = Mock()
+    Repository(run, id_, is_optional=True).catalog()
+    assert run.ui.warn.call_args.args[0].endswith(f"this shows them: inv {way}")

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostsFailed, Refused, Unhealthy, UsageError
+from etcdops.errors import HostError, HostsFailed, Refused, Unhealthy, UsageError
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.execution import executor, restored_snapshot
@@ -100,7 +100,9 @@ def restore_again(
         monkeypatch.setattr(swap_data, "set_old_data_aside", set_old_data_aside)
         backups = SimpleNamespace(
             run=run,
-            repository=Repository(run, store=FolderStore(Path("/nowhere"))),
+            repository=Repository(
+                run, store=FolderStore(Path("/nowhere")), is_optional=True
+            ),
             on_hosts={},
             work=Path(),
             find=lambda stored: source,
@@ -542,3 +544,17 @@ def test_plan_is_the_same_each_time(run: Run, tmp_path: Path) -> None:
     lines = restore._changes(run, old, snapshot)
     assert any("a new one" in line for line in lines), lines
     assert lines == restore._changes(run, old, snapshot)
+
+
+def test_latest_does_not_say_that_it_goes_on_without_the_store(
+    restore_again: Callable[..., None],
+    output: list[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def files(*_: object) -> None:
+        raise HostError("the store is away")
+
+    monkeypatch.setattr(FolderStore, "files", files)
+    with pytest.raises(HostError, match="the store is away"):
+        restore_again({})
+    assert output == []
