@@ -33,7 +33,10 @@ def empty_state(work: Path) -> Iterator[State]:
     except (sqlite3.OperationalError, OSError) as error:
         raise OpsError(
             f"{work}: cannot keep the keys: {error}",
-            hint="free some space there, or set backup.dir to another disk",
+            hint=(
+                "free some space there; unless backups are encrypted, you can also set"
+                " backup.dir to another disk"
+            ),
         ) from None
 
 

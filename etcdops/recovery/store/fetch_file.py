@@ -28,7 +28,10 @@ def require_free_space(folder: Path, size: int) -> None:
         raise DiskFull(
             f"{folder}: {format_size(free)} free,"
             f" {format_size(size + MIN_FREE)} needed",
-            hint="free some space there, or set backup.dir to another disk",
+            hint=(
+                "free some space there; unless backups are encrypted, you can also set"
+                " backup.dir to another disk"
+            ),
         )
 
 
