@@ -28,7 +28,6 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
     failed: list[OpsError] = []
     with open_repository(run) as repository, run.ui.transfer("store") as progress:
         repository.refuse_other_store()
-        history = repository.catalog().history
         for name, manifest in wanted:
             with workspace.workspace_for(run.config) as work:
                 try:
@@ -40,7 +39,6 @@ def collect(run: Run, wanted: Iterable[tuple[str, Manifest]]) -> None:
                 added = {
                     "entry": last_entry_in(path),  # which a host cannot read
                     "retention": RetentionSettings.of(run.config),
-                    "accepted": history.accepts(manifest.cluster_id),
                 }
                 manifest = manifest.model_copy(update=added)
                 stored = repository.add(path, manifest, progress)

@@ -13,16 +13,13 @@ from typing import Any
 import pytest
 
 from etcdops.errors import HostsFailed, OpsError, Refused, Unreachable
-from etcdops.recovery.plan.timeline_record import FOLDER
-from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.seen_here import LastBackup
 from etcdops.recovery.snapshots import backups_on_hosts
 from etcdops.recovery.store.fetch_file import MIN_FREE
 from etcdops.remote.ssh import Completed
 from etcdops.tasks.backup import collect
 from tests.unit.fleet import FakeFleet, run_of
-from tests.unit.snapshots import NAMES, config, content, manifest, no_progress, put
-from tests.unit.stored_log import HERE, THERE, at, record
+from tests.unit.snapshots import NAMES, config, content, manifest
 
 DATA = content(NAMES[0])
 GOOD = manifest(DATA)
@@ -104,20 +101,3 @@ def test_nothing_is_stored_below_a_disk_that_is_not_mounted(tmp_path: Path) -> N
     with pytest.raises(Refused, match="is no longer in"):
         collect_from(tmp_path, "etcd01")
     assert not (tmp_path / "backups").exists()
-
-
-def test_an_old_cluster_that_has_come_back_makes_no_doubt(tmp_path: Path) -> None:
-    """Its hosts go on making backups, and the upkeep of its folder collects them."""
-    run = run_of(FakeFleet(host))  # type: ignore[arg-type]
-    run.config = config(tmp_path)
-    later = manifest(DATA, members=at(HERE), cluster_id="c1")
-    earlier = later.model_copy(update={"taken": later.taken - timedelta(days=2)})
-    lost = later.taken - timedelta(days=1)
-    restore = record("b2", "restore", lost, parent="c1", addresses=(THERE,))
-    with Repository(run).writing() as store:
-        store.add(put(tmp_path / "source", DATA), earlier, no_progress)
-        store.put(f"{FOLDER}/{restore.name}", restore.model_dump_json().encode())
-    collect.collect(run, [("etcd01", later)])
-    catalog = Repository(run).catalog()
-    assert len(catalog.timeline("c1").bases) == 2
-    assert catalog.history.chosen == ["b2"]
