@@ -13,8 +13,8 @@ ssh:
   known_hosts: .vagrant/known_hosts   # a file of the lab's own: VMs come and go with new keys
   host_keys: accept-new       # strict | accept-new
   connect_timeout: 30         # seconds; emulated machines are slow
-firewall:                     # for boxes with firewalld or ufw
-  clients: [192.168.40.0/24]
+# firewall:                   # for a box on which firewalld or ufw is on
+#   clients: [192.168.40.0/24]
 pki:
   dir: pki                    # keys never leave it, but for each member's own
 backup:
