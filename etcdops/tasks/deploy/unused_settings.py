@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_network
+from pathlib import Path
 
 from etcdops import paths
 from etcdops.config.settings import Config, MemberDefaults
@@ -86,6 +88,13 @@ def in_file(config: Config) -> Iterator[Unused]:
         yield Unused("ssh.port", "each member has its own")
     if "url" in config.release.model_fields_set and config.release.archive:
         yield Unused("release.url", "release.archive is used instead")
+    if copy_of := config.copy_of:
+        if copy_of.cluster == cluster.name:
+            why = "it names this cluster itself"
+            yield Unused("copy_of", why, f"correct copy_of.cluster, or {REMOVE}")
+        elif "dir" in copy_of.model_fields_set and (copy_of.s3 or copy_of.sftp):
+            store = "s3" if copy_of.s3 else "sftp"
+            yield Unused("copy_of.dir", f"copy_of.{store} is used instead")
     pki = config.pki
     if "leaf_lifetime" in pki.model_fields_set and pki.leaf_lifetime > pki.ca_lifetime:
         why = "a certificate ends with its CA, and pki.ca_lifetime is shorter"
@@ -119,29 +128,36 @@ def on_this_machine(config: Config) -> Iterator[Unused]:
     if not _runs_upkeep(config):
         if config.upkeep.model_fields_set:
             yield Unused("upkeep", "it does not run on this machine", schedule)
-        has_archiver = units.archiver.exists() or LastTry.read(config)
+        has_archiver = _exists(units.archiver) or LastTry.read(config)
         if config.backup.continuous and not has_archiver:
             why = "nothing on this machine archives the WAL"
             yield Unused("backup.continuous", why, schedule)
-    with suppress(OSError):
-        if (
-            f"Every {format_duration(config.upkeep.every)}:"
-            not in units.timer.read_text()
-        ):
-            why = "the timer has another interval"
-            yield Unused("upkeep.every", why, "inv upkeep.schedule", needs_care=True)
-    if url := config.monitoring.runbook_url:
-        with suppress(OSError):
-            if url not in config.resolve("monitoring/rules.yml").read_text():
-                why = "monitoring/rules.yml does not have it"
-                yield Unused("monitoring.runbook_url", why, "inv monitoring")
-    if config.ssh.key and not config.resolve(config.ssh.key).exists():
+    if _lacks(units.timer, f"Every {format_duration(config.upkeep.every)}:"):
+        why = "the timer has another interval"
+        yield Unused("upkeep.every", why, "inv upkeep.schedule", needs_care=True)
+    url = config.monitoring.runbook_url
+    if url and _lacks(config.resolve("monitoring/rules.yml"), f"{url}#"):
+        why = "monitoring/rules.yml does not have it"
+        yield Unused("monitoring.runbook_url", why, "inv monitoring")
+    if config.ssh.key and not _exists(config.resolve(config.ssh.key)):
         yield Unused("ssh.key", "there is no such file", f"correct it, or {REMOVE}")
 
 
 def _runs_upkeep(config: Config) -> bool:
     """By its timer, or by other means, such as cron."""
-    return Units.of(config).timer.exists() or LastRun.read(config) is not None
+    return _exists(Units.of(config).timer) or LastRun.read(config) is not None
+
+
+def _exists(path: Path) -> bool:
+    """``Path.exists`` raises in a folder of another user, such as $HOME after su."""
+    return os.access(path, os.F_OK)
+
+
+def _lacks(file: Path, text: str) -> bool:
+    """False if the file cannot be read."""
+    with suppress(OSError):
+        return text.encode() not in file.read_bytes()
+    return False
 
 
 def in_firewall(

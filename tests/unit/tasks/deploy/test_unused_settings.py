@@ -6,11 +6,15 @@ from pathlib import Path
 
 import pytest
 
+from etcdops import atomic_file
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.remote.firewall.rules import Firewall
 from etcdops.remote.firewall.ufw import Ufw
+from etcdops.remote.runs.local_units import Units
 from etcdops.tasks.deploy import unused_settings
+from etcdops.tasks.monitoring.prometheus_files import files
+from etcdops.tasks.upkeep.schedule import unit_files
 from tests.unit.build import config, serving
 from tests.unit.remote.firewall.samples import firewalld, keeping, zone
 
@@ -41,6 +45,9 @@ def parsed(folder: Path, cluster: str, rest: str) -> Config:
         ("", "backup: {continuous: {keep: 7d}}", ["backup.continuous"]),
         ("", "monitoring: {textfiles: /srv/a}", ["monitoring.textfiles"]),
         ("", "notify: {command: mail}", ["notify"]),
+        ("", "copy_of: {cluster: b, dir: c}", []),
+        ("", "copy_of: {cluster: a}", ["copy_of"]),
+        ("", "copy_of: {cluster: b, dir: c, s3: {bucket: ddd}}", ["copy_of.dir"]),
     ],
 )
 def test_keys(tmp_path: Path, cluster: str, rest: str, keys: list[str]) -> None:
@@ -51,6 +58,35 @@ def test_keys(tmp_path: Path, cluster: str, rest: str, keys: list[str]) -> None:
         *unused_settings.on_this_machine(settings),
     ]
     assert [one.key for one in unused] == keys
+
+
+def here(settings: Config) -> list[str]:
+    return [one.key for one in unused_settings.on_this_machine(settings)]
+
+
+def test_a_timer_with_another_interval(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    units = Units(tmp_path / "service", tmp_path / "timer", tmp_path / "archiver", ())
+    monkeypatch.setattr(Units, "of", lambda config: units)
+    scheduled = parsed(tmp_path, "", "upkeep: {every: 12h}")
+    atomic_file.write(unit_files(scheduled, ["inv", "upkeep"], units))
+    assert here(scheduled) == []
+    assert here(parsed(tmp_path, "", "upkeep: {every: 2h}")) == ["upkeep.every"]
+    assert here(parsed(tmp_path, "", "")) == ["upkeep.every"]
+
+
+def test_alerts_with_another_runbook(tmp_path: Path) -> None:
+    def with_url(url: str) -> Config:
+        return parsed(tmp_path, "tls: false", f"monitoring: {{runbook_url: '{url}'}}")
+
+    written = with_url("https://a.example/etcd-old")
+    rules = tmp_path / "monitoring/rules.yml"
+    rules.parent.mkdir()
+    by_hand = "# geändert\n".encode("latin-1")
+    rules.write_bytes(files(written)["rules.yml"] + by_hand)
+    assert here(written) == []
+    assert here(with_url("https://a.example/etcd")) == ["monitoring.runbook_url"]
 
 
 @pytest.mark.parametrize(
