@@ -36,7 +36,6 @@ from etcdops.recovery.repository.store_health import FOLLOW, patience
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
-from etcdops.recovery.store.age_keys import IDENTITY
 from etcdops.recovery.store.manifest import Manifest, by_age, is_ahead
 from etcdops.remote.hosts import desired, hand_made, task_table
 from etcdops.remote.hosts.resources import diff
@@ -476,7 +475,8 @@ JOBS = (
         "drill-key",
         partial(drill_due, job="drill-key"),
         lambda run, state: None,
-        f"the secret key of age is not here; {IDENTITY}",
+        "the secret key of age is not here; on the machine that has it, run inv"
+        " snapshot.verify latest --drill",
     ),
     Job("old-data", lambda state: first_and_count(old_names(state)), _delete_old_data),
 )

@@ -166,7 +166,7 @@ def test_a_store_that_cannot_be_read_is_an_error_once() -> None:
 def test_without_the_secret_key_somebody_is_told() -> None:
     state = look({"backup": {"age": {"recipients": [RECIPIENT]}}}, done={})
     assert [
-        "backup.age.identity" in job.left
+        "inv snapshot.verify latest --drill" in job.left
         for job in JOBS
         if job.due(state) not in ("", ROUTINE)
     ] == [True]
