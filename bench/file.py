@@ -1,15 +1,15 @@
-"""What does it cost to read one key out of a snapshot of 1 GiB?
+"""What does it cost to read one key out of a snapshot of 1 GiB, and to list millions?
 
     ./inv dev.bench --what=file      # or: python bench/file.py ROUNDS
 
-It needs no lab. The goal is 1.5 times the time of snapshot.verify, and 150 MiB.
+It needs no lab. The goal for one key is 1.5 times the time of snapshot.verify, and 150
+MiB. For five million keys it is 250 MiB, and ten times the time of half a million.
 """
 
 from __future__ import annotations
 
 import json
 import os
-import shutil
 import statistics
 import subprocess
 import sys
@@ -36,6 +36,15 @@ COMMANDS = (
     f"get {FOLDER}w7",
     "get --namespace=shop --object=widget/w7",
 )
+KEY_COUNTS = (500_000, 5_000_000)
+LISTINGS = ("keys", "snapshot.sizes")
+
+
+def sessions(number: int) -> Iterator[bytes]:
+    """Small keys in one folder, which are not written in the order of their names."""
+    for counter in range(number):
+        key = b"/app/sessions/%016x" % (counter * 0x9E3779B97F4A7C15 % 2**64)
+        yield own_request("put", (1, key), (2, b"v" * 20))
 
 
 def puts() -> Iterator[bytes]:
@@ -51,12 +60,11 @@ def puts() -> Iterator[bytes]:
         yield own_request("put", (1, key), (2, value))
 
 
-def write_snapshot(file: Path) -> None:
+def write_snapshot(file: Path, requests: Iterator[bytes]) -> None:
     version, archive = archives.newest(print)
     run = Run(ROOT / "config.yaml")
     release = ReleaseSection(archive=str(archive))
     run.config = run.config.model_copy(update={"release": release})
-    requests = puts()
     with etcd_replayer(Sites(run, file.parent), None, version) as etcd:
         while batch := list(islice(requests, 1000)):
             etcd.send(batch)
@@ -75,17 +83,32 @@ def measure(command: str, folder: str) -> tuple[float, float, float]:
     return seconds, used.ru_utime + used.ru_stime, used.ru_maxrss / 1024
 
 
-def main(rounds: int) -> None:
-    os.environ.pop("ETCDOPS_CONFIG", None)
+def medians(command: str, folder: str, rounds: int) -> list[float]:
+    runs = [measure(command, folder) for _ in range(rounds)]
+    return list(map(statistics.median, zip(*runs, strict=True)))
+
+
+def many_keys(rounds: int) -> None:
+    for number in KEY_COUNTS:
+        with tempfile.TemporaryDirectory() as folder:
+            write_snapshot(Path(folder, "large.db"), sessions(number))
+            for command in LISTINGS:
+                _, processor, memory = medians(command, folder, rounds)
+                print(
+                    f"{number:9,} keys  processor {processor:5.1f} s  {memory:3.0f} MiB"
+                    f"  {command}",
+                    flush=True,
+                )
+
+
+def one_key(rounds: int) -> None:
     with tempfile.TemporaryDirectory() as folder:
-        shutil.copy(ROOT / "config.yaml", folder)  # for snapshot.verify
         file = Path(folder, "large.db")
-        write_snapshot(file)
+        write_snapshot(file, puts())
         print(f"{file.stat().st_size >> 20} MiB")
         baseline = 0.0
         for command in COMMANDS:
-            runs = [measure(command, folder) for _ in range(rounds)]
-            seconds, processor, memory = map(statistics.median, zip(*runs, strict=True))
+            seconds, processor, memory = medians(command, folder, rounds)
             baseline = baseline or seconds
             print(
                 f"{seconds:5.1f} s  {seconds / baseline:.2f} times  processor"
@@ -94,4 +117,5 @@ def main(rounds: int) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]))
+    one_key(int(sys.argv[1]))
+    many_keys(int(sys.argv[1]))

@@ -169,6 +169,13 @@ def change_a_value(data: Path) -> None:
     replace_in(data / DATABASE, b"value 17", b"value 97")
 
 
+def lose_last_record(data: Path) -> None:
+    """As if the last page of the keys were that of an earlier transaction."""
+    with bbolt.Database(data / DATABASE) as db:
+        offset, header = db.headers_to_cut(b"key", db.last_key(b"key") or b"")[-1]
+    overwrite(data / DATABASE, offset, header)
+
+
 def spoil_freelist(data: Path) -> None:
     """Add one that calls the root page free."""
     path = data / DATABASE
@@ -204,6 +211,13 @@ def tear_wal(data: Path) -> None:
     """The power failed in the middle of the last put."""
     path = wal_in(data)
     overwrite(path, path.read_bytes().rindex(b"value 29"), bytes(PAGE))
+
+
+def lose_last_commit(data: Path, key: bytes) -> None:
+    """The power failed right after the last put of this key was logged."""
+    with wal_in(data).open("rb") as stream:
+        end = max(end for _, content, _, end in wal.records(stream) if key in content)
+    overwrite(wal_in(data), end, bytes(4 * PAGE))
 
 
 def damage_wal(data: Path) -> None:

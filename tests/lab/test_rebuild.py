@@ -10,6 +10,7 @@ import subprocess
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -17,8 +18,9 @@ from etcdops.formats.etcd.releases import NEWEST
 from tests.hosts import OLD, VERSION
 from tests.lab import dead_folder as dead
 from tests.lab.dead_folder import History, inv, keys_in, keys_of, named_revision
-from tests.lab.random_requests import Etcd, coded
-from tests.lab.recorded import put
+from tests.lab.plain_etcd import until
+from tests.lab.random_requests import Etcd, RandomClient, coded
+from tests.lab.recorded import held_in, put
 from tests.lab.releases import unpack
 
 OWN = "from the folder's own database"
@@ -71,6 +73,7 @@ CASES = [
     ([dead.spoil_freelist, dead.lose_snap_files], OWN, 0, "leads to the same keys"),
     ([dead.zero_inside_a_value], FIRST, 0, "has zeros"),
     ([dead.change_a_value], FIRST, 0, "differs in 1 record"),
+    ([dead.lose_last_record], FIRST, 0, "it lacks the write of entry"),
     ([dead.cut_database], FIRST, 0, "nothing confirms"),
     ([dead.lose_database, dead.tear_wal], FIRST, 1, "last record of the WAL is incom"),
     ([dead.damage_wal], OWN, 0, "nothing confirms"),
@@ -192,3 +195,43 @@ def test_an_undo_after_etcd_has_dropped_its_first_wal_file(tmp_path: Path) -> No
     assert "add --base" in run(*rebuild, "--to=no.db", code=3).stderr
     said = run(*rebuild, "--to=no.db", "--base=too-old.db", code=3).stderr
     assert "not go on from too-old.db (revision 2, entry " in said
+
+
+@pytest.mark.slow
+def test_a_restored_cluster_does_not_begin_empty(
+    history: History, tmp_path: Path
+) -> None:
+    etcd = Etcd(history.etcd.programs, tmp_path / "data")
+    etcd.restore(history.base)
+    with etcd.running():
+        RandomClient(etcd, 0).end_alarms()
+        etcd.ask("kv/put", put("/after"))
+        revision, keys = keys_of(etcd)
+    later = History(etcd, {revision: keys})
+    assert OWN in later.rebuild(tmp_path).stdout
+    dead.lose_database(etcd.data)
+    assert later.rebuild(tmp_path).returncode == 3
+    assert later.rebuild(tmp_path, f"--base={history.base}").returncode == 3
+
+
+@pytest.mark.slow
+def test_users_an_upgrade_and_a_write_that_is_not_committed(
+    history: History, tmp_path: Path
+) -> None:
+    etcd = Etcd(unpack(OLD, tmp_path / "old"), tmp_path / "data")
+    with etcd.running():
+        etcd.ask("kv/put", put("/old"))
+        RandomClient(etcd, 0).set_authentication("enable")
+    etcd.programs = history.etcd.programs
+    with etcd.running():
+        until(
+            '"etcdcluster":"3.6', lambda: urlopen(f"{etcd.url}/version").read().decode()
+        )
+        etcd.ask_as("root", "kv/put", put("/new"))
+        revision, keys = keys_of(etcd)
+        etcd.save(tmp_path / "truth.db")
+    dead.lose_database(etcd.data)
+    dead.lose_last_commit(etcd.data, b"/new")
+    done = History(etcd, {revision: keys}).rebuild(tmp_path)
+    assert f"--revision={revision - 1} leaves them out" in done.stderr
+    assert held_in(tmp_path / "new.db") == held_in(tmp_path / "truth.db")

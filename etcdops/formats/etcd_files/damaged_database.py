@@ -50,8 +50,25 @@ class DamagedDatabase(Database):
             else:
                 yield None
 
-    def _root_of(self, name: bytes) -> Page:
-        return super()._root_of(name) or BAD_PAGE
+    def _bucket_leaves(self, name: bytes, *, backwards: bool = False) -> Iterator[Page]:
+        """A branch has the first key of each page below it. A page with another one
+        may be an old one, in the place of what is lost."""
+        assert not backwards
+        used = bytearray(self.meta.pages)
+        waiting: list[tuple[bytes, int]] = []
+        page = self._root_of(name) or BAD_PAGE
+        while True:
+            if page.is_leaf:
+                yield page
+            else:
+                waiting += reversed([*zip(page.keys, page.children, strict=True)])
+            if not waiting:
+                return
+            first_key, number = waiting.pop()
+            page = self._tree_page(number, used)
+            if page is not BAD_PAGE and page.keys[:1] != [first_key]:
+                yield BAD_PAGE
+                waiting.append((b"", 0))  # there is no such page, so a gap follows, too
 
     def _tree_page(self, page: int, used: bytearray) -> Page:
         try:

@@ -2,31 +2,26 @@
 
 from __future__ import annotations
 
+import re
 import shutil
-from collections import deque
-from contextlib import suppress
 from dataclasses import dataclass
-from itertools import takewhile
 from pathlib import Path
 
 from etcdops.atomic_file import file_errors
 from etcdops.errors import DamagedData, Refused
-from etcdops.formats.etcd.releases import NEWEST, minor
+from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS, minor
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.damaged_database import (
     DamagedDatabase,
     find_readable,
     seems_zeroed,
 )
-from etcdops.formats.etcd_files.read_keys import read_changes
-from etcdops.formats.etcd_files.schema import DecodeError
 from etcdops.formats.etcd_files.verify import seal
-from etcdops.formats.etcd_files.wal_entries import last_entry_in, parse_request
-from etcdops.formats.etcd_state.operations import DECODERS, Put, parts_of
-from etcdops.formats.etcd_state.users import Doubt
+from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.output import Reporter
 from etcdops.recovery.data_folder.files import MemberFiles
 from etcdops.recovery.data_folder.folder_wal import FolderWal
+from etcdops.recovery.data_folder.last_write import lacks_last_put, missed_entry
 from etcdops.recovery.replay.recording import Recording
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import (
@@ -38,6 +33,8 @@ from etcdops.recovery.snapshots.stored import LocalFile
 from etcdops.recovery.store.fetch_file import require_free_space
 
 OWN_DATABASE = "the folder's own database"
+# A new cluster has the version 3.0 until all of its members have started.
+MINOR = re.compile(r"3\.[1-9][0-9]?")
 
 
 @dataclass(frozen=True)
@@ -64,9 +61,7 @@ class ReplayStart:
         """The newest known release of the minor version that the cluster had then."""
         own = minor(self.snapshot.info.cluster_version) if self.snapshot else ""
         later = [name for entry, name in wal.versions.items() if entry > self.entry]
-        # A new cluster has the version 3.0 until all of its members have started.
-        known = (name for name in (own, *later) if name not in ("", "3.0"))
-        version = next(known, max(NEWEST))
+        version = next(filter(MINOR.fullmatch, [own, *later]), SUPPORTED_MINORS[-1])
         return NEWEST.get(version, f"{version}.0")
 
     def recording(self, wal: FolderWal) -> Recording:
@@ -143,17 +138,18 @@ def _own_database(
         _copy_without_freelist(database, copy)
         with Database(copy) as db:
             db.check()
-        start = ReplayStart(
-            Snapshot(OWN_DATABASE, copy, seal(copy), None), last_entry_in(copy)
-        )
+        snapshot = Snapshot(OWN_DATABASE, copy, seal(copy), None)
     except DamagedData as damage:
         copy.unlink(missing_ok=True)
         what = damage.message.replace(f"{copy}:", "it").replace(f"{database}:", "it")
         raise DamagedData(what) from None
+    start = ReplayStart(snapshot, last_entry_in(copy))
     if not start.entry and start.revision == 1:
         raise DamagedData("it is empty, as etcd makes it when its database is missing")
     if start.entry + 1 < wal.first:
         raise DamagedData(f"it ends with entry {start.entry}, but {wal}")
+    if not is_forced and (missed := missed_entry(wal, start.entry, snapshot, work)):
+        raise DamagedData(f"it lacks the write of entry {missed}")
     return start
 
 
@@ -200,7 +196,7 @@ def _refuse_other_cluster(
     members = {int(member.id, 16) & 0xFFFF for member in snapshot.info.members}
     if members and wal.members and members.isdisjoint(wal.members):
         why = "it has other members"
-    elif _lacks_last_put(wal, base.entry, snapshot):
+    elif lacks_last_put(wal, base.entry, snapshot):
         why = "its last write is not in the WAL"
     else:
         return
@@ -209,31 +205,3 @@ def _refuse_other_cluster(
         hint="name a snapshot that this cluster has made, or leave out --base",
         kind="snapshot-of-other-cluster",
     )
-
-
-def _lacks_last_put(wal: FolderWal, entry: int, snapshot: Snapshot) -> bool:
-    """Whether the WAL has puts up to ``entry``, but not the last one of a snapshot."""
-    compacted = snapshot.info.compact_revision or 0
-    changes = read_changes(snapshot.path)
-    puts = (one for one in changes if one.version and one.changed > compacted)
-    last = next(iter(deque(puts, maxlen=1)), None)
-    stretch = next((one for one in wal.stretches if entry in one), None)
-    if not last or not stretch:
-        return False
-    has_puts = False
-    entries = wal.entries_from(stretch.start)
-    for logged in takewhile(lambda one: one.index <= entry, entries):
-        if has_puts and last.key not in logged.data:
-            continue
-        request = parse_request(logged)
-        if not request or request.kind not in DECODERS:
-            continue
-        with suppress(DecodeError, Doubt):
-            for part in parts_of(DECODERS[request.kind](request.content)):
-                if not isinstance(part, Put):
-                    continue
-                has_puts = True
-                has_value = part.keeps_value or part.value == last.value
-                if part.key == last.key and has_value:
-                    return False
-    return has_puts

@@ -64,8 +64,9 @@ def read_file(
                 unpack.unpack(path, database)
             info = _verify(ui, file, database, tolerates)
         except DamagedData as damage:
-            is_hopeless = isinstance(damage, NoDatabase) or not database.exists()
-            if is_hopeless or tolerates is not Tolerates.DAMAGE:
+            if not database.exists():
+                raise NoDatabase(damage.message, hint=damage.hint) from None
+            if isinstance(damage, NoDatabase) or tolerates is not Tolerates.DAMAGE:
                 raise
             what = damage.message.replace(str(database), str(path))
             ui.warn(f"{what}; so any value that is printed may be wrong")

@@ -119,3 +119,12 @@ def test_check_file_accepts_only_the_described_file(tmp_path: Path) -> None:
         f" not {sums[1]}"
     )
     assert "is not the file that" in complaint(described, other)
+
+
+def test_values_that_no_tool_writes_give_no_traceback() -> None:
+    document = json.loads(manifest().dump())
+    too_early = document | {"taken": "0001-01-01T00:00:00+10:00"}
+    with pytest.raises(OpsError, match="is not a manifest: taken"):
+        Manifest.load(json.dumps(too_early).encode(), "x")
+    document["members"][0]["peer_urls"].append("http://[")
+    assert Manifest.load(json.dumps(document).encode(), "x").addresses == {"127.0.0.1"}

@@ -113,3 +113,9 @@ def test_a_segment_knows_its_file(other):
     file = ArchiveFile(segment.cluster_id, 2, segment.end, "gz", size=80)
     assert segment.is_stored_as(file)
     assert not segment.is_stored_as(replace(file, **other))
+
+
+def test_times_that_no_tool_writes_give_no_traceback():
+    assert "is damaged" in str(error_of(gzip.compress(b'{"format": 1, "times": [5]}')))
+    too_early = b'{"format": 1, "times": ["0001-01-01T00:00:00+10:00 5"]}'
+    assert unpack("a.gz", gzip.compress(too_early))[0].times == []
