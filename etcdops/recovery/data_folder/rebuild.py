@@ -74,7 +74,11 @@ def _from_best(source: FolderSource, starts: list[ReplayStart], wanted: int) -> 
     can_be_checked = other != best and reach(other.entry) == reach(best.entry)
     if not (best.is_own_database and can_be_checked):
         return _replay(source, best, wanted)
-    check = _replay(source, other, wanted)
+    try:
+        check = _replay(source, other, wanted)
+    except EtcdFailed as error:  # it may need an older release, or more space
+        source.sites.run.ui.warn(f"no comparison with {other}: {error.message}")
+        return _replay(source, best, wanted)
     if not check.comparison.different:
         with suppress(EtcdFailed, DamagedData, Contradiction):
             result = _replay(source, best, wanted)
