@@ -32,9 +32,11 @@ def packed(path: Path, advance: Callable[[int], object]) -> Iterator[bytes]:
     for block in read_chunks(path, BLOCK):
         done += len(block)
         if _is_worth_packing(block):
-            form, content = b"gzip", zlib.compress(block, LEVEL, GZIP)
+            form = b"gzip"
+            content = zlib.compress(block, LEVEL, GZIP)
         else:
-            form, content = b"plain", block
+            form = b"plain"
+            content = block
         yield b"%s %d\n" % (form, len(content))
         yield content
         advance(done)
@@ -89,7 +91,8 @@ class Unpacker:
         return rest
 
     def _take_plain(self, chunk: bytes) -> bytes:
-        content, rest = chunk[: self._missing], chunk[self._missing :]
+        content = chunk[: self._missing]
+        rest = chunk[self._missing :]
         self._missing -= len(content)
         self._write(content)
         return rest
