@@ -71,7 +71,9 @@ def test_no_write_is_lost_and_other_disks_are_emptied(
     new.inv("deploy").ok()
     with Writer(new) as writer:
         writer.goes_on()
-        done = new.inv(*DESTROY, "--delete-data").ok()
+        first = new.inv(*DESTROY).ok()
+    done = new.inv(*DESTROY, "--delete-data").ok()
+    assert hinted(done.stdout, "restore") == hinted(first.stdout, "restore")
     assert hosts.sh(FIRST, OURS) == ""
     assert hosts.sh(FIRST, "find /disks/*/ -mindepth 1 ! -name lost+found") == ""
     new.inv(*hinted(done.stdout, "restore"), "--yes").ok()

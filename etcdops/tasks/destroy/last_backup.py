@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 
 from etcdops.errors import OpsError
 from etcdops.formats.etcd.quorum_and_leader import cluster_id_of
 from etcdops.output import count
 from etcdops.recovery.lost_writes import rollback
+from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.repository.find import Backups, open_backups
 from etcdops.recovery.repository.new_backup import backup_without_pruning
+from etcdops.recovery.repository.repository import open_repository
 from etcdops.recovery.repository.timeline_switch import send_records
 from etcdops.recovery.snapshots.create import snapshot_cluster
 from etcdops.recovery.store.manifest import Manifest
@@ -28,9 +31,14 @@ class FinalBackup:
     @property
     def way_back(self) -> str:
         """The command that restores it. `latest` never means a rescue backup."""
-        if self.manifest and self.manifest.purpose == "rescue":
-            return f"inv restore {self.manifest.name}"
-        return "inv restore latest"
+        manifest = self.manifest
+        if not manifest:  # an earlier run may have stored it
+            with suppress(OpsError), open_repository(self.run) as repository:
+                manifest = last_stored(repository.catalog())
+        if not manifest:
+            return "no backup is known, see inv snapshot.list"
+        is_rescue = manifest.purpose == "rescue"
+        return f"inv restore {manifest.name if is_rescue else 'latest'}"
 
     def store(self) -> None:
         """While the cluster serves. It deletes no old backup."""
@@ -65,6 +73,21 @@ class FinalBackup:
                     hint="the same command goes on without them; or inv recover",
                 )
         self.manifest = snapshot.manifest
+
+
+def last_stored(catalog: Catalog) -> Manifest | None:
+    """The newest backup. A rescue counts only if it has writes that `latest` lacks,
+    and that no restore has replaced."""
+    history = catalog.history
+    for backup in catalog.own_backups:
+        if backup.purpose != "rescue":
+            return backup
+        if backup.cluster_id in history.chosen:
+            if backup.revision > catalog.timeline(backup.cluster_id).stored_revision:
+                return backup
+        elif all(record.began < backup.taken for record in history.switches):
+            return backup
+    return None
 
 
 def _store_snapshot(backups: Backups) -> Manifest:
