@@ -18,6 +18,7 @@ from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS
 ANY = "0.0.0.0"  # noqa: S104 - all addresses of a host, IPv6 too
 LOOPBACK6 = "::1"  # where the API servers of kubeadm with IPv6 look for etcd
 SHARED = (ANY, LOOPBACK6)  # places to listen at that are no address of one host
+ON_EVERY_HOST = (*SHARED, "127.0.0.1", "localhost")
 UNIT_SECTIONS = ("Unit", "Service", "Install")
 # as scripts and units on the hosts use it
 UNQUOTED_PATH = re.compile(r"(/[A-Za-z0-9_][A-Za-z0-9._-]*)+")

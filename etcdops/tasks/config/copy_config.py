@@ -6,11 +6,21 @@ only reads the store of the other one.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 from etcdops.config.load import parse_config
-from etcdops.config.settings import Config, Member
+from etcdops.config.settings import (
+    LISTEN_SETTINGS,
+    LOOPBACK,
+    ClusterSection,
+    Config,
+    Member,
+    listeners,
+)
+from etcdops.config.types import ON_EVERY_HOST
 from etcdops.errors import UsageError
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.config import init
@@ -28,6 +38,14 @@ INHERITED = {
     "pki": {"key"},
     "backup": {"compress", "age"},
 }
+# The keys of cluster.unit that come along: limits, rights and the order of the start.
+# Others can run a command, start another unit, or name an address.
+INHERITED_OF_UNIT = re.compile(
+    "(Memory|Limit|CPU|IO|OOM|Tasks|Timeout|Restart|Protect).*|Nice"
+    "|User|Group|.*Capabilit.*|.*Paths|.*Directory|After|Before|RequiresMountsFor"
+)
+# The flags of etcd that name other machines, or make it send something to them
+WITH_ADDRESSES = re.compile(".*tracing.*|cors|host-whitelist|.*allowed-hostname")
 
 
 def write_copy(
@@ -52,6 +70,11 @@ def write_copy(
     text = copy_text(run.path, source, logins, name)
     wrote = init.write_folder(run.path, text)
     warn_of_missing_files(run)
+    if keys := left_out(parse_config(source.text, run.path).cluster):
+        run.ui.warn(
+            f"the copy does not get these settings, which may lead to {of_cluster}:"
+            f" {', '.join('.'.join(('cluster', *key)) for key in keys)}"
+        )
     if not source.record:
         run.ui.warn(
             f"the store has no copy of the folder of {of_cluster}, so the copy has its"
@@ -84,8 +107,40 @@ def _inherited(original: Config) -> Iterator[tuple[str, object]]:
         values = getattr(original, section).model_dump(
             mode="json", exclude_unset=True, include=None if keys is True else keys
         )
+        if section == "cluster":
+            for path in left_out(original.cluster):
+                _remove(values, *path)
         for key, value in values.items():
             yield f"{section}.{key}", value
+
+
+def left_out(cluster: ClusterSection) -> list[tuple[str, ...]]:
+    """The keys in this section by which a copy could reach the original."""
+    keys: list[tuple[str, ...]] = []
+    if not {*cluster.listen} <= {*ON_EVERY_HOST}:
+        keys.append(("listen",))
+    for name, value in cluster.settings.items():
+        if _names_other_host(name, str(value)):
+            keys.append(("settings", name))
+    for section, lines in cluster.unit.items():
+        others = (key for key in lines if not INHERITED_OF_UNIT.fullmatch(key))
+        keys += [("unit", section, key) for key in others]
+    return keys
+
+
+def _names_other_host(setting: str, value: str) -> bool:
+    if setting not in LISTEN_SETTINGS:
+        return bool(WITH_ADDRESSES.fullmatch(setting))
+    urls = re.sub(r"\{\w+\}", LOOPBACK, value)  # each member fills in its own
+    return any(place.host not in ON_EVERY_HOST for place in listeners(urls))
+
+
+def _remove(values: dict[str, Any], key: str, *below: str) -> None:
+    """A mapping that becomes empty is removed, too."""
+    if below:
+        _remove(values[key], *below)
+    if not (below and values[key]):
+        del values[key]
 
 
 def _refuse_hosts_of(original: Config, copy: Config) -> None:

@@ -8,13 +8,13 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from etcdops import paths
+from etcdops.config.types import ON_EVERY_HOST
 from etcdops.config.yaml_edit import written
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.tasks.config.init import EXAMPLE
 
 HOUR = 3600  # seconds
-LOOPBACK = ("127.0.0.1", "::1", "localhost")
 
 
 def config_text(backups: Sequence[Manifest], recipients: Collection[str]) -> str:
@@ -54,9 +54,9 @@ def _member(member: RecordedMember) -> dict[str, Any]:
     peers = urlsplit(member.peer_urls[0])
     clients = urlsplit(member.client_urls[0]) if member.client_urls else None
     hosts = [url.hostname for url in (clients, peers) if url]
-    address = next((host for host in hosts if host not in LOOPBACK), EXAMPLE[0])
+    address = next((host for host in hosts if host not in ON_EVERY_HOST), EXAMPLE[0])
     values: dict[str, Any] = {"name": member.name, "address": address}
-    if peers.hostname not in (address, *LOOPBACK):
+    if peers.hostname not in (address, *ON_EVERY_HOST):
         values["peer_address"] = peers.hostname
     if peers.port != paths.PEER_PORT:
         values["peer_port"] = peers.port

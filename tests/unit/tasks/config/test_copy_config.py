@@ -11,6 +11,8 @@ from etcdops.config.settings import Config
 from etcdops.errors import UsageError
 from etcdops.recovery.store.folder_record import CONFIG
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.config import copy_config
+from etcdops.tasks.config.adapt_config import ConfigText
 from etcdops.tasks.config.copy_config import copy_text, write_copy
 from etcdops.tasks.config.from_store import FoundFolder
 
@@ -66,6 +68,30 @@ def test_it_has_nothing_that_leads_to_production(tmp_path: Path) -> None:
     assert copy.backup.model_fields_set == {"dir", "age"}
     assert not (copy.notify or copy.firewall or copy.upkeep.delete_old_data)
     assert (copy.copy_of.cluster, copy.copy_of.s3.prefix) == ("prod", "prod")
+
+
+def test_addresses_and_hooks_are_left_out_and_named(
+    tmp_path: Path, monkeypatch, capsys
+) -> None:
+    run = Run(tmp_path / "config.yaml")
+    production = ConfigText(PRODUCTION, run.path)
+    leading_there = {
+        "cluster.listen": ["10.0.0.100"],
+        "cluster.settings.listen-metrics-urls": "http://10.0.0.11:2381",
+        "cluster.settings.experimental-distributed-tracing-address": "10.0.0.5:4317",
+        "cluster.unit.Service.ExecStartPost": "/usr/local/bin/take-address",
+        "cluster.unit.Unit.OnFailure": "page.service",
+    }
+    own = {"cluster.settings.listen-client-http-urls": "https://{address}:2382"}
+    for key, value in (leading_there | own).items():
+        production = production.with_value(key, value)
+    source = FoundFolder(BUCKET, None, {CONFIG: production.text.encode()})
+    monkeypatch.setattr(copy_config, "read_source", lambda *_: source)
+    write_copy(run, "s3://backups/prod", "", "prod", "10.0.9.11", "staging")
+    assert "10.0.0." not in run.path.read_text().replace("10.0.0.0", "")
+    assert run.config.cluster.unit == {"Service": {"MemoryMax": "4G"}}
+    assert "listen-client-http-urls" in run.config.cluster.settings
+    assert ", ".join(leading_there) in capsys.readouterr().err
 
 
 def test_its_store_is_never_that_of_production(tmp_path: Path) -> None:
