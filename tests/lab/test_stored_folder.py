@@ -151,6 +151,29 @@ def test_a_copy_from_before_rotate_ca_ends_with_5(
     assert gets_in(old, "shop")
 
 
+@pytest.mark.slow
+def test_other_hosts_are_stored_only_after_a_restore(
+    project: NewProject, safe: Path
+) -> None:
+    """On the way, Patroni is newer than both the backup and an old copy."""
+    new = project(members=members(HOST), backup=stored_in(safe))
+    run_all(new, "deploy", "auth-enable --yes", "put /a 1", "backup")
+    old = elsewhere(new, safe / "old", copied=True)
+    new.inv("client.add", "patroni").ok()
+    records = {*safe.glob("store/folder/*")}
+    other = elsewhere(new, safe / "other")
+    other.inv(*way_back(new), address("etcd02")).ok()
+    other.inv("config", "backup.compress", "true").ok()
+    assert {*safe.glob("store/folder/*")} == records
+
+    new.hosts.bare()
+    old.inv("restore", "latest", "--yes").failed(5, "patroni is locked out")
+    new.hosts.bare()
+    other.inv("restore", "latest", "--yes", "--as-it-is").ok()
+    assert {*safe.glob("store/folder/*")} > records
+    assert other.inv("status", "--json").ok().json()["warnings"] == []
+
+
 @pytest.fixture
 def textfiles(hosts: Hosts) -> Iterator[str]:
     hosts.sh(HOST, "mkdir -p /var/textfiles/a /var/textfiles/b")

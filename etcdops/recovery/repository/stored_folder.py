@@ -4,7 +4,7 @@ new. An old copy of the folder never replaces a newer one."""
 from __future__ import annotations
 
 import shlex
-from collections.abc import Container
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -116,8 +116,11 @@ class StoredFolder:
 
     @property
     def way_back(self) -> str:
-        """The command that writes the folder again; '' if the store has no copy."""
-        return f"etcdops {init_command(self.config)}" if self.copy else ""
+        """For `status`: the command that leads from an empty folder to the store."""
+        command = f"etcdops {init_command(self.config)}"
+        if self.copy:
+            return f"if this folder is lost, too: {command}"
+        return f"the store has no copy of this folder; to use it elsewhere: {command}"
 
     def save(
         self,
@@ -126,12 +129,14 @@ class StoredFolder:
         *,
         new_passwords: Container[str] = (),
         with_other_cas: bool = False,
+        before_adding: Callable[[], None],
     ) -> Reason | None:
         """Add a record if anything is new. Returns why this folder is outdated.
 
         What the cluster has just got from this folder is the newest, whatever the store
         knows: ``new_passwords`` for these applications, and CAs if ``with_other_cas``.
-        ``timers``: those of the hosts, if they are known.
+        ``timers``: those of the hosts, if they are known. ``before_adding`` may raise
+        an error to prevent a new record.
         """
         if self._lacks_pki:
             return None
@@ -150,6 +155,7 @@ class StoredFolder:
         )
         keys = AgeKeys(self.config.backup.age, self.config.resolve)
         if is_copied and self._has_changed:
+            before_adding()
             files = self._files
             copy = {
                 "digest": digest_of(files),
@@ -159,6 +165,7 @@ class StoredFolder:
             self._note_origin(path, record.number)
             return None
         if (record.facts, record.timers) != (self.facts, self.timers):
+            before_adding()
             folder_record.add_record(store, record, keys)
         if is_copied and self.copy and self._is_same:
             self._note_origin(self.copy.path, self.copy.number)
@@ -229,9 +236,11 @@ def look_at_folder(config: Config, store: Store) -> tuple[str, Reason | None]:
 
 def init_command(config: Config) -> str:
     """What brings the folder back, without the name of the program."""
+    command = f"init --from={shlex.quote(address_of(config))}"
     age = config.backup.age
-    identity = config.shown(age.identity) if age and age.identity else "FILE"
+    if not age:
+        return command
+    identity = config.shown(age.identity) if age.identity else "FILE"
     if identity.startswith("~"):  # no shell expands it behind a '='
         identity = str(config.resolve(identity))
-    store = shlex.quote(address_of(config))
-    return f"init --from={store} --identity={shlex.quote(identity)}"
+    return f"{command} --identity={shlex.quote(identity)}"

@@ -11,10 +11,11 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
-from etcdops.config.settings import Config
+from etcdops.config.settings import Config, SftpSection, SshSection
 from etcdops.errors import UsageError
 
 FORMS = "a folder, sftp://[USER@]HOST[:PORT]/PATH or s3://BUCKET/PREFIX[?endpoint=URL]"
+SSH_PORT = 22
 
 
 def address_of(config: Config) -> str:
@@ -22,12 +23,30 @@ def address_of(config: Config) -> str:
         options = s3.model_dump(include={"endpoint", "region"}, exclude_defaults=True)
         query = f"?{urlencode(options, safe=':/')}" if options else ""
         return f"s3://{s3.bucket}/{quote(s3.prefix)}".rstrip("/") + query
-    if sftp := config.backup.sftp:
+    if config.backup.sftp:
+        sftp = with_login(config.backup.sftp, config.ssh)
         user = f"{sftp.user}@" if sftp.user else ""
         host = f"[{sftp.host}]" if ":" in sftp.host else sftp.host
         port = f":{sftp.port}" if sftp.port else ""
         return f"sftp://{user}{host}{port}/{quote(sftp.path.lstrip('/'))}"
     return str(config.resolve(config.backup.dir))
+
+
+def with_login(sftp: SftpSection, ssh: SshSection) -> SftpSection:
+    """With the user and port that this machine takes from ~/.ssh/config or ssh.user.
+    A new machine has neither of them."""
+    from etcdops.remote.ssh.ssh_config import UserConfig  # it takes long to load
+
+    if "@" in sftp.host:
+        return sftp
+    settings = UserConfig().lookup(sftp.host)
+    user = ssh.user if "user" in ssh.model_fields_set else ""
+    port = int(settings.get("port", SSH_PORT))
+    login = {
+        "user": sftp.user or settings.get("user", user),
+        "port": sftp.port or (0 if port == SSH_PORT else port),
+    }
+    return sftp.model_copy(update=login)
 
 
 def settings_of(address: str) -> list[dict[str, Any]]:

@@ -10,10 +10,13 @@ from typing import NamedTuple
 from etcdops import atomic_file, paths
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config
+from etcdops.config.types import ON_EVERY_HOST
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.pki.folder import PkiFolder
 from etcdops.pki.public_facts import PublicFacts
+from etcdops.recovery.plan.catalog import catalog_of
 from etcdops.recovery.repository.folder_files import read_files
+from etcdops.recovery.repository.listing import read_listing
 from etcdops.recovery.repository.stored_folder import StoredFolder
 from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.folder_record import digest_of
@@ -101,6 +104,7 @@ def catch_up(
                 timers,
                 new_passwords=[name for name in now if now[name] != earlier.get(name)],
                 with_other_cas=bool(before and _has_chosen_cas(run, stored)),
+                before_adding=lambda: _require_stored_hosts(run, config, store),
             )
     except (OpsError, OSError) as error:
         what = "the store does not know this folder as it is now"
@@ -109,6 +113,25 @@ def catch_up(
     if outdated:
         run.ui.warn(outdated.text)
     return True
+
+
+def _require_stored_hosts(run: Run, config: Config, store: Store) -> None:
+    """A folder with other hosts than the chosen timeline may be that of a rehearsal.
+
+    If it were stored, the folder of the real cluster would count as an old one.
+    """
+    catalog = catalog_of(
+        read_listing(config, store, store.manifests()), config, run.now()
+    )
+    chosen = catalog.history.chosen
+    addresses = {one for id_ in chosen for one in catalog.addresses_of(id_)}
+    addresses -= {*ON_EVERY_HOST}  # an adopted single member may have such a peer URL
+    if addresses and addresses.isdisjoint(config.peer_hosts):
+        raise OpsError(
+            f"it has {config.cluster.name} at {', '.join(sorted(addresses))}, and takes"
+            " a folder with other hosts only after a restore there, or a backup from"
+            " there"
+        )
 
 
 def _has_chosen_cas(run: Run, stored: StoredFolder) -> bool:

@@ -13,6 +13,7 @@ from etcdops.config import yaml_edit
 from etcdops.config.load import ConfigError, member_from_options, parse_config
 from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
+from etcdops.recovery.store.address import with_login
 
 # What a member has because of its old host
 OF_THE_HOST = {"ssh": "", "port": 0, "peer_address": None, "listen": None}
@@ -55,6 +56,10 @@ class ConfigText:
         section = getattr(backup, kind)
         if section is None:
             return new.with_value(f"backup.{kind}", place)
+        if kind == "sftp":  # the login may depend on the host
+            moved = section.model_copy(update={"host": place["host"]})
+            login = with_login(moved, self.config.ssh)
+            section = login.model_copy(update={"host": section.host})
         for key, value in ({"prefix": ""} | place if kind == "s3" else place).items():
             if getattr(section, key) != value:
                 new = new.with_value(f"backup.{kind}.{key}", value)

@@ -103,6 +103,11 @@ class Handover:
             if client.name.encode() not in users
         ]
 
+    def lets_in(self, name: str) -> bool:
+        """Whether the snapshot has this user, or needs none."""
+        known = snapshots.users_in(self.snapshot.path)
+        return name.encode() in known.users or not known.is_enabled
+
     @cached_property
     def _passwords(self) -> dict[str, InSnapshot]:
         return passwords.compare(self.run.keystore, self.snapshot.path)

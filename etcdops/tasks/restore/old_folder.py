@@ -12,12 +12,13 @@ from typing import Self
 
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
 from etcdops.output import count
-from etcdops.pki import revocation
+from etcdops.pki import passwords, revocation
 from etcdops.pki.folder import REVOKED
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.stored_folder import StoredFolder
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
+from etcdops.tasks.restore.handover import Handover
 
 OTHER_CAS = Reason(
     "applications are locked out, because the cluster does not have the CAs of their"
@@ -84,23 +85,42 @@ class OldFolder:
             ),
         )
 
-    def require_access(self, known_passwords: list[str]) -> None:
-        """``Unhealthy`` if an application cannot get into the restored cluster.
-
-        ``known_passwords``: those whose password there is one that this folder has had.
-        """
-        if reasons := [*self._lock_outs(known_passwords)]:
+    def require_access(self, handover: Handover) -> None:
+        """``Unhealthy`` if an application cannot get into the restored cluster."""
+        if reasons := [*self._lock_outs(handover)]:
             raise Unhealthy(f"the data is restored, but {join_reasons(reasons)}")
 
-    def _lock_outs(self, known_passwords: list[str]) -> Iterator[Reason]:
+    def _lock_outs(self, handover: Handover) -> Iterator[Reason]:
         if self._lacks_cas:
             yield OTHER_CAS
-        for name in sorted({*self.old_passwords} & {*known_passwords}):
+        for name in sorted({*self.old_passwords} & {*handover.known_passwords}):
             yield Reason(
                 f"{name} is locked out, because it has got a password that neither the"
                 " snapshot nor this folder has",
                 f"inv client.renew {name} --password makes a new one",
             )
+        for name in self._added_elsewhere:
+            if not handover.lets_in(name):
+                yield Reason(
+                    f"{name} is locked out, because it was added after both the"
+                    " snapshot and this folder",
+                    f"unless it has been revoked: inv client.add {name}",
+                )
+
+    @property
+    def _added_elsewhere(self) -> list[str]:
+        """The applications with a password that the store knows, and this folder does
+        not. The store also remembers those that this folder has revoked."""
+        stored = self.stored
+        if not stored.own_facts.cas:  # then all applications need new files
+            return []
+        pki = self.run.keystore.folder
+        return [
+            name
+            for name, number in stored.facts.passwords.items()
+            if name not in stored.own_facts.passwords
+            and len(passwords.of_application(pki, name)) < number
+        ]
 
     @cached_property
     def _lacks_cas(self) -> bool:

@@ -157,7 +157,7 @@ def _complete(
         fork = (restored.manifest, restored.last_entry) if restored else (None, 0)
         begin_timeline(repository, "restore", *fork)
     afterwards.catch_up(repository, old.facts, handover.finish, folder.timers)
-    folder.require_access(handover.known_passwords)
+    folder.require_access(handover)
 
 
 def _after_saving_member(
@@ -244,7 +244,7 @@ def _replace_data(
     # the handover asks the applications
     carry_out(run, steps, restoration.ask, effects=())
     if not run.dry_run:
-        folder.require_access(restoration.handover.known_passwords)
+        folder.require_access(restoration.handover)
         patroni.require_resumed(run.without_password(), restoration.handover.postgres)
 
 

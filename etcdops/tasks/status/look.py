@@ -82,7 +82,7 @@ class Situation:
     expired_ca: str  # the name of its file
     ca_rotation: CaRotation | None
     upkeep: LastRun | None
-    way_back: str = ""  # the command that writes the folder again
+    way_back: str = ""  # a line with the command that writes the folder again
     # about this machine: its copy of the folder, and its timer
     warnings: Sequence[Reason] = ()
 
@@ -120,8 +120,10 @@ def look(run: Run) -> Situation:
 
 
 def _read_store(repository: Repository) -> tuple[str, Reason | None]:
-    repository.listing()
-    return look_at_folder(repository.run.config, repository.store)
+    config = repository.run.config
+    clusters = {backup.cluster for backup in repository.listing().backups}
+    way_back, warning = look_at_folder(config, repository.store)
+    return way_back if config.cluster.name in clusters else "", warning
 
 
 def _wait_for(listing: Future[Any]) -> OpsError | None:

@@ -120,7 +120,7 @@ def _show(
         not store.window and verdict.back_to and describe_begin(verdict.back_to),
         store.window and describe_window(store.window),
         verdict.has_cost and store.cost,
-        situation.way_back and f"if this folder is lost, too: {situation.way_back}",
+        situation.way_back,
         situation.upkeep,
         rotation and f"{rotation}; {rotation.hint}",
         document["transport"] and f"transport: {document['transport']}",

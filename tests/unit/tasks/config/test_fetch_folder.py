@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import json
 import shutil
+from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pyrage
 import pytest
 
 from etcdops.config.load import ConfigError, load_config, parse_config
-from etcdops.errors import NeedsCare, Refused, UsageError
+from etcdops.errors import NeedsCare, Refused, Unhealthy, UsageError
+from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.pki import revocation
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.public_facts import PublicFacts
+from etcdops.recovery.plan.timeline_record import TimelineRecord
+from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.stored_folder import StoredFolder
 from etcdops.recovery.store import folder_record
 from etcdops.recovery.store.address import address_of, settings_of
@@ -24,6 +29,9 @@ from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.store_folder import catch_up
 from etcdops.tasks.config.adapt_config import ConfigText
 from etcdops.tasks.config.fetch_folder import fetch_folder, report
+from etcdops.tasks.restore.handover import Handover
+from etcdops.tasks.restore.old_folder import OldFolder
+from etcdops.tasks.status.look import _read_store
 from tests.unit import keystore, snapshots
 
 CONFIG = """\
@@ -55,7 +63,13 @@ class Machines:
         first = self.run("first")
         keystore.make_ca(first.keystore, keystore.NOW)
         keystore.make_leaves(first.keystore, first.config.members, keystore.NOW)
-        manifest = snapshots.make(root / "a.db", 10, cluster="test").model_copy(
+        manifest = snapshots.make(
+            root / "a.db",
+            10,
+            cluster="test",
+            cluster_id="a1",
+            members=[RecordedMember("1", "etcd01", ("https://192.0.2.1:2380",))],
+        ).model_copy(
             update={"encrypted": True, "recipients": (str(identity.to_public()),)}
         )
         self.store.add(root / "a.db", manifest, snapshots.no_progress)
@@ -140,6 +154,62 @@ def test_other_keys_never_go_in(machines: Machines) -> None:
 def test_addresses_replace_those_of_the_members(machines, hosts, members) -> None:
     config = machines.fetch("new", hosts).config
     assert [f"{one.name} {one.address} {one.ssh}" for one in config.members] == members
+
+
+def test_other_hosts_are_stored_only_after_a_restore(machines, capsys) -> None:
+    rehearsal = machines.fetch("new", "192.0.2.7")
+    assert not catch_up(rehearsal)
+    assert "it has test at 192.0.2.1" in capsys.readouterr().err
+    assert len(machines.records) == 1
+    assert machines.stored("first").warning is None
+
+    later = snapshots.NOW + timedelta(hours=1)
+    record = TimelineRecord(
+        cluster="test",
+        cluster_id="b2",
+        cause="restore",
+        chosen=True,
+        parent="a1",
+        began=later,
+        order=later,
+        addresses=("192.0.2.7",),
+    )
+    machines.store.put(f"timelines/{record.name}", record.model_dump_json().encode())
+    assert catch_up(rehearsal)
+    assert machines.fetch("later").config.peer_hosts == {"192.0.2.7"}
+
+
+def test_status_has_the_address_of_a_store_without_a_copy(machines) -> None:
+    shutil.rmtree(machines.root / "store/folder")
+    machines.write("first/config.yaml", machines.text.partition("  include_")[0])
+    run = machines.run("first")
+    line, _ = _read_store(Repository(run))
+    assert line.endswith(f": etcdops init --from={address_of(run.config)}")
+    shutil.rmtree(machines.root / "store")
+    assert _read_store(Repository(run)) == ("", None)
+
+
+def test_an_application_that_only_the_store_knows_is_locked_out(machines) -> None:
+    def restore(name: str, golden: str = "large") -> None:
+        """Authentication is on only in 'large', whose one user is root."""
+        run = machines.run(name)
+        path = snapshots.put(machines.root / "b.db", snapshots.content(golden))
+        handover = Handover(run, None, SimpleNamespace(path=path), {}, as_it_is=False)
+        OldFolder(run, machines.stored(name)).require_access(handover)
+
+    shutil.copytree(machines.root / "first", machines.root / "old")
+    machines.write("first/pki/clients/patroni/password", "new")
+    machines.write("first/pki/clients/root/password", "in the snapshot")
+    catch_up(machines.run("first"))
+    restore("old", "3.6.16")
+    with pytest.raises(Unhealthy, match=r"but patroni is locked out.*add patroni$"):
+        restore("old")
+
+    pki = machines.root / "first/pki"
+    (pki / "revoked").mkdir()
+    shutil.rmtree(pki / "clients/root")
+    (pki / "clients/patroni").rename(pki / "revoked/patroni-20261122T200000Z")
+    restore("first")
 
 
 def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> None:
@@ -356,3 +426,22 @@ def test_an_address_leads_to_its_store(machines: Machines, address: str) -> None
     text = ConfigText(machines.text, load_config(machines.run("first").path).path)
     elsewhere = text.with_store(settings_of("sftp://other/place")[0])
     assert address_of(elsewhere.with_store(settings_of(address)[0]).config) == address
+
+
+@pytest.mark.parametrize(
+    ("ssh_config", "login"),
+    [("", "ops@store"), ("Host store\nUser own\nPort 2222", "own@store:2222")],
+)
+def test_an_sftp_address_has_the_login_that_is_used(
+    machines: Machines, monkeypatch, ssh_config: str, login: str
+) -> None:
+    machines.write("home/.ssh/config", ssh_config)
+    monkeypatch.setenv("HOME", str(machines.root / "home"))
+    text = machines.text.replace("dir: ../store", "sftp: {host: store, path: prod}")
+    old = ConfigText(text, machines.run("first").path).with_value("ssh.user", "ops")
+    address = address_of(old.config)
+    assert address == f"sftp://{login}/prod"
+    assert old.with_store(settings_of(address)[0]) == old
+
+    machines.write("home/.ssh/config", "")  # as on a new machine
+    assert address_of(old.with_store(settings_of(address)[0]).config) == address
