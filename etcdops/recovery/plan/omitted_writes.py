@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Mapping
 from itertools import pairwise
 
 from etcdops.errors import Reason
@@ -87,17 +88,23 @@ def _way_to_end(catalog: Catalog, timeline: Timeline, damage: Damage) -> str:
     return f"to restore them: {command_for(target)}"
 
 
-def command_to_undo(catalog: Catalog, id_: str) -> str:
+def command_to_undo(
+    catalog: Catalog, id_: str, files: Mapping[str, Manifest] = {}
+) -> str:
     """The command that brings back what the restore of timeline ``id_`` has replaced:
-    its rescue backup, or on new hosts the timeline before. '' if there is none."""
+    its rescue backup, or on new hosts the timeline before. '' if there is none.
+
+    ``files``: rescue backups outside of the store, by their paths.
+    """
+    backups = {**files, **{backup.name: backup for backup in catalog.own_backups}}
     for before, record in pairwise(catalog.history.switches):
         if (record.cluster_id, record.cause) != (id_, "restore"):
             continue
         since = max(before.began - OVERLAP, record.began - LONGEST_RESTORE)
-        for backup in catalog.own_backups:
+        for name, backup in backups.items():
             is_rescue = backup.purpose == "rescue" and backup.cluster_id != id_
             if is_rescue and since <= backup.taken:
-                return f"inv restore {backup.name}"
+                return f"inv restore {shlex.quote(name)}"
         if before.cluster_id and catalog.timeline(before.cluster_id).has_data:
             return command_for(Latest(before.cluster_id))
     return ""

@@ -231,6 +231,11 @@ class Repository:
         ui.line(f"{rescue.file} in {self.store.where}")
         return rescue
 
+    def rescues_here(self) -> dict[str, Manifest]:
+        """The rescue backups that the store has not taken, by their paths."""
+        folder = self._rescues
+        return {f"{folder.where}/{one.file}": one for one in folder.manifests()}
+
     def _keep_here(self, snapshot: Path, rescue: Manifest, why: OpsError) -> Manifest:
         run = self.run
         config = run.config

@@ -7,7 +7,7 @@ import os
 import shutil
 import sys
 from collections.abc import Container, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 
 from etcdops import atomic_file
@@ -26,6 +26,7 @@ from etcdops.recovery.store.store import (
     sha256,
 )
 from etcdops.recovery.store.workspace import LOCK_TIMEOUT
+from etcdops.remote.ssh.limits import seconds_for
 
 # vfat; CIFS; exFAT on macOS, where this is another number; sshfs; one mount in another
 NO_HARD_LINKS = (
@@ -125,7 +126,7 @@ class FolderStore(Store):
     def add(self, source: Path, manifest: Manifest, progress: Progress) -> Manifest:
         with file_errors(self._folder):
             atomic_file.secret_folder(self._folder)
-        with atomic_file.locked(self._folder, LOCK_TIMEOUT):
+        with self._locked(manifest):
             self._delete_unfinished()
             target = self._folder / manifest.file
             document = self._folder / manifest.document
@@ -143,11 +144,16 @@ class FolderStore(Store):
                     raise
         return manifest
 
+    def _locked(self, manifest: Manifest) -> AbstractContextManager[None]:
+        """Another run may be copying a backup of about this size."""
+        seconds = LOCK_TIMEOUT + seconds_for(manifest.stored_size)
+        return atomic_file.locked(self._folder, seconds)
+
     def remove(self, manifest: Manifest) -> None:
         document = self._folder / manifest.document
         with (
             file_errors(self._folder / manifest.file, "removed"),
-            atomic_file.locked(self._folder, LOCK_TIMEOUT),
+            self._locked(manifest),
         ):
             self._delete_unfinished()
             if document.exists():

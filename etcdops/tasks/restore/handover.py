@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Self
 
-from etcdops.errors import Reason, Refused
+from etcdops.errors import OpsError, Reason, Refused
 from etcdops.formats.etcd_state import snapshots
 from etcdops.pki import revocation
 from etcdops.recovery.execution.restored_snapshot import rewritten
@@ -196,7 +196,12 @@ class Handover:
         for client in self._with_newer_password:
             command = users_and_roles.new_password(client)
             password = application.password_of(run.keystore, client.name)
-            users_and_roles.change(run, run.names[0], [command], password)
+            try:
+                users_and_roles.change(run, run.names[0], [command], password)
+            except OpsError as error:  # Patroni must be resumed nevertheless
+                what = f"{client.name} has the password of the snapshot"
+                way = f"inv client.renew {client.name} --password"
+                run.go_on_despite(str(error), Reason(what, way))
         to_do = [
             Reason(f"etcd has no user for {name}", f"inv client.add {name}")
             for name in (client.name for client in self._without_user)

@@ -401,7 +401,8 @@ def undo(run: Run) -> None:
 def _way_back(run: Run, old: OldCluster) -> str:
     """How to undo the restore that has made this cluster; '' if that is unknown."""
     with suppress(OpsError), open_repository(run, old.recorded_id) as repository:
-        if command := command_to_undo(repository.catalog(), old.recorded_id):
+        here = repository.rescues_here()
+        if command := command_to_undo(repository.catalog(), old.recorded_id, here):
             return f"to go back to the data from before the last restore: {command}"
     return ""
 

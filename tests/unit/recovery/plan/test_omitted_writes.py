@@ -21,7 +21,8 @@ from tests.unit.recovery.plan.situations import (
     ago,
     damaged,
 )
-from tests.unit.stored_log import ID, THERE, at, base, catalog, file, record
+from tests.unit.snapshots import NOW
+from tests.unit.stored_log import HOUR, ID, THERE, at, base, catalog, file, record
 
 LATEST = "to restore them: inv restore latest --timeline=c1"
 OF_C2 = "to restore them: inv restore latest --timeline=c2"
@@ -128,3 +129,10 @@ def test_a_restore_under_a_clock_that_is_behind_has_left_nothing_out():
     fork = record("c2", "restore", ago(8), parent=ID, fork_revision=40)
     store = catalog(ARCHIVE, [*BACKUPS, base(RAISED, 8, cluster_id="c2")], [fork])
     assert left_out(store, "c2", END) == []
+
+
+def test_a_rescue_that_the_store_has_not_taken_undoes_the_restore() -> None:
+    restore = record("c2", "restore", NOW - HOUR, parent=ID)
+    store = catalog([], [base(10, 5)], [restore])
+    here = {"/my folder/a.db": base(20, 1.1, purpose="rescue")}
+    assert command_to_undo(store, "c2", here) == "inv restore '/my folder/a.db'"
