@@ -1,5 +1,5 @@
 """Those who run ./inv: one whose run ends in the middle, two at once, one whose folder
-is old, one whose clock is wrong, and one whose copy of the folder renews
+is old or lost, one whose clock is wrong, and one whose copy of the folder renews
 certificates."""
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from tests.chaos.words import (
     a_spare,
     another_release,
 )
+from tests.compatibility.record_sample import SHIFTED_DATE
 from tests.hosts import LISTING
 from tests.lab.members import FIVE, reread
 
@@ -148,6 +149,7 @@ def old_folder(walk: Walk) -> tuple[str, str]:
 
 
 HOUR, YEAR = 3600, 365 * 86400
+DATE = "/usr/local/sbin/date"
 
 
 def wrong_clock(walk: Walk) -> tuple[str, str]:
@@ -161,6 +163,34 @@ def wrong_clock(walk: Walk) -> tuple[str, str]:
     walk.clients.go_on()
     walk.inv("deploy").ok()
     return "a wrong clock here", "done"
+
+
+def backup_by_wrong_clock(walk: Walk) -> tuple[str, str]:
+    """The hosts' clocks are wrong during one backup, and then right again: nobody is
+    told that writes were lost, and `latest` has a plan."""
+    ahead = walk.chance.choice((20 * 60, -20 * 60, 90, -90))
+    walk.say(f"     the hosts are {ahead} s ahead")
+    for name in walk.names:
+        walk.hosts.put(name, DATE, SHIFTED_DATE.format(ahead=ahead))
+    try:
+        walk.inv("backup").ok()
+    finally:
+        walk.hosts.each(f"rm {DATE}", walk.names)
+    walk.clients.go_on()
+    walk.inv("backup").ok()
+    status = walk.inv("status")
+    assert "lost writes" not in status.stderr, status
+    walk.inv("restore", "latest", "--dry-run").ok()
+    return "a backup by a wrong clock", "done"
+
+
+def lost_folder(walk: Walk) -> tuple[str, str]:
+    """The folder that comes back from the store fits the hosts."""
+    walk.inv("backup").ok()  # the walk also edits config.yaml by hand
+    walk.lose_folder()
+    done = walk.inv("deploy").ok()
+    assert done.stdout.startswith("nothing to do in "), done
+    return "folder lost, init --from", "done"
 
 
 def renewing_copy(walk: Walk) -> tuple[str, str]:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import copy
 import shutil
 
+from etcdops.recovery.repository.folder_files import ORIGIN
 from tests.hosts import Project
 
 
@@ -18,11 +19,18 @@ def copied(ours: Project, name: str) -> Project:
     take_keys(ours, theirs)
     theirs.config = copy.deepcopy(ours.config)
     theirs.config["backup"]["dir"] = str(ours.folder / "backups")
+    # After the loss of our folder, the store must give back ours, and not theirs.
+    theirs.config["backup"]["include_folder"] = False
     theirs.write()
     return theirs
 
 
 def take_keys(of: Project, into: Project) -> None:
-    """Replace the folder ``pki/`` by that of another operator."""
+    """Replace the folder ``pki/`` by that of another operator. Its note of what this
+    folder has stored last stays."""
+    origin = into.folder / "pki" / ORIGIN
+    note = origin.read_bytes() if origin.exists() else None
     shutil.rmtree(into.folder / "pki", ignore_errors=True)
     shutil.copytree(of.folder / "pki", into.folder / "pki")
+    if note:
+        origin.write_bytes(note)

@@ -11,7 +11,9 @@ from tests.chaos.clients import ALL, Origin
 from tests.chaos.controllers import (
     INTERRUPTED,
     KILLED,
+    backup_by_wrong_clock,
     cut_short,
+    lost_folder,
     old_folder,
     renewing_copy,
     two_operators,
@@ -19,6 +21,7 @@ from tests.chaos.controllers import (
 )
 from tests.chaos.meanwhile import meanwhile
 from tests.chaos.questions import answered_late
+from tests.chaos.rehearsals import as_copy, under_own_name
 from tests.chaos.walk import DATA, LONGEST, NEW, OLD, PATIENCE, Move, Walk
 from tests.chaos.words import (
     a_backup,
@@ -298,8 +301,9 @@ def by_cron(walk: Walk) -> tuple[str, str]:
 
     It may fail only where no member could give it.
     """
+    left_out = by_cron, lost_folder  # cron is lost together with the folder
     move = walk.chance.choice(
-        [move for move in MOVES if move.make is not by_cron and move.may(walk)]
+        [move for move in MOVES if move.make not in left_out and move.may(walk)]
     )
     runs: list[Process] = []
     cron = threading.Timer(
@@ -343,6 +347,10 @@ MOVES: tuple[Move, ...] = (
     Move("two operators", 2, two_operators),
     Move("old folder", 5, old_folder),
     Move("wrong clock", 3, wrong_clock),
+    Move("backup by a wrong clock", 3, backup_by_wrong_clock),
+    Move("rehearsal", 4, as_copy, lambda walk: bool(walk.spare)),
+    Move("rehearsal under our name", 2, under_own_name, lambda walk: bool(walk.spare)),
+    Move("folder lost", 3, lost_folder, harm=True),
     Move("copy that renews", 3, renewing_copy, harm=True),
     Move("backup by cron", 5, by_cron),
     Move("question answered late", 5, answered_late, harm=True),

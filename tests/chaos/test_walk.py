@@ -1,8 +1,8 @@
 """Endurance: tasks and faults in random order, clients writing all along, and no
 acknowledged write lost.
 
-``moves.py`` says which. Full quotas (tests/lab/test_space.py), auth and adopt are not
-among them.
+``moves.py`` says which. Full quotas (tests/lab/test_space.py) and adopt are not among
+them, and authentication is on only at the end.
 
 Each run takes another walk. ETCDOPS_WALK_SECONDS says for how long. ETCDOPS_WALK_SEED
 says which walk: set the number that a run has printed, to repeat it.
@@ -17,6 +17,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import pyrage
 import pytest
 
 from tests.chaos import leftovers
@@ -62,6 +63,10 @@ def walk(
 
     folder = tmp_path / "project"
     folder.mkdir()
+    key = pyrage.x25519.Identity.generate()
+    identity = tmp_path / "age.txt"
+    identity.write_text(f"{key}\n")
+    identity.chmod(0o600)
     with hosts.more(len(FIVE)):
         hosts.bare()
         project = Project(
@@ -73,7 +78,15 @@ def walk(
                 "connect_timeout": 1,
                 "known_hosts": str(known(hosts, tmp_path / "known_hosts")),
             },
-            backup={"keep": {"last": 5}, "continuous": {"keep": "7d", "every": "3s"}},
+            backup={
+                "keep": {"last": 5},
+                "continuous": {"keep": "7d", "every": "3s"},
+                "age": {
+                    "recipients": [str(key.to_public())],
+                    "identity": str(identity),
+                },
+                "include_folder": True,
+            },
         )
         leftovers.temporary(project)
         say(f"ETCDOPS_WALK_SEED={SEED} ETCDOPS_WALK_SECONDS={SECONDS:.0f}")
@@ -90,7 +103,7 @@ def test_nothing_is_lost_on_a_random_walk(walk: Walk) -> None:
     try:
         walk.go(SECONDS, MOVES)
         walk.full_check()
-        walk.all_hosts_burn()
+        walk.everything_burns()
     finally:
         for line in walk.table():
             walk.say(line)

@@ -16,10 +16,13 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import mkdtemp
 
 from tests.chaos import leftovers
 from tests.chaos.clients import Clients, Origin, longest
 from tests.chaos.folders import copied
+from tests.chaos.password_client import PasswordClient
 from tests.hosts import BARE, Done, Hosts, Project
 from tests.lab import kept
 from tests.lab.archiver import ArchiverProcess
@@ -148,20 +151,40 @@ class Walk:
             self.say("     the archiver is killed")
             self.archiver.end()
 
-    def all_hosts_burn(self) -> None:
-        """The cluster comes back from the store, with exactly what clients were told up
-        to some moment after the archiver has last caught up."""
+    def lose_folder(self) -> None:
+        """Only the store and the key are left of it, and init writes it again."""
+        self.archiver.end()
+        folder = self.project.folder
+        store = folder / "backups"
+        identity = self.project.config["backup"]["age"]["identity"]
+        for path in set(folder.iterdir()) - {store}:
+            path.rename(Path(mkdtemp(prefix="lost-", dir=folder.parent), path.name))
+        self.inv("init", f"--from={store}", f"--identity={identity}").ok()
+        self.archiver.start()
+
+    def everything_burns(self) -> None:
+        """The cluster comes back from the store and the key, with exactly what clients
+        were told up to some moment after the archiver has last caught up. An
+        application gets in with the certificate and the password that it had."""
         self.archiver.end()
         self.archiver.start()
+        self.inv("backup").ok()
+        application = PasswordClient.added_to(self.project)
+        self.inv("auth-enable", "--yes").ok()
+        application.put("before the fire")
         old = str(kept.cluster_id(self.project, self.names[0]))
         safe = kept.revision(self.project, self.names[0])
         self.archiver.catches_up()
         self.hosts.each(BARE, FIVE)
+        self.lose_folder()
         said = self.inv("restore", "latest", "--yes").ok().stderr
         revision = int(re.findall(r": revision (\d+), ", said)[0])
         assert revision >= safe, said
         new = str(kept.cluster_id(self.project, self.names[0]))
         self.clients.restored(new, Origin(old, revision))
+        assert application.get() == "before the fire"
+        application.put("after the fire")
+        self.inv("auth-disable", "--yes").ok()  # the other clients have no password
         self.nothing_lost()
 
     def whole(self) -> None:
