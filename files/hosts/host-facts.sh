@@ -19,7 +19,7 @@ case $home in "~"*) report user '' ;; *) report user etcd ;; esac
 
 # Programs that the scripts of this folder call, and that are not here.
 for each in base64 cat chmod chown cp cut date dd du find flock getent grep gzip head id install ln ls mkdir mkfifo mktemp mv od \
-    readlink rm rmdir sed sha256sum sleep sort stat sync tail tar timeout tr truncate uname useradd; do
+    readlink rm rmdir sed sha256sum sleep sort stat sync tail tar timeout touch tr truncate uname useradd wc; do
     command -v "$each" >/dev/null || report "missing$tab$each" program
 done
 for each in dnf yum zypper apt-get pacman; do

@@ -13,7 +13,7 @@ find_member
 for folder in "$(member_programs)" /opt/etcd/3.*; do
     version=$(ETCD_UNSUPPORTED_ARCH=arm64 "$folder/etcd" --version 2>/dev/null |
         sed -n 's/^etcd Version: //p')
-    # Up to 3.5, etcdctl restores snapshots too. Some images of that time have no etcdutl.
+    # Up to 3.5, etcdctl restores snapshots too, and some images have no etcdutl.
     case $version in '') continue ;; 3.[45].*) tool=etcdctl ;; *) tool=etcdutl ;; esac
     [ ! -x "$folder/$tool" ] || printf 'release\t%s\t%s\n' "$version" "$folder"
 done

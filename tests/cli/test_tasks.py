@@ -72,6 +72,9 @@ class Recorder:
     def __bool__(self) -> bool:
         return False
 
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Recorder) and other._path == self._path
+
 
 class Line:
     """A command line, run in this process."""

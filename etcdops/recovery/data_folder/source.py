@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from etcdops.atomic_file import file_errors
 from etcdops.errors import UsageError
 from etcdops.recovery.data_folder.files import open_data_folder
 from etcdops.recovery.data_folder.folder_wal import FolderWal
@@ -42,7 +43,10 @@ class FolderSource:
 def typed_path(word: str, flag: str) -> Path:
     if not word:  # as from an unset variable
         raise UsageError(f"{flag} is empty")
-    return Path(word).expanduser() if word.startswith("~/") else Path(word)
+    path = Path(word).expanduser() if word.startswith("~/") else Path(word)
+    with file_errors(path, "read"):
+        path.exists()  # raises if the name is too long, or the folder is closed to us
+    return path
 
 
 @contextmanager

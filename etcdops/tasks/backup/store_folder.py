@@ -46,7 +46,7 @@ TIMERS = {
     "snapshot.schedule": paths.BACKUP_TIMER,
     "export-metrics": paths.METRICS_TIMER,
 }
-LATER = "inv backup and inv upkeep try it again"
+LATER = "to try it again: inv backup"
 
 
 class FolderState(NamedTuple):

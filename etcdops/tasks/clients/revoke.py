@@ -3,6 +3,7 @@ on every member."""
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Iterator
 from contextlib import suppress
@@ -95,7 +96,7 @@ def revoke(run: Run, name: str) -> None:
 
 def _refuse_user_of_other_copy(run: Run, name: str) -> None:
     """Only the copy of pki.dir that has issued a certificate can revoke it."""
-    if application.folder_of(run.keystore, name).exists():
+    if os.path.lexists(application.folder_of(run.keystore, name)):
         return
     with suppress(HostError, HostsFailed):  # then the name is reported as unknown
         _, access = users_and_roles.read(run, [name])

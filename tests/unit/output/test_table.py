@@ -19,6 +19,9 @@ COMMAND = "inv replace-member etcd03 --with=192.0.2.14"
 ADVICE = f"its data is damaged, and etcd does not start with it; {COMMAND} repairs it"
 
 
+FLAGS = {"by": "namespace"}  # those that name a column
+
+
 def tables_in(path: Path) -> dict[str, list[str]]:
     """The columns of each table in a file, by the place of its ``ui.table``.
 
@@ -42,7 +45,7 @@ def tables_in(path: Path) -> dict[str, list[str]]:
             ]
             columns = max(assignments, key=lambda other: other.lineno).value
         name = ".".join(path.relative_to(ROOT).with_suffix("").parts)
-        names = vars(importlib.import_module(name))
+        names = FLAGS | vars(importlib.import_module(name))
         tables[f"{name}:{len(tables)}"] = list(eval(ast.unparse(columns), names))
     return tables
 

@@ -257,7 +257,8 @@ def test_manifest_is_that_of_inv_backup(tmp_path: Path, shell: str) -> None:
     db = member.dir / manifest.file
     assert db.exists()
     assert {path.stat().st_mode & 0o777 for path in (made, db)} == {0o600}
-    fields = set(Manifest.model_fields) - {"digits", "entry", "compressed"}
+    of_the_store = {"digits", "entry", "compressed", "accepted", "stored_revision"}
+    fields = set(Manifest.model_fields) - of_the_store
     assert set(json.loads(made.read_text())) == fields
     assert (manifest.size, manifest.sha256) == (
         len(snapshot()),

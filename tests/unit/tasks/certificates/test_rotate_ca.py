@@ -187,7 +187,9 @@ def rotation(
     run.keystore = cast(
         Any,
         SimpleNamespace(
-            member_files=lambda member, now: pki, cas=lambda: [CaFiles("ca", None)]
+            folder=Path(),
+            member_files=lambda member, now: pki,
+            cas=lambda: [CaFiles("ca", None)],
         ),
     )
     task = Rotation(run)

@@ -98,7 +98,8 @@ def test_a_log_that_does_not_lead_to_the_backup_names_nobody(
     applied = last_entry_in(snapshot(tmp_path, f"{name}-before"))
 
     def send_log(*_: Any, relay: Any, **__: Any) -> Completed:
-        relay[0](log(name)[: len(log(name)) - missing])
+        data = log(name)[: len(log(name)) - missing]
+        relay[0](b"plain %d\n%s" % (len(data), data))
         relay[1](f"start\t2 {applied}\n".encode())
         return Completed(0, "", "", 0.1)
 
