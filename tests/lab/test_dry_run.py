@@ -248,7 +248,11 @@ def differences(project: Project, words: list[str]) -> list[str]:
     if not done or without_times(done) != without_times(planned):
         wrong.append(f"the dry run has printed {planned}, the run has done {done}")
     after = state(project)
-    changed = [place for place, now in after.items() if now != before[place]]
+    changed = [
+        place
+        for place, now in after.items()
+        if not all(map(is_record_of_folder, changed_lines(before[place], now)))
+    ]
     text = re.sub("snapshot|save", "backup", " ".join(planned))
     unnamed = [place for place in changed if place not in text]
     if unnamed and task not in PRINT_CHANGES:
@@ -256,6 +260,11 @@ def differences(project: Project, words: list[str]) -> list[str]:
     for name in sorted(before.keys() & after.keys() & set(MEMBERS)):
         wrong += untrue(planned, name, before[name], after[name])
     return wrong
+
+
+def is_record_of_folder(changed: object) -> bool:
+    """The store gets one after any task that has changed pki/. No plan lists it."""
+    return "/backup/folder/" in str(changed)
 
 
 def without_times(lines: list[str]) -> list[str]:
