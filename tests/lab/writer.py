@@ -94,7 +94,8 @@ class Writer(Client):
     def lost(self, *, without: Collection[str] = ()) -> dict[str, set[str]]:
         """For each member but those at the addresses ``without``, the acknowledged
         writes that it does not have."""
-        assert self.acknowledged
+        acknowledged = set(self.acknowledged)  # first, because it may still be writing
+        assert acknowledged
         start, end = PREFIX.encode(), PREFIX[:-1].encode() + b"0"
         body = {"key": b64(start), "range_end": b64(end), "keys_only": True}
         lost = {}
@@ -108,7 +109,7 @@ class Writer(Client):
                 self._try_another_way(address)
             else:
                 raise AssertionError(f"{address} does not answer")
-            lost[address] = set(self.acknowledged) - {
+            lost[address] = acknowledged - {
                 base64.b64decode(pair["key"]).decode() for pair in pairs
             }
         return {address: keys for address, keys in lost.items() if keys}
