@@ -402,9 +402,9 @@ def test_status_tells_a_backup_that_is_too_old(
 def test_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
     before = hosts.each(INSTALLED)
     with configured(scheduled, every="15m", keep=2, dir=f"{DIR}-2"):
+        scheduled.inv("deploy").ok()
+        assert hosts.each(INSTALLED) != before
         settled(scheduled)
-        assert hosts.each(INSTALLED) == before
-        scheduled.inv("snapshot.schedule").ok()
         assert (
             scheduled.inv("snapshot.schedule")
             .ok()
