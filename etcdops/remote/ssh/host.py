@@ -218,6 +218,11 @@ class Host:
                 self._open = self._connected()
             return self._open
 
+    def open_again(self) -> Session:
+        """``open``, also if an attempt has failed only a moment ago."""
+        self._failed = None
+        return self.open()
+
     @property
     def is_connected(self) -> bool:
         """Whether a command can run here without a new connection."""

@@ -276,7 +276,7 @@ class Recovery:
 def _refuse_if_any_answers(run: Run, lost: Sequence[str]) -> None:
     """Try the lost hosts again: saving and sending may have taken long, and with them
     the old cluster may serve."""
-    answers = run.fleet.try_all(lambda host: host.open(), lost)
+    answers = run.fleet.try_all(lambda host: host.open_again(), lost)
     back = [
         name
         for name in answers.names
