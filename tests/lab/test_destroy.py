@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 from pathlib import Path
 
@@ -47,7 +48,8 @@ def test_the_cluster_comes_back_after_it_was_destroyed(
     keys = kept.keys(new)
 
     asked = new.refuses(3, task=["destroy"], kind="no-terminal").stderr
-    assert "etcd03  remove /etc/systemd/system/etcdops-backup.timer" in asked
+    # The leader comes last, whichever member that is.
+    assert re.search("etcd03.*  remove /etc/systemd/system/etcdops-backup.timer", asked)
     assert "connected now from other hosts" in asked
     done = new.as_planned(*DESTROY)
     assert traces(hosts) == before | {"/var/lib/etcd", "/var/backups/etcd", "etcd"}

@@ -405,6 +405,7 @@ def test_changed_schedule(scheduled: Project, hosts: Hosts) -> None:
         scheduled.inv("deploy").ok()
         assert hosts.each(INSTALLED) != before
         settled(scheduled)
+        scheduled.inv("snapshot.schedule").ok()  # the first backup in the new folder
         assert (
             scheduled.inv("snapshot.schedule")
             .ok()
