@@ -154,6 +154,17 @@ class StoreHealth:
         )
 
     @property
+    def what_is_left(self) -> str:
+        """In the place of ``cost``, if the hosts are lost already."""
+        latest = self.latest
+        if isinstance(latest, Refusal) or not latest.end.time:
+            return "restore latest would be refused"
+        return (
+            f"a restore brings back revision {latest.end.revision} of"
+            f" {show(latest.end.time)}, and no later writes"
+        )
+
+    @property
     def document(self) -> dict[str, Any] | None:
         latest = self.latest
         if isinstance(latest, Refusal) or not latest.end.time:

@@ -119,7 +119,7 @@ def _show(
         scheduled and backup_line(scheduled),
         not store.window and verdict.back_to and describe_begin(verdict.back_to),
         store.window and describe_window(store.window),
-        verdict.has_cost and store.cost,
+        verdict.cost,
         situation.way_back,
         situation.upkeep,
         rotation and f"{rotation}; {rotation.hint}",

@@ -30,7 +30,7 @@ from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.recovery_window import (
     how_far_back,
 )
-from etcdops.recovery.repository.store_health import lost_cluster
+from etcdops.recovery.repository.store_health import StoreHealth, lost_cluster
 from etcdops.recovery.snapshots import schedule_status
 from etcdops.recovery.snapshots.schedule_status import ScheduleStatus
 from etcdops.remote.firewall import ports
@@ -55,7 +55,8 @@ Row = dict[str, Any]  # of one member, as --json prints it
 @dataclass(frozen=True)
 class Verdict:
     """``reasons``: why the cluster is not healthy. ``backup_reasons``: what else makes
-    status fail. ``has_cost``: it is known what the loss of all hosts would cost."""
+    status fail. ``cost``: what the loss of all hosts would cost, or has cost; '' if
+    that is not known."""
 
     rows: Sequence[Row]
     reasons: Sequence[Reason]
@@ -63,7 +64,7 @@ class Verdict:
     warnings: Sequence[str]
     scheduled: ScheduleStatus | None
     back_to: datetime | None
-    has_cost: bool
+    cost: str
 
 
 def judge(situation: Situation) -> Verdict:
@@ -100,8 +101,14 @@ def judge(situation: Situation) -> Verdict:
         warnings=warnings,
         scheduled=scheduled,
         back_to=how_far_back(catalog, views, store.damage),
-        has_cost=not error and (bool(lost) or not is_empty),
+        cost="" if error else _cost(store, is_empty=is_empty),
     )
+
+
+def _cost(store: StoreHealth, *, is_empty: bool) -> str:
+    if not is_empty:
+        return store.cost
+    return store.what_is_left if store.catalog.history.has_data else ""
 
 
 def _too_new(situation: Situation) -> list[Reason]:

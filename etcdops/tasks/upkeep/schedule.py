@@ -176,7 +176,7 @@ def _report_archiver(run: Run, units: Units, started: datetime | None) -> None:
 def _try_without_terminal(run: Run, program: Sequence[str], units: Units) -> None:
     """Look at the cluster and the store as the timer will: with the PATH and the other
     variables of its service, and nobody can type a password."""
-    run.ui.step("Try it without a terminal, with --dry-run")
+    run.ui.step("Test that upkeep works without a terminal")
     account = {
         name: os.environ[name] for name in ("HOME", "USER") if name in os.environ
     }

@@ -35,8 +35,10 @@ def backup_key(cluster: Checkup) -> FindingsAndSummary:
         yield from findings([misfit], level="warning")
     elif age and age.identity:
         yield "the secret key of age fits"
+    elif age:
+        yield "the secret key of age is elsewhere"
     else:
-        yield "the secret key of age is elsewhere" if age else "not encrypted"
+        yield "no key is needed; to encrypt the backups, set backup.age"
 
 
 def backup(cluster: Checkup) -> FindingsAndSummary:

@@ -24,6 +24,10 @@ LIMITS = {
 }
 MAX_OPEN_FILES = 0.8  # of those that the process may open
 MAX_WRITE_SECONDS = 0.010  # etcd's recommendation for 99 of 100 writes
+FASTER_DISK = (
+    f"etcd needs 10 ms or less: put {paths.STATE_DIR} on an SSD, or check which other"
+    " programs use the disk"
+)
 MAX_LOAD = 4  # for each processor; a process that waits for its disk counts, too
 MANY_SLOW = 100  # requests of more than 300 ms in an hour
 
@@ -42,21 +46,22 @@ def disk_before_deploy(cluster: Checkup) -> FindingsAndSummary:
                 "check that it has 1 MiB free",
             )
             continue
-        median = median_high(times)
-        slowest = times[len(times) * 99 // 100]
+        # rounded as they are shown, or 10.0 ms would be called too slow
+        median = round(median_high(times), 4)
+        slowest = round(times[len(times) * 99 // 100], 4)
         medians.append(median)
-        text = (
-            f"a write to its disk takes {1000 * median:.1f} ms, and the slowest of 100"
-            f" took {1000 * slowest:.1f} ms"
-        )
-        if slowest > MAX_WRITE_SECONDS:
-            yield Finding(
-                "warning" if median > MAX_WRITE_SECONDS else "note",
-                text,
-                name,
-                f"etcd needs 10 ms or less: put {paths.STATE_DIR} on an SSD, or check"
-                " which other programs use the disk",
+        if median > MAX_WRITE_SECONDS:
+            text = (
+                f"a write to its disk takes {1000 * median:.1f} ms, and the slowest of"
+                f" 100 took {1000 * slowest:.1f} ms"
             )
+            yield Finding("warning", text, name, FASTER_DISK)
+        elif slowest > MAX_WRITE_SECONDS:
+            text = (
+                "most writes to its disk are fast enough, but the slowest of 100 took"
+                f" {1000 * slowest:.1f} ms"
+            )
+            yield Finding("note", text, name, FASTER_DISK)
     if medians:
         yield f"a write to the disk takes {1000 * max(medians):.1f} ms or less"
 

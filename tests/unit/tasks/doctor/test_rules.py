@@ -659,9 +659,9 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "check disk",
         hosts(host(fresh("etcd02"), write_seconds=(0.002,) * 98 + (0.030,) * 2)),
         [
-            "note etcd02: a write to its disk takes 2.0 ms, and the slowest of 100 took"
-            " 30.0 ms; etcd needs 10 ms or less: put /var/lib/etcd on an SSD, or"
-            " check which other programs use the disk"
+            "note etcd02: most writes to its disk are fast enough, but the slowest of"
+            " 100 took 30.0 ms; etcd needs 10 ms or less: put /var/lib/etcd on an SSD,"
+            " or check which other programs use the disk"
         ],
     ),
     "disk that was not measured": (

@@ -206,7 +206,10 @@ def test_a_new_folder_learns_of_the_last_backup_from_the_store(
     FolderStore(tmp_path / "backups").add(source, backup, lambda *bar: None)
     with pytest.raises(OpsError):  # nothing is deployed
         status.status(fake_hosts.run(snapshots.config(tmp_path)))
-    assert "last backup 5 h ago" in capsys.readouterr().out
+    shown = capsys.readouterr().out
+    assert "last backup 5 h ago" in shown
+    assert f"a restore brings back revision {backup.revision} of " in shown
+    assert "would be lost" not in shown
 
 
 @pytest.mark.parametrize(("version", "is_named"), [("3.7.9", False), ("3.99.0", True)])
