@@ -73,7 +73,8 @@ def ways_back(ours: Project, *flags: str) -> list[list[str]]:
     first object, and that for the whole cluster."""
     printed = ours.inv("snapshot.changes", *flags).ok().stdout
     print(printed)
-    _, first, *_, whole = printed.partition("to go back to")[2].splitlines()
+    ready = printed.partition("to go back to")[2].partition("etcd cannot tell")[0]
+    _, first, *_, whole = ready.splitlines()
     return [shlex.split(line)[1:] for line in (first, whole)]
 
 

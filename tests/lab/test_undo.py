@@ -352,6 +352,7 @@ def test_all_objects_of_a_deleted_file_come_back(shop: Shop) -> None:
     cluster.with_file("delete", *shop.manifest(), role)
     cluster.hosts.eventually(lambda: is_tidy(cluster))
     printed = changes_since(shop, before).partition("to go back")[2]
+    printed = printed.partition("etcd cannot tell")[0]  # without the general form
     whole = printed.split()[-1]
     key = f"/registry/configmaps/{shop.name}/settings"
     assert shop.undo(key, whole, "--dry-run").ok().lines == [f"{key}  missing"]

@@ -39,6 +39,7 @@ from etcdops.remote.cluster.cluster_etcdctl import CAN_COMMIT, choose_host, run_
 from etcdops.remote.cluster.key_client import KeyClient
 from etcdops.remote.runs.effects import KeyEdit
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.keys import yaml_hint
 
 # Errors of etcdctl or of our own SSH connection after which a write may have happened
 # or not.
@@ -124,7 +125,8 @@ def get(run: Run, key: str, revision: int = 0, *, in_hex: bool = False) -> None:
     refuse_negative(revision)
     entries = KeyClient(run).send(f"get --rev={revision}", name).get("kvs", ())
     if not entries:
-        raise OpsError(f"there is no key {on_one_line(name, in_hex)}", hint="inv keys")
+        hint = yaml_hint.for_missing_key(key, "") or "inv keys"
+        raise OpsError(f"there is no key {on_one_line(name, in_hex)}", hint=hint)
     (entry,) = entries
     raw = base64.b64decode(entry.get("value", ""))
     fields = ("create_revision", "mod_revision", "version")
@@ -133,24 +135,36 @@ def get(run: Run, key: str, revision: int = 0, *, in_hex: bool = False) -> None:
 
 
 def show_value(
-    run: Run, key: str, value: bytes, revisions: Mapping[str, int], *, in_hex: bool
+    run: Run,
+    key: str,
+    value: bytes,
+    revisions: Mapping[str, int],
+    *,
+    in_hex: bool,
+    source: str = "",
 ) -> None:
     """Print a value byte for byte, or its document with its ``revisions``. Of an object
-    of Kubernetes, it also says what it is."""
+    of Kubernetes, it also says what it is, and how to get its YAML.
+
+    ``source``: the flags for the snapshot that it is from.
+    """
     if run.json:
         run.ui.json({"key": key, "value": to_text(value, in_hex), **revisions})
         return
-    one = read_object(parse_key(key, in_hex), value)
-    if one and value.startswith(BINARY) and sys.stdout.isatty():
+    entry = KeyValue(parse_key(key, in_hex), value, changed=0)
+    one = read_object(entry.key, value)
+    as_object = one and value.startswith(BINARY) and sys.stdout.isatty()
+    if one and as_object:
         run.ui.data(describe(one))
         run.ui.line(f"its {format_size(len(value))} are no text; a pipe gets them")
-        return
-    if one and not one.may_be_foreign:
+    elif one and not one.may_be_foreign:
         run.ui.line(one_line(describe(one)))
-    if sys.stdout.isatty():
-        run.ui.data(os.fsdecode(value).removesuffix("\n"), keep_line_breaks=True)
-    else:
+    if hint := yaml_hint.for_value(entry, source):
+        run.ui.line(hint)
+    if not sys.stdout.isatty():
         write_bytes(value)
+    elif not as_object:
+        run.ui.data(os.fsdecode(value).removesuffix("\n"), keep_line_breaks=True)
 
 
 def write_bytes(data: bytes) -> None:
@@ -166,12 +180,16 @@ def get_all(run: Run, prefix: str, revision: int = 0, *, in_hex: bool = False) -
     show_all(run, KeyClient(run).read(first, end, revision), in_hex=in_hex)
 
 
-def show_all(run: Run, entries: Iterable[KeyValue], *, in_hex: bool) -> None:
-    """Print keys with their values."""
+def show_all(
+    run: Run, entries: Iterable[KeyValue], *, in_hex: bool, source: str = ""
+) -> None:
+    """Print keys with their values. ``source`` is as for ``show_value``."""
     as_object = sys.stdout.isatty() and not (run.json or in_hex)
-    document = [
-        _fields(_described(entry) if as_object else entry, in_hex) for entry in entries
-    ]
+    document = []
+    hint = ""  # for the first object of Kubernetes
+    for entry in entries:
+        document.append(_fields(_described(entry) if as_object else entry, in_hex))
+        hint = hint or yaml_hint.for_value(entry, source)
     if run.json and (unclear := sum(map(may_be_binary, document))):
         run.ui.warn(
             f"{count(unclear, 'key')} with bytes that are no text: restore-keys cannot"
@@ -181,6 +199,8 @@ def show_all(run: Run, entries: Iterable[KeyValue], *, in_hex: bool) -> None:
     def show() -> None:
         for pair in document:
             run.ui.data(f"{pair['key']} = {pair['value']}", keep_line_breaks=True)
+        if hint:
+            run.ui.line(hint)
 
     run.emit(document, show)
 

@@ -20,7 +20,7 @@ from etcdops.formats.kubernetes.object_names import (
 )
 from etcdops.output.long_json import print_json
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.keys import key_tasks
+from etcdops.tasks.keys import key_tasks, yaml_hint
 from etcdops.tasks.keys.snapshot_objects import is_in_namespace, why_no_objects
 from etcdops.tasks.keys.snapshot_reader import SnapshotReader, Source, open_reader
 
@@ -106,14 +106,17 @@ def get(run: Run, source: Source, key: str, *, in_hex: bool) -> None:
         entry, created = reader.last_change_of(name)
     if not entry or not entry.version:
         what = f"key {on_one_line(name, in_hex)}"
-        raise reader.missing(what, entry, f"inv keys {source.flags}")
+        hint = yaml_hint.for_missing_key(key, source.flags)
+        raise reader.missing(what, entry, hint or f"inv keys {source.flags}")
     (entry,) = _for_output(run, reader, [entry])
     revisions = {
         "create_revision": created,
         "mod_revision": entry.changed,
         "version": entry.version,
     }
-    key_tasks.show_value(run, key, entry.value, revisions, in_hex=in_hex)
+    key_tasks.show_value(
+        run, key, entry.value, revisions, in_hex=in_hex, source=source.flags
+    )
 
 
 def get_all(run: Run, source: Source, prefix: str, *, in_hex: bool) -> None:
@@ -122,7 +125,8 @@ def get_all(run: Run, source: Source, prefix: str, *, in_hex: bool) -> None:
     with open_reader(run, source) as reader:
         changes = reader.last_changes(lambda key: key.startswith(start))
     entries = [change for change in changes if change.version]
-    key_tasks.show_all(run, _for_output(run, reader, entries), in_hex=in_hex)
+    readable = _for_output(run, reader, entries)
+    key_tasks.show_all(run, readable, in_hex=in_hex, source=source.flags)
 
 
 def _for_output(

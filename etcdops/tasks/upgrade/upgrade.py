@@ -13,7 +13,7 @@ from pydantic import TypeAdapter, ValidationError
 from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
-from etcdops.errors import OpsError, Refused, UsageError, WrongRuntime
+from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
 from etcdops.output import count
@@ -47,10 +47,9 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
     if to in ("latest", "newest"):
         raise UsageError(
             f"'{to}' is no version: inv upgrade alone takes the newest patch release",
-            hint=_newer(run),
+            hint=_newer(run) or NEWER,
         )
-    to = to or _next_release(run)
-    target = _version(to, NEWER if to else _newer(run))
+    target = _version(to or _next_release(run), NEWER)
     facts = _look(run)
     running = sorted(
         (fact.installed_version for fact in facts.values()), key=parse_version
@@ -80,40 +79,46 @@ def downgrade(run: Run, to: str, *, plan: bool) -> None:
 
 def _next_release(run: Run) -> str:
     """The release of config.yaml if a member has an older one, else the newest patch
-    release; '' if all have that."""
+    release; ``UsageError`` if all have that. Both name the releases after it."""
     try:
         wanted = run.config.cluster.version
-        newest = NEWEST[minor(wanted)]
-        facts = run.fleet.try_all(read_facts).values()
-        installed = [fact.installed_version or wanted for fact in facts]
-        oldest = min(installed, key=parse_version, default=wanted)
-        reasons = {
-            newest: f"the newest release of {minor(wanted)}",
-            wanted: f"which {run.path.name} asks for",
-        }
-        for release in (wanted, newest):
-            if parse_version(release) > parse_version(oldest):
-                run.ui.line(f"to {release}, {reasons[release]}")
-                return release
-    except WrongRuntime:
-        raise
-    except (OpsError, KeyError):
-        pass
-    return ""
+    except OpsError:
+        raise UsageError("--to is missing", hint=NEWER) from None
+    newest = NEWEST[minor(wanted)]
+    facts = run.fleet.try_all(read_facts).values()
+    installed = [fact.installed_version or wanted for fact in facts]
+    oldest = min(installed, key=parse_version, default=wanted)
+    reasons = {
+        newest: f"the newest release of {minor(wanted)}",
+        wanted: f"which {run.path.name} asks for",
+    }
+    for release in (wanted, newest):
+        if parse_version(release) > parse_version(oldest):
+            run.ui.line(f"to {release}, {reasons[release]}")
+            if others := _newer(run, than=release):
+                run.ui.line(others)
+            return release
+    raise UsageError(
+        f"--to is missing, and this etcdops knows no release of {minor(oldest)} after"
+        f" {oldest}",
+        hint=_newer(run, than=oldest) or "if etcd has a newer one: inv upgrade VERSION",
+    )
 
 
-def _newer(run: Run) -> str:
-    """The commands for the newest release of this minor, and of the next one."""
-    with suppress(OpsError):
-        version = run.config.cluster.version
-        at = SUPPORTED_MINORS.index(minor(version))
-        lines = SUPPORTED_MINORS[at : at + 2]
-        releases = [NEWEST[line] for line in lines if NEWEST[line] != version]
-        flag = " --dry-run" if run.dry_run else ""
-        ways = [f"inv upgrade {release}{flag}" for release in releases]
-        if ways:
-            return f"{' or '.join(ways)}; --plan shows what changes"
-    return NEWER
+def _newer(run: Run, than: str = "") -> str:
+    """The command for the newest release of each minor, as far as it is newer ``than``
+    this one, or than that of config.yaml; '' if none is."""
+    try:
+        version = parse_version(than or run.config.cluster.version)
+    except OpsError:
+        return ""
+    flag = " --dry-run" if run.dry_run else ""
+    ways = " or ".join(
+        f"inv upgrade {release}{flag}"
+        for release in NEWEST.values()
+        if parse_version(release) > version
+    )
+    return ways and f"for a newer release: {ways}; --plan shows what changes"
 
 
 def _release_before(run: Run) -> str:

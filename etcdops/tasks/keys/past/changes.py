@@ -148,12 +148,6 @@ def changes(
             before = _revision_before(mistake) if mistake else None
             show_way_back(run, folder or which or "", mistake, before)
             return
-        if any(group.changes_objects for group in largest):
-            run.ui.result(
-                "etcd cannot tell a person's change of an object from a controller's;"
-                " to undo one, name a TIME before it, or a --revision:"
-            )
-            run.ui.command(with_typed_name(UNDO_A_CHANGE))
         if mistake and mistake.is_single and mistake.kind == "changed":
             key = as_argument(mistake.prefix)
             run.ui.result(
@@ -169,6 +163,12 @@ def changes(
             run.ui.line(
                 "as many keys were written there since, so nothing seems to be lost"
             )
+        if any(group.changes_objects for group in largest):
+            run.ui.result(
+                "etcd cannot tell a person's change of an object from a controller's;"
+                " to undo one, name a TIME before it, or a --revision:"
+            )
+            run.ui.command(with_typed_name(UNDO_A_CHANGE))
 
     run.emit(document, show)
 

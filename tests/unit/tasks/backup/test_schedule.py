@@ -20,7 +20,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Completed
 from etcdops.tasks.backup import schedule
 from tests.unit import golden
-from tests.unit.build import path, serving, three
+from tests.unit.build import config, path, serving, three
 from tests.unit.fleet import FakeFleet, Fleet, run_of
 from tests.unit.tasks.backup.schedule_config import config_with_schedule
 
@@ -189,6 +189,7 @@ def test_unschedule_changes_only_hosts_with_a_schedule(
         result=output.append,
     )
     run = Run(Path("config.yaml"), ui, dry_run=dry_run)
+    run.config = config()
     run._fleet = FakeFleet(
         lambda name: SimpleNamespace(name=name, run=lambda *_: changed.append(name))
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -12,8 +13,9 @@ from typing import Any
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.errors import OpsError, Refused, Unhealthy
+from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.releases import NEWEST
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.remote.cluster import compare_data, health_gate, host_changes
 from etcdops.remote.hosts.facts import HostFacts, UnitFact, read_facts
@@ -113,20 +115,41 @@ def test_member_that_is_not_healthy_is_an_error(again: Any) -> None:
         ("3.7.1", ["3.6.14", "3.6.14"], "3.7.1"),
         ("3.6.16", ["3.6.16", "3.6.14"], "3.6.16"),
         (VERSION, ["3.6.14"], VERSION),
-        (VERSION, [VERSION], ""),
         ("3.6.14", [], VERSION),  # no host answers: the next step says that
     ],
 )
 def test_the_release_if_none_is_named(
     in_config: str, installed: list[str], release: str
 ) -> None:
+    assert next_release(in_config, installed) == release
+
+
+def test_the_next_release_is_named_with_all_later_ones(capsys: Any) -> None:
+    assert next_release("3.5.30", ["3.5.30"]) == NEWEST["3.5"]
+    named = re.findall(r"inv upgrade ([\d.]+)", capsys.readouterr().err)
+    assert named == [NEWEST["3.6"], NEWEST["3.7"]]
+
+
+@pytest.mark.parametrize(
+    ("running", "minors"),
+    [(NEWEST["3.5"], ["3.6", "3.7"]), ("3.6.99", ["3.7"]), (NEWEST["3.7"], [])],
+)
+def test_after_the_newest_patch_only_newer_releases_are_named(
+    running: str, minors: list[str]
+) -> None:
+    with pytest.raises(UsageError, match=f"no release of .* after {running}") as caught:
+        next_release(running, [running])
+    assert re.findall(r"\d[\d.]+", caught.value.hint) == [NEWEST[one] for one in minors]
+
+
+def next_release(in_config: str, installed: list[str]) -> str:
     facts = {
         f"etcd0{number}": SimpleNamespace(installed_version=version)
         for number, version in enumerate(installed)
     }
     run = run_of(Answering(facts))  # type: ignore[arg-type]
     run.config = config(in_config)
-    assert upgrade._next_release(run) == release
+    return upgrade._next_release(run)
 
 
 TWO_STEPS = [VersionStep("3.5.35", "3.6.16"), VersionStep("3.6.16", "3.7.3")]

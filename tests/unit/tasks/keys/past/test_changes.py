@@ -12,7 +12,7 @@ import pytest
 
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.key_format import KeyValue, as_argument
-from etcdops.formats.etcd_files.change_groups import group
+from etcdops.formats.etcd_files.change_groups import Group, group
 from etcdops.output.screen import Screen
 from etcdops.recovery.plan.recovery_target import AtRevision
 from etcdops.recovery.store.revision_times import RevisionTime
@@ -21,6 +21,7 @@ from etcdops.tasks.keys.past.changes import (
     changes,
     describe,
     describe_span,
+    largest_changes,
     older_backup,
 )
 from etcdops.tasks.keys.past.seen_changes import Seen
@@ -64,6 +65,20 @@ def test_ends_with_the_commands_that_go_back(tmp_path: Path, capsys: Any) -> Non
         ),
         "    inv restore a.db --revision=35",
     ]
+
+
+def test_the_general_form_comes_after_the_ready_commands(
+    tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def with_a_changed_object(*arguments: Any) -> list[Group]:
+        deleted, changed, added = largest_changes(*arguments)
+        return [deleted, replace(changed, changes_objects=True), added]
+
+    monkeypatch.setattr(f"{changes.__module__}.largest_changes", with_a_changed_object)
+    lines = show(tmp_path, capsys)
+    *ready, general = [line for line in lines if line.startswith("    inv ")]
+    assert "--at=TIME" in general
+    assert "--revision=" in ready[-1]
 
 
 def test_a_narrow_terminal_gets_whole_cells_and_commands_in_colour(
