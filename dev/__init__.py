@@ -33,7 +33,12 @@ def test(run: Run, tier: str = "", part: str = "") -> None:
 
 @task(help={"upgrade": "Use the newest versions that pyproject.toml allows."})
 def lock(run: Run, upgrade: bool = False) -> None:
-    """Write the lock files from pyproject.toml (needs uv)."""
+    """Write the lock files from pyproject.toml (needs uv).
+
+        inv dev.lock --upgrade
+
+    Without the flag, the locked versions stay if pyproject.toml allows them.
+    """
     from .tools import lock
 
     lock(run, upgrade)
@@ -48,6 +53,8 @@ def lock(run: Run, upgrade: bool = False) -> None:
 )
 def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> None:
     """Compare the speed with shell scripts, in a new lab.
+
+        inv dev.bench --what=backup
 
     deploy: deploy and health, with 3 and with 9 hosts, compared with parallel ssh
     scripts. backup: the time and the bytes of backup and restore, also on a slow
@@ -67,6 +74,8 @@ def bench(run: Run, what: str = "deploy", rounds: int = 5, size: int = 0) -> Non
 def mutants(run: Run, only: str = "", again: bool = False) -> None:
     """Plant small bugs, and see whether the tests notice.
 
+        inv dev.mutants --again
+
     mutmut changes the planner, retention and the formats of the WAL archive. Each
     mutant that survives needs a test, or a reason in tests/mutants/survivors.toml.
     """
@@ -84,6 +93,8 @@ def mutants(run: Run, only: str = "", again: bool = False) -> None:
 def releases_(run: Run, update: bool = False) -> None:
     """Say what changes with new releases of etcd (needs Go).
 
+        inv dev.releases
+
     Compares flags, defaults, metrics and messages of the newest releases with
     those that etcdops knows, and adds the official SHA-256 sums that are missing.
     With --update, the words after -- are given to pytest.
@@ -95,7 +106,12 @@ def releases_(run: Run, update: bool = False) -> None:
 
 @task()
 def format_(run: Run) -> None:
-    """Format the code and sort its imports."""
+    """Format the code and sort its imports.
+
+        inv dev.format
+
+    The rules for ruff are in pyproject.toml.
+    """
     from .tools import format_
 
     format_(run)
@@ -104,6 +120,8 @@ def format_(run: Run) -> None:
 @task()
 def pictures_(run: Run) -> None:
     """Draw the pictures of the docs, in a new lab.
+
+        inv dev.pictures
 
     Runs deploy, status, a dry run and a refusal on new hosts, and writes
     docs/images/*.svg from what they print.

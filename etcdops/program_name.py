@@ -18,6 +18,7 @@ _PACKAGE = Path(__file__).resolve().parent
 MANUAL = _PACKAGE / "docs"  # in a wheel
 if not MANUAL.exists():
     MANUAL = _PACKAGE.parent / "docs"
+SHORT_PATH = 24  # characters that a message spends on the folder of the manual
 # the script in the folder of a cluster, as it was typed; '' if it has not started us
 FOLDER_SCRIPT = os.environ.pop("ETCDOPS_CALLED_AS", "")
 
@@ -71,14 +72,14 @@ def users_text() -> str:
 
 def with_typed_name(text: str) -> str:
     """A message of ours, with the commands in it as the user has to type them, and
-    with the pages of the manual where they are. The user's text in it stays."""
+    with the way to each page of the manual. The user's text in it stays."""
     # `alone`: it needs no configuration, or names it. `key`: as in inv get docs/KEY
     command = (
         r"(?P<sudo>sudo )?(?P<program>(?:\./)?inv )"
-        r"(?=(?P<alone>-f |--|lab\.)|[a-z-]|TASK|\.\.\.)"
+        r"(?=(?P<alone>-f |--|help |lab\.)|[a-z-]|TASK|\.\.\.)"
         r"(?P<key>[a-z.-]+ docs/)?"
     )
-    page = r"docs/(?P<page>[a-z-]+\.md)"
+    page = r"(?<! help )docs/(?P<page>[a-z-]+\.md)"
     return re.sub(rf"{users_text()}|(?<![\w/.=-])(?:{command}|{page})", _as_typed, text)
 
 
@@ -91,8 +92,16 @@ def _as_typed(match: re.Match[str]) -> str:
         options = [] if match["alone"] else _options
         return f"{shlex.join([*program, *options])} {match['key'] or ''}"
     if match["page"] and (MANUAL / match["page"]).exists():
-        return f"{_manual()}/{match['page']}"
+        return _way_to(match["page"])
     return match[0]
+
+
+def _way_to(page: str) -> str:
+    """The path of a page of the manual; if that is long, the command that prints it."""
+    folder = _manual()
+    if len(folder) <= SHORT_PATH:
+        return f"{folder}/{page}"
+    return f"{shlex.quote(NAME)} help docs/{page}"
 
 
 def _manual() -> str:

@@ -2,6 +2,10 @@
 
 A guess never names a task that can harm, unless its name was typed, or missed by one
 letter: at night people type what the program says.
+
+The lists of words here are frozen: add none. No list can have all that people try. If
+a first try fails, name the way in the message or in the --help of the task that was
+tried.
 """
 
 from __future__ import annotations

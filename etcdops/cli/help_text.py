@@ -46,6 +46,8 @@ VALUES = {
     "revision": "N",
     "since": "TIME",
     "snapshot": "BACKUP",
+    "snapshot.rebuild to": "FILE",
+    "snapshot.verify to": "FILE",
     "ssh": "HOST",
     "to": "VERSION",
     "ttl": "DURATION",

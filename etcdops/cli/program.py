@@ -25,7 +25,7 @@ from invoke.program import Program
 from invoke.util import helpline
 
 from etcdops import __version__, paths, program_name
-from etcdops.cli import completion, guesses, help_text, parser, typed_words
+from etcdops.cli import completion, guesses, help_text, manual, parser, typed_words
 from etcdops.cli.config_path import config_path
 from etcdops.cli.task import OpsTask, may_harm
 from etcdops.errors import UsageError
@@ -97,8 +97,12 @@ class Inv(Program):
             sys.exit(130)
 
     def parse_core_args(self) -> None:
-        """Invoke's, with `help TASK` for `--help TASK`, and our completion scripts."""
+        """Invoke's, with `help TASK` for `--help TASK`, with `help PAGE` for a page of
+        the manual, and with our completion scripts."""
         if self.argv[1:2] == ["help"]:
+            if self.argv[2:] and manual.is_link(self.argv[2]):
+                Reporter().data(manual.read(self.argv[2]), keep_line_breaks=True)
+                raise Exit
             self.argv = [self.argv[0], "--help", *self.argv[2:]]
         super().parse_core_args()
         if shell := self.args["print-completion-script"].value:
@@ -277,6 +281,10 @@ class Inv(Program):
         """Show the tasks. Invoke shows its own flags, which nobody looks for first."""
         self.list_tasks()
         raise Exit
+
+    def print_version(self) -> None:
+        """The name of the product, whatever was typed: `inv` is also Invoke's."""
+        print(f"{program_name.INSTALLED} {self.version}")  # noqa: T201
 
     def print_help(self) -> None:
         """``--help`` without a task: the tasks of an operator, in groups."""

@@ -15,6 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from etcdops import __version__
+
 Done = subprocess.CompletedProcess[str]
 Inv = Callable[..., Done]
 Start = Callable[..., subprocess.Popen[str]]
@@ -84,7 +86,7 @@ def test_the_help_of_the_program(inv: Inv, words: str) -> None:
 
 
 def test_the_version(inv: Inv) -> None:
-    assert inv("--version").stdout == "inv 0.1.0\n"
+    assert inv("--version").stdout == f"etcdops {__version__}\n"
 
 
 @pytest.mark.parametrize("words", HOSTS)

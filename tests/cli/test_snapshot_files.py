@@ -142,6 +142,40 @@ def test_an_encrypted_secret_with_an_owner(read) -> None:
     assert "its owner Widget till is left out" in done.stderr
 
 
+@pytest.mark.parametrize(
+    ("words", "kind"),
+    [
+        (f"/registry/secrets/blog/till-key --encryption-config={ENCRYPTION}", "Secret"),
+        (f"secret/till-key --encryption-config={ENCRYPTION}", "Secret"),
+        ("/registry/example.com/widgets/blog/till --revision=598", "Widget"),
+        ("/registry/apiextensions.k8s.io/ --prefix", "CustomResourceDefinition"),
+    ],
+)
+def test_get_of_a_key_names_the_command_for_its_object(
+    read, inv, nowhere, words, kind
+) -> None:
+    (command,) = re.findall(r"inv (get .*--object=.*)", read(f"get {words}").stderr)
+    done = inv(*shlex.split(command.replace("=NAME", "=blog")), config=nowhere)
+    assert YAML().load(done.stdout)["kind"] == kind
+
+
+def test_a_key_of_another_program_is_taken_for_no_object(read) -> None:
+    assert "--object" not in read("get school/name").stderr
+
+
+def test_verify_writes_a_plain_private_file_and_replaces_none(read, tmp_path) -> None:
+    snapshots.put(tmp_path / "a.db", gzip.compress(SMALL))
+    before = {*tmp_path.rglob("*")}
+    plain = tmp_path / "plain.db"
+    assert read("snapshot.verify --to=plain.db").returncode == 0
+    assert (plain.read_bytes(), plain.stat().st_mode & 0o777) == (SMALL, 0o600)
+    for to in ("plain.db", "a.db", "''", "new/", "no/folder.db"):
+        assert read(f"snapshot.verify --to={to}").returncode == 2, to
+    snapshots.put(tmp_path / "a.db", SMALL[:-1] + b"x")
+    assert read("snapshot.verify --to=damaged.db").returncode == 1
+    assert {*tmp_path.rglob("*")} == {*before, plain}
+
+
 def test_another_kind_gets_the_command_for_auger(read, start, nowhere) -> None:
     said = read("get --namespace=blog --object=deployment.apps/web").stderr
     (command,) = re.findall(r"inv (get .*) \| auger decode", said)

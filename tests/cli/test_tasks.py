@@ -464,7 +464,7 @@ def test_a_signal_that_comes_too_late_changes_nothing(number: signal.Signals) ->
     words = [sys.executable, "-c", LATE, "--version", str(int(number))]
     done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout.startswith("inv ")
+    assert done.stdout.startswith("etcdops ")
 
 
 # Rust code calls back into Python, as it does all through a key exchange.

@@ -23,7 +23,6 @@ from ruamel.yaml import YAML
 import tasks
 from dev import pictures
 from etcdops import paths, program_name
-from etcdops.cli.program import Inv
 from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
@@ -37,6 +36,7 @@ from tests import tutorial
 from tests.unit.build import config, view
 from tests.unit.fleet import Answering
 from tests.unit.json_manual import ROOT, documented
+from tests.unit.only_parses import OnlyParses
 from tests.unit.probes import asked
 
 PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
@@ -146,7 +146,7 @@ def test_a_task_that_is_named_exists(page: Path) -> None:
         r"`((?:lab|dev)\.[a-z]+)[` ]", text
     )
     # the collection in another Invoke project
-    assert {name.removeprefix("etcd.") for name in named} <= TASKS
+    assert {name.removeprefix("etcd.") for name in named} <= {*TASKS, "help"}
 
 
 def source_text() -> str:
@@ -166,7 +166,7 @@ def test_a_section_that_a_message_names_exists() -> None:
 def test_a_task_that_a_message_names_exists() -> None:
     named = set(re.findall(r"\binv ([a-z][a-z.-]*[a-z])", source_text()))
     # where inv is the subject of a sentence
-    assert named - TASKS == {"has", "instead", "knows", "of", "starts"}
+    assert named - TASKS - {"help"} == {"has", "instead", "knows", "of", "starts"}
 
 
 def typed_commands(page: Path) -> Iterator[list[str]]:
@@ -189,13 +189,6 @@ def typed_commands(page: Path) -> Iterator[list[str]]:
             program, *typed = [*words[begin + 1 : end], ""]
             if program.endswith("/inv") and len(typed) > 2:
                 yield typed[:-1]
-
-
-class OnlyParses(Inv):
-    """The program, up to the point where it would run a task."""
-
-    def execute(self) -> None:
-        pass
 
 
 @each_page

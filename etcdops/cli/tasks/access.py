@@ -9,6 +9,9 @@ from etcdops.cli.task import Run, task
 def auth_enable(run: Run) -> None:
     """Turn on etcd's authentication (users and roles).
 
+        inv auth-enable --dry-run
+        inv auth-enable
+
     Creates the user root, and the user in auth.user if it is set. Then it turns
     authentication on, and tests on every member that these tasks still have access.
     If not, it turns authentication off again. Clients without a user are refused
@@ -21,7 +24,12 @@ def auth_enable(run: Run) -> None:
 
 @task("dry_run", "yes")
 def auth_disable(run: Run) -> None:
-    """Turn off etcd's authentication; users and roles stay."""
+    """Turn off etcd's authentication; users and roles stay.
+
+        inv auth-disable
+
+    Every client that can connect may then read and write all keys.
+    """
     from etcdops.tasks.clients.auth import auth_disable
 
     auth_disable(run)
@@ -41,9 +49,9 @@ def auth_disable(run: Run) -> None:
 def enable_tls(run: Run, close_http: bool = False) -> None:
     """Change a running cluster from plain http to TLS.
 
-    1. inv enable-tls                 # clients can use http or https
-    2. Change all clients to https.
-    3. inv enable-tls --close-http    # clients can use only https
+        inv enable-tls                 # clients can use http or https
+        # change all clients to https
+        inv enable-tls --close-http    # clients can use only https
 
     Members restart one at a time. If a run was killed, run the same command again.
     To go back, run inv disable-tls --close-https.
@@ -67,9 +75,9 @@ def enable_tls(run: Run, close_http: bool = False) -> None:
 def disable_tls(run: Run, close_https: bool = False) -> None:
     """Change a running cluster from TLS to plain http.
 
-    1. inv disable-tls                  # clients can use http or https
-    2. Change all clients to http.
-    3. inv disable-tls --close-https    # clients can use only http
+        inv disable-tls                  # clients can use http or https
+        # change all clients to http
+        inv disable-tls --close-https    # clients can use only http
 
     Members restart one at a time. The certificates stay on the hosts.
     """

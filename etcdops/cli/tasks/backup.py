@@ -27,9 +27,15 @@ def backup(
 ) -> None:
     """Make a backup of the cluster, and verify it.
 
+        inv backup
+
     Takes a snapshot from a healthy member, verifies it, and stores it in
     backup.dir, or in the store that config.yaml names. Then it deletes the old
     backups that backup.keep does not keep. Asks nothing, so cron can run it.
+
+    To fetch a stored backup as a plain file, decrypted and decompressed:
+
+        inv snapshot.verify latest --to=snapshot.db
     """
     if file and not re.search(r"[/.]", file):
         raise UsageError(

@@ -9,6 +9,8 @@ from etcdops.cli.task import Run, task
 def gen_ca(run: Run) -> None:
     """Create the certificate authorities (CAs).
 
+        inv gen-ca
+
     One signs the certificates of servers and clients (ca.pem), one those that
     members show each other (peer-ca.pem). Both are in pki.dir. Existing ones are
     kept. To use a CA of your own, put its ca.pem and ca-key.pem there first. No
@@ -28,6 +30,8 @@ def gen_ca(run: Run) -> None:
 def gen_server_cert(run: Run, requests: bool = False) -> None:
     """Create the certificates of the members.
 
+        inv gen-server-cert
+
     In pki.dir: certificates for each member, and a client certificate for you.
     Valid ones are kept, and those that expire soon are renewed. No host is
     touched.
@@ -40,6 +44,8 @@ def gen_server_cert(run: Run, requests: bool = False) -> None:
 @task("dry_run", "without", "yes")
 def rotate_certs(run: Run) -> None:
     """Replace the certificates of all members, without a restart.
+
+        inv rotate-certs
 
     Every member gets new certificates, and so do you, even if the old ones have
     expired. Applications have inv client.renew. Then it checks on both ports of
@@ -63,6 +69,9 @@ def rotate_certs(run: Run) -> None:
 )
 def rotate_ca(run: Run, ca_cert: str = "", ca_key: str = "") -> None:
     """Replace the CAs while clients go on writing.
+
+        inv rotate-ca
+        inv rotate-ca --ca-cert=company-ca.pem --ca-key=company-ca-key.pem
 
     1. Every member trusts the old and the new CAs.
     2. Every member gets certificates of the new CAs.
@@ -99,6 +108,9 @@ def trust_ca(run: Run, source: str) -> None:
 @task("json", help={"days": "Only those that end within so many days [all]"})
 def certs(run: Run, days: int = 0) -> None:
     """Show until when each certificate is valid.
+
+        inv certs
+        inv certs --days=30
 
     Those in pki.dir: of the CAs, the members, the applications and yours; and those
     with which API servers on the members' hosts log in. inv doctor also looks at the

@@ -49,7 +49,12 @@ def add(
 
 @task("json")
 def list_(run: Run) -> None:
-    """List the applications that have access."""
+    """List the applications that have access.
+
+        inv client.list
+
+    inv client.add gives access, and inv client.revoke ends it.
+    """
     from etcdops.tasks.clients.list import list_
 
     list_(run)

@@ -140,6 +140,8 @@ def _show_or_change(run: Run, key: str, value: str | None, dry_run: bool) -> Non
 def install(run: Run) -> None:
     """Install the etcd release on every host.
 
+        inv install
+
     Downloads the archive of cluster.version (or uses release.archive), checks its
     SHA-256, unpacks it to /opt/etcd/VERSION, and links it in /usr/local/bin.
     Starts and restarts nothing: a running member keeps its release until it is
@@ -155,6 +157,8 @@ def install(run: Run) -> None:
 def distribute(run: Run) -> None:
     """Copy the certificates to every host.
 
+        inv distribute
+
     Each host gets its own certificates and keys, and the CA certificates. Missing
     or expired certificates are made first. Running members use the new ones at
     once, without a restart.
@@ -168,6 +172,8 @@ def distribute(run: Run) -> None:
 @task("dry_run", "without")
 def configure(run: Run) -> None:
     """Write etcd.conf and etcd.service on every host.
+
+        inv configure
 
     A running member keeps its old configuration until it is restarted.
     """
@@ -184,6 +190,9 @@ def configure(run: Run) -> None:
 )
 def start(run: Run, member: str = "") -> None:
     """Start etcd on every host, now and at every boot.
+
+        inv start
+        inv start etcd02
 
     Starts all members that do not run, then waits until the cluster is healthy.
     """
@@ -221,6 +230,9 @@ def stop(run: Run, member: str = "") -> None:
 )
 def restart(run: Run, member: str = "") -> None:
     """Restart the members one at a time, the leader last.
+
+        inv restart
+        inv restart etcd02
 
     A member is restarted only if the others have a quorum without it. Before the
     leader is restarted, another member becomes the leader.
@@ -271,6 +283,9 @@ def reboot(
 )
 def deploy(run: Run, details: bool = False, from_kubeadm: bool = False) -> None:
     """Set up the cluster, or apply changes of config.yaml.
+
+        inv deploy --dry-run
+        inv deploy
 
     Does the same as gen-ca, gen-server-cert, install, distribute, configure and
     start. Checks every host first, and changes nothing if anything is unsafe.

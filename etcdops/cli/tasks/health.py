@@ -10,6 +10,8 @@ from etcdops.cli.task import Run, end, task
 def health(run: Run) -> None:
     """Check that every member is healthy.
 
+        inv health
+
     The exit code is 5 if a member is not healthy, and 4 if a host cannot be
     reached.
     """
@@ -22,6 +24,8 @@ def health(run: Run) -> None:
 def status(run: Run) -> None:
     """Show the cluster: members, leader, backups, certificates.
 
+        inv status
+
     For each member: role, health, version, size of the database, entries that it
     is behind, alarms, and days until its certificate expires. Changes nothing, and
     works even if hosts are down.
@@ -33,7 +37,12 @@ def status(run: Run) -> None:
 
 @task("json")
 def members(run: Run) -> None:
-    """Show etcd's own list of members."""
+    """Show etcd's own list of members.
+
+        inv members
+
+    inv status also shows how they are.
+    """
     from etcdops.tasks.status.members import members
 
     members(run)
@@ -42,6 +51,8 @@ def members(run: Run) -> None:
 @task("json")
 def doctor(run: Run) -> None:
     """Find problems in the cluster, and say what to do.
+
+        inv doctor
 
     Checks members, settings, versions, alarms, free space, disks, network, clocks,
     certificates and backups. Changes nothing, and works even if hosts are down.
@@ -56,6 +67,7 @@ def doctor(run: Run) -> None:
 def ssh(run: Run) -> None:
     """Log in to the host of a member: inv ssh etcd02.
 
+        inv ssh etcd02
         inv ssh all df -h
 
     With the user, the key and the jump host of config.yaml. With all, the command runs
@@ -125,6 +137,8 @@ def who(run: Run, prefix: str = "", since: str = "1h", hex: bool = False) -> Non
 def check(run: Run) -> None:
     """Check that the hosts are ready for deploy.
 
+        inv check
+
     Checks everything that deploy would refuse; also the speed of the disks, and
     whether the hosts reach each other. For the disks, it writes a test file of
     half a megabyte on each host and deletes it again. The exit code is 5 if
@@ -139,6 +153,8 @@ def check(run: Run) -> None:
 def alarms(run: Run) -> None:
     """Show the alarms of etcd: NOSPACE and CORRUPT.
 
+        inv alarms
+
     inv space ends NOSPACE, and inv check-data says what to do about CORRUPT.
     The exit code is 5 if there is an alarm.
     """
@@ -151,6 +167,8 @@ def alarms(run: Run) -> None:
 def check_data(run: Run) -> None:
     """Check that all members have the same data.
 
+        inv check-data
+
     Compares hashes of the data. The exit code is 5 if they differ.
     """
     from etcdops.tasks.status.check_data import check_data
@@ -161,6 +179,8 @@ def check_data(run: Run) -> None:
 @task(words=True)
 def verify(run: Run) -> None:
     """Test files, ports and TLS of every host.
+
+        inv verify
 
     Checks files, modes, owners, the systemd unit and the certificates on each
     host, and that clients without a certificate are refused. Changes nothing. Uses

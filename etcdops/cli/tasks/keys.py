@@ -49,6 +49,8 @@ def keys(
 ) -> None:
     """List the names of keys.
 
+        inv keys /school/
+
     A snapshot file needs no cluster and no config.yaml:
 
         inv keys --snapshot=FILE --namespace=shop
@@ -105,6 +107,9 @@ def get(
     allow_damage: bool = False,
 ) -> None:
     """Print the value of a key: inv get /school/class/name.
+
+        inv get /school/class/name
+        inv get /school/ --prefix
 
     A snapshot file needs no cluster and no config.yaml. This prints an object of
     Kubernetes for kubectl apply:
@@ -166,7 +171,14 @@ def put(
     ttl: str | None = None,
     yes: bool = False,
 ) -> None:
-    """Write a key: inv put /school/class/name helios."""
+    """Write a key: inv put /school/class/name helios.
+
+        inv put /school/class/name helios
+        inv put /school/plan - < plan.json
+        inv put /school/notice closed --ttl=1h
+
+    A key or a value that begins with a dash stands after --.
+    """
     from etcdops.tasks.keys.key_tasks import put
 
     run.yes = yes  # not a flag of the task: it would take the lock of the cluster
@@ -193,7 +205,13 @@ def del_(
     yes: bool = False,
     hex: bool = False,
 ) -> None:
-    """Delete a key: inv del /school/class/name."""
+    """Delete a key: inv del /school/class/name.
+
+        inv del /school/class/name
+        inv del /school/ --prefix
+
+    inv restore-keys brings deleted keys back.
+    """
     from etcdops.tasks.keys.key_tasks import delete
 
     # not flags of the task: it would take the lock of the cluster
@@ -206,6 +224,8 @@ def del_(
 def watch(run: Run, prefix: str = "") -> None:
     """Show each change of the keys as it happens: inv watch /school/.
 
+        inv watch /school/
+
     Until Ctrl-C. Prints what etcdctl does: PUT or DELETE, the key, the value.
     """
     from etcdops.tasks.keys.etcdctl_task import watch
@@ -215,10 +235,23 @@ def watch(run: Run, prefix: str = "") -> None:
 
 @task(words=True)
 def etcdctl(run: Run) -> None:
-    """Run any etcdctl command: inv etcdctl member list.
+    r"""Run any etcdctl command: inv etcdctl member list.
+
+        inv etcdctl member list
 
     Runs it on the first host that answers, with the endpoints of all members and
     the certificates. The output and the exit code are those of etcdctl.
+
+    To use an etcdctl of your own, give it the certificates in the cluster's folder,
+    and an address that inv members shows:
+
+        etcdctl --cacert=pki/ca.pem --cert=pki/client.pem --key=pki/client-key.pem \
+            --endpoints=https://10.0.0.11:2379 member list
+
+    Another machine gets its own certificate, and the variables for etcdctl in
+    pki/clients/laptop/etcd.env:
+
+        inv client.add laptop /school/ --for=env
     """
     from etcdops.tasks.keys.etcdctl_task import etcdctl
 

@@ -29,6 +29,9 @@ def up(
 ) -> None:
     """Start practice hosts on this machine.
 
+        inv lab.up
+        inv lab.up --hosts=5
+
     They are Debian containers with systemd and sshd: etcd01, etcd02 and so on.
     Podman or Docker runs them. For root on Debian or Ubuntu, systemd-nspawn does,
     which is installed with apt. Writes lab/config.yaml. Then you can run
@@ -41,7 +44,12 @@ def up(
 
 @task()
 def down(run: Run) -> None:
-    """Delete the lab's hosts and everything on them."""
+    """Delete the lab's hosts and everything on them.
+
+        inv lab.down
+
+    inv lab.up makes new ones.
+    """
     from etcdops.tasks.lab.lab_tasks import down
 
     down(run)
@@ -49,7 +57,12 @@ def down(run: Run) -> None:
 
 @task("json")
 def status(run: Run) -> None:
-    """Show which lab hosts are on, off or without network."""
+    """Show which lab hosts are on, off or without network.
+
+        inv lab.status
+
+    For the cluster on them: inv -f lab/config.yaml status
+    """
     from etcdops.tasks.lab.lab_tasks import status
 
     status(run)
@@ -57,7 +70,12 @@ def status(run: Run) -> None:
 
 @task(help={"engine": ENGINE})
 def demo(run: Run, engine: str = "") -> None:
-    """Try everything: lab hosts, a cluster, keys, a backup."""
+    """Try everything: lab hosts, a cluster, keys, a backup.
+
+        inv lab.demo
+
+    inv lab.down deletes the hosts again.
+    """
     from etcdops.tasks.lab.lab_tasks import demo
 
     demo(run, engine)
@@ -65,7 +83,12 @@ def demo(run: Run, engine: str = "") -> None:
 
 @task(help={"name": "The host, such as etcd02"})
 def off(run: Run, name: str) -> None:
-    """Cut the power of a lab host."""
+    """Cut the power of a lab host.
+
+        inv lab.off etcd02
+
+    inv lab.on starts it again.
+    """
     from etcdops.tasks.lab.lab_tasks import off
 
     off(run, name)
@@ -73,7 +96,12 @@ def off(run: Run, name: str) -> None:
 
 @task(help={"name": "The host, such as etcd02"})
 def on(run: Run, name: str) -> None:
-    """Power on a lab host."""
+    """Power on a lab host.
+
+        inv lab.on etcd02
+
+    This undoes inv lab.off.
+    """
     from etcdops.tasks.lab.lab_tasks import on
 
     on(run, name)
@@ -81,7 +109,12 @@ def on(run: Run, name: str) -> None:
 
 @task(help={"name": "The host, such as etcd02"})
 def cut(run: Run, name: str) -> None:
-    """Disconnect a lab host from the network."""
+    """Disconnect a lab host from the network.
+
+        inv lab.cut etcd02
+
+    inv lab.heal connects it again.
+    """
     from etcdops.tasks.lab.lab_tasks import cut
 
     cut(run, name)
@@ -89,7 +122,12 @@ def cut(run: Run, name: str) -> None:
 
 @task(help={"name": "The host, such as etcd02"})
 def heal(run: Run, name: str) -> None:
-    """Connect a lab host to the network again."""
+    """Connect a lab host to the network again.
+
+        inv lab.heal etcd02
+
+    This undoes inv lab.cut.
+    """
     from etcdops.tasks.lab.lab_tasks import heal
 
     heal(run, name)
@@ -98,6 +136,8 @@ def heal(run: Run, name: str) -> None:
 @task()
 def box(run: Run) -> None:
     """Build a Vagrant box for libvirt (needs root).
+
+        inv lab.box
 
     It has Debian 12, and is written to etcd-lab.box beside the Vagrantfile, which
     then uses it. The build needs Debian or Ubuntu on x86_64, and installs its

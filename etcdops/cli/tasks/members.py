@@ -11,7 +11,13 @@ from etcdops.errors import UsageError
     help={"to": "The new leader [the voter with the most recent data]"},
 )
 def move_leader(run: Run, to: str = "") -> None:
-    """Make another member the leader."""
+    """Make another member the leader.
+
+        inv move-leader
+        inv move-leader etcd02
+
+    Without a name, it takes the voter with the most recent data.
+    """
     from etcdops.tasks.members.move_leader import move_leader
 
     move_leader(run, run.config.name_of(to))
@@ -146,6 +152,9 @@ def move_member(run: Run, name: str, address: str = "") -> None:
 )
 def destroy(run: Run, delete_data: bool = False) -> None:
     """Remove the whole cluster from its hosts, after a last backup.
+
+        inv destroy --dry-run
+        inv destroy
 
     Shows the plan and the connected clients, and asks for the name of the cluster.
     Then it removes etcd, its timers and its firewall rules. The data is renamed on

@@ -177,6 +177,8 @@ def restore_keys(
 def restore_undo(run: Run) -> None:
     """Put the old data back after a restore was interrupted.
 
+        inv restore-undo
+
     Does this on every host, and starts the members. To undo a restore that has
     succeeded, restore the backup whose name ends in -rescue.
     """
@@ -188,6 +190,9 @@ def restore_undo(run: Run) -> None:
 @task("dry_run", "yes", help={"trust_wal": TRUST_WAL})
 def recover(run: Run, trust_wal: bool = False) -> None:
     """Make a new cluster if most members are lost for good.
+
+        inv recover --dry-run
+        inv recover
 
     Only if the lost hosts will never come back with their data. Needs no backup:
     it saves the data of the members that are left, and makes a new cluster from

@@ -31,7 +31,14 @@ def _is_key_prefix(word: str) -> bool:
     },
 )
 def list_(run: Run, set_aside: bool = False) -> None:
-    """List the backups, newest first."""
+    """List the backups, newest first.
+
+        inv snapshot.list
+
+    To fetch one as a plain file, decrypted and decompressed:
+
+        inv snapshot.verify NAME --to=snapshot.db
+    """
     if set_aside:
         from etcdops.tasks.restore.set_aside import list_
     else:
@@ -76,7 +83,7 @@ def changes(
 
     Use it when somebody has deleted or changed the wrong keys. A backup holds every
     change since the last compaction. Shows the largest ones, the newest first, and
-    ends with the commands that undo one of them, preferring deletions.
+    then the commands that undo one of them, preferring deletions.
     """
     if snapshot and not prefix and _is_key_prefix(snapshot):
         prefix = snapshot
@@ -103,21 +110,28 @@ def changes(
         "snapshot": "A file, the name of a backup, or latest [latest]",
         "drill": "Also run a test restore into a temporary etcd, and compare the data.",
         "raw": RAW,
+        "to": "Also write it to this new file, neither encrypted nor compressed",
     },
 )
 def verify(
-    run: Run, snapshot: str = "latest", drill: bool = False, raw: bool = False
+    run: Run,
+    snapshot: str = "latest",
+    drill: bool = False,
+    raw: bool = False,
+    to: str | None = None,
 ) -> None:
     """Check that a backup is undamaged; --drill also restores it.
 
         inv snapshot.verify latest
+        inv snapshot.verify latest --to=snapshot.db
 
     Checks the SHA-256, every page of the database, and whether the backup fits its
-    manifest. Changes nothing.
+    manifest. Changes nothing in the cluster or the store. Use --to to fetch or
+    download a backup as a plain file, which etcdutl can restore.
     """
     from etcdops.tasks.backup.verify_backup import verify
 
-    verify(run, snapshot, with_drill=drill, raw=raw)
+    verify(run, snapshot, with_drill=drill, raw=raw, to=to)
 
 
 @task(
@@ -185,6 +199,9 @@ def rebuild(
 def prune(run: Run, keep: int = 0) -> None:
     """Delete the backups that backup.keep does not keep.
 
+        inv snapshot.prune --dry-run
+        inv snapshot.prune --keep=7
+
     Never deletes the newest backup, backups of other clusters, incomplete ones, or
     files that are no backups.
     """
@@ -228,6 +245,8 @@ def schedule(run: Run, at: str = "", every: str = "", keep: int = 0) -> None:
     Installs a systemd timer on every host, with the settings of backup.schedule in
     config.yaml. The flags change these settings there. The members take turns, and new
     members take part by themselves. inv status shows the newest backup.
+
+    For a message by mail or in a chat when one fails: inv upkeep.schedule --help
     """
     from etcdops.tasks.backup.schedule import schedule
 
@@ -241,7 +260,10 @@ def schedule(run: Run, at: str = "", every: str = "", keep: int = 0) -> None:
 def unschedule(run: Run) -> None:
     """Stop the backups that the members make by themselves.
 
+        inv snapshot.unschedule
+
     Removes the timer and its script from every host. The backups stay there.
+    Upkeep and the WAL archiver go on: inv upkeep.unschedule stops these.
     """
     from etcdops.tasks.backup.schedule import unschedule
 

@@ -17,6 +17,9 @@ from etcdops.cli.task import Run, task
 def defrag(run: Run, member: str = "", force: bool = False) -> None:
     """Make the database files smaller, one member at a time.
 
+        inv defrag
+        inv defrag etcd02
+
     A member does not answer while its file is rewritten, so this is only done if
     less than half of the file is in use and more than 100 MiB can be freed, or if
     the quota is nearly full. The leader comes last, after another member has taken
@@ -34,6 +37,8 @@ def defrag(run: Run, member: str = "", force: bool = False) -> None:
 def compact(run: Run, keep: int = 1000) -> None:
     """Delete old revisions of the keys; current values stay.
 
+        inv compact --keep=1000
+
     A watcher that is further behind has to read everything again. The database
     files do not get smaller: run inv defrag for that.
     """
@@ -45,6 +50,9 @@ def compact(run: Run, keep: int = 1000) -> None:
 @task("dry_run", "yes")
 def space(run: Run) -> None:
     """Show database sizes; reclaim space above 80 % of the quota.
+
+        inv space --dry-run
+        inv space
 
     If more than 80 % of the quota is used, or the alarm NOSPACE is raised, it makes
     a backup, deletes all old revisions (current values stay), and defragments every

@@ -3,20 +3,18 @@ has."""
 
 from __future__ import annotations
 
-import os
 import shlex
 from pathlib import Path
 
-from etcdops import atomic_file
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import parse_version
-from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.output import Reporter, count
 from etcdops.recovery.data_folder.folder_wal import FolderWal
 from etcdops.recovery.data_folder.rebuild import Rebuilt, rebuild
 from etcdops.recovery.data_folder.source import FolderFlags, open_source, typed_path
 from etcdops.recovery.snapshots.snapshot_file import temporary_folder
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.backup.new_file import new_snapshot_path, put_in_place
 
 # Clients remember the revisions that they have seen, and Kubernetes caches by them.
 BUMP = ("--bump-revision=1000000000", "--mark-compacted")
@@ -25,15 +23,14 @@ BUMP = ("--bump-revision=1000000000", "--mark-compacted")
 def rebuild_snapshot(
     run: Run, flags: FolderFlags, to: str, revision: str | None
 ) -> None:
-    target = typed_path(to, "--to")
+    target = new_snapshot_path(to)
     _check_target(target, typed_path(flags.data, "--data"))
     wanted = _parse_revision(revision)
     # on the disk of the result, because $TMPDIR may be small
     with temporary_folder(target.parent) as work:
         with open_source(run, flags, work) as source:
             result = rebuild(source, wanted)
-        verify_snapshot(result.saved.path)
-        _put_in_place(result.saved.path, target)
+        put_in_place(result.saved.path, target)
     ui = run.ui
     saved = result.saved
     ui.result(
@@ -54,10 +51,6 @@ def rebuild_snapshot(
 
 
 def _check_target(target: Path, data: Path) -> None:
-    if os.path.lexists(target):
-        raise UsageError(f"{target} exists already", hint="name a new file with --to")
-    if not target.parent.is_dir():
-        raise UsageError(f"there is no folder {target.parent} for --to")
     if target.resolve().is_relative_to(data.resolve()):
         raise UsageError(
             f"{target} is in the data folder, which stays unchanged",
@@ -71,13 +64,6 @@ def _parse_revision(text: str | None) -> int | None:
             f"--revision is the number of a revision, such as 4711, not {text!r}"
         )
     return int(text) if text else None
-
-
-def _put_in_place(path: Path, target: Path) -> None:
-    atomic_file.make_private(path)
-    with atomic_file.file_errors(target), path.open("rb") as file:
-        atomic_file.sync_file(file)
-    atomic_file.move(path, target)
 
 
 def _show_confirmation(ui: Reporter, result: Rebuilt) -> None:

@@ -20,17 +20,26 @@ from etcdops.recovery.store.manifest import describe_age
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.drill import drill
 from etcdops.tasks.backup.drill_archive import drill_archive
+from etcdops.tasks.backup.new_file import new_snapshot_path, write_copy
 
 
 def verify(
-    run: Run, which: str, id_: str = "", *, with_drill: bool = False, raw: bool = False
+    run: Run,
+    which: str,
+    id_: str = "",
+    *,
+    with_drill: bool = False,
+    raw: bool = False,
+    to: str | None = None,
 ) -> None:
     """Verify the snapshot ``which``, as ``parse_stored`` reads it; ``with_drill`` also
     by a restore.
 
-    ``id_`` is the id of this cluster, if known.
+    ``id_`` is the id of this cluster, if known. ``to``: a new file for the plain
+    snapshot.
     """
     stored = parse_stored(which, raw=raw)
+    target = None if to is None else new_snapshot_path(to)
     drilled = None
     if with_drill:
         with find.open_backups(run, id_) as backups:
@@ -40,9 +49,13 @@ def verify(
             replayed = drill_archive(backups, snapshot)
             if replayed or run.config.backup.continuous:
                 drilled["log"] = replayed
+            if target:
+                write_copy(snapshot, target)
     else:
         with open_snapshot(run, stored, Tolerates.NOTHING, id_) as snapshot:
             keys = _count_keys(snapshot)
+            if target:
+                write_copy(snapshot, target)
     manifest = snapshot.manifest
     if not manifest:
         run.ui.warn(
@@ -56,6 +69,8 @@ def verify(
         "drill": drilled,
     }
     run.emit(document, lambda: run.ui.result(_summary(snapshot, keys, drilled)))
+    if target:
+        run.ui.line(f"written to {target}, which is not encrypted")
 
 
 def _summary(snapshot: Snapshot, keys: int, drilled: dict[str, Any] | None) -> str:

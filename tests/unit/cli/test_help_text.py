@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import re
+import shlex
 import sys
 
 import pytest
 
+import tasks
 from etcdops.cli.program import Inv
+from tests.examples import examples
+from tests.unit.only_parses import OnlyParses
 
 
 @pytest.mark.parametrize(
@@ -16,6 +20,7 @@ from etcdops.cli.program import Inv
         ("restore-keys", "[--to=PREFIX]"),
         ("upgrade", "[VERSION]"),
         ("restore", "inv restore [BACKUP] [--at=TIME]"),
+        ("snapshot.rebuild", "--to=FILE"),
         ("lab.up", "[--hosts=N]"),
     ],
 )
@@ -47,3 +52,34 @@ def test_each_flag_has_one_name_and_the_kind_of_its_value(
         "--canary",
         "--max-gap=SECONDS",
     ]
+
+
+@pytest.mark.parametrize("task", sorted(tasks.ns.task_names))
+def test_a_task_has_an_example_and_the_parser_takes_each(
+    task: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def tasks_in(words: list[str]) -> list[str]:
+        monkeypatch.setattr(sys, "argv", words)
+        program = OnlyParses(name="inv", binary="inv")
+        program.run()
+        return [context.name for context in program.tasks]
+
+    with pytest.raises(SystemExit):
+        tasks_in(["inv", task, "--help"])
+    commands = [
+        shlex.split(re.sub(r"\\\n| < \S+", "", example), comments=True)
+        for example in examples(capsys.readouterr().out)
+    ]
+    ours = [words for words in commands if words[0] != "etcdctl"]
+    assert ours, "it has no example"
+    assert ours[0][:2] == ["inv", task], "the first example is not of this task"
+    for words in ours:
+        assert tasks_in(words) == [words[1]]
+
+
+def test_the_version_has_the_name_of_the_product(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    with pytest.raises(SystemExit):
+        Inv(name="../inv", version="7.8.9").run(["../inv", "--version"])
+    assert capsys.readouterr().out == "etcdops 7.8.9\n"

@@ -5,25 +5,22 @@ from __future__ import annotations
 
 import email.message
 import http.client
-import json
-import os
 import re
 import shutil
 import socket
-import sys
 import threading
 import urllib.error
 import urllib.request
 from concurrent.futures import wait
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
 import pytest
 
 from etcdops.config.settings import NotifySection
 from etcdops.remote.runs import notify
 from etcdops.remote.ssh.background import in_background
+from tests.chat import chat
 from tests.hosts import install
 from tests.unit.build import config
 from tests.unit.fleet import Fleet, ended, run_of
@@ -31,6 +28,8 @@ from tests.unit.fleet import Fleet, ended, run_of
 URL = "https://h.example/SECRET"
 TEXT = 'it\'s "full": $(touch ran) `id`\nGröße\udcff\x1b 100 %'
 SHOWN = 'it\'s "full": $(touch ran) `id`\nGröße\\xff\\x1b 100 %'
+FOR_CHAT = ["curl", "jq"]
+HAS_ALL = all(map(shutil.which, FOR_CHAT))
 
 
 def tell(event: Any, job: Any = "upkeep", **section: str) -> list[str]:
@@ -57,49 +56,18 @@ def test_command_gets_a_failure_only_and_as_text(
     assert tell("fail", command="exit 3") == ["notify.command ended with exit code 3"]
 
 
-class Chat(BaseHTTPRequestHandler):
-    """Takes what Mattermost takes."""
-
-    messages: ClassVar[list[str]] = []
-
-    def do_POST(self) -> None:
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        is_json = self.headers["Content-Type"] == "application/json"
-        if is_json:
-            self.messages.append(json.loads(body)["text"])
-        self.send_response(200 if is_json else 400)
-        self.end_headers()
-
-    def log_message(self, *args: object) -> None:
-        """Print nothing."""
-
-
 @pytest.mark.parametrize(
-    # only root can install it
-    "program",
-    [pytest.param("curl", marks=() if shutil.which("curl") else pytest.mark.root)],
+    "programs",  # only root can install them
+    [pytest.param(FOR_CHAT, marks=() if HAS_ALL else pytest.mark.root)],
 )
-def test_the_command_for_a_chat_in_the_manual(
-    program: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    if not shutil.which(program):
-        install([program])
+def test_the_command_for_a_chat_in_the_manual(programs: list[str]) -> None:
+    if not HAS_ALL:
+        install(programs)
     page = Path("docs/upkeep.md").read_text()
-    (command,) = re.findall(r"^    (jq .*)https://hooks\S+$", page, re.MULTILINE)
-    (tmp_path / "jq").write_text(
-        f"#!{sys.executable}\n"
-        "import json, sys\n"
-        "print(json.dumps({'text': sys.stdin.read()}))\n"
-    )
-    (tmp_path / "jq").chmod(0o755)
-    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    with HTTPServer(("127.0.0.1", 0), Chat) as server:
-        thread = threading.Thread(target=server.handle_request)
-        thread.start()
-        url = f"http://127.0.0.1:{server.server_port}"
+    (command,) = re.findall(r"(jq .* )(?:https://hooks|URL)", page)
+    with chat() as (url, messages):
         assert tell("fail", command=command + url) == []
-        thread.join(20)
-    assert Chat.messages == [SHOWN]
+    assert messages == [SHOWN]
 
 
 def answer(request: str, body: bytes, timeout: float) -> Any:

@@ -1,0 +1,57 @@
+"""``inv help docs/night.md#check-data`` prints a page of the manual, or a section.
+
+Messages name this command where the path of the page would be long, as it is in an
+installed package.
+"""
+
+from __future__ import annotations
+
+import re
+
+from etcdops.errors import UsageError
+from etcdops.program_name import MANUAL
+
+# The pages link to each other without docs/. A link may be copied with the punctuation
+# after it.
+LINK = r"(?:docs/)?(?P<page>[\w-]+\.md)(?:#(?P<anchor>[\w-]*))?[.,;:)]?"
+# In a block of code, a line that begins with # is a comment.
+CODE_OR_HEADING = r"(?ms)^```.*?^```|^(?P<level>#+) (?P<title>[^\n]*)"
+
+
+def is_link(word: str) -> bool:
+    return bool(re.fullmatch(LINK, word))
+
+
+def read(link: str) -> str:
+    """The text that ``link`` leads to."""
+    match = re.fullmatch(LINK, link)
+    assert match
+    name, anchor = match.groups()
+    pages = sorted(page.name for page in MANUAL.glob("*.md"))
+    if name not in pages:
+        raise UsageError(
+            f"the manual has no page {name}", hint=f"it has {', '.join(pages)}"
+        )
+    page = (MANUAL / name).read_text(encoding="utf-8")
+    text = section(page, anchor) if anchor else page
+    if not text:
+        raise UsageError(
+            f"{name} has no section {anchor}", hint=f"for all of it: inv help {name}"
+        )
+    return text.rstrip()
+
+
+def section(page: str, anchor: str) -> str:
+    """The section with this ``anchor``, with its subsections; '' if there is none."""
+    headings = (match for match in re.finditer(CODE_OR_HEADING, page) if match["level"])
+    for heading in headings:
+        if _anchor(heading["title"]) == anchor:
+            level = len(heading["level"])
+            ends = (later.start() for later in headings if len(later["level"]) <= level)
+            return page[heading.start() : next(ends, len(page))]
+    return ""
+
+
+def _anchor(title: str) -> str:
+    """As GitHub makes it: 'if-pki-is-lost' for 'If `pki/` is lost'."""
+    return re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-")

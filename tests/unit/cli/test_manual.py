@@ -1,0 +1,76 @@
+"""A link to the manual is short, and leads to its text."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+from pathlib import Path
+
+import pytest
+
+from etcdops import paths, program_name
+from etcdops.cli import manual
+from etcdops.cli.program import Inv
+from etcdops.errors import UsageError
+from etcdops.program_name import with_typed_name
+
+PIPX = ".local/pipx/venvs/etcdops/lib/python3.11/site-packages/etcdops/docs"
+PAGE = """# Title
+## If `pki/` is lost
+```sh
+# a comment
+```
+### Deeper
+text
+## Next
+end
+"""
+
+
+def test_an_installed_program_names_a_command_that_prints_the_section(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    installed = shutil.copytree(program_name.MANUAL, tmp_path / PIPX)
+    monkeypatch.setattr(program_name, "MANUAL", installed)
+    monkeypatch.setattr(program_name, "NAME", "etcdops")
+    monkeypatch.setattr(program_name, "_options", ["-f", "other.yaml"])
+    monkeypatch.chdir(tmp_path)
+    shown = with_typed_name("docs/night.md#check-data")
+    assert shown == "etcdops help docs/night.md#check-data"
+    assert with_typed_name(shown) == shown  # as for the last errors of upkeep
+    with pytest.raises(SystemExit) as end:
+        Inv().run(shlex.split(shown))
+    printed = capsys.readouterr().out
+    assert end.value.code == 0
+    assert re.match("#+ `?check-data", printed)
+    assert printed in (installed / "night.md").read_text()
+
+
+def test_a_short_path_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(paths.ROOT / "tests")
+    assert with_typed_name("see docs/night.md") == "see ../docs/night.md"
+
+
+def test_each_link_in_the_code_can_be_read() -> None:
+    code = "".join(path.read_text() for path in paths.PACKAGE.rglob("*.py"))
+    links = set(re.findall(r"docs/[\w-]+\.md(?:#[\w-]+)?[.,;:)]?", code))
+    assert {manual.read(link)[0] for link in links} == {"#"}
+
+
+@pytest.mark.parametrize(
+    ("anchor", "first", "last"),
+    [("if-pki-is-lost", 1, 6), ("deeper", 5, 6), ("next", 7, 8), ("a-comment", 0, -1)],
+)
+def test_a_section_has_its_subsections(anchor: str, first: int, last: int) -> None:
+    lines = manual.section(PAGE, anchor).splitlines()
+    assert lines == PAGE.splitlines()[first : last + 1]
+
+
+@pytest.mark.parametrize(
+    ("link", "way"), [("nite.md", "night.md"), ("night.md#no", "inv help night.md")]
+)
+def test_a_wrong_link_names_the_way(link: str, way: str) -> None:
+    with pytest.raises(UsageError) as caught:
+        manual.read(link)
+    assert way in caught.value.hint
