@@ -9,7 +9,7 @@ for longer than its CA.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from functools import cache, cached_property
@@ -22,6 +22,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from cryptography.x509.oid import NameOID
 
 from etcdops.config.types import is_ip_address
+from etcdops.pki import serial_numbers
 from etcdops.pki.pem_file import CERTIFICATE, explain, readable
 from etcdops.pki.read_certificate import (
     UNREADABLE,
@@ -211,6 +212,7 @@ class CA:
             now + min(lifetime, latest - now),
             [x509.BasicConstraints(ca=True, path_length=0), _CA_USAGE],
         )
+        builder = builder.serial_number(x509.random_serial_number())
         certificate = builder.sign(key, hashes.SHA256())
         return cls.load(to_pem([certificate]), _key_pem(key))
 
@@ -286,10 +288,18 @@ class CA:
         return issuer
 
     def issue(
-        self, request: LeafRequest, kind: KeyKind, lifetime: timedelta, now: datetime
+        self,
+        request: LeafRequest,
+        kind: KeyKind,
+        lifetime: timedelta,
+        now: datetime,
+        replaces: Iterable[int] = (),
     ) -> Pair:
         """A certificate for the key of the request, or for a new one, with the
-        intermediate CAs after it. It is not valid for longer than the CA."""
+        intermediate CAs after it. It is not valid for longer than the CA.
+
+        ``replaces``: the serial numbers of older certificates.
+        """
         if self.key_pem is None:
             raise PemError("key", "is missing", "put the private key of this CA here")
         issuer = self.issuer_for(request, now)
@@ -314,6 +324,7 @@ class CA:
                 *request.extensions,
             ],
         )
+        builder = builder.serial_number(serial_numbers.after(replaces))
         is_ed25519 = isinstance(ca_key, ed25519.Ed25519PrivateKey)
         certificate = builder.sign(ca_key, None if is_ed25519 else hashes.SHA256())
         return Pair(to_pem([certificate, *self._intermediates(issuer)]), key_pem)
@@ -409,13 +420,12 @@ def _builder(
     end: datetime,
     extensions: Sequence[x509.ExtensionType],
 ) -> x509.CertificateBuilder:
-    """A certificate that only lacks the signature."""
+    """A certificate that only lacks the serial number and the signature."""
     builder = (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer)
         .public_key(key)
-        .serial_number(x509.random_serial_number())
         .not_valid_before(now - BACKDATE)
         .not_valid_after(end)
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Literal, NamedTuple
@@ -151,10 +151,14 @@ class Keystore(PkiFolder):
         leaves: Mapping[str, LeafRequest] = {},
         *,
         cas: Sequence[str] = (),
+        on_hosts: Collection[int] = (),
         dry_run: bool = False,
     ) -> list[FileAction]:
         """Make the ``cas`` that are missing, then the ``leaves`` that are missing or
         due. Both are named by their stems. An existing CA is never replaced.
+
+        ``on_hosts``: the serial numbers of certificates that another copy of the folder
+        may have issued. The new ones are newer than these.
 
         Returns what is done with each file; with ``dry_run``, what would be done.
         """
@@ -170,7 +174,8 @@ class Keystore(PkiFolder):
         if leaves:
             self._correct_rotation(now)
         with atomic_file.locked(self.folder):
-            return [*self._make_cas(cas, now), *self._make_leaves(leaves, now)]
+            made = self._make_cas(cas, now)
+            return made + self._make_leaves(leaves, now, on_hosts)
 
     def ca_stems(self, *, is_new: bool = False) -> list[str]:
         """The CAs that there should be.
@@ -214,7 +219,10 @@ class Keystore(PkiFolder):
         return self._write(files, items)
 
     def _make_leaves(
-        self, requests: Mapping[str, LeafRequest], now: datetime
+        self,
+        requests: Mapping[str, LeafRequest],
+        now: datetime,
+        on_hosts: Collection[int],
     ) -> list[FileAction]:
         """Issue all certificates first, then write them."""
         for stem in requests:
@@ -229,7 +237,11 @@ class Keystore(PkiFolder):
                 files += self.unreadable(leaf.stem, leaf.kept.certificate_pem)
             elif leaf.ca:  # always: see ``update``
                 pair = leaf.ca.issue(
-                    leaf.request, self.settings.key, self.settings.leaf_lifetime, now
+                    leaf.request,
+                    self.settings.key,
+                    self.settings.leaf_lifetime,
+                    now,
+                    replaces=revocation.serials_in(folder).union(on_hosts),
                 )
                 if leaf.stem.startswith(f"{CLIENTS}/"):
                     # Before it exists: whenever the run is killed, it can be revoked.

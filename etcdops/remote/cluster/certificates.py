@@ -86,7 +86,7 @@ def issue(
     """
     if not run.config.cluster.tls:
         return False
-    items = update_all(run, is_new=is_new)
+    items = update_all(run, facts.values(), is_new=is_new)
     revoke_member.note_other_copies(run, facts.values())
     made = [item for item in items if item.action != "keep"]
     if made:
@@ -96,13 +96,20 @@ def issue(
 
 
 def update_all(
-    run: Run, *, is_new: bool = False, dry_run: bool = False
+    run: Run,
+    facts: Iterable[HostFacts] = (),
+    *,
+    is_new: bool = False,
+    dry_run: bool = False,
 ) -> list[FileAction]:
     """``Keystore.update`` for the CAs and all certificates of the cluster."""
     keystore = run.keystore
     leaves = keystore.requests(run.config.members)
     cas = keystore.ca_stems(is_new=is_new)
-    return keystore.update(run.now(), leaves, cas=cas, dry_run=dry_run)
+    on_hosts = {serial for fact in facts for serial in revoke_member.on_host(fact)}
+    return keystore.update(
+        run.now(), leaves, cas=cas, on_hosts=on_hosts, dry_run=dry_run
+    )
 
 
 def show_progress(run: Run, items: Sequence[FileAction]) -> None:

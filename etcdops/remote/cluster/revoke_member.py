@@ -108,12 +108,16 @@ def of_other_copy(run: Run, fact: HostFacts) -> frozenset[int]:
     """The certificates on a host that another copy of pki.dir has issued: this one does
     not know them."""
     pki = run.keystore.folder
-    on_host = {
+    return on_host(fact) - revocation.in_use(pki) - revocation.read(pki)
+
+
+def on_host(fact: HostFacts) -> frozenset[int]:
+    """The serial numbers of the certificates on a host."""
+    return frozenset(
         serial
         for pem in fact.certificates.values()
         for serial in revocation.serials_of(pem.encode())
-    }
-    return frozenset(on_host - revocation.in_use(pki) - revocation.read(pki))
+    )
 
 
 def note_other_copies(run: Run, facts: Iterable[HostFacts]) -> None:

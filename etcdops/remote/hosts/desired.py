@@ -77,6 +77,10 @@ class DesiredHost:
     peer_schemes: Mapping[str, str] = field(default_factory=dict)
 
     @property
+    def has_newer_certificates(self) -> bool:
+        return bool(self.pki and self.pki.newer_on_host)
+
+    @property
     def target_stage(self) -> TlsStage:
         return (
             tls_stage.to_keep(self.facts, self.config.cluster.tls)

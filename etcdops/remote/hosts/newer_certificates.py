@@ -14,7 +14,8 @@ from etcdops.pki import revocation
 from etcdops.pki.folder import MEMBERS
 from etcdops.pki.keystore import MemberPki
 from etcdops.pki.other_cas import certificates_in
-from etcdops.pki.read_certificate import inspect, signed_by, wrong_dates
+from etcdops.pki.read_certificate import CertInfo, inspect, signed_by, wrong_dates
+from etcdops.pki.serial_numbers import generation_of
 from etcdops.remote.hosts.facts import HostFacts
 
 
@@ -36,7 +37,7 @@ def on_host(
         ours = inspect(own.certificate_pem)
         if (
             facts.has_data
-            and theirs.not_before > ours.not_before
+            and _is_newer(theirs, ours)
             and theirs.serial not in revocation.issued_in(folder / MEMBERS / facts.name)
             and theirs.serial not in revocation.read(folder)
             and {*theirs.sans} >= {*ours.sans}
@@ -45,3 +46,10 @@ def on_host(
         ):
             newer.add(path)
     return frozenset(newer)
+
+
+def _is_newer(theirs: CertInfo, ours: CertInfo) -> bool:
+    """The dates decide only if one of the two has no generation."""
+    if generation_of(theirs.serial) and generation_of(ours.serial):
+        return generation_of(theirs.serial) > generation_of(ours.serial)
+    return theirs.not_before > ours.not_before

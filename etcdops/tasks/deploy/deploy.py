@@ -138,6 +138,7 @@ class DeployPlan:
     firewall: ports.RuleChanges = ports.NO_CHANGES
     timers: Sequence[Step] = ()
     not_compared: Sequence[str] = ()
+    with_newer_certificates: Sequence[str] = ()  # the hosts that keep theirs
 
     @property
     def joining(self) -> list[str]:
@@ -274,8 +275,17 @@ def decide(run: Run, facts: Facts, *groups: desired.ResourceGroup) -> DeployPlan
         for made in hand_made.in_changes(want, changes[name], run.now())
         if is_sent or not made.locks_out
     ]
+    newer = [name for name, want in wanted.items() if want.has_newer_certificates]
     return DeployPlan(
-        facts, token, missing, changes, reasons, start, restart, by_hand=by_hand
+        facts,
+        token,
+        missing,
+        changes,
+        reasons,
+        start,
+        restart,
+        by_hand=by_hand,
+        with_newer_certificates=newer if is_sent else (),
     )
 
 
@@ -407,6 +417,12 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
     if plan.restart:
         closes = closed_client_ports(run.config, plan.facts)
         run.announce(OnClients.RESTARTS, *([OnClients.CLOSED_PORT] if closes else []))
+    if hosts := plan.with_newer_certificates:
+        run.ui.warn(
+            f"the certificates on {', '.join(hosts)} stay, because another copy of"
+            f" {run.config.pki.dir} has issued them later; to replace them: inv"
+            " rotate-certs"
+        )
     for what in plan.not_compared:
         run.ui.warn(f"not compared with the hosts: {what}")
     document = {"not_compared": plan.not_compared} if plan.not_compared else {}

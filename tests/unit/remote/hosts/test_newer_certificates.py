@@ -1,0 +1,71 @@
+"""Which certificates stay on a host, if two copies of pki.dir have issued some."""
+
+from __future__ import annotations
+
+import shutil
+from datetime import datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from cryptography import x509
+
+from etcdops import paths
+from etcdops.pki import revocation, serial_numbers
+from etcdops.pki.keystore import Keystore
+from etcdops.remote.hosts import newer_certificates
+from tests.unit.build import config, serving
+from tests.unit.keystore import DAY, NOW, make_ca, make_leaves
+
+OURS: Any = SimpleNamespace(is_ours=True)
+MEMBER = config().members[0]
+SERVER = "members/etcd01/server.pem"
+
+
+def renew(store: Keystore, now: datetime, on_hosts: list[int]) -> None:
+    (store.folder / "members/etcd01/server-key.pem").unlink()
+    store.update(now, store.requests([MEMBER]), on_hosts=on_hosts)
+
+
+def stays(on_host: Keystore, here: Keystore) -> bool:
+    """Whether the host keeps the certificate that it has got from ``on_host``."""
+    facts = serving(
+        certificates={paths.SERVER: (on_host.folder / SERVER).read_text()},
+        paths={paths.SERVER: OURS},
+    )
+    pki = here.member_files(MEMBER, NOW)
+    return bool(newer_certificates.on_host(facts, pki, here.folder, NOW))
+
+
+def copies(folder: Path) -> tuple[Keystore, Keystore]:
+    first = Keystore(folder / "first", config().pki)
+    make_ca(first, NOW - 9 * DAY)
+    make_leaves(first, [MEMBER], NOW - 5 * DAY)
+    shutil.copytree(first.folder, folder / "second")
+    return first, Keystore(folder / "second", config().pki)
+
+
+@pytest.mark.parametrize("later", [DAY, timedelta(), -timedelta(minutes=2), -2 * DAY])
+def test_the_later_one_stays_whatever_the_clock_says(
+    tmp_path: Path, later: timedelta
+) -> None:
+    new, old = copies(tmp_path)
+    for _ in range(2):
+        renew(new, NOW - 5 * DAY + later, [])
+    assert stays(new, old) and not stays(old, new)
+
+    seen = revocation.serials_of((new.folder / SERVER).read_bytes())
+    renew(old, NOW - 8 * DAY, seen)
+    assert stays(old, new) and not stays(new, old)
+
+
+def test_the_dates_decide_between_those_of_other_programs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(serial_numbers, "after", lambda _: x509.random_serial_number())
+    new, old = copies(tmp_path)
+    renew(old, NOW - 3 * DAY, [])
+    monkeypatch.undo()
+    renew(new, NOW - DAY, [])
+    assert stays(new, old) and not stays(old, new)
