@@ -42,6 +42,7 @@ ROTATING = "rotating"
 REVOKED = "revoked.crl"
 MEMBERS = "members"
 CLIENTS = "clients"
+APPLICATION = "application.json"  # in the folder of each
 # Also notes of users, which may show a certificate
 OWN_NAMES = re.compile(
     r"\..*|((peer-)?ca|server|peer|client)(-requested)?(-key)?\.pem|(?i:readme.*|.*\.md)"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Container, Iterator
 from typing import Annotated, Self
 
@@ -12,17 +13,19 @@ from pydantic import BaseModel, ConfigDict, Field, TypeAdapter, ValidationError
 from etcdops.config.types import Name
 from etcdops.output import count
 from etcdops.pki import passwords, revocation
-from etcdops.pki.folder import NEXT, PkiFolder
+from etcdops.pki.folder import APPLICATION, CLIENTS, NEXT, PkiFolder
 from etcdops.pki.other_cas import FOR_CLIENTS, FOR_PEERS, certificates_in
 from etcdops.pki.pem_file import readable
 
 # in hexadecimal; a revocation list takes positive numbers of at most 159 bits
-Serial = Annotated[str, Field(pattern=r"^([1-9A-F][0-9A-F]{0,38}|[1-7][0-9A-F]{39})$")]
+SERIAL = r"^([1-9A-F][0-9A-F]{0,38}|[1-7][0-9A-F]{39})$"
+Serial = Annotated[str, Field(pattern=SERIAL)]
 
 
 class PublicFacts(BaseModel):
     """``cas``: the fingerprints of the CAs in use; ``former_cas``: of those that they
-    have replaced. ``passwords``: how many each application has had.
+    have replaced. ``passwords``: how many each application has had. ``applications``:
+    their names, by the serial numbers of their certificates.
 
     All of it only grows while a folder is used, so no date is needed to compare two.
     """
@@ -33,6 +36,7 @@ class PublicFacts(BaseModel):
     former_cas: tuple[str, ...] = ()
     revoked: tuple[Serial, ...] = ()
     passwords: dict[Name, int] = {}
+    applications: dict[Serial, Name] = {}
 
     @classmethod
     def of(cls, pki: PkiFolder) -> Self:
@@ -48,6 +52,7 @@ class PublicFacts(BaseModel):
             former_cas=tuple(sorted(_fingerprints(b"\n".join(former)) - cas)),
             revoked=tuple(sorted(f"{one:X}" for one in revocation.read(pki.folder))),
             passwords={name: counts[name] for name in counts if _is_name(name)},
+            applications=dict(_applications(pki)),
         )
 
     def is_related_to(self, other: PublicFacts) -> bool:
@@ -71,6 +76,16 @@ class PublicFacts(BaseModel):
             for name, number in self.passwords.items()
             if number < stored.passwords.get(name, 0)
         ]
+
+    def lacks_applications_of(self, stored: PublicFacts) -> list[str]:
+        """Those that another copy has added, and that nobody has revoked."""
+        revoked = {*self.revoked, *stored.revoked}
+        own = self._applications_without(revoked)
+        return sorted(stored._applications_without(revoked) - own)
+
+    def _applications_without(self, revoked: Container[str]) -> set[str]:
+        named = self.applications
+        return {named[serial] for serial in named if serial not in revoked}
 
     def outdated_parts(self, stored: PublicFacts) -> Iterator[str]:
         """Each continues the sentence 'This folder ...'."""
@@ -96,12 +111,22 @@ class PublicFacts(BaseModel):
                 name: max(self.passwords.get(name, 0), stored.passwords.get(name, 0))
                 for name in sorted({*self.passwords, *stored.passwords})
             },
+            applications=stored.applications | self.applications,
         )
 
 
 def fingerprint(certificate: x509.Certificate) -> str:
     """As `openssl x509 -fingerprint -sha256` prints it."""
     return certificate.fingerprint(hashes.SHA256()).hex(":").upper()
+
+
+def _applications(pki: PkiFolder) -> Iterator[tuple[str, str]]:
+    for record in sorted(pki.folder.glob(f"{CLIENTS}/*/{APPLICATION}")):
+        name = record.parent.name
+        serials = revocation.serials_of(pki.read(f"{CLIENTS}/{name}/client.pem") or b"")
+        for serial in (f"{serial:X}" for serial in serials):
+            if _is_name(name) and re.fullmatch(SERIAL, serial):
+                yield serial, name
 
 
 def _is_name(folder: str) -> bool:

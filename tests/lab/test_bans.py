@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -45,6 +46,12 @@ def test_an_address_in_a_blocklist_stays_out(
     with_firewall.inv("deploy").ok()
     assert hosts.sh("etcd01", CONNECT, check=False) == ""
     assert hosts.sh("etcd02", CONNECT) == "open"
+
+    shutil.rmtree(with_firewall.folder / "pki")  # as in a clone
+    dry_run = "deploy", "--dry-run", "--json"
+    assert with_firewall.inv(*dry_run).ok().json()["plan"] == []
+    with_firewall.inv("config", "firewall.clients", "[10.9.0.0/16]").ok()
+    assert "10.9.0.0/16" in str(with_firewall.inv(*dry_run).ok().json()["plan"])
 
 
 def test_a_reboot_under_ufw_limit(with_firewall: Project, hosts: Hosts) -> None:

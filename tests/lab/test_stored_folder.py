@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import json
 import re
 import shlex
 import shutil
@@ -14,13 +15,16 @@ import pyrage
 import pytest
 
 from etcdops import paths
-from tests.hosts import BARE, Hosts, Project, members
+from etcdops.formats.etcd.releases import NEWEST
+from tests.hosts import BARE, VERSION, Hosts, Project, members
 from tests.lab.archiver import CONTINUOUS, ArchiverProcess, everything
 from tests.lab.conftest import NewProject
 from tests.lab.members import address
 from tests.lab.postgres import Postgres
+from tests.lab.releases import archives
 
 HOST = "etcd01"
+NEWER = NEWEST["3.6"]
 LONG = 400  # seconds
 CERTIFICATES = f"sha256sum {paths.SERVER} {paths.PEER} {paths.CLIENT}"
 
@@ -109,7 +113,9 @@ def test_an_old_copy_does_no_harm_unnoticed(project: NewProject, safe: Path) -> 
     keep_files(new, "shop")
     rotated = new.hosts.sh(HOST, CERTIFICATES)
     for _ in range(2):  # the first run notes the serial numbers
-        assert old.inv("deploy").ok().stdout.startswith("nothing to do")
+        done = old.inv("deploy").ok()
+        assert done.stdout.startswith("nothing to do")
+        assert f"the certificates on {HOST} stay" in done.stderr
     assert new.hosts.sh(HOST, CERTIFICATES) == rotated
     assert old.inv("client.list", "--json").ok().json()["other_users"] == ["shop"]
     old.inv("client.revoke", "shop", "--yes").failed(2, "etcd has a user shop")
@@ -130,6 +136,32 @@ def test_an_old_copy_does_no_harm_unnoticed(project: NewProject, safe: Path) -> 
     # in this backup authentication is off, so only the revocation keeps laptop out
     old.inv("restore", before, "--yes").failed(5, "patroni is locked out")
     assert gets_in(old, "shop") and not gets_in(old, "laptop")
+
+
+@pytest.mark.slow
+def test_two_copies_take_turns(project: NewProject, safe: Path) -> None:
+    """Each replaces the certificates of the other only if it is told to. Then one adds
+    an application that has no password, and the other restores."""
+    first = project(members=members(HOST), backup={"dir": f"{safe}/store"})
+    run_all(first, "deploy", "auth-enable --yes")
+    second = elsewhere(first, safe / "second", copied=True)
+    seen = {first.hosts.sh(HOST, CERTIFICATES)}
+    for rotating, other in ((first, second), (first, second), (second, first)):
+        rotating.inv("rotate-certs").ok()
+        rotated = first.hosts.sh(HOST, CERTIFICATES)
+        assert rotated not in seen
+        seen.add(rotated)
+        other.inv("deploy").ok()
+        assert first.hosts.sh(HOST, CERTIFICATES) == rotated
+
+    run_all(first, "backup", "client.add shop --prefix=/shop/")
+    keep_files(first, "shop")
+    first.hosts.bare()
+    done = second.inv("restore", "latest", "--yes").failed(5, "shop is locked out")
+    assert not gets_in(second, "shop")
+    (command,) = re.findall("inv (client.add shop .*)", done.stderr)
+    run_all(second, command.replace("PREFIX", "/shop/"))
+    assert gets_in(second, "shop")
 
 
 @pytest.mark.slow
@@ -183,9 +215,14 @@ def textfiles(hosts: Hosts) -> Iterator[str]:
 
 @pytest.mark.slow
 def test_a_clone_sees_each_change_that_reaches_a_host(
-    project: NewProject, safe: Path, textfiles: str
+    project: NewProject, hosts: Hosts, safe: Path, textfiles: str
 ) -> None:
-    new = project(members=members(HOST), monitoring={"textfiles": f"{textfiles}/a"})
+    """tests/lab/test_bans.py does the same for the firewall."""
+    new = project(
+        members=members(HOST),
+        monitoring={"textfiles": f"{textfiles}/a"},
+        release=archives(hosts, VERSION, NEWER),
+    )
     run_all(new, "deploy", "snapshot.schedule", "export-metrics")
     run_all(new, "client.add shop --prefix=/shop/", "client.revoke shop --yes")
     clone = elsewhere(new, safe / "clone")
@@ -216,6 +253,19 @@ def test_a_clone_sees_each_change_that_reaches_a_host(
         ("monitoring.textfiles", f"{textfiles}/b", paths.METRICS_SERVICE),
     ]:
         assert path in plan(key, value), key
+    assert f"-> {NEWER}" in plan("cluster.version", NEWER)
+    # deploy does not make these changes, and names the task that does
+    for key, value, way in [
+        ("cluster.name", "other", "correct cluster.name"),
+        ("cluster.tls", "false", "inv disable-tls"),
+        ("cluster.peer_port", "12380", "inv move-member"),
+        ("cluster.data_dir", "/srv/etcd", "inv replace-member"),
+        ("cluster.wal_dir", "/srv/wal", "inv replace-member"),
+        ("members", json.dumps(members(HOST, "etcd02")), "inv add-member"),
+    ]:
+        (clone.folder / "config.yaml").write_text(original)
+        clone.inv("config", key, value).ok()
+        clone.inv("deploy", "--dry-run", "--json").failed(3, way)
     assert not (clone.folder / "pki").exists()
     assert paths.SERVER in plan("pki.names", "[lb.example]", new)
 
@@ -227,6 +277,23 @@ def test_a_clone_sees_each_change_that_reaches_a_host(
     assert "*-*-* *:" in new.hosts.sh(HOST, timer)
     assert new.inv("deploy", "--dry-run").ok().lines == ["nothing to do"]
     assert f"remove {paths.NOTIFY}" in plan()
+
+
+@pytest.mark.slow
+def test_the_metrics_come_back(project: NewProject, safe: Path, textfiles: str) -> None:
+    lost = project(
+        members=members(HOST),
+        backup=stored_in(safe),
+        monitoring={"textfiles": f"{textfiles}/a"},
+    )
+    run_all(lost, "deploy", "backup", "export-metrics")
+    command = way_back(lost)
+    lost.hosts.bare()
+    lost.hosts.sh(HOST, f"rm -f {textfiles}/a/*")
+    new = elsewhere(lost, safe / "laptop")
+    run_all(new, shlex.join(command), "restore latest --yes")
+    assert new.hosts.sh(HOST, "systemctl is-active etcdops-metrics.timer") == "active"
+    assert "etcdops_" in new.hosts.sh(HOST, f"cat {textfiles}/a/*.prom")
 
 
 @pytest.mark.third_party

@@ -63,7 +63,8 @@ def test_it_runs_upkeep_and_leaves_nothing(
     before = hosts.sh(OPERATOR, TRACES)
     said = sh(f"{operator} upkeep.schedule 2>&1")
     assert "done: upkeep runs every 6 h" in said
-    assert ("lingering is off" in said) == bool(option)
+    for text in (said, sh(f"{operator} status 2>&1 || :")):
+        assert ("lingering is off" in text) == bool(option)
     assert "nothing to do: upkeep runs every 6 h" in sh(f"{operator} upkeep.schedule")
     assert "etcdops-upkeep-test" in sh(f"systemctl {option} list-timers")
     sh(f"systemctl {option} start $(systemctl {option} show -P Unit '{TIMER}')")

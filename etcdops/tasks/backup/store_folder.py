@@ -14,11 +14,9 @@ from etcdops.config.types import ON_EVERY_HOST
 from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.pki.folder import PkiFolder
 from etcdops.pki.public_facts import PublicFacts
-from etcdops.recovery.plan.catalog import catalog_of
 from etcdops.recovery.repository.folder_files import read_files
-from etcdops.recovery.repository.listing import read_listing
+from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.stored_folder import StoredFolder
-from etcdops.recovery.store.choose import open_store
 from etcdops.recovery.store.folder_record import digest_of
 from etcdops.recovery.store.manifest import FILE_NAME
 from etcdops.recovery.store.store import Store
@@ -92,7 +90,9 @@ def catch_up(
     """
     try:
         config = load_config(run.path)  # the task may have changed it
-        with open_store(config) as store, _one_at_a_time(config):
+        opening = open_repository(run.with_config(config))
+        with opening as repository, _one_at_a_time(config):
+            store = repository.store
             # the first backup makes the store: until then, its disk may not be mounted
             if not _has_backup(config, store):
                 return False
@@ -104,7 +104,7 @@ def catch_up(
                 timers,
                 new_passwords=[name for name in now if now[name] != earlier.get(name)],
                 with_other_cas=bool(before and _has_chosen_cas(run, stored)),
-                before_adding=lambda: _require_stored_hosts(run, config, store),
+                before_adding=lambda: _require_stored_hosts(repository),
             )
     except (OpsError, OSError) as error:
         what = "the store does not know this folder as it is now"
@@ -115,14 +115,13 @@ def catch_up(
     return True
 
 
-def _require_stored_hosts(run: Run, config: Config, store: Store) -> None:
+def _require_stored_hosts(repository: Repository) -> None:
     """A folder with other hosts than the chosen timeline may be that of a rehearsal.
 
     If it were stored, the folder of the real cluster would count as an old one.
     """
-    catalog = catalog_of(
-        read_listing(config, store, store.manifests()), config, run.now()
-    )
+    config = repository.run.config
+    catalog = repository.catalog()
     chosen = catalog.history.chosen
     addresses = {one for id_ in chosen for one in catalog.addresses_of(id_)}
     addresses -= {*ON_EVERY_HOST}  # an adopted single member may have such a peer URL

@@ -8,6 +8,7 @@ from pathlib import Path
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
+from etcdops.pki.folder import APPLICATION
 from etcdops.pki.signing_requests import read_key
 from etcdops.remote.cluster import certificates, host_changes
 from etcdops.remote.hosts import refusals
@@ -58,7 +59,7 @@ def add(
         contents.append(NewFile(folder / certificate.REQUEST, request, 0o644))
     files = atomic_file.outdated(contents)
 
-    record = [file for file in files if known and file.path.name == application.RECORD]
+    record = [file for file in files if known and file.path.name == APPLICATION]
 
     def write_files() -> None:
         application.write(run.keystore, [file for file in files if file not in record])

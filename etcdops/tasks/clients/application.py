@@ -17,12 +17,11 @@ from etcdops.config.settings import Config
 from etcdops.config.types import Name, PlainText
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.credentials import PROMETHEUS, ROOT
-from etcdops.pki.folder import CLIENTS
+from etcdops.pki.folder import APPLICATION, CLIENTS
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.passwords import PASSWORD
 from etcdops.remote.hosts.render import render
 
-RECORD = "application.json"
 ENDPOINTS = "endpoints"
 
 Rights = Literal["read", "readwrite", "root"]
@@ -215,7 +214,7 @@ def password_of(keystore: Keystore, name: str) -> str:
 
 
 def read(keystore: Keystore, name: str) -> Application | None:
-    path = folder_of(keystore, name) / RECORD
+    path = folder_of(keystore, name) / APPLICATION
     record = keystore.read(path)
     if record is None:
         return None
@@ -244,7 +243,8 @@ def write(keystore: Keystore, files: Sequence[NewFile]) -> None:
 
 def read_all(keystore: Keystore) -> list[Application]:
     names = sorted(
-        path.parent.name for path in (keystore.folder / CLIENTS).glob(f"*/{RECORD}")
+        path.parent.name
+        for path in (keystore.folder / CLIENTS).glob(f"*/{APPLICATION}")
     )
     return [application for name in names if (application := read(keystore, name))]
 
@@ -298,7 +298,7 @@ def files(
     left_out = None if application.read_only else {"read_only"}
     record = f"{application.model_dump_json(indent=2, exclude=left_out)}\n"
     contents = [
-        NewFile(folder / RECORD, record.encode(), 0o644),
+        NewFile(folder / APPLICATION, record.encode(), 0o644),
         NewFile(folder / ENDPOINTS, _as_line(urls), 0o644),
     ]
     if password:

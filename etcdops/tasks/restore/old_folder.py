@@ -12,12 +12,13 @@ from typing import Self
 
 from etcdops.errors import OpsError, Reason, Unhealthy, join_reasons
 from etcdops.output import count
-from etcdops.pki import passwords, revocation
+from etcdops.pki import revocation
 from etcdops.pki.folder import REVOKED
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.stored_folder import StoredFolder
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
+from etcdops.tasks.clients.application import PROGRAMS
 from etcdops.tasks.restore.handover import Handover
 
 OTHER_CAS = Reason(
@@ -101,26 +102,18 @@ class OldFolder:
             )
         for name in self._added_elsewhere:
             if not handover.lets_in(name):
+                prefix = "" if name in PROGRAMS else " --prefix=PREFIX"
                 yield Reason(
                     f"{name} is locked out, because it was added after both the"
                     " snapshot and this folder",
-                    f"unless it has been revoked: inv client.add {name}",
+                    f"inv client.add {name}{prefix}",
                 )
 
     @property
     def _added_elsewhere(self) -> list[str]:
-        """The applications with a password that the store knows, and this folder does
-        not. The store also remembers those that this folder has revoked."""
-        stored = self.stored
-        if not stored.own_facts.cas:  # then all applications need new files
-            return []
-        pki = self.run.keystore.folder
-        return [
-            name
-            for name, number in stored.facts.passwords.items()
-            if name not in stored.own_facts.passwords
-            and len(passwords.of_application(pki, name)) < number
-        ]
+        own = self.stored.own_facts
+        # without any CA, all applications need new files
+        return own.lacks_applications_of(self.stored.facts) if own.cas else []
 
     @cached_property
     def _lacks_cas(self) -> bool:

@@ -71,7 +71,7 @@ def test_names_that_differ_in_capitals_only_are_one_folder_on_a_mac(
     folder = application.folder_of(keystore, "shop")
     folder.mkdir(parents=True)
     shop = Application(name="shop", prefix="/shop/")
-    (folder / application.RECORD).write_text(shop.model_dump_json())
+    (folder / "application.json").write_text(shop.model_dump_json())
     (folder.parent / "Shop").symlink_to("shop")
     assert application.read(keystore, "shop") == shop
     with pytest.raises(

@@ -15,6 +15,7 @@ from etcdops.config.load import ConfigError, load_config, parse_config
 from etcdops.errors import NeedsCare, Refused, Unhealthy, UsageError
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.pki import revocation
+from etcdops.pki.ca import LeafRequest
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.public_facts import PublicFacts
 from etcdops.recovery.plan.timeline_record import TimelineRecord
@@ -197,19 +198,28 @@ def test_an_application_that_only_the_store_knows_is_locked_out(machines) -> Non
         handover = Handover(run, None, SimpleNamespace(path=path), {}, as_it_is=False)
         OldFolder(run, machines.stored(name)).require_access(handover)
 
+    def add(name: str) -> None:
+        record = json.dumps({"name": name, "prefix": "/"})
+        machines.write(f"first/pki/clients/{name}/application.json", record)
+        first.update(
+            keystore.NOW, {f"clients/{name}/client": LeafRequest("client", name)}
+        )
+
+    first = machines.run("first").keystore
     shutil.copytree(machines.root / "first", machines.root / "old")
-    machines.write("first/pki/clients/patroni/password", "new")
-    machines.write("first/pki/clients/root/password", "in the snapshot")
+    for name in ("shop", "root", "laptop"):
+        add(name)
+    catch_up(machines.run("first"))
+    serials = revocation.serials_in(first.folder / "clients/laptop")
+    revocation.add(first.folder, serials, keystore.NOW, for_members=False)
+    shutil.rmtree(first.folder / "clients/laptop")
     catch_up(machines.run("first"))
     restore("old", "3.6.16")
-    with pytest.raises(Unhealthy, match=r"but patroni is locked out.*add patroni$"):
-        restore("old")
-
-    pki = machines.root / "first/pki"
-    (pki / "revoked").mkdir()
-    shutil.rmtree(pki / "clients/root")
-    (pki / "clients/patroni").rename(pki / "revoked/patroni-20261122T200000Z")
     restore("first")
+    with pytest.raises(
+        Unhealthy, match=r"but shop is locked out.*shop --prefix=PREFIX$"
+    ):
+        restore("old")
 
 
 def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> None:
