@@ -44,7 +44,7 @@ def _one_of(words: str) -> str:
     return rf"(?:{'|'.join(words.split())})(?![^\s,;:.)])"
 
 
-PROGRAM = rf"(?:sudo )?(?:(?:\.\.?/)*inv|{_one_of(OTHER_PROGRAMS)})"
+PROGRAM = rf"(?:sudo )?(?:(?:\.\.?/)*inv|etcdops(?= init )|{_one_of(OTHER_PROGRAMS)})"
 WORD = r"""(?:'[^']*'|"[^"]*"|[^\s;'"()])+"""
 NO_PUNCTUATION = r"(?<![,:])(?<!\w\.)"
 ARGUMENT = (

@@ -23,7 +23,8 @@ def shown(cluster: Project, *words: str) -> list[str]:
         lines = visible_lines(cluster.terminal(*words, answers={}).stdout)
     finally:
         cluster.env = {}
-    assert [line for line in lines if len(line) > WIDTH and " " in line] == []
+    long = [line for line in lines if len(line) > WIDTH and " " in line]
+    assert all(line.startswith("etcdops init --from=") for line in long), long
     return lines
 
 
@@ -42,6 +43,7 @@ def test_a_name_and_a_command_can_be_copied(cluster: Project, hosts: Hosts) -> N
     command = next(line for line in lines if line.endswith("inv start"))
     cluster.inv(*shlex.split(command)[1:]).ok()
     cluster.inv("health").ok()
+    assert f"etcdops init --from={cluster.folder}/backups" in map(str.strip, lines)
 
 
 @pytest.mark.slow
