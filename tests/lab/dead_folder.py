@@ -9,6 +9,7 @@ import re
 import shlex
 import shutil
 import subprocess
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -46,10 +47,12 @@ def keys_in(snapshot: Path) -> tuple[int, Keys]:
     }
 
 
-def inv(folder: Path, *words: str, **env: str) -> subprocess.CompletedProcess[str]:
-    """Without a config.yaml."""
+def inv(
+    folder: Path, *words: str, via: Sequence[str] = (), **env: str
+) -> subprocess.CompletedProcess[str]:
+    """Without a config.yaml. ``via``: a command that starts it."""
     done = subprocess.run(
-        [ROOT / "inv", "-f", "none", *words],
+        [*via, ROOT / "inv", "-f", "none", *words],
         cwd=folder,
         env=os.environ | env,
         capture_output=True,

@@ -15,8 +15,11 @@ from urllib.request import urlopen
 import pytest
 
 from etcdops.formats.etcd.releases import NEWEST
-from tests.hosts import OLD, VERSION
+from tests.compatibility import stored
+from tests.hosts import OLD, VERSION, Hosts
 from tests.lab import dead_folder as dead
+from tests.lab import kept
+from tests.lab.conftest import NewProject
 from tests.lab.dead_folder import History, inv, keys_in, keys_of, named_revision
 from tests.lab.plain_etcd import until
 from tests.lab.random_requests import Etcd, RandomClient, coded
@@ -26,6 +29,8 @@ from tests.lab.releases import unpack
 OWN = "from the folder's own database"
 FIRST = "from the first entry of the WAL"
 BASE = "from base.db"
+# as nobody and without any capability, but with root's files
+NOT_ROOT = "unshare", "--map-user=65534", "--map-group=65534"
 Histories = Callable[[str], History]
 
 
@@ -235,3 +240,28 @@ def test_users_an_upgrade_and_a_write_that_is_not_committed(
     done = History(etcd, {revision: keys}).rebuild(tmp_path)
     assert f"--revision={revision - 1} leaves them out" in done.stderr
     assert held_in(tmp_path / "new.db") == held_in(tmp_path / "truth.db")
+
+
+@pytest.mark.slow
+def test_an_ordinary_user_with_the_folder_of_one_of_three(
+    project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    """The host of a follower has lost its power, and its database."""
+    cluster = project()
+    cluster.inv("deploy").ok()
+    kept.fill(cluster, "before")
+    cluster.inv("move-leader", "etcd01").ok()
+    kept.fill(cluster, "after")
+    keys = kept.keys(cluster)
+    cluster.etcdctl("etcd03", "get /any")  # it answers when it has every write
+    hosts.sh("etcd03", "systemctl kill --signal=STOP etcd")
+    pack = "tar -czC /var/lib/etcd --exclude=db default.etcd"
+    (tmp_path / "data.tgz").write_bytes(stored.run(hosts, "etcd03", pack))
+    hosts.sh("etcd03", "systemctl kill --signal=CONT etcd")
+
+    etcd = unpack(VERSION, tmp_path / "release") / "etcd"
+    words = "snapshot.rebuild", "data.tgz", "new.db", f"--etcd={etcd}"
+    assert FIRST in inv(tmp_path, *words, via=NOT_ROOT).stdout
+    revision, rebuilt = keys_in(tmp_path / "new.db")
+    assert revision == kept.revision(cluster)
+    assert {key.decode(): rebuilt[key][0].decode() for key in rebuilt} == keys

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from etcdops.errors import DamagedData, Refused
@@ -79,14 +78,16 @@ def _from_best(source: FolderSource, starts: list[ReplayStart], wanted: int) -> 
     except EtcdFailed as error:  # it may need an older release, or more space
         source.sites.run.ui.warn(f"no comparison with {other}: {error.message}")
         return _replay(source, best, wanted)
+    why = f"it differs from what {other} leads to"
     if not check.comparison.different:
-        with suppress(EtcdFailed, DamagedData, Contradiction):
+        try:
             result = _replay(source, best, wanted)
+        except (EtcdFailed, DamagedData, Contradiction) as error:
+            why = error.message
+        else:
             if have_same_state(result.saved, check.saved):
                 return replace(result, same_from=other)
-    source.sites.run.ui.warn(
-        f"{OWN_DATABASE} is not used: it differs from what {other} leads to"
-    )
+    source.sites.run.ui.warn(f"{OWN_DATABASE} is not used: {why}")
     return check
 
 

@@ -17,8 +17,18 @@ from etcdops.recovery.replay.sites import EtcdFailed
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
 
-def test_a_check_that_cannot_run_does_not_refuse_a_sound_database(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(
+    ("own_fails", "warning"),
+    [
+        (False, "no comparison with the first entry of the WAL: etcd has ended"),
+        (True, "the folder's own database is not used: etcd has ended"),
+    ],
+)
+def test_the_start_with_which_etcd_works_is_used(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    own_fails: bool,
+    warning: str,
 ) -> None:
     info: Any = SimpleNamespace(revision=5)
     own = ReplayStart(Snapshot(OWN_DATABASE, Path("db"), info, None), 8)
@@ -27,8 +37,8 @@ def test_a_check_that_cannot_run_does_not_refuse_a_sound_database(
     def replay(
         source: FolderSource, start: ReplayStart, wanted: int
     ) -> rebuild.Rebuilt:
-        if start != own:
-            raise EtcdFailed("etcd 3.4 cannot be downloaded")
+        if start.is_own_database == own_fails:
+            raise EtcdFailed("etcd has ended")
         return rebuild.Rebuilt(saved, start, 5)
 
     monkeypatch.setattr(rebuild, "_replay", replay)
@@ -36,5 +46,5 @@ def test_a_check_that_cannot_run_does_not_refuse_a_sound_database(
     wal = FolderWal([], stretches=[range(1, 10)])
     source = FolderSource(Path("db"), wal, [own, ReplayStart(None)], sites)
     result = rebuild.rebuild(source, None)
-    assert (result.start, result.same_from) == (own, None)
-    assert "no comparison with the first entry of the WAL" in capsys.readouterr().err
+    assert (result.start.is_own_database, result.same_from) == (not own_fails, None)
+    assert warning in capsys.readouterr().err
