@@ -9,12 +9,11 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
-from dataclasses import replace
 from datetime import timedelta
 
 from etcdops.errors import HostError, HostsFailed, OpsError, Refused
 from etcdops.formats.etcd.quorum_and_leader import quorum, statuses_of
-from etcdops.formats.etcd.releases import minor, saves_index_too_early
+from etcdops.formats.etcd.releases import minor
 from etcdops.formats.etcd.separate_clusters import find_split
 from etcdops.recovery.plan.catalog import Catalog
 from etcdops.recovery.plan.timeline_record import FOLDER as TIMELINES
@@ -41,7 +40,7 @@ from etcdops.recovery.store.store import Store
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.typed_times import show
-from etcdops.tasks.backup.archiver.gaps import ArchiveGap, gaps_in
+from etcdops.tasks.backup.archiver.gaps import ArchiveGap, begin_at, gaps_in
 from etcdops.tasks.backup.archiver.remote_wal import Look, RemoteWal
 from etcdops.tasks.backup.archiver.tail import MissingEntry, OtherWrites, WalTail
 
@@ -219,7 +218,7 @@ class Archiver:
         if not files and id_ not in self._begins:
             fresh = fresh_backup(self._repository.catalog(id_), look)
             self._begins[id_] = (
-                _begin_at(fresh) if fresh else back_up(self._repository, look)
+                begin_at(fresh) if fresh else back_up(self._repository, look)
             )
         ends = [file.end for file in files]
         if id_ in self._begins:
@@ -339,11 +338,4 @@ def back_up(repository: Repository, look: Look) -> End:
         if (status.cluster_id, minor(status.version)) != kind
     ]
     backup = new_backup.backup_without_pruning(run, views.without(others), repository)
-    return _begin_at(backup)
-
-
-def _begin_at(backup: Manifest) -> End:
-    end = end_of(backup)
-    if saves_index_too_early(backup.etcd_version):  # so the archive needs that entry
-        return replace(end, entry=end.entry - 1)
-    return end
+    return begin_at(backup)

@@ -7,9 +7,11 @@ they were written.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import NamedTuple
 
+from etcdops.formats.etcd.releases import saves_index_too_early
 from etcdops.recovery.store.archive.file_names import (
     ArchiveFile,
     End,
@@ -36,9 +38,17 @@ def gaps_in(
     if ranges and not ranges[0].bases:
         first = ranges[0].files[0]
         before = [
-            end_of(one) for one in backups if 0 <= entry_of(one) < first.first - 1
+            begin_at(one) for one in backups if 0 <= entry_of(one) < first.first - 1
         ]
         if before:
             yield ArchiveGap(max(before), first)
     for earlier, later in pairwise(ranges):
         yield ArchiveGap(earlier.end, later.files[0])
+
+
+def begin_at(backup: Manifest) -> End:
+    """The end of the WAL archive from which it leads on after this backup."""
+    end = end_of(backup)
+    if saves_index_too_early(backup.etcd_version):  # so the archive needs that entry
+        return replace(end, entry=end.entry - 1)
+    return end
