@@ -34,6 +34,11 @@ mkdir -p /etc/ufw; echo ENABLED=yes >/etc/ufw/ufw.conf
 printf '#!/bin/sh\\necho ERROR: problem running iptables >&2; exit 1' >/usr/local/sbin/ufw
 chmod +x /usr/local/sbin/ufw
 """
+FROM_THE_FUTURE = r"""#!/bin/bash
+set -o pipefail
+case $* in *"endpoint status"*) ;; *) exec /usr/local/bin/etcdctl "$@" ;; esac
+/usr/local/bin/etcdctl "$@" | sed 's/"version":"3\.[0-9]*/"version":"3.99/'
+"""
 
 
 @dataclass
@@ -231,3 +236,15 @@ def test_a_test_restore_when_all_hosts_are_lost(
         done = cluster.inv("snapshot.verify", "latest", "--drill", "--json").ok()
     assert f"with etcd {version} on this machine" in done.stderr
     assert done.json()["drill"]["hash_as_in_manifest"] is True
+
+
+@pytest.mark.slow
+def test_an_etcd_that_is_too_new_is_named(project: NewProject, hosts: Hosts) -> None:
+    """No such release exists yet, so etcdctl changes the number."""
+    cluster = project(members=members("etcd01"))
+    cluster.inv("deploy").ok()
+    hosts.put("etcd01", "/usr/local/sbin/etcdctl", FROM_THE_FUTURE)
+    for task in ("backup", "status"):
+        said = cluster.inv(task).stderr
+        assert "cannot restore backups of etcd 3.99." in said
+        assert "update etcdops" in said

@@ -183,6 +183,16 @@ def test_an_id_tells_which_cluster_of_this_name_is_ours(backups: Backups) -> Non
     assert Executor.of_store(backups, ID).stored.own_backups == [ours]
 
 
+def test_the_hosts_are_not_asked_about_another_cluster(backups: Backups) -> None:
+    store(backups, 1, cluster_id="a")
+    theirs = base(5, 2, members=at(THERE))
+    backups.repository._manifests = [*backups.repository.manifests(), theirs]
+    backups.repository.is_own = False
+    executor = Executor.with_hosts(backups, ID)
+    assert executor.backups is backups
+    assert executor.catalog.own_backups == [theirs]
+
+
 @pytest.mark.parametrize("has_manifest", [True, False])
 def test_a_named_snapshot_has_its_history_without_wal(backups, has_manifest) -> None:
     backup = store(backups, 1)
