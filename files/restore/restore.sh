@@ -25,7 +25,7 @@ enter() { # ID
         give_up "$restore is not the folder of a restore: that belongs to root and has mode 700"
 }
 
-revision() { report revision "$(stored_revision 100)"; }
+revision() { report revision "$(stored_revision "$1")"; } # SECONDS
 
 abandon() { # WHY: gives up before anything has changed
     delete_data "$restore"

@@ -14,6 +14,7 @@ from datetime import UTC, datetime, timedelta
 from etcdops import __version__, paths, programs
 from etcdops.config.notify_url import with_real_url
 from etcdops.config.settings import Config
+from etcdops.formats.etcd.quota_and_defrag import quota_in_config
 from etcdops.output import format_duration
 from etcdops.remote.hosts import revision_times
 from etcdops.remote.hosts.facts import HostFacts
@@ -26,9 +27,10 @@ from etcdops.remote.hosts.resources import (
     Resource,
     Symlink,
 )
+from etcdops.remote.ssh.limits import WEEK, seconds_for
 
 NOTIFICATIONS = (paths.NOTIFY, paths.NOTIFY_SERVICE)
-LONGEST_RUN = timedelta(hours=1)  # of one backup
+PASSES = 3  # how often a backup reads or writes the whole database
 
 MINUTE = timedelta(minutes=1)
 DAY = 24 * 60  # minutes
@@ -105,11 +107,19 @@ def _service(config: Config, facts: HostFacts) -> File:
         schedule=settings,
         every=int(settings.every.total_seconds()),
         offset=int(backup_offset(config).total_seconds()),
-        limit=int(min(settings.every, LONGEST_RUN).total_seconds()),
+        limit=longest_run(config),
         tool_version=__version__,
         notifies=bool(config.notify),
     )
     return File(paths.BACKUP_SERVICE, content)
+
+
+def longest_run(config: Config) -> int:
+    """The seconds for one backup: at least an hour, and more for a large quota. It must
+    end before the next one is due."""
+    size = quota_in_config(config.cluster.settings)
+    needed = max(3600, seconds_for(PASSES * size)) if size else WEEK
+    return int(min(config.backup.schedule.every.total_seconds(), needed))
 
 
 def backup_offset(config: Config) -> timedelta:

@@ -7,7 +7,7 @@ from etcdops.errors import OpsError
 from etcdops.formats.etcd.quorum_and_leader import cluster_id_of
 from etcdops.recovery.snapshots.backups_on_hosts import manifests_by_host
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.remote.hosts.backup_units import LONGEST_RUN
+from etcdops.remote.hosts.backup_units import longest_run
 from etcdops.remote.hosts.facts import Facts, views_of
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step
@@ -35,7 +35,7 @@ def first_backup(run: Run, facts: Facts) -> Step:
 
 def _make(run: Run, names: list[str], id_: str) -> None:
     run.ui.step("Make the first backup")
-    limit = LONGEST_RUN.total_seconds()
+    limit = longest_run(run.config) + run.timeout
     said = run.fleet.all(lambda host: host.run(START, timeout=limit).stdout, names)
     backup = _backup_on_hosts(run, id_)
     if not backup:

@@ -35,13 +35,15 @@ from etcdops.remote.hosts.facts import Facts, HostFacts, read_facts
 from etcdops.remote.hosts.resources import Change, Enabled, diff
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, do_all, lines_of
-from etcdops.remote.ssh import Host
+from etcdops.remote.ssh import Host, seconds_for
 from etcdops.tasks.backup.schedule import schedule
 from etcdops.tasks.members import clean_host, member_list
 from etcdops.tasks.members.join_state import Entry, find_entry, runs_as
 from etcdops.tasks.members.member_list import TEMPORARY, Members, Survey
 
-LONGEST = 6 * 3600.0  # seconds for a learner that makes progress and never catches up
+# Seconds for a learner that makes progress and never catches up. A large database gets
+# more.
+LONGEST = 6 * 3600.0
 # If etcd ends, systemd starts it again.
 RESTART_SECONDS = 20  # how long to wait for that
 MAX_STARTS = 3  # and how often
@@ -315,13 +317,14 @@ class Join:
                 if learner.applied > copied[0] or learner.size > copied[1]:
                     copied = (learner.applied, learner.size)
                     advanced = now
-                if now - advanced > run.timeout or now - began > LONGEST:
+                size_of_all = learner.furthest.db_size if learner.furthest else 0
+                longest = LONGEST + seconds_for(size_of_all)
+                if now - advanced > run.timeout or now - began > longest:
                     self._require_reachable()
                     self._require_start(1)
                     raise HostError(
                         f"is not in sync after {now - began:.0f} s", host=name
                     )
-                size_of_all = learner.furthest.db_size if learner.furthest else 0
                 progress(name, learner.size, size_of_all)
                 time.sleep(health_gate.POLL)
 

@@ -11,13 +11,14 @@ from etcdops.formats.etcd.releases import parse_version
 from etcdops.output import Progress
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.hosts.script_report import Report
-from etcdops.remote.ssh import Host, Limit
+from etcdops.remote.ssh import Host, Limit, seconds_for
 from etcdops.remote.ssh.limits import Timeout
 from etcdops.remote.ssh.packing import packed
 
 # Seconds for a step that stops etcd. The kubelet gives the API server 30 s, and
 # restore.sh itself gives up after 100.
 STOP_TIMEOUT = 240
+READ_TIMEOUT = 100  # seconds to read a database; a large one gets more
 # revisions, as etcd's documentation advises: a week of 1500 writes a second
 BUMP = 1_000_000_000
 
@@ -38,10 +39,12 @@ def first_revision(version: str, seen: int, now: float) -> int:
     return 0 if not can_raise else time if time > seen else seen + BUMP
 
 
-def stored_revision(host: Host) -> int:
+def stored_revision(host: Host, size: int) -> int:
     """The newest revision in the database of a member that does not run, 0 if it cannot
-    be read."""
-    return int(Report(step(host, "revision")).get("revision") or 0)
+    be read. The database has ``size`` bytes."""
+    seconds = READ_TIMEOUT + seconds_for(size)
+    report = Report(step(host, "revision", str(seconds), timeout=Limit(seconds)))
+    return int(report.get("revision") or 0)
 
 
 def stage(

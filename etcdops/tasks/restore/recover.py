@@ -260,7 +260,7 @@ class Recovery:
         refusals.refuse(exceeds_quota(run.config, snapshot.info.size))
         do_all(new_keys)
         old = replace(hosts, facts=part.fleet.all(read_facts))
-        seen = swap_data.newest_revision(run, self.backups.repository.manifests(), [])
+        seen = swap_data.newest_revision(run, self.backups.repository.manifests(), {})
         self._handover = Handover.plan(part, hosts, snapshot)
         data = self._handover.data(self.backups.work)
         swap = DataSwap.plan(part, old, snapshot, seen, data)

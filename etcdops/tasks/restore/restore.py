@@ -305,10 +305,9 @@ class Restoration:
         old = self.old
         if old.unfinished:  # it is undone now
             old = hosts_with_old_data.read(run)
+        stopped = {name: old.facts[name] for name in old.stopped}
         seen = swap_data.newest_revision(
-            run,
-            self.backups.repository.manifests(),
-            [] if old.statuses else old.stopped,
+            run, self.backups.repository.manifests(), {} if old.statuses else stopped
         )
         # the question may have been open for long
         self.handover = self.handover.after_look_at(old)

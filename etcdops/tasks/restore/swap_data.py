@@ -371,9 +371,7 @@ def precedes_stop(change: Change) -> bool:
     return isinstance(change.resource, Release | User | DataFolder | Directory)
 
 
-def newest_revision(
-    run: Run, stored: Iterable[Manifest], stopped: Sequence[str]
-) -> int:
+def newest_revision(run: Run, stored: Iterable[Manifest], stopped: Facts) -> int:
     """The newest revision that a backup of this cluster or one of the ``stopped``
     members has."""
     backups = [
@@ -381,7 +379,11 @@ def newest_revision(
         for backup in stored
         if backup.cluster == run.config.cluster.name
     ]
-    return max([0, *backups, *run.fleet.all(on_host.stored_revision, stopped).values()])
+
+    def read(host: Host) -> int:
+        return on_host.stored_revision(host, stopped[host.name].database_size)
+
+    return max([0, *backups, *run.fleet.all(read, [*stopped]).values()])
 
 
 def record_joined(run: Run, facts: Facts, views: Views, token: str) -> None:

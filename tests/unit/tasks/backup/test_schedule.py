@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -10,6 +11,7 @@ from typing import Any
 import pytest
 
 from etcdops import paths
+from etcdops.config.load import parse_config
 from etcdops.config.settings import Config
 from etcdops.formats.etcd import runtime
 from etcdops.output import format_duration
@@ -260,3 +262,23 @@ SPANS = {
 @pytest.mark.parametrize(("seconds", "text"), SPANS.items(), ids=str)
 def test_span(seconds: int, text: str) -> None:
     assert format_duration(timedelta(seconds=seconds)) == text
+
+
+@pytest.mark.parametrize(
+    ("quota", "every", "minutes"),
+    [(0, "6h", 60), (8 << 30, "6h", 204), (8 << 30, "2h", 120), (-1, "1d", 1440)],
+)
+def test_a_larger_quota_gives_a_backup_more_time(
+    tmp_path: Path, quota: int, every: str, minutes: int
+) -> None:
+    text = {
+        "cluster": {
+            "name": "a",
+            "version": "3.6.16",
+            "settings": {"quota-backend-bytes": quota},
+        },
+        "members": [{"name": "a", "address": "192.0.2.1"}],
+        "backup": {"schedule": {"every": every}},
+    }
+    settings = parse_config(json.dumps(text), tmp_path / "config.yaml")
+    assert backup_units.longest_run(settings) // 60 == minutes

@@ -140,14 +140,14 @@ def test_newest_revision_is_that_of_a_backup_or_a_stopped_member(
     swap: DataSwap, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        on_host, "stored_revision", lambda host: {"etcd02": 90}.get(host.name, 0)
+        on_host, "stored_revision", lambda host, size: {"etcd02": 90}.get(host.name, 0)
     )
     stored = [
         snapshots.manifest(cluster=name, revision=revision)
         for name, revision in (("etcd-cluster", 70), ("b", 99))
     ]
-    assert swap_data.newest_revision(swap.run, stored, []) == 70
-    assert swap_data.newest_revision(swap.run, stored, ["etcd01", "etcd02"]) == 90
+    assert swap_data.newest_revision(swap.run, stored, {}) == 70
+    assert swap_data.newest_revision(swap.run, stored, swap.old.facts) == 90
 
 
 def test_restore_command(swap: DataSwap) -> None:
