@@ -122,14 +122,16 @@ def _values(kind: str, path: Path) -> list[str]:
     """The values of a ``kind``; none if the config.yaml at ``path`` has a mistake."""
     if kind not in {"APPLICATION", "BACKUP", "MEMBER", "SETTING"}:
         return []
-    from etcdops.config.load import all_keys, load_config  # takes a third of a second
+    # these take a third of a second
+    from etcdops.config.keys import all_keys
+    from etcdops.config.load import load_config
 
     with suppress(OpsError, OSError):
         config = load_config(path)
         if kind == "MEMBER":
             return list(config.names)
         if kind == "SETTING":
-            return [key for key in all_keys(config) if not key.startswith("members")]
+            return all_keys(config.cluster.version)
         if kind == "APPLICATION":
             folders = config.resolve(config.pki.dir).glob("clients/[!.]*")
             return sorted(folder.name for folder in folders)

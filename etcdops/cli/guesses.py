@@ -230,7 +230,9 @@ OTHER_WORDS = {
         "client-reset-password"
     ),
     OWN_CA: "import-ca, own-ca, set-ca, use-ca, add-ca",
-    "inv config KEY shows a setting": "config-get, config-show, config-list",
+    "inv config lists all settings, and inv config KEY shows one": (
+        "config-get, config-show, config-list"
+    ),
     "docs/install.md#update-etcdops; then inv deploy --dry-run": (
         "self-update, update-etcdops, upgrade-etcdops"
     ),
@@ -481,7 +483,12 @@ def _look_up(word: str, *tables: Mapping[str, str]) -> str:
 def _set(task: str, setting: str) -> str:
     """What sets a key of config.yaml, and then uses it."""
     following = "deploy" if setting.startswith("cluster.") else task
-    return f"inv config {setting}; then inv {following}"
+    key, typed = shlex.split(setting)
+    if "..." in typed:  # no value was given
+        return f"inv config {setting}; then inv {following}"
+    from etcdops.tasks.config.suggestions import without_file  # takes long to load
+
+    return f"{without_file(key, typed)}; then inv {following}"
 
 
 def instead_of_word(task: str, word: str) -> str:

@@ -68,6 +68,8 @@ def usage(context: TaskContext) -> str:
         if argument.name != context.optional
     ]
     words = [value_of(context, argument) for argument in required]
+    if context.works_alone:
+        words = [f"[{word}]" for word in words]
     shown = {*FLAGS, *(argument.name for argument in required)}
     if context.optional:
         more = "..." if context.takes_several else ""

@@ -53,6 +53,10 @@ class TaskContext(ParserContext):
         self.optional = ours.optional_positional
         if self.optional and self.args[self.optional].default is None:
             self.args[self.optional].default = NOT_GIVEN
+        self.works_alone = ours.works_alone
+        if self.works_alone:
+            for positional in self.positional_args:
+                positional.default = NOT_GIVEN
         self.takes_several = ours.takes_several
         for argument, flags in OTHER_FLAGS.items():
             # a prefix is a text for some tasks
@@ -70,6 +74,9 @@ class TaskContext(ParserContext):
         argument = self.args[self.optional] if self.optional else None
         if not argument or _is_flag(word) or self.missing_positional_args:
             return None
+        if self.works_alone:  # it takes any word, as a required argument does
+            free = (one for one in self.positional_args if one.raw_value is None)
+            return next(free, None)
         if word in tasks and argument.name not in ANY_WORD:
             return None
         is_free = argument.raw_value is None or self.takes_several

@@ -46,10 +46,6 @@ EXAMPLES = {
         "inv put KEY - < FILE reads the value from a file; one that begins with a dash"
         " stands after --"
     ),
-    "config": (
-        "inv config backup.dir /mnt/backups changes a setting, and inv config"
-        " backup.dir shows it; docs/config.md lists them"
-    ),
 }
 
 

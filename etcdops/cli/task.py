@@ -67,6 +67,7 @@ class OpsTask(Task[Any]):
 
     row = ""  # its name in hosts/task_table.py, whatever another project calls it
     optional_positional = ""
+    works_alone = False  # its required arguments may be left out, too
     takes_several = False  # this argument gets all further words
 
 
@@ -74,6 +75,7 @@ def task(
     *flags: str,
     positional: str = "",
     required_elsewhere: str = "",
+    works_alone: bool = False,
     takes_several: bool = False,
     canary: bool | None = None,
     words: bool = False,
@@ -92,6 +94,8 @@ def task(
     ``positional``: an argument that an earlier release required.
     ``required_elsewhere``: that argument, if it is still required in another project.
         Invoke's own parser takes only required ones without their flags.
+    ``works_alone``: arguments without a default are required only in another project.
+        Here they are None if they are left out.
     ``takes_several``: the first argument with a default gets all further words, with
         commas between them.
     ``canary``: the task changes a cluster while clients write. It has the flags
@@ -194,6 +198,7 @@ def task(
         first = next((item for item in own if item.default is not item.empty), None)
         if first and isinstance(first.default, str | None):
             task_.optional_positional = first.name
+        task_.works_alone = works_alone
         task_.takes_several = takes_several
         return task_
 

@@ -6,15 +6,11 @@ for, and nothing else changes.
 
 from __future__ import annotations
 
-import json
 import os
-import re
 import stat
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 from ruamel.yaml.error import YAMLError
 
@@ -22,12 +18,18 @@ from etcdops import atomic_file, file_encoding
 from etcdops.config import yaml_edit
 from etcdops.config.load import (
     ConfigError,
+    check_values,
     parse_config,
+    read_file,
+    values_in,
 )
 from etcdops.config.settings import Config, Member
-from etcdops.config.yaml_reader import new_reader
+from etcdops.config.values import with_value
 from etcdops.errors import Refused, UsageError
-from etcdops.formats.etcd.flags import is_setting
+
+# why an edit is not possible
+SIDE_EFFECT = "another setting would change as well"
+UNUSUAL = "it is written in a way that etcdops cannot edit"
 
 
 @dataclass(frozen=True)
@@ -40,17 +42,21 @@ class Edit:
     config: Config  # what the new content means
 
     def write(self) -> None:
-        """Replace the file, and keep its mode and owner.
+        replace_file(self.path, self.old, self.new)
 
-        ``Refused`` if it has been changed since it was read.
-        """
-        with atomic_file.locked(self.path.parent):
-            if not self.path.exists() or self.path.read_bytes() != self.old:
-                raise _changed(self.path)
-            known = self.path.stat()
-            mode = stat.S_IMODE(known.st_mode)
-            owner = (known.st_uid, known.st_gid)
-            atomic_file.write([atomic_file.NewFile(self.path, self.new, mode, owner)])
+
+def replace_file(path: Path, old: bytes, new: bytes) -> None:
+    """Replace the file, and keep its mode and owner.
+
+    ``Refused`` if it no longer has the content ``old``.
+    """
+    with atomic_file.locked(path.parent):
+        if not path.exists() or path.read_bytes() != old:
+            raise _changed(path)
+        known = path.stat()
+        mode = stat.S_IMODE(known.st_mode)
+        owner = (known.st_uid, known.st_gid)
+        atomic_file.write([atomic_file.NewFile(path, new, mode, owner)])
 
 
 def add_member(config: Config, member: Member) -> Edit:
@@ -120,71 +126,19 @@ def change_release(
     )
 
 
-def change_settings(config: Config, values: Mapping[str, object]) -> Edit:
+def change_settings(config: Config, changes: Mapping[str, object]) -> Edit:
     """Set the values of these keys, such as ``backup.dir``. ``UsageError`` if one is
     not valid."""
-
-    def change(text: str) -> str:
-        for key, value in values.items():
-            text = yaml_edit.set_value(text, key.split("."), value)
-        return text
-
-    return _edit(
-        config, _with_values(config, values), f"set {', '.join(values)}", change
-    )
-
-
-def change_as_typed(
-    config: Config, key: str, typed: str, *, only_check: bool = False
-) -> None:
-    """Set the value of a key to what somebody has typed, unless ``only_check``."""
-    edit = _edit_as_typed(config, whole_key(key), typed)
-    if not only_check:
-        edit.write()
-
-
-def whole_key(key: str) -> str:
-    """A setting of etcd needs no section: snapshot-count is
-    cluster.settings.snapshot-count."""
-    return f"cluster.settings.{key}" if is_setting(key) else key
-
-
-def _edit_as_typed(config: Config, key: str, typed: str) -> Edit:
-    """Take ``typed`` as a number, a list and so on if it looks like one, and if the
-    setting takes that; otherwise as text."""
-    value: object = typed
-    if re.fullmatch(r"-?(0|[1-9]\d*)|true|false|\[.*\]|\{.*\}", typed):
-        with suppress(YAMLError):  # such as a command for the shell: [ -e a ] && b [c]
-            value = new_reader().load(typed)
+    old = new = values_in(file_encoding.decode(read_file(config.path)), config.path)
+    for key, value in changes.items():
+        new = with_value(new, key, value)
     try:
-        return change_settings(config, {key: value})
-    except UsageError:
-        with suppress(UsageError):
-            return change_settings(config, {key: typed})
-        raise
-
-
-def as_written(config: Config) -> Any:
-    """The content of config.yaml, without defaults and before any value is checked."""
-    return new_reader().load(file_encoding.decode(config.path.read_bytes()))
-
-
-def _with_values(config: Config, values: Mapping[str, object]) -> Config:
-    """What config.yaml means with these values."""
-    data = as_written(config)
-    for key, value in values.items():
-        *sections, name = key.split(".")
-        node = data
-        for section in sections:
-            node = node.setdefault(section, {}) if isinstance(node, dict) else None
-        if not isinstance(node, dict):
-            raise UsageError(f"{key}: there is no such setting")
-        node[name] = value
-    try:
-        return parse_config(json.dumps(data, default=str), config.path)
+        wanted = check_values(new, config.path)
     except ConfigError as error:
-        mistakes = [f"{problem.key}: {problem.message}" for problem in error.problems]
+        mistakes = [problem.text for problem in error.problems]
         raise UsageError("; ".join(mistakes)) from None
+    what = f"set {', '.join(changes)}"
+    return _edit(config, wanted, what, lambda text: yaml_edit.rewrite(text, old, new))
 
 
 def _require_free(new: Member, members: Sequence[Member]) -> None:
@@ -215,13 +169,17 @@ def _edit(
         text = change(file_encoding.decode(old))
         if parse_config(text, config.path) == wanted:
             return Edit(path, old, file_encoding.encode(text, old), wanted)
-        why = "another setting would change as well"
+        why = SIDE_EFFECT
     except (ConfigError, LookupError, ValueError, YAMLError) as error:
-        why = "it is written in a way that etcdops cannot edit"
+        why = UNUSUAL
         if isinstance(error, ConfigError) and error.problems[0].key:
             why = error.problems[0].message
-    raise UsageError(
-        f"{config.path}: cannot {what}: {why}",
+    raise cannot(config.path, what, why)
+
+
+def cannot(path: Path, what: str, why: str) -> UsageError:
+    return UsageError(
+        f"{path}: cannot {what}: {why}",
         hint="edit the file yourself, then run the same command again",
     )
 
@@ -233,14 +191,19 @@ def _read(config: Config, path: Path) -> bytes:
     """
     try:
         data = path.read_bytes()
-        owner = path.stat().st_uid
         same = parse_config(file_encoding.decode(data), config.path) == config
     except (OSError, ConfigError):
         same = False
     if not same:
         raise _changed(path)
+    require_writable(path)
+    return data
+
+
+def require_writable(path: Path) -> None:
+    """``UsageError`` if this user may not replace the file."""
     if (
-        os.geteuid() not in (0, owner)
+        os.geteuid() not in (0, path.stat().st_uid)
         or not os.access(path, os.W_OK)
         or not os.access(path.parent, os.W_OK | os.X_OK)
     ):
@@ -248,7 +211,6 @@ def _read(config: Config, path: Path) -> bytes:
             f"{path}: cannot be written by this user",
             hint="run the command as the owner of the file, or change its owner",
         )
-    return data
 
 
 def _changed(path: Path) -> Refused:

@@ -10,10 +10,9 @@ from dataclasses import dataclass
 from functools import lru_cache
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
 from pydantic import ValidationError
-from pydantic.fields import FieldInfo
 from ruamel.yaml.constructor import (
     ConstructorError,
     RoundTripConstructor,
@@ -23,6 +22,7 @@ from ruamel.yaml.error import YAMLError
 
 from etcdops import file_encoding, paths
 from etcdops.config import typing_mistakes
+from etcdops.config.keys import section_in
 from etcdops.config.settings import (
     MANAGED_SETTINGS,
     ClusterSection,
@@ -31,12 +31,14 @@ from etcdops.config.settings import (
     Section,
 )
 from etcdops.config.types import certificate_name
+from etcdops.config.values import Values, plain
 from etcdops.config.yaml_reader import MAX_SIZE, TOO_LARGE, RefusedYAML, new_reader
 from etcdops.errors import UsageError
 from etcdops.formats.etcd import flag_values, flags
 
 Location = tuple[int | str, ...]  # of a value in the file
 MISSING = "is missing"
+NO_MAPPING = "must be a mapping"
 MOST_SHOWN = 20  # mistakes; with more, it is probably another kind of file
 FOLDERS = {  # settings that users expect to work, and why they do not
     "data-dir": "write cluster.data_dir instead",
@@ -55,9 +57,13 @@ class Problem:
     key: str
     message: str
 
+    @property
+    def text(self) -> str:
+        """It without the line."""
+        return f"{self.key}: {self.message}" if self.key else self.message
+
     def __str__(self) -> str:
-        key = f"{self.key}: " if self.key else ""
-        return f"{self.line}: {key}{self.message}"
+        return f"{self.line}: {self.text}"
 
 
 class ConfigError(UsageError):
@@ -76,6 +82,11 @@ def load_config(path: Path) -> Config:
 
     ``ConfigError`` if it has mistakes, ``UsageError`` if it cannot be read.
     """
+    return parse_config(file_encoding.decode(read_file(path)), path)
+
+
+def read_file(path: Path) -> bytes:
+    """The content of the config.yaml ``path``; ``UsageError`` if it cannot be read."""
     try:
         with path.open("rb") as stream:
             data = stream.read(MAX_SIZE + 1)
@@ -95,7 +106,7 @@ def load_config(path: Path) -> Config:
             f"{path}: {TOO_LARGE}, the limit for a config.yaml",
             hint="shorten it; or name another file with -f or ETCDOPS_CONFIG",
         )
-    return parse_config(file_encoding.decode(data), path)
+    return data
 
 
 # a run reads the file again when it has the lock, and it has rarely changed
@@ -105,14 +116,54 @@ def parse_config(text: str, path: Path) -> Config:
 
     Relative paths in it start at the folder of ``path``.
     """
+    data, problems = _parse(text, path)
     try:
-        return _check(text, path)
+        config = check_values(data, path)
+        if not problems:
+            return config
+    except ConfigError as error:
+        problems += error.problems
+    raise ConfigError(path, _explained(text, problems))
+
+
+def values_in(text: str, path: Path) -> Values:
+    """The values in ``text``, unchecked. ``ConfigError`` if it is no valid YAML."""
+    data, problems = _parse(text, path)
+    if problems:
+        raise ConfigError(path, _explained(text, problems))
+    values: Values = plain(data)
+    return values
+
+
+def check_values(data: Values, path: Path) -> Config:
+    """What ``data`` means in the file ``path``, or ``ConfigError``."""
+    problems = [_problem(data, *mistake) for mistake in _contradictions(data)]
+    try:
+        config = Config.model_validate(data, context=path.absolute())
+        if not problems:
+            return config
+    except ValidationError as error:
+        for item in error.errors():
+            problems.append(_problem(data, item["loc"], _explain(item)))
+    raise ConfigError(path, problems)
+
+
+def _parse(text: str, path: Path) -> tuple[Values, list[Problem]]:
+    """The values with their lines, and the mistakes that do not stop the parser."""
+    yaml = new_reader()
+    yaml.Constructor = _Constructor
+    try:
+        data = yaml.load(text)
     except RefusedYAML as error:
         problem = Problem(_line_of(error, text), "", str(error.problem))
         raise ConfigError(path, [problem]) from None
     except YAMLError as error:
         line, what = typing_mistakes.find(text, _line_of(error, text))
         raise ConfigError(path, [Problem(line, "", what)]) from None
+    if not isinstance(data, dict):
+        problem = Problem(1, "", "the file must have the keys 'cluster' and 'members'")
+        raise ConfigError(path, _explained(text, [problem]))
+    return data, yaml.constructor.problems
 
 
 def _line_of(error: Exception, text: str) -> int:
@@ -121,27 +172,6 @@ def _line_of(error: Exception, text: str) -> int:
         return int(mark.line) + 1
     position = getattr(error, "position", 0)
     return text.count("\n", 0, position) + 1
-
-
-def _check(text: str, path: Path) -> Config:
-    """``ConfigError`` has all mistakes but those that stop the parser."""
-    yaml = new_reader()
-    yaml.Constructor = _Constructor
-    data = yaml.load(text)
-    if not isinstance(data, dict):
-        problem = Problem(1, "", "the file must have the keys 'cluster' and 'members'")
-        raise ConfigError(path, _explained(text, [problem]))
-    problems: list[Problem] = yaml.constructor.problems
-    for location, message in _contradictions(data):
-        problems.append(_problem(data, location, message))
-    try:
-        config = Config.model_validate(data, context=path.absolute())
-        if not problems:
-            return config
-    except ValidationError as error:
-        for item in error.errors():
-            problems.append(_problem(data, item["loc"], _explain(item)))
-    raise ConfigError(path, _explained(text, problems))
 
 
 def member_from_options(
@@ -241,8 +271,12 @@ def _problem(data: Any, location: Location, message: str) -> Problem:
             continue
         # a key may come from another mapping, through `<<`
         with suppress(AttributeError, KeyError):
-            find = node.lc.item if isinstance(part, int) else node.lc.key
-            line = find(part)[0] + 1
+            if isinstance(part, int):
+                line = node.lc.item(part)[0] + 1
+            elif isinstance(value, str) and message.startswith(NO_MAPPING):
+                line = node.lc.value(part)[0] + 1  # such as `user:ops` below `ssh:`
+            else:
+                line = node.lc.key(part)[0] + 1
         node = value
         key += _key(part)
     if message == MISSING:
@@ -309,31 +343,8 @@ def _section(location: Location) -> type[Section]:
     section: type[Section] = Config
     for part in location:
         if field := section.model_fields.get(str(part)):
-            section = _section_in(field) or section
+            section = section_in(field) or section
     return section
-
-
-def all_keys(config: Config) -> list[str]:
-    """Every key of config.yaml, with the settings that its etcd release has."""
-    settings = flags.known(config.cluster.version) or ()
-    return [*_keys(Config), *(f"cluster.settings.{name}" for name in sorted(settings))]
-
-
-def _keys(section: type[Section]) -> Iterator[str]:
-    """The keys of a section, and those of the sections in it."""
-    for name, field in section.model_fields.items():
-        if inner := _section_in(field):
-            yield from (f"{name}.{key}" for key in _keys(inner))
-        else:
-            yield name
-
-
-def _section_in(field: FieldInfo) -> type[Section] | None:
-    """The section in the type of a field, such as S in ``S | None`` and ``list[S]``."""
-    for kind in (field.annotation, *get_args(field.annotation)):
-        if isinstance(kind, type) and issubclass(kind, Section):
-            return kind
-    return None
 
 
 def _contradictions(data: dict[str, Any]) -> Iterator[tuple[Location, str]]:

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import difflib
 import re
+from functools import cache
 from typing import NamedTuple
 
-from etcdops.config.load import all_keys
-from etcdops.config.settings import Config
+from etcdops.config.keys import all_keys
 from etcdops.program_name import MANUAL
 
 ROW = re.compile(r"^\| `([\w.]+)` \| (.*?) \| .*? \| (.*) \|$", re.MULTILINE)
@@ -37,29 +37,36 @@ class Setting(NamedTuple):
         return f"{sentence} ({self.takes})" if self.takes else sentence
 
 
-def search(config: Config, typed: str) -> list[Setting]:
-    """The few settings that fit ``typed``, such as backup.retention; the best first."""
+def search(version: str, typed: str) -> list[Setting]:
+    """The few settings that fit ``typed``, such as backup.retention; the best first.
+
+    ``version``: the release of etcd, whose flags are settings too.
+    """
     words = _words(typed)
     # The section alone is no reason to name a setting.
     own_words = _words(typed.rpartition(".")[2])
     scores = {
         setting: sum(_score(word, setting) for word in words)
-        for setting in _settings(config)
+        for setting in map(described, all_keys(version))
         if any(_score(word, setting) for word in own_words)
     }
     best = sorted(scores, key=lambda setting: -scores[setting])[:MOST]
     return [one for one in best if scores[one] >= NEAR_THE_BEST * scores[best[0]]]
 
 
-def _settings(config: Config) -> list[Setting]:
-    """All that `config` can change: members have their own tasks."""
-    described = {}
+def described(key: str) -> Setting:
+    """``key`` with what the manual says of it."""
+    return _manual().get(key, Setting(key))
+
+
+@cache
+def _manual() -> dict[str, Setting]:
+    settings = {}
     page = (MANUAL / "config.md").read_text(encoding="utf-8")
     for row in ROW.findall(LINK.sub(r"\1", page)):
         key, takes, description = (re.sub("[`*]", "", cell) for cell in row)
-        described[key] = Setting(key, takes, description)
-    keys = (key for key in all_keys(config) if not key.startswith("members."))
-    return [described.get(key, Setting(key)) for key in keys]
+        settings[key] = Setting(key, takes, description)
+    return settings
 
 
 def _score(word: str, setting: Setting) -> float:

@@ -1,4 +1,7 @@
-"""The sections and keys of config.yaml."""
+"""The sections and keys of config.yaml.
+
+`inv config` suggests the ``examples`` of a key, or else its default.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,10 @@ from etcdops.errors import UsageError
 from etcdops.formats.etcd.default_settings import default_settings
 from etcdops.formats.etcd.flag_values import with_unit
 from etcdops.formats.etcd.flags import shown
-from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.releases import NEWEST, minor
 
 LOOPBACK = "127.0.0.1"
+EXAMPLE_RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 # cluster.settings must not have these, because they follow from the rest of the file.
 MANAGED_SETTINGS = re.compile(
     r"name|data-dir|wal-dir|config-file|force-new-cluster|initial-(advertise|cluster).*|.*advertise-.*"
@@ -53,9 +57,11 @@ class MemberDefaults(Section):
 
     client_port: types.Port = paths.CLIENT_PORT
     peer_port: types.Port = paths.PEER_PORT
-    listen: list[types.ListenAddress] = Field(default_factory=list)
+    listen: list[types.ListenAddress] = Field(
+        default_factory=list, examples=[[types.ANY]]
+    )
     data_dir: types.DataDir = paths.STATE_DIR
-    wal_dir: types.WalDir = ""
+    wal_dir: types.WalDir = Field(default="", examples=["/fast/etcd-wal"])
 
     @property
     def further_urls(self) -> str:
@@ -191,14 +197,18 @@ class Member(Section):
 class ClusterSection(MemberDefaults):
     """Name and version of the cluster, TLS, and settings for etcd and systemd."""
 
-    name: types.Name
-    version: types.Version
+    name: types.Name = Field(examples=["prod"])
+    version: types.Version = Field(examples=[NEWEST["3.6"]])
     tls: bool = True
     # None: ssh.command_timeout
-    start_timeout: types.Seconds | None = Field(default=None, gt=0, le=86400)
-    settings: dict[str, types.Scalar] = Field(default_factory=dict)
-    unit: dict[types.UnitSection, dict[types.UnitKey, types.UnitValue]] = Field(
-        default_factory=dict
+    start_timeout: types.Seconds | None = Field(
+        default=None, gt=0, le=86400, examples=["10m"]
+    )
+    settings: dict[str, types.Scalar] = Field(
+        default_factory=dict, examples=[{"quota-backend-bytes": "8GiB"}]
+    )
+    unit: types.Unit = Field(
+        default_factory=dict, examples=[{"Service": {"MemoryMax": "8G"}}]
     )
 
     @property
@@ -231,10 +241,10 @@ class SshSection(Section):
     ~/.ssh/config overrides these defaults, but not what is in the file.
     """
 
-    user: types.HostName = "root"
-    key: types.PathName = ""
+    user: types.HostName = Field(default="root", examples=["ops"])
+    key: types.PathName = Field(default="", examples=["~/.ssh/id_ed25519"])
     port: int = Field(default=22, ge=1, le=65535)
-    gateway: types.HostName = ""
+    gateway: types.HostName = Field(default="", examples=["ops@bastion.example.net"])
     known_hosts: types.FilledPath = "~/.ssh/known_hosts"
     host_keys: Literal["strict", "accept-new"] = "accept-new"
     connect_timeout: types.Seconds = Field(default=10, gt=0, le=600)
@@ -247,7 +257,7 @@ class FirewallSection(Section):
     ``clients``: who may connect to the client port, beside the members.
     """
 
-    clients: types.Networks
+    clients: types.Networks = Field(examples=[["10.0.0.0/24"]])
 
 
 class ReleaseSection(Section):
@@ -258,8 +268,10 @@ class ReleaseSection(Section):
         Annotated[types.Sha256, Tag("one")]
         | Annotated[types.Sha256ByArch, Tag("each")],
         Discriminator(lambda value: "each" if isinstance(value, dict) else "one"),
-    ] = ""
-    archive: types.PathName = ""
+    ] = Field(default="", examples=[{"amd64": "0123456789abcdef" * 4}])
+    archive: types.PathName = Field(
+        default="", examples=["etcd-v{version}-linux-{arch}.tar.gz"]
+    )
 
     def sha256_for(self, architecture: str | None) -> str:
         """The SHA-256 of the archive for this architecture, '' if the file does not
@@ -281,7 +293,9 @@ class PkiSection(Section):
     key: Literal["ecdsa-p256", "rsa-2048"] = "ecdsa-p256"
     ca_lifetime: types.Lifetime = timedelta(hours=87600)
     leaf_lifetime: types.Lifetime = timedelta(hours=8760)
-    names: list[types.CertificateName] | None = None
+    names: list[types.CertificateName] | None = Field(
+        default=None, examples=[["etcd.example.net"]]
+    )
 
     def names_for(self, member: Member) -> tuple[str, ...]:
         """The addresses and all names of config.yaml that the certificates of
@@ -295,16 +309,16 @@ class AuthSection(Section):
     Without one, it is the CN of the client certificates.
     """
 
-    user: types.UserName = ""
+    user: types.UserName = Field(default="", examples=["root"])
 
 
 class KeepSection(Section):
     """Which backups are kept: the last ones, and the newest of each day and week
     (UTC)."""
 
-    last: int = Field(default=0, ge=0, le=10000)
-    daily: int = Field(default=0, ge=0, le=10000)
-    weekly: int = Field(default=0, ge=0, le=10000)
+    last: int = Field(default=0, ge=0, le=10000, examples=[7])
+    daily: int = Field(default=0, ge=0, le=10000, examples=[14])
+    weekly: int = Field(default=0, ge=0, le=10000, examples=[8])
 
     @property
     def deletes(self) -> bool:
@@ -315,10 +329,12 @@ class KeepSection(Section):
 class S3Section(Section):
     """A bucket in S3 or a compatible store. boto3 finds the credentials."""
 
-    bucket: types.Bucket
-    prefix: types.Prefix = ""
-    endpoint: types.Endpoint = ""
-    region: types.PlainText = ""
+    bucket: types.Bucket = Field(examples=["backups"])
+    prefix: types.Prefix = Field(default="", examples=["etcd/prod"])
+    endpoint: types.Endpoint = Field(
+        default="", examples=["https://s3.example.net:9000"]
+    )
+    region: types.PlainText = Field(default="", examples=["eu-central-1"])
 
 
 class SftpSection(Section):
@@ -327,10 +343,10 @@ class SftpSection(Section):
     Other settings come from ~/.ssh/config, and the user then from ssh.user.
     """
 
-    host: types.FilledHost
-    port: int = Field(default=0, ge=0, le=65535)
-    user: types.HostName = ""
-    path: types.RemoteFolder
+    host: types.FilledHost = Field(examples=["backup.example.net"])
+    port: int = Field(default=0, ge=0, le=65535, examples=[22])
+    user: types.HostName = Field(default="", examples=["etcd-backup"])
+    path: types.RemoteFolder = Field(examples=["prod"])
 
 
 class AgeSection(Section):
@@ -339,8 +355,10 @@ class AgeSection(Section):
     ``identity`` is a file with secret keys, which is only needed to read them.
     """
 
-    recipients: list[types.Recipient] = Field(min_length=1)
-    identity: types.PathName = ""
+    recipients: list[types.Recipient] = Field(
+        min_length=1, examples=[[EXAMPLE_RECIPIENT]]
+    )
+    identity: types.PathName = Field(default="", examples=["~/prod-age.txt"])
 
 
 class ScheduleSection(Section):
@@ -348,7 +366,9 @@ class ScheduleSection(Section):
     (UTC), how many are kept, and the folder on each host."""
 
     every: types.Interval = timedelta(hours=6)
-    at: Annotated[types.TimeOfDay | None, types.Given] = None
+    at: Annotated[types.TimeOfDay | None, types.Given] = Field(
+        default=None, examples=["02:30"]
+    )
     keep: int = Field(default=28, ge=1, le=10000)
     dir: types.HostFolder = "/var/backups/etcd"
 
@@ -357,7 +377,7 @@ class ContinuousSection(Section):
     """For how long the store keeps the cluster's WAL, and how often it gets what is
     new."""
 
-    keep: types.Lifetime
+    keep: types.Lifetime = Field(examples=["7d"])
     every: types.Period = timedelta(seconds=10)
 
 
@@ -373,9 +393,11 @@ class BackupSection(Section):
     keep: KeepSection = KeepSection()
     s3: Annotated[S3Section | None, types.Given] = None
     sftp: Annotated[SftpSection | None, types.Given] = None
-    compress: bool = False
+    compress: bool = Field(default=False, examples=[True])
     age: Annotated[AgeSection | None, types.Given] = None
-    include_folder: Annotated[bool | None, types.Given] = None
+    include_folder: Annotated[bool | None, types.Given] = Field(
+        default=None, examples=[True, False]
+    )
     schedule: ScheduleSection = ScheduleSection()
     continuous: Annotated[ContinuousSection | None, types.Given] = None
     old_wal_percent: int = Field(default=25, ge=0, le=90)
@@ -385,7 +407,7 @@ class CopyOfSection(Section):
     """The ``cluster`` of which this one is a copy, and its store, which is only
     read."""
 
-    cluster: types.Name
+    cluster: types.Name = Field(examples=["prod"])
     dir: types.FilledPath = "backups"
     s3: Annotated[S3Section | None, types.Given] = None
     sftp: Annotated[SftpSection | None, types.Given] = None
@@ -398,8 +420,12 @@ class MonitoringSection(Section):
     docs/monitoring.md on a web server, to which the alerts link.
     """
 
-    textfiles: types.MetricsFolder = ""
-    runbook_url: types.Endpoint = ""
+    textfiles: types.MetricsFolder = Field(
+        default="", examples=["/var/lib/prometheus/node-exporter"]
+    )
+    runbook_url: types.Endpoint = Field(
+        default="", examples=["https://wiki.example.net/etcd"]
+    )
 
 
 class UpkeepSection(Section):
@@ -409,15 +435,21 @@ class UpkeepSection(Section):
     every: types.Interval = timedelta(hours=6)
     backup: types.Lifetime = timedelta(hours=24)
     drill: types.Lifetime = timedelta(days=30)
-    delete_old_data: Annotated[types.Lifetime | None, types.Given] = None
+    delete_old_data: Annotated[types.Lifetime | None, types.Given] = Field(
+        default=None, examples=["30d"]
+    )
 
 
 class NotifySection(Section):
     """Who is told how `inv upkeep` and scheduled backups end: a service for cron jobs,
     or a shell command."""
 
-    url: types.NotificationUrl = ""
-    command: types.PlainText = ""
+    url: types.NotificationUrl = Field(
+        default="", examples=["https://hc-ping.com/PING_KEY/prod-{job}"]
+    )
+    command: types.Command = Field(
+        default="", examples=["mail -s etcd ops@example.net"]
+    )
 
     def __bool__(self) -> bool:
         return bool(self.url or self.command)

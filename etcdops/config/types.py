@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 import re
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
 from typing import Annotated, Literal, NamedTuple
@@ -48,6 +49,14 @@ class HostPort(NamedTuple):
     def url(self, scheme: str) -> str:
         """Its URL, with brackets around an IPv6 address."""
         return f"{scheme}://{self}"
+
+
+@dataclass(frozen=True)
+class Secret:
+    """Marks a setting that may have a password or a token. `inv config` hides its
+    value, ``unless`` that has this pattern."""
+
+    unless: str = ""
 
 
 def _matches(pattern: str, advice: str) -> AfterValidator:
@@ -439,6 +448,10 @@ UnitSection = Annotated[
         f"the sections of a systemd service are {', '.join(UNIT_SECTIONS)}",
     ),
 ]
+# Variables and commands may have secrets; a single word such as 8G has none.
+Unit = Annotated[
+    dict[UnitSection, dict[UnitKey, UnitValue]], Secret(unless=r"[\w.%@/-]*")
+]
 Sha256 = Annotated[str, AfterValidator(_sha256)]
 Sha256ByArch = dict[Literal["amd64", "arm64"], Sha256]
 Address = Annotated[str, AfterValidator(_address)]
@@ -453,7 +466,8 @@ UserName = Annotated[
     AfterValidator(_text),
 ]
 Version = Annotated[str, BeforeValidator(_version)]
-Url = Annotated[str, AfterValidator(_url)]
+Url = Annotated[str, AfterValidator(_url), Secret(unless="[^@?]*")]
+Command = Annotated[PlainText, Secret()]
 Bucket = Annotated[
     str,
     _matches(
@@ -479,6 +493,7 @@ NotificationUrl = Annotated[
         rf"|{NOTIFICATION_URL}|env:[A-Za-z_][A-Za-z0-9_]*|file:(?!//)[^\x00-\x1f]+",
         f"{NOTIFICATION_URL_RULE}; or say where the URL is: env:VARIABLE or file:PATH",
     ),
+    Secret(unless="(env|file):.*"),
 ]
 FilledHost = Annotated[HostName, FILLED]
 RemoteFolder = Annotated[

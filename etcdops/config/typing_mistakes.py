@@ -55,7 +55,7 @@ MISTAKES: tuple[Mistake, ...] = (
     ),
     (r"^\s*-(?=[A-Za-z{])", "write a space after '-'"),
     (
-        KEY + r"(?:::|:(?=[^\s:/\\,}\]])|\s*=)",
+        KEY + r"(?:::|:(?!//)(?=[^\s:\\,}\]])|\s*=)",
         r"write '\1: ', with a colon and a space",
     ),
     (r"^\s*(?:- +(?=\S+ ))?([a-z][\w-]*)(?: +[^\s:,]+)?$", r"write ':' after '\1'"),

@@ -12,14 +12,15 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from etcdops.config.settings import Member
+from etcdops.config.values import Values, differences
 from etcdops.config.yaml_reader import new_reader
 
 # A node of ruamel.yaml. ``value`` is the text of a scalar, the nodes of a list, or the
 # pairs of nodes of a mapping. ``flow_style`` says that it is in braces or brackets,
 # ``style`` which quote a scalar has.
 Node = Any
-# Text that needs no quotes. A name such as ``true`` does, and is left to the user
-PLAIN = re.compile(r"[A-Za-z][A-Za-z0-9._-]*|\d+(\.\d+){2,}")
+# Text that needs no quotes
+PLAIN = re.compile(r"(?!(?i:true|false|null)$)[A-Za-z][A-Za-z0-9._-]*|\d+(\.\d+){2,}")
 NEEDS_NO_ESCAPE = re.compile(r"[^'\"\\\n]*$")
 
 
@@ -61,30 +62,44 @@ def change_version(
     return text
 
 
+def rewrite(text: str, old: Values, new: Values) -> str:
+    """Change ``text``, which has the values ``old``, so that it has ``new``."""
+    for path, value in differences(old, new):
+        if value is None:
+            text = remove_value(text, path)
+        else:
+            text = set_value(text, path, value)
+    return text
+
+
 def set_value(text: str, path: Sequence[str], value: object) -> str:
     """Change the value at ``path``; if it is not in the file, add it, with the sections
     around it."""
-    node = _find(text)
-    for depth, name in enumerate(path):
-        if name not in _values(node):
-            return _add_value(text, node, path[depth:], value)
-        node = _values(node)[name]
+    *sections, name = path
+    try:
+        mapping = _find(text, *sections)
+        last_key, _ = mapping.value[-1]
+    except LookupError:  # the section is missing or empty
+        return set_value(text, sections, {name: value})
+    node = _values(mapping).get(name)
+    if node is None:
+        return _append(text, mapping, _pair(name, value, last_key))
+    if _is_left_out(node):
+        new = _pair(name, value, last_key)
+        return _replace(text, mapping, _index(mapping, name), new)
     return _change(text, node, value)
 
 
-def remove_value(text: str, section: str, name: str) -> str:
-    mapping = _find(text, section)
-    return _remove(text, mapping, _index(mapping, name))
-
-
-def _add_value(text: str, mapping: Node, path: Sequence[str], value: object) -> str:
-    """Add ``backup: {schedule: {keep: 7}}`` for the path backup, schedule, keep."""
-    last_key, _ = mapping.value[-1]
+def remove_value(text: str, path: Sequence[str]) -> str:
+    """Remove a value or a section. Comments on lines of their own stay."""
     *sections, name = path
-    new = _pair(name, value, last_key)
-    for section in reversed(sections):
-        new = written(section, last_key.style) + ": {" + new + "}"
-    return _append(text, mapping, new)
+    mapping = _find(text, *sections)
+    index = _index(mapping, name)
+    start, end = _ranges(text, mapping)[index]
+    comments = "".join(re.findall(r"(?m)^ *#.*\n", text[start:end]))
+    line = _line_start(text, start)
+    left = _remove(text, mapping, index)
+    return left[:line] + comments + left[line:]
 
 
 def replace_section(text: str, name: str, new: str) -> str:
@@ -138,8 +153,8 @@ def _ranges(text: str, node: Node) -> list[tuple[int, int]]:
 
 def _range(text: str, node: Node, item: Node) -> tuple[int, int]:
     if isinstance(item, tuple):
-        key, value = item
-        return key.start_mark.index, _end(text, value)
+        key, _ = item
+        return key.start_mark.index, _end(text, item)
     start = item.start_mark.index
     if not node.flow_style:
         start = text.rindex("-", 0, start)
@@ -147,11 +162,21 @@ def _range(text: str, node: Node, item: Node) -> tuple[int, int]:
 
 
 def _end(text: str, node: Node) -> int:
-    """Where the text of ``node`` ends, without the comments and lines after it."""
-    while isinstance(node.value, list) and not node.flow_style:
-        last = node.value[-1]
-        node = last[1] if isinstance(last, tuple) else last
+    """Where the text of a node or a pair ends, without the comments and lines after
+    it."""
+    if isinstance(node, tuple):
+        key, value = node
+        if _is_left_out(value):
+            return text.index(":", key.end_mark.index) + 1
+        return _end(text, value)
+    if isinstance(node.value, list) and not node.flow_style:
+        return _end(text, node.value[-1])
     return len(text[: node.end_mark.index].rstrip())
+
+
+def _is_left_out(node: Node) -> bool:
+    """Whether a key has nothing after its colon."""
+    return node.value == "" and not node.style
 
 
 def _append(text: str, node: Node, new: str) -> str:
@@ -231,4 +256,7 @@ def written(value: object, quote: str | None = None) -> str:
     neighbour has a ``quote``."""
     if isinstance(value, str) and PLAIN.fullmatch(value) and not quote:
         return value
+    if isinstance(value, dict):
+        pairs = (f"{written(k, quote)}: {written(v, quote)}" for k, v in value.items())
+        return "{" + ", ".join(pairs) + "}"
     return json.dumps(value, ensure_ascii=False, default=str)  # a date is text

@@ -33,9 +33,9 @@ LINKS = """
 # After these, a command is only spoken of: "inv recover was interrupted".
 STATEMENTS = "by can cannot could has is knows may that was will would"
 OTHER_PROGRAMS = """
-    chmod chown dnf firewall-cmd firewall-offline-cmd journalctl kubectl loginctl mv
-    openssl patronictl podman printf rm shred ssh-add ssh-copy-id ssh-keygen systemctl
-    usermod uv
+    chmod chown cp dnf firewall-cmd firewall-offline-cmd journalctl kubectl loginctl
+    mkdir mv openssl patronictl podman printf rclone rm scp shred ssh-add ssh-copy-id
+    ssh-keygen systemctl usermod uv
 """
 
 

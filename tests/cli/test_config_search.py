@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 from pathlib import Path
 
@@ -22,3 +23,25 @@ def test_the_first_command(inv, config: Path, guess, value, meant) -> None:
     _, *words = shlex.split(done.stderr.splitlines()[1], comments=True)
     assert inv(*words, config=config).returncode == 0
     assert inv("config", meant, config=config).stdout == f"{value}\n"
+
+
+def test_the_list_and_unset(inv, config: Path) -> None:
+    def timeout() -> str:
+        lines = inv("config", config=config).stdout.splitlines()
+        return dict(line.split(maxsplit=1) for line in lines)["ssh.command_timeout"]
+
+    assert timeout() == "1"
+    # ssh is also the name of a task
+    assert '"nobody"' in inv("config", "ssh", config=config).stdout
+    assert inv("config", "--unset", "ssh", config=config).returncode == 0
+    assert timeout() == "120 (default)"
+    assert json.loads(inv("config", "--json", config=config).stdout)["settings"]
+
+
+@pytest.mark.parametrize("typed", ["backup.keep 90d", "firewall true", "backup.sftp a"])
+def test_each_command_for_a_section(inv, config: Path, typed: str) -> None:
+    _, *lines = inv("config", *typed.split(), config=config).stderr.splitlines()
+    assert lines
+    for line in lines:
+        _, *words = shlex.split(line, comments=True)
+        assert inv(*words, config=config).returncode == 0

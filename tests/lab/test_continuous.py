@@ -4,7 +4,10 @@ back from there alone."""
 from __future__ import annotations
 
 import json
+import os
 import signal
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -39,6 +42,11 @@ from tests.stores.conftest import (  # noqa: F401
 DATA = "/var/lib/etcd/default.etcd"
 SFTP_FOLDER = "/var/tmp/store"
 COPY = "/var/tmp/copy"
+LOGIN = {
+    "AWS_ACCESS_KEY_ID": KEY,
+    "AWS_SECRET_ACCESS_KEY": SECRET,
+    "AWS_EC2_METADATA_DISABLED": "true",
+}
 # 70 MB, so that the WAL begins another file; each record is larger than one read
 # Zeros fill the WAL as well as other values, and take little time to pack and send.
 FILL_A_FILE = """put --command-timeout=50s /large <<END >/dev/null
@@ -59,13 +67,8 @@ def test_all_hosts_burn_and_this_machine_too(
         "s3": {"bucket": BUCKET, "endpoint": s3.section().endpoint},
         "age": age(tmp_path).model_dump(),
     }
-    login = {
-        "AWS_ACCESS_KEY_ID": KEY,
-        "AWS_SECRET_ACCESS_KEY": SECRET,
-        "AWS_EC2_METADATA_DISABLED": "true",
-    }
     old = project(backup=backup)
-    old.env |= login
+    old.env |= LOGIN
     old.inv("deploy").ok()
     old.inv("status").failed(5, "no WAL of this cluster yet")
     with ArchiverProcess(old, s3.bucket) as archiver:
@@ -88,7 +91,7 @@ def test_all_hosts_burn_and_this_machine_too(
 
     (tmp_path / "elsewhere").mkdir()
     new = Project(hosts, tmp_path / "elsewhere", backup=backup)
-    new.env |= login
+    new.env |= LOGIN
     assert "recovery window of the store" in new.inv("snapshot.list").ok().stdout
     changes = new.inv("snapshot.changes", "--since=1h", "--json").ok().json()["changes"]
     assert ("deleted", 33) in [(one["change"], one["count"]) for one in changes]
@@ -365,6 +368,44 @@ def sftp_folder(hosts: Hosts) -> Iterator[Path]:
     yield Path(f"/proc/{hosts.pid('etcd03')}/root{SFTP_FOLDER}")
     hosts.sh("etcd03", f"rm -rf {SFTP_FOLDER}; mv {config}.old {config}")
     hosts.sh("etcd03", "systemctl restart ssh")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_config_changes_the_store_and_its_commands_copy_the_backups(
+    project: NewProject,
+    s3: S3Server,  # noqa: F811
+    sftp_folder: Path,
+    tmp_path: Path,
+) -> None:
+    cluster = project(members=members("etcd01"), backup={"continuous": CONTINUOUS})
+    cluster.env |= LOGIN
+    path = f"{Path(sys.prefix, 'bin')}:{os.environ['PATH']}"  # it has rclone
+    shell = {**cluster.environment, **LOGIN, "PATH": path}
+    cluster.inv("deploy").ok()
+    with ArchiverProcess(cluster, cluster.folder / "backups") as archiver:
+        archiver.catches_up()
+        cluster.inv("put", "/a", "only in the WAL").ok()
+        moment = f"--at={archiver.catches_up():%FT%TZ}"
+    cluster.inv("put", "/a", "later").ok()
+
+    sftp = f"{{host: {address('etcd03')}, path: {SFTP_FOLDER}}}"
+    bucket = f"{{bucket: {BUCKET}, prefix: a, endpoint: '{s3.section().endpoint}'}}"
+    moves = [
+        (["backup.sftp", sftp], sftp_folder),
+        (["backup.s3", bucket], s3.bucket / "a"),
+        (["backup.sftp", sftp.replace("}", "/b}")], sftp_folder / "b"),
+        (["backup", "{dir: it's new}"], cluster.folder / "it's new"),
+        (["backup.dir", str(tmp_path / "nas")], tmp_path / "nas"),
+    ]
+    names = {file.name for file in cluster.folder.glob("backups/*.json")}
+    for words, store in moves:
+        said = cluster.inv("config", *words).ok().stderr
+        _, commands = said.split("to copy them there:\n")
+        subprocess.run(["sh", "-ec", commands], env=shell, check=True, timeout=60)
+        names.add(cluster.inv("backup", "--json").ok().json()["name"] + ".json")
+        assert {file.name for file in store.glob("*.json")} == names
+    assert cluster.inv("get", "/a", moment).ok().stdout == "only in the WAL"
 
 
 @pytest.mark.slow

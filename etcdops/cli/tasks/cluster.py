@@ -84,56 +84,60 @@ def init(
 
 
 @task(
+    "json",
     positional="value",
     required_elsewhere="value",
+    works_alone=True,
     help={
-        "key": "Which setting, such as backup.dir or cluster.settings.snapshot-count",
+        "key": "Which setting or section, such as backup.dir [list all]",
         "value": "Its new value [show the present one]",
+        "unset": "Remove the setting or the section, so that its default applies.",
         "dry_run": FLAGS["dry_run"],
     },
 )
-def config(run: Run, key: str, value: str | None = None, dry_run: bool = False) -> None:
-    """Change a setting in config.yaml: inv config backup.dir /mnt/etcd.
+def config(
+    run: Run,
+    key: str | None,
+    value: str | None = None,
+    unset: bool = False,
+    # no flag of @task: that would keep a record, and notify.url is a secret
+    dry_run: bool = False,
+) -> None:
+    """List the settings, or change one: inv config backup.dir /mnt/etcd.
 
-    The rest of the file stays as it is, with its comments. No host is touched. Without
-    a value, it shows the present one. Any other word searches the settings:
+        inv config backup.dir /mnt/etcd
+        inv config
+        inv config backup.s3 '{bucket: backups, prefix: prod}'
+        inv config --unset backup.s3
+
+    Alone, it lists every setting with the value in force, and hides secrets. With a
+    setting, it shows that value. Any other word searches the settings:
 
         inv config retention
 
-    All of them are explained in docs/config.md.
+    A change leaves the rest of config.yaml as it is, with its comments, and also works
+    while the file has other mistakes. No host is touched. A new store replaces the old
+    one, whose backups stay behind. docs/config.md explains all settings.
     """
-    from etcdops.tasks.config.one_setting import UnknownSetting
+    from etcdops.tasks.config import one_setting
+    from etcdops.tasks.config.suggestions import WrongSetting
 
     try:
-        _show_or_change(run, key, value, dry_run)
-    except UnknownSetting as error:
-        run.ui.error(error)
-        for command, summary in error.suggestions:
-            run.ui.line(f"{command}  # {summary}")
-        end(error.exit_code)
-
-
-def _show_or_change(run: Run, key: str, value: str | None, dry_run: bool) -> None:
-    from etcdops.tasks.config import one_setting
-
-    if value is None:
-        if present := one_setting.read(run.config, key):
-            run.ui.data(present)
+        if key is None and (unset or value is not None):
+            raise UsageError("the setting is missing", hint="inv config lists them")
+        if key is None:
+            one_setting.show_all(run)
+        elif unset:
+            one_setting.unset(run, key, value, dry_run=dry_run)
+        elif value is None:
+            one_setting.show(run, key)
         else:
-            run.ui.line(f"{key} is not set")
-        return
-    # dry_run is no flag of @task: that would keep a record, and notify.url is a secret
-    rest = one_setting.change(run.config, key, value, dry_run=dry_run)
-    state = "would be" if dry_run else "is now"
-    run.ui.result(f"{key} {state} {value} {rest}")
-    if warning := one_setting.warning(run.config, key, value):
-        run.ui.warn(warning)
-    if key.startswith("backup") and not dry_run:
-        from etcdops.recovery.store.age_keys import key_misfit
-
-        run.reload_config()
-        if misfit := key_misfit(run.config):
-            run.ui.warn(misfit.text)
+            one_setting.change(run, key, value, dry_run=dry_run)
+    except WrongSetting as error:
+        run.ui.error(error)
+        for suggestion in error.suggestions:
+            run.ui.line(suggestion)
+        end(error.exit_code)
 
 
 @task("dry_run", "without")

@@ -48,7 +48,7 @@ class ConfigText:
         for kind in ("s3", "sftp"):
             if getattr(backup, kind) and kind not in store:
                 new = replace(
-                    new, text=yaml_edit.remove_value(new.text, "backup", kind)
+                    new, text=yaml_edit.remove_value(new.text, ["backup", kind])
                 )
         ((kind, place),) = store.items()
         if kind == "dir":

@@ -1,28 +1,30 @@
-"""config: shows or changes one setting of config.yaml."""
+"""config: lists the settings of config.yaml, or shows, changes or removes one."""
 
 from __future__ import annotations
 
-import json
+import re
 import shlex
-from datetime import timedelta
-from typing import Any
+from collections.abc import Iterator
 
-from etcdops.config.edit_config import as_written, change_as_typed, whole_key
-from etcdops.config.load import all_keys
-from etcdops.config.search import search
-from etcdops.config.settings import Config
+from etcdops.config import keys
+from etcdops.config.draft import Draft
+from etcdops.config.settings import EXAMPLE_RECIPIENT, Config
+from etcdops.config.values import as_text, entries, find, is_within, leaves
 from etcdops.errors import UsageError
-from etcdops.formats.etcd.flags import is_setting
+from etcdops.recovery.store.address import address_of
+from etcdops.recovery.store.age_keys import key_misfit
+from etcdops.remote.runs.run import Run
+from etcdops.tasks.config import listing, old_store, suggestions
 
 # what brings a changed setting to the hosts, or to the timer on the control machine
 TASKS_AFTER = {
-    "cluster.": "deploy",
+    "cluster": "deploy",
     "firewall": "deploy",
     "pki.names": "deploy",
-    "backup.schedule.": "snapshot.schedule",
+    "backup.schedule": "snapshot.schedule",
     "backup.continuous": "upkeep.schedule",
-    "upkeep.": "upkeep.schedule",
-    "notify.": "upkeep.schedule and inv snapshot.schedule",
+    "upkeep": "upkeep.schedule",
+    "notify": "upkeep.schedule and inv snapshot.schedule",
 }
 # what a new value does to a cluster that is deployed already
 WARNINGS = {
@@ -35,96 +37,184 @@ WARNINGS = {
         " client that knows only that one"
     ),
 }
-SECONDS = {"d": 86400, "h": 3600, "m": 60, "s": 1}
-# A URL or a command for notifications may have a token in it.
-SECRET = ("notify.url", "notify.command")
+# the words that git and other programs have before the key, and our flag for each
+VERBS = {"get": "", "show": "", "unset": "--unset "}
 
 
-class UnknownSetting(UsageError):
-    """``suggestions``: for each setting that may be meant, the command with the user's
-    ``value``, and what the setting is."""
-
-    def __init__(self, config: Config, key: str, *value: str) -> None:
-        self.suggestions = [
-            (shlex.join(["inv", "config", setting.key, *value]), setting.summary)
-            for setting in search(config, key)
-        ]
-        hint = "did you mean:" if self.suggestions else "docs/config.md lists them"
-        super().__init__(f"{key}: there is no such setting", hint=hint)
-
-
-def _is_known(config: Config, key: str) -> bool:
-    """Whether ``key`` is a setting or a section."""
-    is_listed = any(f"{known}.".startswith(f"{key}.") for known in all_keys(config))
-    # the keys in these mappings are in no list of ours
-    return is_listed or key.startswith(("cluster.unit.", "release.sha256."))
+def show_all(run: Run) -> None:
+    settings = listing.in_force(_valid_draft(run))
+    if run.json:
+        run.ui.json(listing.document(settings))
+        return
+    for line in listing.lines(settings):
+        run.ui.data(line)
+    run.ui.line("~/.ssh/config overrides the defaults of ssh")
+    run.ui.line(
+        "docs/config.md explains each setting; to change one: inv config --help"
+    )
 
 
-def read(config: Config, key: str) -> str:
-    """The value of ``key``, or its default; '' if it has neither."""
-    name, equals, value = key.partition("=")
-    if equals:
-        with_space = shlex.join(["inv", "config", name, value])
-        raise UsageError(f"{key}: there is no such setting", hint=with_space)
-    key = whole_key(key)
-    if not _is_known(config, key):
-        raise UnknownSetting(config, key)
-    return _value(config, key)
+def show(run: Run, key: str) -> None:
+    """Print the value in force. A secret is shown only if ``key`` is its own."""
+    draft = _valid_draft(run)
+    key = _known_key(draft, key)
+    value = _value(draft, key)
+    if run.json:
+        run.ui.json(listing.document(listing.in_force(draft, key), revealed=key))
+    elif value in (None, ""):
+        run.ui.line(f"{key} is not set")
+    elif isinstance(value, dict):
+        run.ui.data(keys.shown(key, value))
+    else:
+        run.ui.data(as_text(value))
 
 
-def change(config: Config, key: str, typed: str, *, dry_run: bool) -> str:
-    """Set ``key``; return what it was and what to do next."""
-    if key in ("get", "show"):
-        hint = f"inv config {shlex.quote(typed)}"
+def change(run: Run, key: str, typed: str, *, dry_run: bool) -> None:
+    if key in VERBS:
+        hint = f"inv config {VERBS[key]}{shlex.quote(typed)}"
         raise UsageError(f"unknown word '{key}'", hint=hint)
-    whole = whole_key(key)
-    old = _value(config, whole)
+    old = Draft.read(run.path)
+    whole = keys.whole_key(key)
+    _refuse_member(whole)
     try:
-        change_as_typed(config, key, typed, only_check=dry_run)
-    except UsageError:
-        # For a flag of another release of etcd, the error says more than a search.
-        if _is_known(config, whole) or is_setting(
-            whole.removeprefix("cluster.settings.")
-        ):
-            raise
-        raise UnknownSetting(config, key, typed) from None
-    if old and any(f"{secret}.".startswith(f"{whole}.") for secret in SECRET):
-        old = "not shown, it may have a secret"
-    tasks = (task for start, task in TASKS_AFTER.items() if whole.startswith(start))
-    following = "".join(f"; next: inv {task}" for task in tasks)
-    return f"(before: {old or 'not set'}){following}"
+        new = old.with_typed(whole, typed)
+    except UsageError as error:
+        if keys.is_known(whole):
+            raise suggestions.for_wrong_value(old, whole, typed, str(error)) from None
+        raise suggestions.for_unknown_key(old, key, typed) from None
+    new.write(f"set {whole}", only_check=dry_run)
+    value = keys.shown(whole, find(new.values, whole))
+    state = "would be" if dry_run else "is now"
+    result = f"{key} {state} {value if keys.HIDDEN in value else typed}"
+    _report(run, whole, old, new, result)
 
 
-def warning(config: Config, key: str, typed: str) -> str:
-    """What the new value does to a deployed cluster; '' if it does no harm."""
-    old = _find(config.model_dump(), key)  # the file may have the new one already
-    if key not in WARNINGS or typed == str(old):
-        return ""
-    return f"{WARNINGS[key].format(old=old)}; to go back: inv config {key} {old}"
+def unset(run: Run, key: str, typed: str | None, *, dry_run: bool) -> None:
+    """Remove a setting or a section, also one that is a mistake."""
+    old = Draft.read(run.path)
+    _refuse_member(key)
+    _refuse_item(old, keys.whole_key(key), typed)
+    if key not in dict(entries(old.values)):
+        key = _known_key(old, key, unset=True)
+    if key not in dict(entries(old.values)):
+        document = listing.document(listing.in_force(old, key))
+        run.emit(document, f"{key} is not in {run.path.name}; nothing to do")
+        return
+    try:
+        new = old.without(key)
+    except UsageError as error:
+        raise suggestions.for_needed_key(old, key, str(error)) from None
+    new.write(f"remove {key}", only_check=dry_run)
+    default = _value(new, key)
+    result = f"{key} {'would be' if dry_run else 'is now'} unset"
+    if default not in (None, "") and not isinstance(default, dict):
+        result += f", so its default applies: {as_text(default)}"
+    _report(run, key, old, new, result)
 
 
-def _value(config: Config, key: str) -> str:
-    """The value of ``key`` as the file has it, else its default, else ''."""
-    value = _find(as_written(config), key)
-    if value is None:
-        value = _find(config.model_dump(by_alias=True), key)
-    if value is None:
-        return ""
-    if isinstance(value, bool | list | dict):
-        return json.dumps(value, ensure_ascii=False, default=_as_typed)
-    return _as_typed(value)
+def _valid_draft(run: Run) -> Draft:
+    """A file with mistakes has no values in force: ``ConfigError`` names them."""
+    return Draft.read(run.config.path)
 
 
-def _find(data: Any, key: str) -> Any:
-    for name in key.split("."):
-        data = data.get(name) if isinstance(data, dict) else None
-    return data
+def _known_key(draft: Draft, key: str, *, unset: bool = False) -> str:
+    """The whole name of ``key``, or ``UsageError``."""
+    whole = keys.whole_key(key)
+    if keys.is_known(whole) or find(draft.values, whole) is not None:
+        return whole
+    name, equals, typed = key.partition("=")
+    if not equals or unset:
+        raise suggestions.for_unknown_key(draft, key, unset=unset)
+    if not keys.is_known(keys.whole_key(name)):
+        raise suggestions.for_unknown_key(draft, name, typed)
+    hint = suggestions.command(draft, keys.whole_key(name), typed)
+    raise UsageError("write a space instead of '='", hint=hint)
 
 
-def _as_typed(value: object) -> str:
-    """A value as text; a period as config.yaml has it, such as 6h."""
-    if not isinstance(value, timedelta):
-        return str(value)
-    seconds = int(value.total_seconds())
-    unit = next(unit for unit, size in SECONDS.items() if seconds % size == 0)
-    return f"{seconds // SECONDS[unit]}{unit}"
+def _refuse_member(key: str) -> None:
+    if re.match(r"members[.\[]", key):
+        raise UsageError(
+            f"{key}: config does not change single members",
+            hint="edit the file, or use inv add-member, remove-member or move-member",
+        )
+
+
+def _refuse_item(draft: Draft, key: str, typed: str | None) -> None:
+    """``UsageError`` if --unset has a value, or names an item of a list by its number:
+    pki.names[0] or pki.names.0."""
+    numbered = re.fullmatch(r"(.*)[.\[](\d+)\]?", key)
+    if typed is None and not numbered:
+        return
+    key = numbered[1] if numbered else key
+    items = find(draft.values, key)
+    hint = f"inv config --unset {shlex.quote(key)}"
+    if isinstance(items, list) and keys.without_secrets(key, items) == items:
+        others = [
+            item
+            for index, item in enumerate(items)
+            if item != typed and not (numbered and index == int(numbered[2]))
+        ]
+        if others:
+            command = suggestions.command(draft, key, as_text(others))
+            hint = f"to keep only the other items: {command}"
+    raise UsageError("--unset removes a whole setting, and takes no value", hint=hint)
+
+
+def _value(draft: Draft, key: str) -> object:
+    """The value of ``key`` as the file has it, else its default, else None."""
+    written = find(draft.values, key)
+    return find(listing.defaults(draft), key) if written is None else written
+
+
+def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
+    """Print ``result`` with the value before, and all that follows from the change."""
+    before = leaves(old.values)
+    after = leaves(new.values)
+    changed = [name for name in before | after if before.get(name) != after.get(name)]
+    tasks = dict.fromkeys(
+        task
+        for section, task in TASKS_AFTER.items()
+        if any(is_within(name, section) for name in (key, *changed))
+    )
+    result += f" (before: {keys.shown(key, _value(old, key))})"
+    result += f"; next: inv {' and inv '.join(tasks)}" if tasks else ""
+    run.emit(listing.document(listing.in_force(new, key)), result)
+    for name in changed:
+        if not is_within(name, key):
+            run.ui.line(f"this removes {name}: {keys.shown(name, before[name])}")
+    for mistake in new.mistakes:
+        run.ui.warn(f"{run.path.name} has another mistake: {mistake}")
+    if not old.config or not new.config:
+        return
+    for warning in _warnings(key, old.config, new.config):
+        run.ui.warn(warning)
+    if old_store.stays_behind(old.config, new.config):
+        run.ui.warn(old_store.warning(old.config, new.config))
+        for command in old_store.copy_commands(old.config, new.config):
+            run.ui.line(command)
+
+
+def _warnings(key: str, old: Config, new: Config) -> Iterator[str]:
+    """What the change of ``key`` does that the user may not expect."""
+    for name, warning in WARNINGS.items():
+        before = find(old.model_dump(), name)
+        if before != find(new.model_dump(), name):
+            back = f"to go back: inv config {name} {before}"
+            yield f"{warning.format(old=before)}; {back}"
+    if not is_within(key, "backup"):
+        return
+    backup = new.backup
+    if key == "backup.dir" and (backup.s3 or backup.sftp):
+        yield (
+            f"backups still go to {address_of(new)}; to store them in this folder"
+            f" instead: inv config --unset backup.{'s3' if backup.s3 else 'sftp'}"
+        )
+    if old.backup.age and not backup.age:
+        yield "new backups are not encrypted, and no task can read the encrypted ones"
+    if backup.age and EXAMPLE_RECIPIENT in backup.age.recipients:
+        yield (
+            f"{EXAMPLE_RECIPIENT} is only an example, and you cannot read backups for"
+            " it; make your own key: docs/stores.md#encryption"
+        )
+    if misfit := key_misfit(new):
+        yield misfit.text

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 import tasks
 from etcdops.cli import guesses
 from etcdops.cli.task import may_harm
-from etcdops.config.edit_config import change_as_typed
+from etcdops.config.draft import Draft
 from etcdops.config.load import load_config
 
 TASKS = set(tasks.ns.task_names)
@@ -224,9 +225,28 @@ def test_inv_config_takes_each_setting(tmp_path: Path, setting: str) -> None:
     key, _, typed = setting.partition(" ")
     name = key.rpartition(".")[2]
     value = VALUES.get(name, "7" if name in NUMBERS else "192.0.2.9")
-    change_as_typed(load_config(path), key, typed.replace("VALUE", value))
+    Draft.read(path).with_typed(key, typed.replace("VALUE", value)).write("set it")
     assert value in path.read_text()
     load_config(path)
+
+
+@pytest.mark.parametrize("value", ["90d", "5m", "a b", "-1"])
+def test_a_flag_is_not_answered_with_a_value_that_inv_config_refuses(
+    tmp_path: Path, value: str
+) -> None:
+    path = tmp_path / "config.yaml"
+    members = "members: [{name: a, address: 192.0.2.1}]\n"
+    path.write_text(f"cluster: {{name: a, version: 3.6.14}}\n{members}")
+    answers = [
+        guesses.instead_of_flag(task, f"--{flags.split()[-1]}", value)
+        for task, settings in guesses.IN_CONFIG.items()
+        for flags in settings.values()
+    ]
+    commands = [one.partition("; then")[0] for one in answers if "; then" in one]
+    assert len(commands) > 15
+    for command in commands:
+        _, _, key, *_, typed = shlex.split(command)
+        assert Draft.read(path).with_typed(key, typed).config
 
 
 def test_a_word_in_the_explanation_of_a_task() -> None:

@@ -3,24 +3,21 @@ byte."""
 
 from __future__ import annotations
 
-import inspect
 import os
 import stat
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from etcdops.cli.tasks import cluster
 from etcdops.config import edit_config, yaml_edit
+from etcdops.config.draft import Draft
 from etcdops.config.load import load_config
 from etcdops.config.settings import Config, Member
 from etcdops.errors import Refused, UsageError
 from etcdops.paths import ROOT
-from etcdops.tasks.config import one_setting
 from etcdops.tasks.lab.lab import config_text
 from etcdops.tasks.lab.machine import Machine
 
@@ -675,17 +672,21 @@ def test_schedule_in_the_text(tmp_path: Path, before: str, after: str) -> None:
     assert edit.new.decode() == MEMBERS + after
 
 
+def change_as_typed(config: Config, key: str, typed: str) -> None:
+    Draft.read(config.path).with_typed(key, typed).write(f"set {key}")
+
+
 @pytest.mark.parametrize("empty", ["''", '""'])
 def test_an_empty_text_gets_a_value(tmp_path: Path, empty: str) -> None:
     config = written(tmp_path, f"{MEMBERS}notify:\n  url: {empty}  # ours\n")
-    edit_config.change_as_typed(config, "notify.url", "https://a.example")
+    change_as_typed(config, "notify.url", "https://a.example")
     after = f'{MEMBERS}notify:\n  url: "https://a.example"  # ours\n'
     assert config.path.read_text() == after
 
 
 def test_a_number_that_is_too_large_is_named(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"ssh\.port: must be less than or equal"):
-        edit_config.change_as_typed(written(tmp_path, MEMBERS), "ssh.port", "99999")
+        change_as_typed(written(tmp_path, MEMBERS), "ssh.port", "99999")
 
 
 def test_a_wrong_time_is_refused(tmp_path: Path) -> None:
@@ -713,6 +714,7 @@ def test_a_wrong_time_is_refused(tmp_path: Path) -> None:
             'notify: {command: "[ -e a ] && b [c]"}\n',
         ),
         ("notify.command", "{ a; }", 'notify: {command: "{ a; }"}\n'),
+        ("auth.user", "true", 'auth: {user: "true"}\n'),
         ("backup.dir", "2026", 'backup: {dir: "2026"}\n'),
         ("pki.names", "[2026-01-01]", 'pki: {names: ["2026-01-01"]}\n'),
     ],
@@ -721,27 +723,8 @@ def test_a_setting_as_it_was_typed(
     tmp_path: Path, key: str, typed: str, after: str
 ) -> None:
     config = written(tmp_path, MEMBERS)
-    edit_config.change_as_typed(config, key, typed)
+    change_as_typed(config, key, typed)
     assert config.path.read_text() == MEMBERS + after
-
-
-@pytest.mark.parametrize(
-    ("key", "typed", "following"),
-    [
-        ("auth.user", "root", ""),
-        ("cluster.settings.snapshot-count", "5000", "; next: inv deploy"),
-        (
-            "notify.url",
-            "https://a.example",
-            "; next: inv upkeep.schedule and inv snapshot.schedule",
-        ),
-    ],
-)
-def test_the_answer_names_the_tasks_that_use_a_new_setting(
-    tmp_path: Path, key: str, typed: str, following: str
-) -> None:
-    said = one_setting.change(written(tmp_path, MEMBERS), key, typed, dry_run=False)
-    assert said.endswith(f"(before: not set){following}")
 
 
 @pytest.mark.parametrize(
@@ -749,9 +732,11 @@ def test_the_answer_names_the_tasks_that_use_a_new_setting(
     [
         ("backup.keep.last", "many", "keep.last: must be a whole number"),
         ("backup.drectory", "/srv", "unknown key"),
-        ("quota-backend-bytes", "lots", "write a whole number, not 'lots'"),
-        ("cluster.name.x", "1", "there is no such setting"),
-        ("members.0.address", "192.0.2.2", "there is no such setting"),
+        (
+            "cluster.settings.quota-backend-bytes",
+            "lots",
+            "write a whole number, not 'lots'",
+        ),
     ],
 )
 def test_a_wrong_setting_is_refused(
@@ -759,22 +744,5 @@ def test_a_wrong_setting_is_refused(
 ) -> None:
     config = written(tmp_path, MEMBERS)
     with pytest.raises(UsageError, match=why):
-        edit_config.change_as_typed(config, key, typed)
+        change_as_typed(config, key, typed)
     assert config.path.read_text() == MEMBERS
-
-
-def test_a_setting_of_etcd_needs_no_section(tmp_path: Path) -> None:
-    config = written(tmp_path, MEMBERS)
-    edit_config.change_as_typed(config, "election-timeout", "3000")
-    assert load_config(config.path).cluster.settings == {"election-timeout": 3000}
-
-
-def test_a_dry_run_does_not_say_that_a_setting_has_changed(tmp_path: Path) -> None:
-    said: list[str] = []
-    run = SimpleNamespace(
-        config=written(tmp_path, MEMBERS),
-        ui=SimpleNamespace(result=said.append),
-    )
-    inspect.unwrap(cluster.config.body)(run, "backup.dir", "/mnt/b", dry_run=True)
-    assert said == ["backup.dir would be /mnt/b (before: backups)"]
-    assert run.config.path.read_text() == MEMBERS

@@ -1,29 +1,161 @@
-"""What `config` says about a setting."""
+"""`config`: what it says about the settings, and what it does to the file."""
 
 from __future__ import annotations
 
+import inspect
+import json
+import re
+import shlex
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from invoke.exceptions import Exit
 
+from etcdops.cli.task import boundary
+from etcdops.cli.tasks import cluster
+from etcdops.config import keys
 from etcdops.config.load import load_config
-from etcdops.config.settings import Config
-from etcdops.errors import UsageError
-from etcdops.tasks.config import one_setting
+from etcdops.config.settings import EXAMPLE_RECIPIENT
+from etcdops.config.values import as_text
+from etcdops.remote.runs.run import Run
 
-TEXT = """\
+BASE = """\
 cluster: {name: prod, version: 3.6.14, settings: {snapshot-count: 5000}}
 members: [{name: a, address: 192.0.2.1}]
-backup: {schedule: {every: 1d, at: '02:30'}}
-pki: {names: [etcd.example.net]}
-notify: {url: 'https://a.example/token'}
 """
+TEXT = f"""{BASE}\
+backup: {{schedule: {{every: 1d, at: '02:30'}}}}
+pki: {{names: [etcd.example.net]}}
+notify: {{url: 'https://a.example/token'}}
+"""
+SFTP = "backup:\n  sftp: {host: old.example, user: u, path: prod}\n"
+S3 = "backup:\n  s3: {bucket: old}\n"
+AGE = f"backup: {{include_folder: true, age: {{recipients: [{EXAMPLE_RECIPIENT}]}}}}\n"
+SECRETS = """\
+cluster:
+  name: prod
+  version: 3.6.14
+  settings: {cors: 'https://ada:SECRET@a.example'}
+  unit: {Service: {MemoryMax: 8G, Environment: [TOKEN=SECRET]}}
+members: [{name: a, address: 192.0.2.1}]
+release: {url: 'https://mirror.example/etcd.tgz?token=SECRET'}
+notify: {url: 'https://a.example/SECRET', command: post SECRET}
+"""
+KEYS = [key for key in keys.FIELDS if not key.startswith("members")]
+SECTIONS = sorted({key.rsplit(".", up)[0] for key in KEYS for up in (1, 2)})
+
+
+@dataclass
+class Said:
+    code: int
+    out: str
+    err: str
+
+    @property
+    def commands(self) -> list[list[str]]:
+        """The words after `inv config` in each suggested line."""
+        lines = re.findall(r"(?m)^    inv config (.*)", self.err)
+        return [shlex.split(line, comments=True) for line in lines]
+
+
+@dataclass
+class User:
+    """Somebody who types `inv config`."""
+
+    path: Path
+    output: pytest.CaptureFixture[str]
+
+    def types(self, *words: str, into: str = "") -> Said:
+        """``into``: the text that the file has before."""
+        if into:
+            self.path.write_text(into)
+        flags = {"--unset", "--dry-run", "--json", "--"}
+        key, value, *_ = [*(word for word in words if word not in flags), None, None]
+        run = Run(self.path, json="--json" in words)
+        task = inspect.unwrap(cluster.config.body)
+        code = 0
+        try:
+            with boundary(run):
+                task(run, key, value, "--unset" in words, "--dry-run" in words)
+        except Exit as end:
+            code = end.code
+        return Said(code, *self.output.readouterr())
+
+    @property
+    def text(self) -> str:
+        return self.path.read_text()
 
 
 @pytest.fixture
-def config(tmp_path: Path) -> Config:
+def user(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> User:
     (tmp_path / "config.yaml").write_text(TEXT)
-    return load_config(tmp_path / "config.yaml")
+    return User(tmp_path / "config.yaml", capsys)
+
+
+def listed(user: User, text: str = "") -> dict[str, str]:
+    lines = user.types(into=text).out.splitlines()
+    return dict(line.split(maxsplit=1) for line in lines)
+
+
+def test_the_list_has_every_setting_and_marks_the_defaults(user: User) -> None:
+    values = listed(user)
+    assert {keys.field_name(key) for key in values} == set(keys.FIELDS)
+    expected = {
+        "cluster.tls": "true (default)",
+        "cluster.settings.snapshot-count": "5000",
+        "cluster.settings.auto-compaction-retention": "10h (default)",
+        "members[0].address": "192.0.2.1",
+        "backup.schedule.at": "02:30",
+        "backup.keep.last": "0 (default)",
+        "backup.s3.bucket": "not set (default)",
+        "upkeep.every": "6h (default)",
+    }
+    assert {key: values[key] for key in expected} == expected
+
+
+def test_each_listed_key_shows_the_same_value_alone(user: User) -> None:
+    for row in json.loads(user.types("--json").out)["settings"]:
+        (alone,) = json.loads(user.types(row["key"], "--json").out)["settings"]
+        assert alone == row or row["key"] == "notify.url"
+        if alone["value"] is not None:
+            assert user.types(row["key"]).out == as_text(alone["value"]) + "\n"
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "",
+        "--json",
+        "notify",
+        "cluster --json",
+        "cluster.unit",
+        "notify.url https://b.example/SECRET",
+        "notify '{command: SECRET}' --json",
+        "notify true",
+        "release.url nowhere",
+        "cluster.unit.Service.Environment A=b",
+        "--unset notify",
+        "--unset release.url",
+        "--unset cluster.unit.Service.Environment A=b",
+        "--unset cors --dry-run",
+    ],
+)
+def test_secrets_stay_hidden(user: User, typed: str) -> None:
+    said = user.types(*shlex.split(typed), into=SECRETS)
+    assert said.out or said.err
+    assert "SECRET" not in said.out + said.err
+
+
+def test_only_what_may_be_a_secret_is_hidden(user: User) -> None:
+    values = listed(user, SECRETS.replace("'https://a.example/SECRET'", "env:PING"))
+    assert [key for key, value in values.items() if "(hidden)" in value] == [
+        "cluster.settings.cors",
+        "cluster.unit.Service.Environment",
+        "release.url",
+        "notify.command",
+    ]
+    assert user.types("notify.command").out == "post SECRET\n"
 
 
 @pytest.mark.parametrize(
@@ -34,54 +166,204 @@ def config(tmp_path: Path) -> Config:
         ("cluster.tls", "true", "false"),
         ("upkeep.every", "6h", "1d"),
         ("backup.schedule.at", "02:30", "03:00"),
+        ("backup.schedule", '{"every": "1d", "at": "02:30"}', "{keep: 3}"),
         ("pki.names", '["etcd.example.net"]', "[]"),
     ],
 )
 def test_the_old_value_is_shown_and_can_be_typed_again(
-    config: Config, key: str, old: str, new: str
+    user: User, key: str, old: str, new: str
 ) -> None:
-    assert one_setting.read(config, key) == old
-    said = one_setting.change(config, key, new, dry_run=False)
-    assert f"(before: {old})" in said
-    one_setting.change(load_config(config.path), key, old, dry_run=False)
-    assert load_config(config.path).model_dump() == config.model_dump()
-    assert one_setting.warning(config, key, new) == ""
+    before = load_config(user.path).model_dump()
+    assert user.types(key).out == f"{old}\n"
+    said = user.types(key, new)
+    assert said.out.startswith(f"{key} is now {new} (before: {old})")
+    assert not said.err
+    assert load_config(user.path).model_dump() != before
+    user.types(key, old)
+    assert load_config(user.path).model_dump() == before
 
 
 @pytest.mark.parametrize(
-    ("key", "old", "new", "said"),
+    ("typed", "end"),
     [
-        ("cluster.name", "prod", "shop", "cannot change its name"),
-        ("cluster.client_port", "2379", "12379", "shuts out every client"),
+        ("auth.user root", "(before: not set)"),
+        ("election-timeout 3000", "(before: not set); next: inv deploy"),
+        ("pki {}", "; next: inv deploy"),
+        ("--unset notify", "; next: inv upkeep.schedule and inv snapshot.schedule"),
     ],
 )
-def test_a_change_that_harms_a_deployed_cluster_is_warned_of(
-    config: Config, key: str, old: str, new: str, said: str
+def test_the_answer_names_the_tasks_that_apply_a_change(
+    user: User, typed: str, end: str
 ) -> None:
-    assert one_setting.warning(config, key, old) == ""
-    warning = one_setting.warning(config, key, new)
-    assert said in warning
-    assert warning.endswith(f"inv config {key} {old}")
+    assert user.types(*typed.split()).out.endswith(f"{end}\n")
 
 
-@pytest.mark.parametrize(("key", "new"), [("notify.url", "https://b.example")])
-def test_an_old_secret_is_not_shown(config: Config, key: str, new: str) -> None:
-    assert "token" not in one_setting.change(config, key, new, dry_run=True)
+@pytest.mark.parametrize("typed", ["backup.dir /mnt", "--unset pki.names"])
+def test_a_dry_run_says_the_same_and_changes_nothing(user: User, typed: str) -> None:
+    planned = user.types(*typed.split(), "--dry-run").out
+    assert user.text == TEXT
+    assert planned == user.types(*typed.split()).out.replace("is now", "would be")
 
 
 @pytest.mark.parametrize(
-    ("key", "hint"),
+    ("more", "typed", "warning"),
     [
-        ("backup.dir=/mnt", "inv config backup.dir /mnt"),
-        ("xyzzy", "docs/config.md lists them"),
+        ("", "cluster.name shop", "to go back: inv config cluster.name prod"),
+        ("", "cluster.client_port 12379", "inv config cluster.client_port 2379"),
+        (S3, "backup.dir /mnt", "folder instead: inv config --unset backup.s3"),
+        (AGE, "--unset backup", "new backups are not encrypted"),
+        ("", f"backup.age.recipients [{EXAMPLE_RECIPIENT}]", "is only an example"),
     ],
 )
-def test_an_unknown_key_is_not_shown_as_unset(
-    config: Config, key: str, hint: str
+def test_a_change_that_may_do_harm_is_warned_of(
+    user: User, more: str, typed: str, warning: str
 ) -> None:
-    with pytest.raises(UsageError) as caught:
-        one_setting.read(config, key)
-    assert caught.value.hint == hint
+    said = user.types(*typed.split(), into=BASE + more)
+    assert said.code == 0
+    assert warning in said.err
+
+
+@pytest.mark.parametrize(
+    ("before", "key", "after"),
+    [
+        ("ssh: {user: a, port: 2}  # ours\n", "ssh.user", "ssh: {port: 2}  # ours\n"),
+        ("ssh:\n  user: a  # sudo\n  port: 2\n", "ssh.user", "ssh:\n  port: 2\n"),
+        ("# a\nssh:\n  # b\n  user: a\n  # c\n", "ssh.user", "# a\n  # b\n  # c\n"),
+        ("backup:\n  continuous:\n    keep: 7d", "backup.continuous.keep", ""),
+        ("firewall:\n  clients:\n  - 10.0.0.0/8\n# end\n", "firewall", "# end\n"),
+        (
+            "backup:\n  dir: b\n  keep: {last: 1}\n",
+            "backup.keep",
+            "backup:\n  dir: b\n",
+        ),
+        # mistakes
+        ("ssh:\n# end\n", "ssh", "# end\n"),
+        ("ssh:\n  usr: a\n  port: 2\n", "ssh.usr", "ssh:\n  port: 2\n"),
+        ("backup.dir: b\n", "backup.dir", ""),
+        ("snapshot-count: 7\n", "snapshot-count", ""),
+        (f"{S3}  sftp: {{host: a, path: b}}\n", "backup.sftp", S3),
+    ],
+)
+def test_unset_removes_the_lines_of_a_setting(
+    user: User, before: str, key: str, after: str
+) -> None:
+    said = user.types("--unset", key, into=BASE + before)
+    assert (said.code, user.text) == (0, BASE + after)
+    assert said.out.startswith(f"{key} is now unset")
+    load_config(user.path)
+
+
+def test_unset_names_the_default_and_can_be_repeated(user: User) -> None:
+    words = ("--unset", "backup.schedule.every")
+    assert "its default applies: 6h (before: 1d)" in user.types(*words).out
+    said = user.types(*words)
+    assert (said.code, said.out.endswith("nothing to do\n")) == (0, True)
+
+
+NAMES = "pki: {names: [a.example, b.example]}\n"
+
+
+@pytest.mark.parametrize(
+    ("more", "typed", "answer"),
+    [
+        ("", "--unset cluster.name", "cannot be removed: it is required\n"),
+        (SFTP, "--unset backup.sftp.host", "inv config --unset backup.sftp\n"),
+        (AGE, "--unset backup.age", "backup.include_folder: needs backup.age"),
+        (NAMES, "--unset pki.names a.example", """pki.names '["b.example"]'\n"""),
+        (NAMES, "--unset pki.names[1]", """pki.names '["a.example"]'\n"""),
+        ("", "--unset members[0]", "remove-member"),
+        ("", "--unset bastion", "inv config --unset ssh.gateway"),
+        ("", "--unset", "the setting is missing"),
+        ("", "unset ssh.user", "inv config --unset ssh.user\n"),
+        ("", "members.0.address 192.0.2.2", "move-member"),
+        ("", "cluster.name.x 1", "there is no such setting"),
+        ("", "xyzzy", "there is no such setting; inv config lists all settings\n"),
+        ("", "backup.dir=/mnt", "inv config backup.dir /mnt\n"),
+        ("", "backup.keep.last=90d", "inv config backup.keep.last 7\n"),
+        ("", "backup.compress no", "inv config backup.compress false "),
+        ("", "cluster.unit 1", "inv config cluster.unit.Service.MemoryMax 8G "),
+        ("", "backup.keep 90d", "inv config backup.keep.weekly 8  # Retention"),
+        ("", "firewall true", """inv config firewall.clients '["10.0.0.0/24"]'"""),
+        ("firewall: {clients: []}\n", "firewall off", "inv config --unset firewall "),
+        ("", "pki.names a.example,b.example", """'["a.example", "b.example"]'"""),
+        ("", "backup.sftp.host nas", "backup.sftp '{host: nas, path: prod}'"),
+        ("", "backup.store s3://mine/a", "backup.s3 '{bucket: mine, prefix: a}'"),
+    ],
+)
+def test_a_refusal_changes_nothing_and_shows_the_way(
+    user: User, more: str, typed: str, answer: str
+) -> None:
+    said = user.types(*typed.split(), into=BASE + more)
+    assert (said.code, said.out, user.text) == (2, "", BASE + more)
+    assert answer in said.err
+
+
+@pytest.mark.parametrize(
+    ("before", "typed", "after"),
+    [
+        ("ssh: {port: many}\n", "ssh.port 22", "ssh: {port: 22}\n"),
+        ("ssh:\n  user:ops\n", "ssh.user ops", "ssh:\n  {user: ops}\n"),
+        ("ssh:  # ours\n", "ssh.user ops", "ssh: {user: ops}  # ours\n"),
+        ("ssh:\n  user:\n  port: 2\n", "ssh.user a", "ssh:\n  user: a\n  port: 2\n"),
+        ("firewall: true\n", "firewall.clients []", "firewall: {clients: []}\n"),
+        ("ssh: {}\n", "ssh.port 22", "ssh: {port: 22}\n"),
+        (
+            "ssh:\n  # a\n  port: 2  # b\n",
+            "ssh {port: 3}",
+            "ssh:\n  # a\n  port: 3  # b\n",
+        ),
+    ],
+)
+def test_a_change_repairs_a_mistake_and_keeps_the_comments(
+    user: User, before: str, typed: str, after: str
+) -> None:
+    said = user.types(*typed.split(maxsplit=1), into=BASE + before)
+    assert (said.code, user.text) == (0, BASE + after)
+    load_config(user.path)
+
+
+def test_mistakes_are_repaired_one_at_a_time(user: User) -> None:
+    user.path.write_text(f"{BASE}ssh: {{port: 0}}\nnotify: {{webhook: SECRET}}\n")
+    assert user.types().code == user.types("backup.dir").code == 2
+    assert user.types("ssh.port", "0").code == 2
+    assert "another mistake: notify.webhook" in user.types("ssh.port", "22").err
+    said = user.types("--unset", "notify.webhook")
+    assert (said.err, "SECRET" in said.out) == ("", False)
+    assert user.types().code == 0
+
+
+def test_a_value_that_another_key_shares_is_not_changed(user: User) -> None:
+    text = (
+        f"{BASE}backup: {{s3: &s3 {{bucket: old}}}}\ncopy_of: {{cluster: b, s3: *s3}}\n"
+    )
+    said = user.types("backup.s3.bucket", "new", into=text)
+    assert (said.code, user.text) == (2, text)
+    assert "another setting would change as well" in said.err
+
+
+@pytest.mark.parametrize(
+    ("before", "typed", "store", "old"),
+    [
+        (SFTP, "backup.s3.bucket new", "s3", "sftp://u@old.example/prod"),
+        (S3, "backup.sftp {host: new, path: a}", "sftp", "s3://old"),
+        (S3, "backup.s3.prefix a", "s3", "s3://old"),
+        (S3, "--unset backup.s3", "", "s3://old"),
+    ],
+)
+def test_one_command_changes_the_store(
+    user: User, before: str, typed: str, store: str, old: str
+) -> None:
+    said = user.types(*typed.split(maxsplit=1), into=BASE + before)
+    backup = load_config(user.path).backup
+    assert "s3" * bool(backup.s3) + "sftp" * bool(backup.sftp) == store
+    assert f"the old backups stay behind in {old}," in said.err
+
+
+def test_no_backups_stay_behind_in_an_empty_folder_or_with_another_login(
+    user: User,
+) -> None:
+    assert user.types("backup.s3.bucket", "new").err == ""
+    assert user.types("backup.sftp.user", "ada", into=BASE + SFTP).err == ""
 
 
 @pytest.mark.parametrize(
@@ -103,11 +385,47 @@ def test_an_unknown_key_is_not_shown_as_unset(
     ],
 )
 def test_the_meant_key_is_among_the_first_two(
-    config: Config, typed: str, meant: str
+    user: User, typed: str, meant: str
 ) -> None:
-    with pytest.raises(one_setting.UnknownSetting) as caught:
-        one_setting.change(config, typed, "a b", dry_run=False)
-    assert f"inv config {meant} 'a b'" in dict(caught.value.suggestions[:2])
-    with pytest.raises(one_setting.UnknownSetting) as caught:
-        one_setting.read(config, typed)
-    assert f"inv config {meant}" in dict(caught.value.suggestions[:2])
+    assert [meant] in user.types(typed).commands[:2]
+    assert meant in [key for key, *_ in user.types(typed, "a b").commands[:2]]
+
+
+@pytest.mark.parametrize("key", KEYS)
+def test_every_key_has_an_example(user: User, key: str) -> None:
+    """For a new key without a default, write ``examples`` in config/settings.py."""
+    ((_, _),) = user.types(key, "a\tb", into=BASE).commands
+
+
+@pytest.mark.parametrize("section", SECTIONS)
+def test_a_section_lists_all_its_keys_for_a_plain_value(
+    user: User, section: str
+) -> None:
+    said = user.types(section, "90d", into=BASE)
+    own = [key for key in KEYS if key.startswith(f"{section}.")]
+    assert [key for key in own if key not in said.err] == []
+    assert [len(command) for command in said.commands] == [2] * len(own)
+
+
+@pytest.mark.parametrize(
+    ("more", "typed"),
+    [
+        ("", "90d"),
+        pytest.param(SFTP, "true", marks=pytest.mark.slow),
+        pytest.param(AGE, "-7", marks=pytest.mark.slow),
+    ],
+    ids=["shortest", "with a store", "encrypted"],
+)
+def test_every_suggested_command_is_accepted(user: User, more: str, typed: str) -> None:
+    """Each key and each section gets the value, also with a slip in its name."""
+    text = BASE + more
+    commands = set()
+    for key in (*KEYS, *SECTIONS):
+        for spelling in (key, f"{key}s"):
+            said = user.types(spelling, typed, into=text)
+            commands |= {tuple(command) for command in said.commands}
+    assert len(commands) > len(KEYS)
+    for command in commands:
+        said = user.types(*command, into=text)
+        assert said.code == 0, (command, said.err)
+        load_config(user.path)

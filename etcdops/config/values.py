@@ -1,0 +1,101 @@
+"""The content of config.yaml as plain mappings and lists, before any value is checked.
+
+A key is the whole name of a value, such as ``backup.keep.last``.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from datetime import timedelta
+from typing import Any
+
+Values = dict[str, Any]
+SECONDS = {"d": 86400, "h": 3600, "m": 60, "s": 1}
+
+
+def plain(value: object) -> Any:
+    """A copy that has only what JSON has. A period becomes text, such as 6h."""
+    return json.loads(json.dumps(value, default=as_text))
+
+
+def as_text(value: object) -> str:
+    """A value as `inv config` shows it, and takes it."""
+    if isinstance(value, bool | list | dict):
+        return json.dumps(value, ensure_ascii=False)
+    if not isinstance(value, timedelta):
+        return str(value)
+    seconds = int(value.total_seconds())
+    unit = next(unit for unit, size in SECONDS.items() if seconds % size == 0)
+    return f"{seconds // SECONDS[unit]}{unit}"
+
+
+def is_within(key: str, section: str) -> bool:
+    """Whether ``key`` is ``section``, or belongs to it. All keys belong to ''."""
+    return section in ("", key) or key.startswith((f"{section}.", f"{section}["))
+
+
+def entries(values: Values, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Each key with its value: the sections, the members, and all that is in them."""
+    for name, value in values.items():
+        key = prefix + name
+        yield key, value
+        if isinstance(value, dict):
+            yield from entries(value, f"{key}.")
+        elif _has_mappings(value):
+            items = {f"[{index}]": item for index, item in enumerate(value)}
+            yield from entries(items, key)
+
+
+def leaves(values: Values) -> Values:
+    """The value of each key that has no other keys in it."""
+    return {
+        key: value
+        for key, value in entries(values)
+        if not isinstance(value, dict) and not _has_mappings(value)
+    }
+
+
+def _has_mappings(value: object) -> bool:
+    return isinstance(value, list) and any(isinstance(item, dict) for item in value)
+
+
+def find(values: Values, key: str) -> Any:
+    """The value of ``key``; None if there is none."""
+    return dict(entries(values)).get(key)
+
+
+def with_value(values: Values, key: str, value: object) -> Values:
+    """``values`` with this one, and with the sections around it."""
+    name, _, rest = key.partition(".")
+    if not rest:
+        return {**values, name: value}
+    section = values[name] if isinstance(values.get(name), dict) else {}
+    return {**values, name: with_value(section, rest, value)}
+
+
+def without(values: Values, key: str) -> Values:
+    """``values`` without ``key``, and without the sections that had nothing else."""
+    left = {}
+    for name, value in values.items():
+        if isinstance(value, dict) and value and key.startswith(f"{name}."):
+            if rest := without(value, key.removeprefix(f"{name}.")):
+                left[name] = rest
+        elif name != key:
+            left[name] = value
+    return left
+
+
+def differences(
+    old: Values, new: Values, path: Sequence[str] = ()
+) -> Iterator[tuple[Sequence[str], Any]]:
+    """The smallest changes that make ``new`` of ``old``: the path of a value, and the
+    new value, or None if it is removed."""
+    for name, value in new.items():
+        before = old.get(name)
+        if all(isinstance(one, dict) and one for one in (before, value)):
+            yield from differences(old[name], value, (*path, name))
+        elif json.dumps(before) != json.dumps(value):  # for Python, true is equal to 1
+            yield (*path, name), value
+    # last, so that no section is empty in between
+    yield from (((*path, name), None) for name in old if name not in new)

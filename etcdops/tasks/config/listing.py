@@ -1,0 +1,72 @@
+"""The settings with the values that are in force."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from etcdops.config import keys
+from etcdops.config.draft import Draft
+from etcdops.config.values import Values, is_within, leaves, plain, with_value
+from etcdops.formats.etcd.default_settings import default_settings
+
+
+class InForce(NamedTuple):
+    """A setting. ``value`` is None if it has none."""
+
+    key: str
+    value: Any
+    is_default: bool  # the file does not have it
+
+
+def in_force(draft: Draft, section: str = "") -> list[InForce]:
+    """Each setting of ``section``, or of the whole file."""
+    written = leaves(draft.values)
+    values = {**leaves(defaults(draft)), **written}
+    with_value = {keys.field_name(key) for key in values}
+    values |= {name: None for name in keys.FIELDS if name not in with_value}
+    return [
+        InForce(key, None if values[key] == "" else values[key], key not in written)
+        for key in sorted(filter(keys.field_name, values), key=_place)
+        if is_within(key, section)
+    ]
+
+
+def defaults(draft: Draft) -> Values:
+    """What holds for the keys that the file does not have. A file with mistakes has no
+    defaults."""
+    if not draft.config:
+        return {}
+    values = plain(draft.config.model_dump(exclude={"members"}))
+    for_etcd = default_settings(draft.config.cluster.version)
+    return with_value(values, keys.ETCD_SETTINGS, for_etcd)
+
+
+def _place(key: str) -> int:
+    """The keys of each member stay together."""
+    name = "members[].name" if re.match(r"members\[\d", key) else keys.field_name(key)
+    return list(keys.FIELDS).index(name)
+
+
+def lines(settings: list[InForce]) -> Iterator[str]:
+    width = max(len(setting.key) for setting in settings)
+    for key, value, is_default in settings:
+        mark = " (default)" if is_default else ""
+        yield f"{key:{width}}  {keys.shown(key, value)}{mark}"
+
+
+def document(settings: list[InForce], revealed: str = "") -> dict[str, Any]:
+    """For --json. It has no secret but that of the key ``revealed``."""
+    rows = []
+    for key, value, is_default in settings:
+        is_hidden = key != revealed and keys.without_secrets(key, value) != value
+        rows.append(
+            {
+                "key": key,
+                "value": None if is_hidden else value,
+                "default": is_default,
+                "hidden": is_hidden,
+            }
+        )
+    return {"settings": rows}

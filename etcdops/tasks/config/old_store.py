@@ -1,0 +1,103 @@
+"""What happens to the backups when config.yaml names another store.
+
+The commands that copy them use the logins that etcdops uses: scp reads ~/.ssh/config,
+and rclone finds the credentials of AWS.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from etcdops.config.settings import Config, S3Section, SftpSection
+from etcdops.recovery.store.address import address_of, with_login
+
+BETWEEN = ".etcdops/old-backups"  # the folder for a copy from one server to another
+
+
+def stays_behind(old: Config, new: Config) -> bool:
+    """Whether the store is another one now, and the old one may have backups."""
+    if _place(old) == _place(new):
+        return False
+    if folder := _folder(old):
+        with suppress(OSError):
+            return any(folder.glob("*.json"))
+    return True
+
+
+def warning(old: Config, new: Config) -> str:
+    return (
+        f"the old backups stay behind in {address_of(old)}, and the tasks use only"
+        f" {address_of(new)}; to copy them there:"
+    )
+
+
+def copy_commands(old: Config, new: Config) -> list[str]:
+    source = _folder(old)
+    target = _folder(new)
+    folder = str(source or target or old.resolve(BETWEEN))
+    files = f"{shlex.quote(folder)}/*"
+    commands = []
+    if target or not source:
+        commands.append(shlex.join(["mkdir", "-p", "-m", "700", str(target or folder)]))
+    if source and target:
+        commands.append(f"cp -pR {files} {shlex.quote(str(target))}")
+    if s3 := old.backup.s3:
+        commands.append(shlex.join([*_rclone(s3), _bucket(s3), folder]))
+    if sftp := old.backup.sftp:
+        scp, remote = _scp(old, sftp)
+        commands.append(shlex.join([*scp, f"{remote}/*", folder]))
+    if s3 := new.backup.s3:
+        commands.append(shlex.join([*_rclone(s3), folder, _bucket(s3)]))
+    if sftp := new.backup.sftp:
+        scp, remote = _scp(new, sftp)
+        commands.append(f"{shlex.join(scp)} {files} {shlex.quote(remote)}")
+    if not source and not target:
+        commands.append(shlex.join(["rm", "-r", folder]))
+    return commands
+
+
+def _place(config: Config) -> object:
+    """Where the files are. Another login or region does not move them."""
+    if s3 := config.backup.s3:
+        return s3.endpoint, s3.bucket, s3.prefix
+    if sftp := config.backup.sftp:
+        return sftp.host, sftp.path.rstrip("/")
+    return config.resolve(config.backup.dir).resolve()
+
+
+def _folder(config: Config) -> Path | None:
+    """The store, if it is a folder."""
+    backup = config.backup
+    return None if backup.s3 or backup.sftp else config.resolve(backup.dir)
+
+
+def _rclone(s3: S3Section) -> Sequence[str]:
+    words = ["rclone", "copy", "--s3-env-auth", "--s3-no-check-bucket"]
+    if s3.endpoint:
+        words += ["--s3-provider=Other", f"--s3-endpoint={s3.endpoint}"]
+    else:
+        words += ["--s3-provider=AWS"]
+    return [*words, f"--s3-region={s3.region}"] if s3.region else words
+
+
+def _bucket(s3: S3Section) -> str:
+    return f":s3:{s3.bucket}/{s3.prefix}"
+
+
+def _scp(config: Config, section: SftpSection) -> tuple[Sequence[str], str]:
+    """The program with its options, and the store as scp names it."""
+    sftp = with_login(section, config.ssh)
+    words = ["scp", "-pr"]
+    if sftp.port:
+        words += ["-P", str(sftp.port)]
+    if config.ssh.key:
+        words += ["-i", str(config.resolve(config.ssh.key))]
+    if "known_hosts" in config.ssh.model_fields_set:
+        known_hosts = config.resolve(config.ssh.known_hosts)
+        words += ["-o", f'UserKnownHostsFile="{known_hosts}"']
+    user = f"{sftp.user}@" if sftp.user else ""
+    host = f"[{sftp.host}]" if ":" in sftp.host else sftp.host
+    return words, f"{user}{host}:{sftp.path}"
