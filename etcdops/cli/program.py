@@ -1,7 +1,7 @@
 """The program: Invoke with our tasks and exit codes, and with some changes to its
 parser.
 
-docs/design.md has the reasons: for example, Invoke would take ``--help`` for the value
+DESIGN.md has the reasons: for example, Invoke would take ``--help`` for the value
 of a positional argument. Only this package uses Invoke.
 """
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -113,6 +114,18 @@ def test_the_hints_add_one_extra_after_the_other(
 @pytest.mark.parametrize("command", [line for line in INSTALLS if "[" in line])
 def test_extras_from_the_start(user: Newcomer, clone: Path, command: str) -> None:
     installs(user, command, clone)
+    assert "deploy" in user.types("etcdops --list").ok().stdout
+    assert extras_of(user) == set(MODULES)
+
+
+def test_without_internet(user: Newcomer, clone: Path, tmp_path: Path) -> None:
+    install(["python3-pip"])
+    section = PAGE.partition("### Without internet\n")[2].partition("\n#")[0]
+    collect, install_from_folder = re.findall(r"(?m)^    (.*)$", section)
+    online = Newcomer(tmp_path / "online")
+    online.types(collect.replace("URL", f"file://localhost{clone}")).ok()
+    (online.home / "wheels").rename(user.home / "wheels")
+    user.types(f"unshare --net sh -c {shlex.quote(install_from_folder)}").ok()
     assert "deploy" in user.types("etcdops --list").ok().stdout
     assert extras_of(user) == set(MODULES)
 
