@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 BACKUP_HOST = "etcd05"
 STORE = "/srv/etcd-backup/prod"
-LOSS = "## 5. Lose all hosts"
+LOSS = "## 5. Lose everything"
 
 
 class Reader:

@@ -91,15 +91,20 @@ def test_the_program_has_one_spelling(page: Path) -> None:
 
 
 def test_the_recipe_of_the_readme_is_a_part_of_the_tutorial() -> None:
-    recipe = dict(FENCE.findall((ROOT / "README.md").read_text()))["sh"]
-    installation, *lines = re.findall(r"(?m)^[^#\n].*", recipe)
+    readme = (ROOT / "README.md").read_text()
     # tests/lab/test_install.py types that one
+    (installation,) = re.findall(r"pipx install .*", readme)
     assert installation in (ROOT / "docs/install.md").read_text()
     assert installation in tutorial.PAGE
+
+    blocks = [text for language, text in FENCE.findall(readme) if language == "sh"]
+    lines = re.findall(r"(?m)^[^#\n].*", "".join(blocks))
+    commands = tutorial.commands(tutorial.PAGE)
     # An iterator, so that each line has to come after the one before it.
-    typed = (command.typed for command in tutorial.commands(tutorial.PAGE))
-    assert lines
+    typed = (command.typed.removesuffix(" --yes") for command in commands)
     assert [line for line in lines if line not in typed] == []
+    assert lines[-2].startswith("etcdops init --from=")
+    assert lines[-1] == "./inv restore latest"
 
 
 @pytest.mark.parametrize(
