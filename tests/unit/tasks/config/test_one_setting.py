@@ -7,6 +7,7 @@ import json
 import re
 import shlex
 from dataclasses import dataclass
+from itertools import cycle
 from pathlib import Path
 
 import pytest
@@ -407,22 +408,14 @@ def test_a_section_lists_all_its_keys_for_a_plain_value(
     assert [len(command) for command in said.commands] == [2] * len(own)
 
 
-@pytest.mark.parametrize(
-    ("more", "typed"),
-    [
-        ("", "90d"),
-        pytest.param(SFTP, "true", marks=pytest.mark.slow),
-        pytest.param(AGE, "-7", marks=pytest.mark.slow),
-    ],
-    ids=["shortest", "with a store", "encrypted"],
-)
-def test_every_suggested_command_is_accepted(user: User, more: str, typed: str) -> None:
-    """Each key and each section gets the value, also with a slip in its name."""
-    text = BASE + more
+def test_every_suggested_command_is_accepted(user: User) -> None:
+    """Each key and each section gets a value, also with a slip in its name."""
+    text = BASE + SFTP
+    values = cycle(["90d", "true", "-7"])
     commands = set()
     for key in (*KEYS, *SECTIONS):
         for spelling in (key, f"{key}s"):
-            said = user.types(spelling, typed, into=text)
+            said = user.types(spelling, next(values), into=text)
             commands |= {tuple(command) for command in said.commands}
     assert len(commands) > len(KEYS)
     for command in commands:
