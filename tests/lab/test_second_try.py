@@ -67,7 +67,7 @@ def test_the_printed_commands_do_the_jobs(
     value = registry.keys_at(522)[key].value
     cluster.inv("put", key.decode(), "-", stdin=value).ok()
     said = cluster.terminal("get", key.decode(), answers={}).ok().stdout
-    commands = re.findall(r"inv (?:backup|get) ?[^\n\x1b]*", said)
+    commands = re.findall(r"inv (?:backup|get)[^;\n\x1b]*", said)
     printed = type_in_shell(cluster, " >&2\n".join(commands))
     assert YAML().load(printed)["metadata"]["name"] == "kube-root-ca.crt"
 
@@ -76,7 +76,7 @@ def test_the_printed_commands_do_the_jobs(
     type_in_shell(cluster, example("backup", "--to"))
     type_in_shell(cluster, "etcdutl snapshot restore snapshot.db --data-dir=restored")
     assert value in (tmp_path / "restored/member/snap/db").read_bytes()
-    cluster.inv("snapshot.verify", "--drill", "--to=drilled.db").ok()
+    type_in_shell(cluster, "inv snapshot.verify --drill --to=drilled.db")
     type_in_shell(cluster, "cmp snapshot.db drilled.db")
 
     # an etcdctl of one's own, here and on another machine
