@@ -4,6 +4,7 @@ environment outside of the checkout."""
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -138,6 +139,17 @@ def test_no_module_needs_more_than_is_installed(environment: Path) -> None:
         check=True,
         timeout=60,
     )
+
+
+@pytest.mark.slow
+def test_a_link_to_the_manual_is_a_command(environment: Path, tmp_path: Path) -> None:
+    def etcdops(words: str) -> str:
+        argv = [environment / "bin/etcdops", *words.split()]
+        return subprocess.check_output(argv, cwd=tmp_path, text=True, timeout=60)
+
+    (link,) = re.findall(r"etcdops (help \S+)", etcdops("upkeep.schedule --help"))
+    assert etcdops(link).startswith("## Notifications\n")
+    assert etcdops("--version") == f"etcdops {__version__}\n"
 
 
 def test_it_deploys_and_backs_up(

@@ -64,7 +64,7 @@ def test_the_command_for_a_chat_in_the_manual(programs: list[str]) -> None:
     if not HAS_ALL:
         install(programs)
     page = Path("docs/upkeep.md").read_text()
-    (command,) = re.findall(r"(jq .* )(?:https://hooks|URL)", page)
+    (command,) = re.findall(r"(jq .* )URL", page)
     with chat() as (url, messages):
         assert tell("fail", command=command + url) == []
     assert messages == [SHOWN]
