@@ -117,7 +117,7 @@ def _service(config: Config, facts: HostFacts) -> File:
 def longest_run(config: Config) -> int:
     """The seconds for one backup: at least an hour, and more for a large quota. It must
     end before the next one is due."""
-    size = quota_in_config(config.cluster.settings)
+    size = quota_in_config(config.cluster.all_settings)
     needed = max(3600, seconds_for(PASSES * size)) if size else WEEK
     return int(min(config.backup.schedule.every.total_seconds(), needed))
 

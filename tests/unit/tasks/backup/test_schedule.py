@@ -266,7 +266,7 @@ def test_span(seconds: int, text: str) -> None:
 
 @pytest.mark.parametrize(
     ("quota", "every", "minutes"),
-    [(0, "6h", 60), (8 << 30, "6h", 204), (8 << 30, "2h", 120), (-1, "1d", 1440)],
+    [(0, "6h", 60), ("8GiB", "6h", 204), (8 << 30, "2h", 120), (-1, "1d", 1440)],
 )
 def test_a_larger_quota_gives_a_backup_more_time(
     tmp_path: Path, quota: int, every: str, minutes: int
