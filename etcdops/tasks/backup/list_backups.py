@@ -68,7 +68,7 @@ def list_(run: Run) -> None:
     }
 
     def show_begin() -> None:
-        if back_to or not window:
+        if not window:
             run.ui.line(describe_begin(back_to))
 
     run.emit(document, show_begin)
