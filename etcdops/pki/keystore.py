@@ -27,6 +27,7 @@ from etcdops.pki.folder import (
 )
 from etcdops.pki.read_certificate import chain_of, inspect, to_pem
 from etcdops.pki.renewal import renew_from
+from etcdops.pki.serial_numbers import generation_of
 
 COMMON_NAMES = {CLIENT_CA: "etcd client CA", PEER_CA: "etcd peer CA"}
 MISSING = "there is none yet"
@@ -243,10 +244,12 @@ class Keystore(PkiFolder):
                     now,
                     replaces=revocation.serials_in(folder).union(on_hosts),
                 )
-                if leaf.stem.startswith(f"{CLIENTS}/"):
-                    # Before it exists: whenever the run is killed, it can be revoked.
-                    serials = revocation.serials_of(pair.certificate_pem)
-                    revocation.note_serials(folder, serials)
+                serial = inspect(pair.certificate_pem).serial
+                # Before it exists: whenever the run is killed, it can be revoked. And
+                # it does not pass for another copy's when it is replaced by hand.
+                is_renewed = generation_of(serial) and folder != self.folder
+                if leaf.stem.startswith(f"{CLIENTS}/") or is_renewed:
+                    revocation.note_serials(folder, [serial])
                 files += self.pair(leaf.stem, pair.certificate_pem, pair.key_pem)
         return self._write(files, _actions(leaves))
 

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from etcdops import atomic_file
+from etcdops.atomic_file import NewFile
 from etcdops.pki.folder import CLIENTS
 
 PASSWORD = "password"  # noqa: S105 - the name of a file
 FORMER = "former-passwords"  # one on a line; etcd takes none of them any more
+OF_OTHER_COPIES = "other-passwords"  # how many another copy of pki.dir has made
 
 
 def of_application(pki: Path, name: str) -> set[bytes]:
@@ -22,7 +25,30 @@ def of_application(pki: Path, name: str) -> set[bytes]:
     return {line for content in contents for line in content.splitlines() if line}
 
 
+def history(pki: Path, name: str) -> NewFile:
+    """What to write before an application gets a new password."""
+    lines = [line + b"\n" for line in sorted(of_application(pki, name))]
+    return NewFile(pki / CLIENTS / name / FORMER, b"".join(lines), 0o600)
+
+
 def counts(pki: Path) -> dict[str, int]:
     """How many passwords each application has had, if it has one."""
     names = sorted(file.parent.name for file in pki.glob(f"{CLIENTS}/*/{PASSWORD}"))
-    return {name: len(of_application(pki, name)) for name in names}
+    return {name: len(of_application(pki, name)) + _others(pki, name) for name in names}
+
+
+def put_after(pki: Path, name: str, count: int) -> None:
+    """Note that the present password has come after ``count`` others, also if another
+    copy of pki.dir has made some of them."""
+    others = count + 1 - len(of_application(pki, name))
+    if others > _others(pki, name):
+        path = pki / CLIENTS / name / OF_OTHER_COPIES
+        with atomic_file.locked(pki):
+            atomic_file.write([NewFile(path, b"%d\n" % others, 0o600)])
+
+
+def _others(pki: Path, name: str) -> int:
+    try:
+        return int((pki / CLIENTS / name / OF_OTHER_COPIES).read_bytes())
+    except (FileNotFoundError, ValueError):
+        return 0

@@ -84,8 +84,9 @@ class PublicFacts(BaseModel):
         return sorted(stored._applications_without(revoked) - own)
 
     def _applications_without(self, revoked: Container[str]) -> set[str]:
-        named = self.applications
-        return {named[serial] for serial in named if serial not in revoked}
+        """The certificate that has come last decides."""
+        last = {name: serial for serial, name in self.applications.items()}
+        return {name for name in last if last[name] not in revoked}
 
     def outdated_parts(self, stored: PublicFacts) -> Iterator[str]:
         """Each continues the sentence 'This folder ...'."""
@@ -95,10 +96,6 @@ class PublicFacts(BaseModel):
             yield f"lacks the revocation of {count(len(serials), 'certificate')}"
         for name in self.lacks_passwords_of(stored):
             yield f"has an old password of {name}"
-
-    def without_passwords(self, names: Container[str]) -> PublicFacts:
-        others = {key: n for key, n in self.passwords.items() if key not in names}
-        return self.model_copy(update={"passwords": others})
 
     def added_to(self, stored: PublicFacts) -> PublicFacts:
         """What both know. An old copy takes nothing away."""

@@ -17,12 +17,12 @@ RANDOM_BITS = 112
 
 def after(replaced: Iterable[int]) -> int:
     """A new serial number that is newer than those ``replaced``."""
-    generation = max(map(generation_of, replaced), default=0) + 1
+    generation = max(map(generation_of, replaced), default=-1) + 1
     beginning = (MARK << GENERATION_BITS) + generation
     return (beginning << RANDOM_BITS) + secrets.randbits(RANDOM_BITS)
 
 
 def generation_of(serial: int) -> int:
-    """0 if another program has chosen the number, or etcdops 0.1.0."""
+    """0 for a first certificate, and for one of etcdops 0.1.0 or another program."""
     mark, generation = divmod(serial >> RANDOM_BITS, 1 << GENERATION_BITS)
     return generation if mark == MARK else 0

@@ -131,6 +131,8 @@ def test_an_old_copy_does_no_harm_unnoticed(project: NewProject, safe: Path) -> 
     done = old.inv("restore", "latest", "--yes").ok()
     assert "is an old copy" in done.stderr and "client.add laptop" not in done.stderr
     assert old.etcdctl(HOST, log_in) == "OK"
+    assert "laptop is revoked" in old.inv("client.renew").ok().stderr
+    old.refuses(3, task=("client.renew", "laptop"), kind="client-revoked")
     assert gets_in(old, "shop")
 
     # in this backup authentication is off, so only the revocation keeps laptop out

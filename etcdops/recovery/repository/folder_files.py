@@ -16,7 +16,7 @@ from etcdops import atomic_file
 from etcdops.atomic_file import NewFile, file_errors
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError
-from etcdops.recovery.store.folder_record import CONFIG, MAX_SIZE, PKI, Files
+from etcdops.recovery.store.folder_record import CONFIG, MAX_SIZE, PKI, Files, digests
 
 ORIGIN = "stored.json"
 # Whoever has stolen the age key and the store must not get further keys with them.
@@ -27,13 +27,18 @@ OTHER_SECRETS = re.compile(
 
 class Origin(BaseModel):
     """The record that this folder has stored or fetched last, and the digest of each
-    file at that time. It is in pki.dir, so that each copy of that has its own."""
+    file at that time. It is in pki.dir, so that each copy of that has its own.
+
+    ``kept_config``: the digest of a config.yaml that was here before the first fetch.
+    It may be older than the stored one, so it is not stored until it is deployed.
+    """
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
     path: str = ""
     number: int = 0
     files: dict[str, str] = {}
+    kept_config: str = ""
 
     @classmethod
     def read(cls, pki: Path) -> Self:
@@ -47,6 +52,27 @@ class Origin(BaseModel):
         atomic_file.secret_folder(pki)
         with atomic_file.locked(pki):
             atomic_file.write([NewFile(pki / ORIGIN, content, 0o644)])
+
+
+def fetched_config(path: Path) -> Path:
+    """Where the store's config.yaml is put if the one at ``path`` stays."""
+    return path.parent / ".etcdops" / f"stored-{path.name}"
+
+
+def files_to_store(config: Config, origin: Origin) -> Files:
+    files = dict(read_files(config))
+    if digests(files).get(CONFIG) == origin.kept_config:
+        with suppress(FileNotFoundError):
+            files[CONFIG] = fetched_config(config.path).read_bytes()
+    return files
+
+
+def accept_config(config: Config) -> None:
+    """From now on, this folder's own config.yaml is stored."""
+    pki = config.resolve(config.pki.dir)
+    origin = Origin.read(pki)
+    if origin.kept_config:
+        origin.model_copy(update={"kept_config": ""}).write(pki)
 
 
 def read_files(config: Config) -> Files:

@@ -4,7 +4,7 @@ new. An old copy of the folder never replaces a newer one."""
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Container
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -14,7 +14,7 @@ from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason
 from etcdops.pki.folder import PkiFolder
 from etcdops.pki.public_facts import PublicFacts
-from etcdops.recovery.repository.folder_files import Origin, read_files
+from etcdops.recovery.repository.folder_files import Origin, files_to_store
 from etcdops.recovery.store import folder_record
 from etcdops.recovery.store.address import address_of
 from etcdops.recovery.store.age_keys import AgeKeys
@@ -71,14 +71,28 @@ class StoredFolder:
 
     @property
     def way_to_newest(self) -> str:
-        if not self.copy:
+        if not self.has_other_copy:
             return USE_NEWEST
         return f"to get the present one: inv {init_command(self.config)}"
 
     @property
     def why_outdated(self) -> Reason | None:
         """Why this folder is older than the store's. One without pki.dir is no copy."""
-        return None if self._lacks_pki else self._why_older_than(self.facts)
+        if self._lacks_pki:
+            return None
+        return self._why_older_than(self.facts) or self._why_incomplete
+
+    @property
+    def _why_incomplete(self) -> Reason | None:
+        """Such a folder is stored all the same, because somebody may have moved the
+        files of an application to its host."""
+        names = self.own_facts.lacks_applications_of(self.facts)
+        if not names:
+            return None
+        return Reason(
+            f"{self.config.pki.dir} is an old copy: it lacks {', '.join(names)}",
+            f"{self.way_to_newest}; if no copy has the files: inv client.add NAME",
+        )
 
     def _why_older_than(self, known: PublicFacts) -> Reason | None:
         pki = self.config.pki.dir
@@ -127,20 +141,19 @@ class StoredFolder:
         store: Store,
         timers: tuple[str, ...] | None = None,
         *,
-        new_passwords: Container[str] = (),
         with_other_cas: bool = False,
         before_adding: Callable[[], None],
     ) -> Reason | None:
         """Add a record if anything is new. Returns why this folder is outdated.
 
-        What the cluster has just got from this folder is the newest, whatever the store
-        knows: ``new_passwords`` for these applications, and CAs if ``with_other_cas``.
+        ``with_other_cas``: the cluster has just got its CAs from this folder, so they
+        are the newest, whatever the store knows.
         ``timers``: those of the hosts, if they are known. ``before_adding`` may raise
         an error to prevent a new record.
         """
         if self._lacks_pki:
             return None
-        known = self.facts.without_passwords(new_passwords)
+        known = self.facts
         outdated = self._why_older_than(known)
         of_copy = self.copy.record.facts if self.copy and self.copy.record else known
         if with_other_cas and any(map(self.own_facts.lacks_cas_of, (known, of_copy))):
@@ -172,7 +185,8 @@ class StoredFolder:
         return outdated
 
     def _note_origin(self, path: str, number: int) -> None:
-        origin = Origin(path=path, number=number, files=digests(self._files))
+        new = {"path": path, "number": number, "files": digests(self._files)}
+        origin = self._origin.model_copy(update=new)
         if origin != self._origin and number >= self._origin.number:
             origin.write(self._pki)
 
@@ -213,7 +227,7 @@ class StoredFolder:
 
     @cached_property
     def _files(self) -> Files:
-        return read_files(self.config)
+        return files_to_store(self.config, self._origin)
 
     @cached_property
     def _origin(self) -> Origin:

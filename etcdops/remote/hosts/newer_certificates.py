@@ -49,7 +49,7 @@ def on_host(
 
 
 def _is_newer(theirs: CertInfo, ours: CertInfo) -> bool:
-    """The dates decide only if one of the two has no generation."""
-    if generation_of(theirs.serial) and generation_of(ours.serial):
+    """The dates decide only if ``theirs`` is of generation 0."""
+    if generation_of(theirs.serial):
         return generation_of(theirs.serial) > generation_of(ours.serial)
     return theirs.not_before > ours.not_before

@@ -12,9 +12,10 @@ from etcdops.config.load import load_config
 from etcdops.config.settings import Config
 from etcdops.config.types import ON_EVERY_HOST
 from etcdops.errors import OpsError, Refused, UsageError
+from etcdops.pki import passwords
 from etcdops.pki.folder import PkiFolder
 from etcdops.pki.public_facts import PublicFacts
-from etcdops.recovery.repository.folder_files import read_files
+from etcdops.recovery.repository.folder_files import accept_config, read_files
 from etcdops.recovery.repository.repository import Repository, open_repository
 from etcdops.recovery.repository.stored_folder import StoredFolder
 from etcdops.recovery.store.folder_record import digest_of
@@ -96,13 +97,12 @@ def catch_up(
             # the first backup makes the store: until then, its disk may not be mounted
             if not _has_backup(config, store):
                 return False
+            if before:
+                _note_what_is_in_force(run, config, store, before)
             stored = StoredFolder.read(config, store)
-            now = stored.own_facts.passwords
-            earlier = before.passwords if before else now
             outdated = stored.save(
                 store,
                 timers,
-                new_passwords=[name for name in now if now[name] != earlier.get(name)],
                 with_other_cas=bool(before and _has_chosen_cas(run, stored)),
                 before_adding=lambda: _require_stored_hosts(repository),
             )
@@ -113,6 +113,28 @@ def catch_up(
     if outdated:
         run.ui.warn(outdated.text)
     return True
+
+
+def _note_what_is_in_force(
+    run: Run, config: Config, store: Store, before: PublicFacts
+) -> None:
+    """What the cluster has just got from this folder is the newest, whatever the store
+    knows."""
+    if run.task == "deploy":
+        accept_config(config)
+    if run.task in {"client.add", "client.renew"}:
+        stored = StoredFolder.read(config, store)
+        for name, count in stored.own_facts.passwords.items():
+            if count != before.passwords.get(name):
+                known = stored.facts.passwords.get(name, 0)
+                passwords.put_after(run.keystore.folder, name, known)
+
+
+def warn_of_newer_copy(run: Run) -> None:
+    """Before a change that the store would not take from an old copy."""
+    with suppress(OpsError, OSError), open_repository(run) as repository:
+        if outdated := StoredFolder.read(run.config, repository.store).why_outdated:
+            run.ui.warn(outdated.text)
 
 
 def _require_stored_hosts(repository: Repository) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
 from etcdops.errors import UsageError
+from etcdops.pki import passwords
 from etcdops.pki.folder import APPLICATION
 from etcdops.pki.signing_requests import read_key
 from etcdops.remote.cluster import certificates, host_changes
@@ -55,6 +56,9 @@ def add(
     password, is_new = _password(run, wanted, known)
     commands = users_and_roles.plan(wanted, present, known, new_password=is_new)
     contents = application.files(run.config, folder, wanted, password, present.on)
+    history = passwords.history(keystore.folder, name)
+    if is_new and history.data:  # it was revoked, and its old folder may be deleted
+        contents.insert(0, history)
     if request:
         contents.append(NewFile(folder / certificate.REQUEST, request, 0o644))
     files = atomic_file.outdated(contents)

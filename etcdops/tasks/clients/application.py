@@ -17,6 +17,7 @@ from etcdops.config.settings import Config
 from etcdops.config.types import Name, PlainText
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.credentials import PROMETHEUS, ROOT
+from etcdops.pki import revocation
 from etcdops.pki.folder import APPLICATION, CLIENTS
 from etcdops.pki.keystore import Keystore
 from etcdops.pki.passwords import PASSWORD
@@ -211,6 +212,12 @@ def make_password() -> str:
 def password_of(keystore: Keystore, name: str) -> str:
     """'' if it has none."""
     return (keystore.read(folder_of(keystore, name) / PASSWORD) or b"").decode().strip()
+
+
+def is_revoked(keystore: Keystore, name: str) -> bool:
+    """An old copy of pki.dir still has the folder of such an application."""
+    certificate = keystore.read(folder_of(keystore, name) / "client.pem")
+    return revocation.is_revoked(keystore.folder, certificate or b"")
 
 
 def read(keystore: Keystore, name: str) -> Application | None:

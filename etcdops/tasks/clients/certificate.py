@@ -10,6 +10,7 @@ from functools import partial
 
 from etcdops import atomic_file
 from etcdops.atomic_file import NewFile
+from etcdops.errors import Refused
 from etcdops.pki import revocation
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.folder import CLIENT_CA, CLIENTS
@@ -49,7 +50,16 @@ def renew(run: Run, name: str = "") -> None:
 
     steps = []
     for client in clients:
-        if items := plan(keystore, client, now):
+        if application.is_revoked(keystore, client.name):
+            revoked = Refused(
+                f"{client.name} is revoked, so its certificate is not renewed",
+                hint=f"inv client.add {client.name} gives it access again",
+                kind="client-revoked",
+            )
+            if name:
+                raise revoked
+            run.ui.warn(f"{revoked.message}; {revoked.hint}")
+        elif items := plan(keystore, client, now):
             lines = [f"{item.action}  {pki}/{item.path}" for item in items]
             steps.append(Step(lines, partial(renew_one, client)))
     if carry_out(run, steps, effects=()) is not None and not steps:
@@ -74,6 +84,7 @@ def plan_all(keystore: Keystore, now: datetime) -> dict[str, Sequence[FileAction
     return {
         client.name: plan(keystore, client, now)
         for client in application.read_all(keystore)
+        if not application.is_revoked(keystore, client.name)
     }
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import partial
 
 from etcdops import atomic_file
-from etcdops.atomic_file import NewFile
 from etcdops.errors import Refused, UsageError
 from etcdops.pki import passwords
 from etcdops.remote.cluster import certificates
@@ -40,8 +39,7 @@ def renew_password(run: Run, name: str) -> None:
     folder = application.folder_of(run.keystore, name)
     contents = application.files(run.config, folder, client, password, access.on)
     # so a restore can tell that the password in a backup is an older one
-    former = sorted(passwords.of_application(run.keystore.folder, name))
-    history = NewFile(folder / passwords.FORMER, b"\n".join([*former, b""]), 0o600)
+    history = passwords.history(run.keystore.folder, name)
     files = atomic_file.outdated([history, *contents])
     write = partial(application.write, run.keystore, files)
     shown = application.shown_folder(run.config, name)

@@ -17,8 +17,9 @@ from etcdops.config.settings import Config
 from etcdops.errors import NeedsCare, Refused
 from etcdops.output import count
 from etcdops.pki import revocation
-from etcdops.pki.folder import REVOKED
-from etcdops.recovery.repository.folder_files import Origin, read_files
+from etcdops.pki.folder import CLIENTS, REVOKED, PkiFolder
+from etcdops.pki.public_facts import PublicFacts
+from etcdops.recovery.repository.folder_files import Origin, fetched_config, read_files
 from etcdops.recovery.store.folder_record import CONFIG, PKI, Files, Seal, digests
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.config.adapt_config import ConfigText
@@ -51,6 +52,7 @@ def fetch_folder(
     own = read_files(config) if present else _only_pki(read_files(config))
     fetched = {**source.files, CONFIG: stored.text.encode()}
     files = merge(own, fetched, origin.files)
+    files |= _with_newer_passwords(own, pki, source)
     keeps_config = files[CONFIG] != fetched[CONFIG]
     chosen = adapted(file_encoding.decode(files[CONFIG])).with_hosts(logins)
     files[CONFIG] = file_encoding.encode(chosen.text, files[CONFIG])
@@ -64,10 +66,23 @@ def fetch_folder(
         # what was passed over must not count as a newer copy later
         later = [stored.number + 1 for stored in source.passed_over]
         number = max([source.record.number, *later])
-        Origin(path=source.record.path, number=number, files=digests(fetched)).write(
-            pki
-        )
+        is_edited = origin.files and digests(own).get(CONFIG) != origin.kept_config
+        kept = digests(files)[CONFIG] if keeps_config and not is_edited else ""
+        path = source.record.path
+        Origin(
+            path=path, number=number, files=digests(fetched), kept_config=kept
+        ).write(pki)
     return source
+
+
+def _with_newer_passwords(own: Files, pki: Path, source: FoundFolder) -> Files:
+    """The files of the applications that have got their last password here."""
+    copied = source.record and source.record.record
+    if not copied:
+        return {}
+    names = copied.facts.lacks_passwords_of(PublicFacts.of(PkiFolder(pki)))
+    folders = tuple(f"{PKI}{CLIENTS}/{name}/" for name in names)
+    return {name: own[name] for name in own if name.startswith(folders)}
 
 
 def _exists(run: Run, why: str) -> Refused:
@@ -122,11 +137,14 @@ def _set_aside(run: Run, own: Files, replaced: list[str]) -> None:
 
 
 def _show_stored_config(run: Run, content: bytes) -> None:
-    path = run.path.parent / ".etcdops" / f"stored-{run.path.name}"
+    path = fetched_config(run.path)
     atomic_file.secret_folder(path.parent)
     atomic_file.write([NewFile(path, content, 0o600)])
     compare = shlex.join(["diff", str(run.path), str(path)])
-    run.ui.warn(f"{run.path.name} stays, but the store has another one: {compare}")
+    run.ui.warn(
+        f"{run.path.name} stays, but the store has another one: {compare}; if yours is"
+        " right, inv deploy applies and stores it"
+    )
 
 
 def _write(config: Path, pki: Path, own: Files, files: Files) -> None:
@@ -175,6 +193,16 @@ def report(run: Run, source: FoundFolder) -> None:
         raise NeedsCare(
             f"wrote {what}, but a newer copy may be among those that were not used",
             hint="if the cluster is lost: inv restore latest",
+        )
+    own = PublicFacts.of(run.keystore)
+    lacks = " and ".join(own.outdated_parts(source.newest_facts))
+    if lacks and own.is_related_to(source.newest_facts):
+        raise NeedsCare(
+            f"wrote {what}, but that copy {lacks}",
+            hint=(
+                "where that was changed, run the same command and then inv backup; if"
+                " that folder and the cluster are lost: inv restore latest"
+            ),
         )
     run.ui.result(f"wrote {what}; if the cluster is lost: inv restore latest")
 

@@ -16,7 +16,8 @@ from etcdops.errors import OpsError, Refused, UsageError
 from etcdops.formats.etcd.releases import NEWEST
 from etcdops.pki.other_cas import certificates_in
 from etcdops.pki.pem_file import readable
-from etcdops.pki.public_facts import fingerprint
+from etcdops.pki.public_facts import PublicFacts, fingerprint
+from etcdops.recovery.repository.stored_folder import NO_FACTS
 from etcdops.recovery.store import folder_record
 from etcdops.recovery.store.address import FORMS, settings_of
 from etcdops.recovery.store.age_keys import AgeKeys
@@ -39,6 +40,7 @@ class FoundFolder:
     ``store``: the keys of ``backup`` that lead there. ``files``: config.yaml, and those
     of pki.dir. ``record``: where they come from; None if config.yaml was made from the
     manifests. ``passed_over``: newer records that were damaged, or not accepted.
+    ``newest_facts``: those of a later record without files, if there is one.
     """
 
     store: Mapping[str, Any]
@@ -46,6 +48,7 @@ class FoundFolder:
     files: Files = field(default_factory=dict)
     record: StoredRecord | None = None
     passed_over: Sequence[StoredRecord] = ()
+    newest_facts: PublicFacts = NO_FACTS
 
     @property
     def text(self) -> str:
@@ -144,6 +147,8 @@ def _read(
     passed_over: list[StoredRecord] = []
     for stored in folder_record.read_records(store, cluster, keys):
         if stored.record and not stored.record.encrypted:
+            if source.newest_facts == NO_FACTS:
+                source = replace(source, newest_facts=stored.record.facts)
             continue
         if stored.record:
             _require_identity(source)

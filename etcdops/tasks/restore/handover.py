@@ -12,7 +12,6 @@ from typing import Self
 
 from etcdops.errors import OpsError, Reason, Refused
 from etcdops.formats.etcd_state import snapshots
-from etcdops.pki import revocation
 from etcdops.recovery.execution.restored_snapshot import rewritten
 from etcdops.recovery.replay.edit import editing
 from etcdops.recovery.replay.sites import Sites
@@ -205,7 +204,7 @@ class Handover:
         to_do = [
             Reason(f"etcd has no user for {name}", f"inv client.add {name}")
             for name in (client.name for client in self._without_user)
-            if not _is_revoked(run, name)
+            if not application.is_revoked(run.keystore, name)
         ]
         to_do += [
             Reason(
@@ -223,9 +222,3 @@ class Handover:
             to_do += watch.show(run, self._kubernetes.wait(run))
             to_do += self._kubernetes.left_to_do(run, in_pods=self.old.is_kubeadm)
         return to_do
-
-
-def _is_revoked(run: Run, name: str) -> bool:
-    """An old copy of pki.dir still has the folder of such an application."""
-    file = application.folder_of(run.keystore, name) / "client.pem"
-    return revocation.is_revoked(run.keystore.folder, run.keystore.read(file) or b"")

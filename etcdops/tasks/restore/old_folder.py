@@ -88,6 +88,13 @@ class OldFolder:
 
     def require_access(self, handover: Handover) -> None:
         """``Unhealthy`` if an application cannot get into the restored cluster."""
+        for name in filter(handover.lets_in, self._added_elsewhere):
+            if self.stored.facts.passwords.get(name, 0) > 1:
+                self.run.ui.warn(
+                    f"{name} may be locked out: it has had several passwords, and this"
+                    " folder cannot tell whether the snapshot has the last one; if it"
+                    f" cannot log in: inv etcdctl user passwd {name}"
+                )
         if reasons := [*self._lock_outs(handover)]:
             raise Unhealthy(f"the data is restored, but {join_reasons(reasons)}")
 

@@ -354,11 +354,10 @@ def test_only_the_damaged_certificate_is_replaced(
     assert files(full) == before
     assert make_leaves(full, ONE, NOW)[0] == item
     after = files(full)
-    noted = {"members/etcd01/serials"} if item.action == "renew" else set()
     assert {name for name in after if after[name] != before.get(name)} == {
         SERVER,
         SERVER_KEY,
-        *noted,
+        "members/etcd01/serials",
     }
     assert {entry.action for entry in plan_leaves(full, ONE, NOW)} == {"keep"}
     full.member_files(ONE[0], NOW)
@@ -853,7 +852,8 @@ def test_killed_run_can_be_repeated(tmp_path: Path) -> None:
         members = {
             f"members/etcd01/{role}{key}.pem" for role in ROLES for key in ("", "-key")
         }
-        assert files(store).keys() == CAS | members | {"client.pem", "client-key.pem"}
+        made = files(store).keys() - {"members/etcd01/serials"}
+        assert made == CAS | members | {"client.pem", "client-key.pem"}
         got = store.member_files(ONE[0], NOW)
         assert got.client_ca != got.peer_ca
         assert {

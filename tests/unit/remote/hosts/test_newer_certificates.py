@@ -60,12 +60,29 @@ def test_the_later_one_stays_whatever_the_clock_says(
     assert stays(old, new) and not stays(new, old)
 
 
-def test_the_dates_decide_between_those_of_other_programs(
+def test_certificates_of_an_earlier_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(serial_numbers, "after", lambda _: x509.random_serial_number())
     new, old = copies(tmp_path)
-    renew(old, NOW - 3 * DAY, [])
-    monkeypatch.undo()
-    renew(new, NOW - DAY, [])
+    renew(new, NOW - 3 * DAY, [])
     assert stays(new, old) and not stays(old, new)
+    monkeypatch.undo()
+    renew(new, NOW - 8 * DAY, [])
+    assert stays(new, old) and not stays(old, new)
+
+
+@pytest.mark.parametrize("renewals", [0, 1])
+def test_one_that_is_put_there_by_hand_replaces_ours(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, renewals: int
+) -> None:
+    here, on_host = copies(tmp_path)
+    for _ in range(renewals):
+        renew(here, NOW - 4 * DAY, [])
+    shutil.copytree(here.folder, on_host.folder, dirs_exist_ok=True)
+    signer = Keystore(shutil.copytree(here.folder, tmp_path / "signer"), here.settings)
+    monkeypatch.setattr(serial_numbers, "after", lambda _: x509.random_serial_number())
+    renew(signer, NOW - DAY, [])
+    for file in signer.folder.glob("members/etcd01/server*.pem"):
+        shutil.copy(file, here.folder / "members/etcd01")
+    assert not stays(on_host, here)

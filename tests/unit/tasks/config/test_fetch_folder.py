@@ -11,10 +11,11 @@ from types import SimpleNamespace
 import pyrage
 import pytest
 
+from etcdops import atomic_file
 from etcdops.config.load import ConfigError, load_config, parse_config
 from etcdops.errors import NeedsCare, Refused, Unhealthy, UsageError
 from etcdops.formats.etcd_files.verify import RecordedMember
-from etcdops.pki import revocation
+from etcdops.pki import passwords, revocation
 from etcdops.pki.ca import LeafRequest
 from etcdops.pki.ca_rollover import CaRollover
 from etcdops.pki.public_facts import PublicFacts
@@ -210,6 +211,8 @@ def test_an_application_that_only_the_store_knows_is_locked_out(machines) -> Non
     for name in ("shop", "root", "laptop"):
         add(name)
     catch_up(machines.run("first"))
+    machines.write("old/config.yaml", machines.text.replace("true", "false"))
+    assert "it lacks laptop, root, shop" in machines.stored("old").why_outdated.message
     serials = revocation.serials_in(first.folder / "clients/laptop")
     revocation.add(first.folder, serials, keystore.NOW, for_members=False)
     shutil.rmtree(first.folder / "clients/laptop")
@@ -220,6 +223,50 @@ def test_an_application_that_only_the_store_knows_is_locked_out(machines) -> Non
         Unhealthy, match=r"but shop is locked out.*shop --prefix=PREFIX$"
     ):
         restore("old")
+
+
+def test_a_revocation_counts_also_if_an_earlier_certificate_is_lost() -> None:
+    stored = PublicFacts(applications={"A": "shop"})
+    stored = PublicFacts(applications={"B": "shop"}).added_to(stored)
+    assert PublicFacts().lacks_applications_of(stored) == ["shop"]
+    assert PublicFacts(revoked=("B",)).lacks_applications_of(stored) == []
+
+
+def test_the_password_that_was_set_last_is_the_newest(machines: Machines) -> None:
+    def renew(folder: str, password: str) -> None:
+        run = Run(machines.run(folder).path, task="client.renew")
+        before = PublicFacts.of(run.keystore)
+        atomic_file.write([passwords.history(run.keystore.folder, "patroni")])
+        machines.write(f"{folder}/pki/clients/patroni/password", password)
+        catch_up(run, before=before)
+
+    machines.write("first/pki/clients/patroni/password", "one")
+    catch_up(machines.run("first"))
+    machines.fetch("second")
+    renew("first", "two")
+    renew("second", "three")
+    assert "old password of patroni" in machines.stored("first").why_outdated.message
+    with pytest.raises(NeedsCare, match="that copy has an old password of patroni"):
+        machines.fetch("new")
+
+    catch_up(machines.fetch("second"))
+    assert machines.pki(machines.fetch("first").path.parent) == machines.pki("second")
+    assert machines.pki("first")["clients/patroni/password"] == b"three"
+    assert machines.stored("first").warning is None
+
+
+def test_the_config_of_a_clone_is_stored_only_after_a_deploy(machines) -> None:
+    """git may have an older one than the store."""
+    machines.write("clone/config.yaml", f"{machines.text}  compress: true\n")
+    for _ in range(2):
+        clone = machines.fetch("clone")
+        assert machines.stored("clone").warning is None
+    machines.write("clone/pki/notes.txt", "new")
+    catch_up(clone)
+    assert not machines.fetch("new").config.backup.compress
+    assert "notes.txt" in machines.pki("new")
+    catch_up(Run(clone.path, task="deploy"), before=PublicFacts.of(clone.keystore))
+    assert machines.fetch("later").config.backup.compress
 
 
 def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> None:
@@ -238,9 +285,9 @@ def test_an_old_folder_stores_nothing_and_loses_nothing(machines: Machines) -> N
     catch_up(old)
     assert "init --from=" in machines.stored("old").why_outdated.hint
     assert machines.stored("old").facts.revoked == ("1", "2")
-    assert "clients/own/client.pem" not in machines.pki(
-        machines.fetch("new").path.parent
-    )
+    with pytest.raises(NeedsCare, match="that copy lacks the revocation of 1 cert"):
+        machines.fetch("new")
+    assert "clients/own/client.pem" not in machines.pki("new")
 
     assert machines.fetch("old").config.backup.compress
     assert machines.pki("old").keys() == {
