@@ -249,6 +249,18 @@ def test_what_is_not_readable_is_named(read, tmp_path, damage, lost, said) -> No
     assert f"lacks changes between the revisions {said};" in done.stderr
 
 
+def test_keys_are_found_without_the_page_above_them(read, tmp_path) -> None:
+    whole = made_up.snapshot({b"/2": b"x", b"/3": b"x"})
+    snapshots.put(tmp_path / "a.db", whole[:16384] + bytes(4096) + whole[20480:])
+    done = read("keys --allow-damage")
+    assert (done.returncode, done.stdout.split()) == (0, ["/2", "/3"])
+    assert "may be shown again" in done.stderr
+    snapshots.put(tmp_path / "a.db", whole[:8192] + bytes(12288) + whole[20480:])
+    done = read("keys --allow-damage")
+    assert done.returncode == 1
+    assert "no key in it can be read" in done.stderr
+
+
 def test_a_whole_namespace(read) -> None:
     flags = f"--namespace=blog --encryption-config={ENCRYPTION}"
     done = read(f"get {flags}")

@@ -6,14 +6,25 @@ written it at its place, and a changed byte inside a value goes unnoticed.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
-from itertools import chain, pairwise
+from itertools import chain, pairwise, repeat
 from pathlib import Path
 
 from etcdops.errors import DamagedData
-from etcdops.formats.etcd_files.bbolt import Database, Meta, Page
+from etcdops.formats.etcd_files.bbolt import (
+    BRANCH,
+    ELEMENT,
+    HEADER,
+    LEAF,
+    PAGE,
+    Database,
+    Meta,
+    Page,
+    parse_page,
+)
 from etcdops.formats.etcd_files.protobuf import message, read_fields
 from etcdops.formats.etcd_files.verify import SnapshotInfo, compaction
 from etcdops.formats.etcd_files.wal import SECTOR
@@ -23,10 +34,15 @@ from etcdops.formats.etcd_files.wal import SECTOR
 PLACE_SIZE = 17
 # stands for a page that cannot be read; bbolt has no empty key
 BAD_PAGE = Page(True, [b""], [], [(b"", 0, 0)], [], lambda start, end: b"", 0)
+NO_PAGE = replace(BAD_PAGE, keys=[], values=[])
+NO_END = b"\xff"  # higher than the key of any record
 
 
 class DamagedDatabase(Database):
-    """Leaves out what cannot be read."""
+    """Leaves out what cannot be read. ``is_scanned``: it has had to search all pages
+    for keys."""
+
+    is_scanned = False
 
     @cached_property
     def meta(self) -> Meta:
@@ -55,26 +71,98 @@ class DamagedDatabase(Database):
         may be an old one, in the place of what is lost."""
         assert not backwards
         used = bytearray(self.meta.pages)
-        waiting: list[tuple[bytes, int]] = []
+        # each page with its first key, that of the next one, and the branch above it
+        waiting: list[tuple[int, bytes, bytes, Page]] = []
         page = self._root_of(name) or BAD_PAGE
+        if page is BAD_PAGE and name == b"key":
+            yield from self._scanned(b"", NO_END)
+            return
+        end = NO_END
         while True:
             if page.is_leaf:
                 yield page
             else:
-                waiting += reversed([*zip(page.keys, page.children, strict=True)])
+                ends = [*page.keys[1:], end]
+                below = zip(page.children, page.keys, ends, repeat(page))
+                waiting += reversed([*below])
             if not waiting:
                 return
-            first_key, number = waiting.pop()
+            number, first_key, end, above = waiting.pop()
             page = self._tree_page(number, used)
-            if page is not BAD_PAGE and page.keys[:1] != [first_key]:
+            if page is BAD_PAGE and name == b"key" and self._has_branches(above):
+                yield from self._scanned(first_key, end)
+                page = NO_PAGE
+            elif page is not BAD_PAGE and page.keys[:1] != [first_key]:
                 yield BAD_PAGE
-                waiting.append((b"", 0))  # there is no such page, so a gap follows, too
+                # there is no such page, so a gap follows, too
+                waiting.append((0, b"", b"", NO_PAGE))
+
+    def _scanned(self, first: bytes, end: bytes) -> Iterator[Page]:
+        """In place of a lost branch: the records in this range from any leaf, each as a
+        page of its own. Free pages have earlier copies, so leaves overlap."""
+        self.is_scanned = True
+        leaves = self._all_leaves
+        leaves = leaves[bisect_left(leaves, first) : bisect_left(leaves, end)]
+        if not leaves:
+            yield BAD_PAGE
+        waiting: dict[bytes, Page] = {}
+        for leaf, following in pairwise([*leaves, end]):
+            page = self._leaf(int.from_bytes(leaf[-8:]))
+            waiting |= {one[0]: replace(page, values=[one]) for one in _sound_in(page)}
+            for place in sorted(waiting):
+                if place < following[:PLACE_SIZE]:
+                    yield waiting.pop(place)
+
+    @cached_property
+    def _all_leaves(self) -> list[bytes]:
+        """The first key and the number of each one with records, in order. As bytes,
+        they need 17 MiB for each GiB of the database."""
+        leaves = []
+        for number in range(2, self.meta.pages):
+            if first := next(_sound_in(self._leaf(number)), None):
+                leaves.append(first[0] + number.to_bytes(8))
+        return sorted(leaves)
+
+    def _leaf(self, number: int) -> Page:
+        """``NO_PAGE`` if it is none, or if bbolt has used its later pages again."""
+        id_, flags, _, overflow = self._header(number)
+        later = range(number + 1, number + 1 + overflow)
+        if (id_, flags) != (number, LEAF) or later.stop > self.meta.pages:
+            return NO_PAGE
+        if any(self._header(one)[0] == one for one in later):
+            return NO_PAGE
+        size = self.meta.page_size
+        offset = number * size
+        try:
+            return parse_page(
+                lambda start, end: self._read(offset + start, end - start),
+                (1 + overflow) * size,
+            )
+        except ValueError:
+            return NO_PAGE
+
+    def _header(self, number: int) -> tuple[int, ...]:
+        offset = min(number, self.meta.pages) * self.meta.page_size
+        return PAGE.unpack(self._read(offset, HEADER).ljust(HEADER, b"\0"))
+
+    def _has_branches(self, branch: Page) -> bool:
+        """All pages below a branch are of one kind."""
+        return any(self._header(one)[:2] == (one, BRANCH) for one in branch.children)
 
     def _tree_page(self, page: int, used: bytearray) -> Page:
         try:
+            if self._header(page)[1] == BRANCH:
+                self._check_branch(page)
             return super()._tree_page(page, used)
         except DamagedData:
             return BAD_PAGE
+
+    def _check_branch(self, page: int) -> None:
+        """Its keys are short, and begin right after its elements."""
+        _, _, count, overflow = self._header(page)
+        position = self._read(page * self.meta.page_size + HEADER, 4)
+        if overflow or int.from_bytes(position, "little") != count * ELEMENT:
+            self._damaged(page)
 
     def _open_bucket(self, value: bytes, page: int = 0) -> int | Page:
         try:
@@ -84,6 +172,12 @@ class DamagedDatabase(Database):
 
     def _meet_bad_elements(self, page: int) -> None:
         """The other elements of the page can be read."""
+
+
+def _sound_in(leaf: Page) -> Iterator[tuple[bytes, int, int]]:
+    for place, start, end in leaf.values:
+        if _is_sound(place, leaf.read(start, end)):
+            yield place, start, end
 
 
 def _is_sound(place: bytes, record: bytes) -> bool:
@@ -112,10 +206,15 @@ def seems_zeroed(record: bytes) -> bool:
 @dataclass(frozen=True)
 class Readable:
     """``gaps``: for each part that cannot be read, the revisions before and after it;
-    None if no readable one follows."""
+    None if no readable one follows. ``is_scanned``: as for a ``DamagedDatabase``."""
 
     info: SnapshotInfo
     gaps: list[tuple[int, int | None]]
+    is_scanned: bool
+
+    @property
+    def is_empty(self) -> bool:
+        return self.info.stored_revision == 1
 
     @property
     def unreadable(self) -> str:
@@ -163,4 +262,4 @@ def find_readable(path: Path) -> Readable:
         storage_version="",
         auth_enabled=False,
     )
-    return Readable(info, gaps)
+    return Readable(info, gaps, db.is_scanned)

@@ -93,6 +93,16 @@ def _verify(
 
 def _what_is_left(ui: Reporter, file: LocalFile, database: Path) -> SnapshotInfo:
     readable = find_readable(database)
+    if readable.is_empty and readable.gaps:
+        raise NoDatabase(
+            f"{file.word}: is damaged: no key in it can be read", hint=DamagedData.HINT
+        )
+    if readable.is_scanned:
+        ui.warn(
+            f"{file.word}: a page that leads to its keys is damaged, so all pages were"
+            " searched, also free ones: a key that was deleted before the last"
+            " compaction may be shown again, and lost changes may go unnoticed"
+        )
     if readable.gaps:
         ui.warn(
             f"{file.word}: cannot be read in full: it lacks {readable.unreadable}; a"
@@ -149,8 +159,10 @@ def require_file(file: LocalFile) -> None:
         )
 
 
-def folder_error(word: str, folder: Path) -> UsageError:
+def folder_error(word: str, folder: Path) -> OpsError:
     """The error for a folder in the place of a file. It names a snapshot in there."""
+    if not os.access(folder, os.R_OK | os.X_OK):
+        return OpsError(f"{word}: cannot be read: Permission denied")
     snapshots = [
         path
         for path in (*folder.glob("[!.]*"), folder / "member/snap/db")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from etcdops.errors import UsageError
+from etcdops.errors import OpsError, UsageError
 
 
 @dataclass(frozen=True)
@@ -52,6 +52,8 @@ def parse_stored(word: str, *, raw: bool = False) -> Stored:
         path = Path(word).expanduser()
         is_file = path.is_file() or "/" in word
         return LocalFile(word, path, raw) if is_file else Backup(word)
+    except PermissionError as error:
+        raise OpsError(f"{word}: cannot be read: {error.strerror}") from None
     except (OSError, RuntimeError):
         # the name is too long, or has the home of an unknown user
         raise UsageError(f"'{word}' is not a valid file name") from None

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import random
+from itertools import product
 from pathlib import Path
 
+from etcdops.formats.etcd_files.bbolt import HEADER, Database
 from etcdops.formats.etcd_files.damaged_database import DamagedDatabase, find_readable
 from etcdops.formats.etcd_files.read_keys import read_changes
 from tests.unit import snapshots
@@ -31,3 +33,18 @@ def test_no_revision_is_left_out_in_silence(tmp_path: Path) -> None:
             assert gaps, at
             losses += 1
     assert losses > 10
+
+
+def test_no_bit_in_the_header_of_a_top_page_hides_a_key(tmp_path: Path) -> None:
+    path = snapshots.put(tmp_path / "a.db", WHOLE)
+    changes = {*read_changes(path)}
+    with Database(path) as db:
+        top = db._root_of(b"key")
+        assert top
+        assert not top.is_leaf
+        offsets = db.meta.root * PAGE, top.offset
+    for offset, bit in product(offsets, range(8 * HEADER)):
+        data = bytearray(WHOLE)
+        data[offset + bit // 8] ^= 1 << bit % 8
+        snapshots.put(path, bytes(data))
+        assert {*read_changes(path, reader=DamagedDatabase)} >= changes, (offset, bit)
