@@ -163,6 +163,13 @@ def zero_a_page(data: Path) -> None:
     overwrite(data / DATABASE, offset // PAGE * PAGE, bytes(PAGE))
 
 
+def spoil_top_page(data: Path) -> None:
+    """That which lists the buckets."""
+    with bbolt.Database(data / DATABASE) as db:
+        root = db.meta.root
+    overwrite(data / DATABASE, root * PAGE + 10, b"\xff\xff")
+
+
 def zero_inside_a_value(data: Path) -> None:
     offset = _place_of_value(data, b"large large")
     overwrite(data / DATABASE, (offset // PAGE + 2) * PAGE, bytes(PAGE))

@@ -29,6 +29,7 @@ from tests.lab.releases import unpack
 OWN = "from the folder's own database"
 FIRST = "from the first entry of the WAL"
 BASE = "from base.db"
+UNPROVEN = "it is unproven that this cluster was restored from"
 # as nobody and without any capability, but with root's files
 NOT_ROOT = "unshare", "--map-user=65534", "--map-group=65534"
 Histories = Callable[[str], History]
@@ -216,7 +217,108 @@ def test_a_restored_cluster_does_not_begin_empty(
     assert OWN in later.rebuild(tmp_path).stdout
     dead.lose_database(etcd.data)
     assert later.rebuild(tmp_path).returncode == 3
-    assert later.rebuild(tmp_path, f"--base={history.base}").returncode == 3
+    assert UNPROVEN in later.rebuild(tmp_path, f"--base={history.base}").stderr
+
+
+def write(etcd: Etcd, folder: str, count: int) -> None:
+    """As Kubernetes does: each key is created, and changed if nobody else has."""
+    for number in range(count):
+        key = f"/{folder}/{number}"
+        created = etcd.ask("kv/put", put(key, "new"))["header"]["revision"]
+        is_same = {"key": coded(key), "target": "MOD", "mod_revision": created}
+        ready = {"request_put": put(key, "ready " * 100)}
+        txn = {"compare": [is_same], "success": [ready]}
+        assert etcd.ask("kv/txn", txn)["succeeded"]
+
+
+def compact_and_save(etcd: Etcd, file: Path) -> None:
+    compaction = {"revision": keys_of(etcd)[0], "physical": True}
+    assert "code" not in etcd.ask("kv/compaction", compaction)
+    etcd.save(file)
+
+
+def state_of(etcd: Etcd) -> History:
+    revision, keys = keys_of(etcd)
+    return History(etcd, {revision: keys})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [NEWEST["3.4"], VERSION])
+def test_the_base_is_the_snapshot_that_was_restored(
+    tmp_path: Path, version: str
+) -> None:
+    """With the same name and URL, so members and entries have the same numbers."""
+    etcd = Etcd(unpack(version, tmp_path / "release"), tmp_path / "data")
+    with etcd.running():
+        write(etcd, "old", 5)
+        compact_and_save(etcd, tmp_path / "old.db")
+    can_bump = version == VERSION
+    tool = etcd.programs / ("etcdutl" if can_bump else "etcdctl")
+
+    def restore(bump: int, file: str = "old.db") -> None:
+        shutil.rmtree(etcd.data)
+        flags = [f"--bump-revision={bump}", "--mark-compacted"] if bump else []
+        words = [tool, "snapshot", "restore", file, *etcd.flags, *flags]
+        subprocess.run(words, cwd=tmp_path, check=True, timeout=60)
+
+    # the WAL is longer than the snapshot's last entry, or shorter
+    for bump, count in ((0, 25), (1_000_000_000 * can_bump, 2)):
+        restore(bump)
+        with etcd.running():
+            write(etcd, "new", count)
+            compact_and_save(etcd, tmp_path / "own.db")
+            write(etcd, "last", 1)
+            truth = state_of(etcd)
+        if bump:
+            assert OWN in truth.rebuild(tmp_path, "--base=old.db").stdout
+            dead.spoil_top_page(etcd.data)
+            done = truth.rebuild(tmp_path, "--base=old.db")
+            assert "confirmed by" in done.stdout and UNPROVEN not in done.stderr
+        dead.lose_database(etcd.data)
+        done = truth.rebuild(tmp_path, "--base=old.db")
+        assert named_revision(done) == truth.last
+        assert UNPROVEN in done.stderr and "nothing is lost" not in done.stdout
+        assert "nothing is lost" in truth.rebuild(tmp_path, "--base=own.db").stdout
+
+    # a later snapshot was restored, or the revision was raised by another number
+    restore(20 * can_bump, "old.db" if can_bump else "own.db")
+    with etcd.running():
+        write(etcd, "new", 25)
+    dead.lose_database(etcd.data)
+    refused = truth.rebuild(tmp_path, "--base=old.db")
+    assert refused.returncode == 3
+    assert "keep the folder" in refused.stderr
+
+
+@pytest.mark.slow
+def test_an_alarm_is_named_and_the_result_can_be_tested(tmp_path: Path) -> None:
+    programs = unpack(OLD, tmp_path / "cache/etcdops/programs")
+    etcd = Etcd(programs, tmp_path / "data")
+    with etcd.running():
+        member = etcd.ask("kv/put", put("/a"))["header"]["member_id"]
+        alarm = {"action": "ACTIVATE", "memberID": member, "alarm": "NOSPACE"}
+        assert "code" not in etcd.ask("maintenance/alarm", alarm)
+        truth = state_of(etcd)
+    said = truth.rebuild(tmp_path).stderr
+    assert "the alarm NOSPACE" in said and "etcdctl alarm disarm" in said
+    cache = str(tmp_path / "cache")
+    done = inv(tmp_path, "snapshot.verify", "new.db", "--drill", XDG_CACHE_HOME=cache)
+    assert "a test restore on this machine works" in done.stdout
+
+
+@pytest.mark.slow
+def test_a_closed_folder_is_named_as_that(tmp_path: Path) -> None:
+    (tmp_path / "data/member/snap").mkdir(parents=True)
+    (tmp_path / "data").chmod(0)
+    for words in (
+        "keys --snapshot=data/member/snap/db",
+        "keys --snapshot=data",
+        "snapshot.changes data",
+        "snapshot.rebuild data new.db",
+    ):
+        done = inv(tmp_path, *words.split(), via=NOT_ROOT)
+        assert done.returncode == 1
+        assert "Permission denied" in done.stderr
 
 
 @pytest.mark.slow

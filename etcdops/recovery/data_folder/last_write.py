@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import takewhile
+from enum import Enum, auto
+from functools import partial
+from itertools import chain, takewhile
 from pathlib import Path
 
 from etcdops.formats.etcd.key_format import KeyValue
+from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.read_keys import read_changes
 from etcdops.formats.etcd_files.schema import DecodeError
 from etcdops.formats.etcd_files.wal_entries import Request, WalEntry, parse_request
@@ -21,18 +24,61 @@ from etcdops.recovery.replay.recording import MAY_WRITE
 from etcdops.recovery.snapshots.snapshot import Snapshot
 
 MOST_TRIED = 1000  # requests; they are held in memory
+LAST_PUTS = 20  # of a snapshot, among which one must be distinctive
 
 
-def lacks_last_put(wal: FolderWal, end: int, snapshot: Snapshot) -> bool:
-    """Whether the WAL has puts up to the entry ``end``, but not the snapshot's last."""
+class Place(Enum):
+    """Whether a snapshot was taken at the entry of this WAL whose number it has."""
+
+    PROVEN = auto()
+    UNKNOWN = auto()
+    REFUTED = auto()
+
+
+def place_of(wal: FolderWal, end: int, snapshot: Snapshot, work: Path) -> Place:
+    """The snapshot's last put must be among the entries up to ``end``, and no write
+    after it. If it is compacted, later puts may be gone: then the compaction must."""
     compacted = snapshot.info.compact_revision or 0
-    changes = read_changes(snapshot.path)
-    for last in deque((one for one in changes if one.version), maxlen=1):
-        is_logged = any(_may_write(entry, last) for entry in _up_to(wal, end))
-        has_puts = any(map(_puts_in, _up_to(wal, end)))
-        # a compaction may have removed later ones
-        return last.changed > compacted and has_puts and not is_logged
-    return False
+    changes = (one for one in read_changes(snapshot.path) if one.changed > compacted)
+    puts = deque((one for one in changes if one.version), maxlen=LAST_PUTS)
+    if puts:
+        is_last = partial(_may_write, change=puts[-1])
+        missed = missed_entry(wal, end, snapshot, work)
+    else:
+        is_last = partial(_compacts_to, revision=compacted)
+        missed = _write_after(is_last, _up_to(wal, end), snapshot, work)
+    # 3.4 records the number of an entry only when keys change
+    later = takewhile(lambda entry: not _puts_in(entry), wal.entries_from(end + 1))
+    if not any(map(is_last, chain(_up_to(wal, end), later))):
+        return Place.REFUTED if has_puts_up_to(wal, end) else Place.UNKNOWN
+    if missed:
+        return Place.REFUTED
+    if puts and not _has_single_put(wal, end, puts):
+        return Place.UNKNOWN
+    return Place.PROVEN
+
+
+def _has_single_put(wal: FolderWal, end: int, puts: Sequence[KeyValue]) -> bool:
+    """Whether the last of these puts that the WAL does not repeat is up to ``end``.
+    What clients write again and again, they have also written to an earlier cluster."""
+    logged: list[list[int]] = [[] for _ in puts]
+    for entry in _up_to(wal, wal.reach_from(end)):
+        for put, indexes in zip(puts, logged, strict=True):
+            if len(indexes) < 2 and _may_write(entry, put):
+                indexes.append(entry.index)
+    single = next((indexes for indexes in reversed(logged) if len(indexes) < 2), [])
+    return any(index <= end for index in single)
+
+
+def has_last_put(snapshot: Snapshot, wal: FolderWal, end: int) -> bool:
+    """Whether the snapshot has the last put up to the entry ``end`` already."""
+    last = deque(filter(_puts_in, _up_to(wal, end)), maxlen=1)
+    changes = (one for one in read_changes(snapshot.path) if one.version)
+    return any(_may_write(entry, one) for entry in last for one in changes)
+
+
+def has_puts_up_to(wal: FolderWal, end: int) -> bool:
+    return any(map(_puts_in, _up_to(wal, end)))
 
 
 def missed_entry(wal: FolderWal, end: int, database: Snapshot, work: Path) -> int:
@@ -44,10 +90,21 @@ def missed_entry(wal: FolderWal, end: int, database: Snapshot, work: Path) -> in
     last = next(iter(deque(read_changes(database.path), maxlen=1)), None)
     if not last or not last.version:
         return 0
+    is_last = partial(_may_write, change=last)
+    return _write_after(is_last, _up_to(wal, end), database, work)
+
+
+def _write_after(
+    is_last: Callable[[WalEntry], bool],
+    entries: Iterable[WalEntry],
+    database: Snapshot,
+    work: Path,
+) -> int:
+    """An entry after the database's last one that would change it; 0 if none."""
     requests: deque[tuple[int, Request]] = deque(maxlen=MOST_TRIED)
     is_after_last = False
-    for entry in _up_to(wal, end):
-        if _may_write(entry, last):
+    for entry in entries:
+        if is_last(entry):
             is_after_last = True
             requests.clear()
         elif is_after_last and (request := parse_request(entry)):
@@ -76,6 +133,13 @@ def _may_write(entry: WalEntry, change: KeyValue) -> bool:
         put.key == change.key and (put.keeps_value or put.value == change.value)
         for put in _puts_in(entry)
     )
+
+
+def _compacts_to(entry: WalEntry, revision: int) -> bool:
+    request = parse_request(entry)
+    if not request or request.kind != "compact":
+        return False
+    return read_fields(request.content)[0][1] == revision
 
 
 def _puts_in(entry: WalEntry) -> list[Put]:

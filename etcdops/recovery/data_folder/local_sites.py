@@ -21,9 +21,11 @@ from etcdops.remote.hosts.release_archives import ReleaseArchives
 
 @dataclass
 class LocalSites(Sites):
-    """``program``: what --etcd names; it then serves for every release."""
+    """``program``: what --etcd names; it then serves for every release. ``way_out``:
+    what to do if no release can be downloaded."""
 
     program: str | None = None
+    way_out: str = "name such an etcd with --etcd=PROGRAM"
 
     def find(self, version: str) -> Site:
         if version not in self._sites:
@@ -34,8 +36,8 @@ class LocalSites(Sites):
 
     def _official(self, version: str) -> Site:
         needed = f"etcd {minor(version)} has written this data"
-        hint = "name such an etcd with --etcd=PROGRAM"
-        if version not in NEWEST.values():
+        hint = self.way_out
+        if minor(version) not in NEWEST:
             raise EtcdFailed(f"{needed}, and etcdops knows no such release", hint=hint)
         cache = self.run.cache
         with self.run.ui.transfer("download") as progress:
@@ -48,7 +50,7 @@ class LocalSites(Sites):
         if not folder:
             raise EtcdFailed(
                 f"{needed}, and does not run on this machine",
-                hint="copy the data folder to a Linux with glibc on x86_64 or aarch64",
+                hint="copy the data to a Linux with glibc on x86_64 or aarch64",
             )
         return Site(version, str(folder), str(self.work))
 

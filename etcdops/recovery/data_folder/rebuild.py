@@ -35,6 +35,12 @@ class Rebuilt:
     comparison: RecordComparison = field(default_factory=RecordComparison)
     same_from: ReplayStart | None = None
 
+    @property
+    def unproven(self) -> str:
+        """That of its start, unless the database has the same writes after it."""
+        is_confirmed = self.comparison.last_equal > self.start.revision
+        return "" if is_confirmed else self.start.unproven
+
 
 def rebuild(source: FolderSource, revision: int | None) -> Rebuilt:
     """The cluster right after ``revision``, or as far as the WAL leads."""
@@ -68,7 +74,8 @@ def _from_best(source: FolderSource, starts: list[ReplayStart], wanted: int) -> 
     """A database has no checksums. So its keys count as whole only if another start
     that leads as far, if there is one, leads to the same."""
     best = source.furthest(starts)
-    other = source.furthest(starts[1:] or starts)
+    proven = [start for start in starts[1:] if not start.unproven]
+    other = source.furthest(proven or starts)
     reach = source.wal.reach_from
     can_be_checked = other != best and reach(other.entry) == reach(best.entry)
     if not (best.is_own_database and can_be_checked):
@@ -138,16 +145,21 @@ def _compared(source: FolderSource, result: Rebuilt) -> Rebuilt:
     if result.start.is_own_database:
         return result
     comparison = compare(result.saved, source.database)
-    if comparison.contradicts:
+    result = replace(result, comparison=comparison)
+    if comparison.contradicts or (comparison.different and result.unproven):
+        hint = (
+            "name a snapshot of this cluster with --base, and its release with --etcd"
+        )
+        if not result.start.unproven:
+            hint += (
+                "; if that database is what is wrong, leave it out of a copy of the"
+                " folder"
+            )
         raise Refused(
             f"{result.start} leads to other keys than the member had: from revision"
             f" {comparison.first_different} on, {comparison.different:,} records in"
             f" {OWN_DATABASE} differ, and {source.wal}",
-            hint=(
-                "name a snapshot of this cluster with --base, and its release with"
-                " --etcd; if that database is what is wrong, leave it out of a copy of"
-                " the folder"
-            ),
+            hint=hint,
             kind="data-differs",
         )
-    return replace(result, comparison=comparison)
+    return result

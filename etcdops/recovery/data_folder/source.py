@@ -58,6 +58,6 @@ def open_source(run: Run, flags: FolderFlags, work: Path) -> Iterator[FolderSour
         run.ui.step(f"Read {flags.data}")
         wal = FolderWal.read(folder.wal_files)
         run.ui.line(str(wal))
-        starts = find_starts(run.ui, folder, wal, base, work)
         sites = LocalSites(run, work, program=flags.etcd)
+        starts = find_starts(folder, wal, base, sites)
         yield FolderSource(folder.database, wal, starts, sites)

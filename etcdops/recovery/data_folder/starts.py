@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from etcdops.atomic_file import file_errors
@@ -18,11 +18,23 @@ from etcdops.formats.etcd_files.damaged_database import (
 )
 from etcdops.formats.etcd_files.verify import seal
 from etcdops.formats.etcd_files.wal_entries import last_entry_in
-from etcdops.output import Reporter
 from etcdops.recovery.data_folder.files import MemberFiles
 from etcdops.recovery.data_folder.folder_wal import FolderWal
-from etcdops.recovery.data_folder.last_write import lacks_last_put, missed_entry
+from etcdops.recovery.data_folder.last_write import (
+    Place,
+    has_last_put,
+    has_puts_up_to,
+    missed_entry,
+    place_of,
+)
+from etcdops.recovery.data_folder.restored_base import (
+    BUMP,
+    restore_again,
+    seems_bumped,
+    unreached_revision,
+)
 from etcdops.recovery.replay.recording import Recording
+from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.recovery.snapshots.snapshot_file import (
     Tolerates,
@@ -39,10 +51,14 @@ MINOR = re.compile(r"3\.[1-9][0-9]?")
 
 @dataclass(frozen=True)
 class ReplayStart:
-    """The cluster after ``entry`` of the WAL. Without a ``snapshot``, it is empty."""
+    """The cluster after ``entry`` of the WAL. Without a ``snapshot``, it is empty.
+
+    ``unproven``: what must be true for that, but is not known, and what follows if not.
+    """
 
     snapshot: Snapshot | None
     entry: int = 0
+    unproven: str = ""
 
     @property
     def revision(self) -> int:
@@ -80,17 +96,15 @@ class ReplayStart:
 
 
 def find_starts(
-    ui: Reporter,
-    folder: MemberFiles,
-    wal: FolderWal,
-    base: LocalFile | None,
-    work: Path,
+    folder: MemberFiles, wal: FolderWal, base: LocalFile | None, sites: Sites
 ) -> list[ReplayStart]:
     """Those that are sound, in this order: the folder's own database, the ``base``, and
-    the first entry of the WAL. ``Refused`` if there is none.
+    the first entry of the WAL. An unproven one comes last. ``Refused`` if none is left.
 
     A user who names the folder's database as the base wants it as it is.
     """
+    ui = sites.run.ui
+    work = sites.work
     if base:
         require_file(base)
     is_forced = bool(base and folder.database and base.path.samefile(folder.database))
@@ -101,18 +115,17 @@ def find_starts(
         ui.warn(f"{OWN_DATABASE} is not used: {damage.message}")
     if base and not is_forced:
         snapshot = read_file(ui, base, work, Tolerates.NO_SHA256)
-        start = ReplayStart(snapshot, last_entry_in(snapshot.path))
-        _refuse_other_cluster(start, snapshot, wal)
-        if not (refusal := _out_of_reach(start, wal)):
-            starts.append(start)
+        found = _from_base(snapshot, folder, wal, sites)
+        if isinstance(found, ReplayStart):
+            starts.append(found)
         elif starts:
-            ui.warn(f"--base is not used: {refusal.message}")
+            ui.warn(f"--base is not used: {found.message}")
         else:
-            raise refusal
+            raise found
     if wal.beginning.is_empty and wal.first == 1 and not (is_forced and starts):
         starts.append(ReplayStart(None))
     if starts:
-        return starts
+        return sorted(starts, key=lambda start: bool(start.unproven))
     raise Refused(
         f"nothing sound is left to start from: {wal}, and does not begin with an empty"
         " cluster",
@@ -154,8 +167,11 @@ def _own_database(
 
 
 def _require_whole_keys(database: Path) -> None:
-    if unreadable := find_readable(database).unreadable:
-        raise DamagedData(f"it lacks {unreadable}")
+    readable = find_readable(database)
+    if readable.is_scanned:
+        raise DamagedData("a page that leads to its keys is damaged")
+    if readable.gaps:
+        raise DamagedData(f"it lacks {readable.unreadable}")
     with DamagedDatabase(database) as db:
         for place, record in db.bucket(b"key"):
             if seems_zeroed(record):
@@ -175,33 +191,92 @@ def _copy_without_freelist(database: Path, copy: Path) -> None:
             file.write(db.metas_without_freelist())
 
 
-def _out_of_reach(base: ReplayStart, wal: FolderWal) -> Refused | None:
-    if any(one.start - 1 <= base.entry < one.stop for one in wal.stretches):
-        return None
+def _from_base(
+    snapshot: Snapshot, folder: MemberFiles, wal: FolderWal, sites: Sites
+) -> ReplayStart | Refused:
+    """Where in the WAL the snapshot belongs, or why the WAL does not go on from it.
+
+    A snapshot does not have the id of its cluster. Members get the same ids again if a
+    cluster is set up or restored with the same addresses, and entries the same numbers.
+    """
+    base = ReplayStart(snapshot, last_entry_in(snapshot.path))
+    members = {int(member.id, 16) & 0xFFFF for member in snapshot.info.members}
+    if members and wal.members and members.isdisjoint(wal.members):
+        why = "it has other members"
+    else:
+        place = place_of(wal, base.entry, snapshot, sites.work)
+        why = "its last write is not in the WAL" if place is Place.REFUTED else ""
+        if place is Place.PROVEN:
+            return base
+    is_restored = wal.beginning.has_first_entry and not wal.beginning.is_empty
+    if is_restored and (why or not _may_have_puts_of(wal, snapshot, base)):
+        return _from_restore(snapshot, folder, wal, sites)
+    if why:
+        raise Refused(
+            f"{base} is of another cluster, or from before a restore: {why}, and {wal}",
+            hint="name a snapshot that this cluster has made, or leave out --base",
+            kind="snapshot-of-other-cluster",
+        )
+    if not _is_reached(base, wal):
+        return _out_of_reach(base, wal)
+    return replace(
+        base,
+        unproven=(
+            f"that this cluster has made {snapshot.name}; if it is from before a"
+            " restore, or of another cluster, writes are missing"
+        ),
+    )
+
+
+def _may_have_puts_of(wal: FolderWal, snapshot: Snapshot, base: ReplayStart) -> bool:
+    """If not, it does no harm to replay the whole WAL onto the snapshot."""
+    end = wal.reach_from(wal.first)
+    if base.entry <= end:
+        return has_puts_up_to(wal, base.entry)
+    return _is_reached(base, wal) or has_last_put(snapshot, wal, end)
+
+
+def _from_restore(
+    snapshot: Snapshot, folder: MemberFiles, wal: FolderWal, sites: Sites
+) -> ReplayStart | Refused:
+    """The WAL begins with a restore, which may have been of this snapshot."""
+    bumps = seems_bumped(snapshot, wal, folder.database)
+    site = sites.find(ReplayStart(snapshot).release(wal))
+    restored = restore_again(site, snapshot, bumps=bumps)
+    if revision := unreached_revision(restored, wal, sites.work):
+        return Refused(
+            f"the WAL begins with a restore, but does not go on from {snapshot.name}:"
+            f" a client names revision {revision} before the replay has come so far",
+            hint=(
+                "keep the folder, because its WAL has later writes; name a snapshot"
+                " from after that restore, or the restored one if --bump-revision was"
+                f" {BUMP} or not given"
+            ),
+            kind="log-does-not-reach",
+        )
+    how = f"with --bump-revision={BUMP}" if bumps else "without --bump-revision"
+    return ReplayStart(
+        restored,
+        last_entry_in(restored.path),
+        f"that this cluster was restored from {snapshot.name}, {how}; after another"
+        " snapshot it had other keys, and after another bump other revisions",
+    )
+
+
+def _is_reached(base: ReplayStart, wal: FolderWal) -> bool:
+    return any(one.start - 1 <= base.entry < one.stop for one in wal.stretches)
+
+
+def _out_of_reach(base: ReplayStart, wal: FolderWal) -> Refused:
     hint = "name a newer snapshot; or restore this one, and lose all writes after it"
     if base.entry > wal.last:
-        hint = "if it is of this cluster, it is newer than the WAL: restore it as it is"
+        hint = (
+            "keep the folder: if the cluster was restored after this snapshot was"
+            " taken, the WAL has later writes, and needs a newer one; if not, the"
+            " snapshot is newer than the WAL, and you can restore it as it is"
+        )
     return Refused(
         f"the WAL does not go on from {base}: {wal}",
         hint=hint,
         kind="log-does-not-reach",
-    )
-
-
-def _refuse_other_cluster(
-    base: ReplayStart, snapshot: Snapshot, wal: FolderWal
-) -> None:
-    """A snapshot does not have the id of its cluster. And members get the same ids
-    again if a cluster is set up or restored with the same addresses."""
-    members = {int(member.id, 16) & 0xFFFF for member in snapshot.info.members}
-    if members and wal.members and members.isdisjoint(wal.members):
-        why = "it has other members"
-    elif lacks_last_put(wal, base.entry, snapshot):
-        why = "its last write is not in the WAL"
-    else:
-        return
-    raise Refused(
-        f"{base} is of another cluster, or from before a restore: {why}, and {wal}",
-        hint="name a snapshot that this cluster has made, or leave out --base",
-        kind="snapshot-of-other-cluster",
     )

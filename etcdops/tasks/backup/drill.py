@@ -9,7 +9,13 @@ from typing import Any
 
 from etcdops.answers import Answers
 from etcdops.errors import Unhealthy
-from etcdops.formats.etcd.releases import NEWEST, is_newer_minor, minor, too_new
+from etcdops.formats.etcd.releases import (
+    NEWEST,
+    SUPPORTED_MINORS,
+    is_newer_minor,
+    minor,
+    too_new,
+)
 from etcdops.recovery.replay.by_etcd import etcd_replayer
 from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.snapshots.record_metrics import record
@@ -28,7 +34,8 @@ def drill(sites: Sites, snapshot: Snapshot, keys: int) -> dict[str, Any]:
     run = sites.run
     manifest = snapshot.manifest
     run.ui.step("Restore it into a temporary etcd")
-    release = release_for(snapshot, run.config.cluster.version)
+    configured = run.config.cluster.version if run.has_config else ""
+    release = release_for(snapshot, configured)
     with etcd_replayer(sites, snapshot, release) as etcd:
         restored = MemberData(etcd.revision, keys, etcd.hash(), etcd.compacted)
     where = sites.find(release).machine
@@ -42,6 +49,8 @@ def drill(sites: Sites, snapshot: Snapshot, keys: int) -> dict[str, Any]:
     }
     if manifest:
         result["hash_as_in_manifest"] = is_same
+        result["hash_as_in_cluster"] = False
+    if manifest and run.has_config:
         result["hash_as_in_cluster"] = _check_cluster(run, restored, manifest)
         if manifest.cluster == run.config.cluster.name:
             record(run, "drill", datetime.now(UTC))
@@ -52,13 +61,13 @@ def drill(sites: Sites, snapshot: Snapshot, keys: int) -> dict[str, Any]:
 
 def release_for(snapshot: Snapshot, configured: str) -> str:
     """The release that has written the snapshot. Without a manifest only its minor
-    release is known: then the ``configured`` one, unless that is too old."""
+    release is known: then the ``configured`` one, unless it is '' or too old."""
     version = etcd_version(snapshot.info, snapshot.manifest)
     if snapshot.manifest and RELEASE.fullmatch(version):
         return version
-    if version and is_newer_minor(version, configured):
+    if version and (not configured or is_newer_minor(version, configured)):
         return NEWEST.get(minor(version), version)
-    return configured
+    return configured or NEWEST[SUPPORTED_MINORS[-1]]
 
 
 def _counted_as(data: MemberData, other: Manifest | MemberData | None) -> MemberData:

@@ -8,16 +8,16 @@ from pathlib import Path
 
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd_state.snapshots import alarms_in
+from etcdops.formats.etcd_state.state import NOSPACE
 from etcdops.output import Reporter, count
 from etcdops.recovery.data_folder.folder_wal import FolderWal
 from etcdops.recovery.data_folder.rebuild import Rebuilt, rebuild
+from etcdops.recovery.data_folder.restored_base import BUMP_FLAGS
 from etcdops.recovery.data_folder.source import FolderFlags, open_source, typed_path
 from etcdops.recovery.snapshots.snapshot_file import temporary_folder
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.new_file import new_snapshot_path, put_in_place
-
-# Clients remember the revisions that they have seen, and Kubernetes caches by them.
-BUMP = ("--bump-revision=1000000000", "--mark-compacted")
 
 
 def rebuild_snapshot(
@@ -42,6 +42,7 @@ def rebuild_snapshot(
     if wanted:
         ui.result(f"all writes after revision {wanted} are left out, as you have asked")
     has_gone_back = bool(wanted) or _show_losses(ui, result, source.wal)
+    _show_alarms(ui, target)
     ui.result(
         "to restore it, add the member's --name, --initial-cluster and"
         " --initial-advertise-peer-urls to this command; for kubeadm, k3s, RKE2 and"
@@ -68,7 +69,11 @@ def _parse_revision(text: str | None) -> int | None:
 
 def _show_confirmation(ui: Reporter, result: Rebuilt) -> None:
     comparison = result.comparison
-    if result.same_from:
+    if result.unproven:
+        ui.warn(
+            f"keep the folder, and check the result: it is unproven {result.unproven}"
+        )
+    elif result.same_from:
         ui.result(f"confirmed: {result.same_from} leads to the same keys")
     elif comparison.equal:
         ui.result(
@@ -78,7 +83,7 @@ def _show_confirmation(ui: Reporter, result: Rebuilt) -> None:
     elif result.start.is_own_database:
         ui.warn(
             "nothing confirms the result: a database has no checksums, so a changed"
-            " byte in a value would go unnoticed; a --base from which the WAL leads on"
+            " byte in a value would go unnoticed; a --base that this cluster has made"
             " would show that"
         )
     else:
@@ -126,17 +131,28 @@ def _show_losses(ui: Reporter, result: Rebuilt, wal: FolderWal) -> bool:
             "the last record of the WAL is incomplete, and left out; after a power cut,"
             " no client was told that it is stored"
         )
-    else:
+    elif not result.unproven:
         ui.result(f"nothing is lost that the WAL has, up to its last entry, {wal.last}")
     if len(wal.members) > 1:
         ui.warn("the cluster had other members, and these may have later writes")
-    return reached > revision or bool(trouble) or wal.is_torn or len(wal.members) > 1
+    is_in_doubt = bool(trouble or result.unproven) or wal.is_torn
+    return reached > revision or is_in_doubt or len(wal.members) > 1
+
+
+def _show_alarms(ui: Reporter, snapshot: Path) -> None:
+    kinds = {kind for _, kind in alarms_in(snapshot)}
+    for kind in sorted(kinds):
+        ui.warn(
+            f"the alarm {'NOSPACE' if kind == NOSPACE else 'CORRUPT'} comes with the"
+            " snapshot, and nobody can write until it is ended: after the restore,"
+            " remove its cause, and run etcdctl alarm disarm"
+        )
 
 
 def _restore_command(file: Path, release: str, has_gone_back: bool) -> str:
     version = parse_version(release)
     tool = "etcdctl" if version < (3, 5) else "etcdutl"
     can_bump = version >= (3, 5, 10) or (3, 4, 27) <= version < (3, 5)
-    bump = BUMP if has_gone_back and can_bump else ()
+    bump = BUMP_FLAGS if has_gone_back and can_bump else ()
     name = f"./{file}" if str(file).startswith("-") else str(file)
     return shlex.join([tool, "snapshot", "restore", name, "--data-dir=restored", *bump])

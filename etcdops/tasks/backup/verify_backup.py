@@ -9,18 +9,21 @@ from typing import Any
 from etcdops.errors import OpsError
 from etcdops.formats.etcd_files.read_keys import count_keys
 from etcdops.output import count, format_size
+from etcdops.recovery.data_folder.local_sites import LocalSites
 from etcdops.recovery.execution.latest import find_snapshot
 from etcdops.recovery.execution.open_snapshot import open_snapshot
 from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.repository import find
 from etcdops.recovery.snapshots.snapshot import Snapshot
-from etcdops.recovery.snapshots.snapshot_file import Tolerates
+from etcdops.recovery.snapshots.snapshot_file import Tolerates, temporary_folder
 from etcdops.recovery.snapshots.stored import parse_stored
 from etcdops.recovery.store.manifest import describe_age
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.drill import drill
 from etcdops.tasks.backup.drill_archive import drill_archive
 from etcdops.tasks.backup.new_file import new_snapshot_path, write_copy
+
+WITH_CONFIG = "inv init writes a config.yaml, in which release.archive can name an etcd"
 
 
 def verify(
@@ -41,7 +44,7 @@ def verify(
     stored = parse_stored(which, raw=raw)
     target = None if to is None else new_snapshot_path(to)
     drilled = None
-    if with_drill:
+    if with_drill and run.has_config:
         with find.open_backups(run, id_) as backups:
             snapshot = find_snapshot(backups, stored)
             keys = _count_keys(snapshot)
@@ -54,6 +57,11 @@ def verify(
     else:
         with open_snapshot(run, stored, Tolerates.NOTHING, id_) as snapshot:
             keys = _count_keys(snapshot)
+            if with_drill:
+                with temporary_folder() as work:
+                    drilled = drill(
+                        LocalSites(run, work, way_out=WITH_CONFIG), snapshot, keys
+                    )
             if target:
                 write_copy(snapshot, target)
     manifest = snapshot.manifest

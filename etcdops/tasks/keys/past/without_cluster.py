@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import shlex
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from etcdops.atomic_file import file_errors
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.key_format import as_argument
 from etcdops.formats.etcd_files.change_groups import Group
@@ -38,7 +38,7 @@ def folder_flags(
     """None unless ``word`` names a data folder, or an archive of one."""
     if word:
         path = typed_path(word, "--snapshot")
-        with suppress(OSError):  # whoever takes it for a file says what is wrong
+        with file_errors(path, "read"):
             if has_wal(path) if path.is_file() else members_in(path):
                 return FolderFlags(word, base, etcd)
     if base is not None or etcd is not None:
@@ -83,6 +83,8 @@ def seen_in_folder(
                 run.ui.warn(f"later changes may be missing: {trouble}")
             return replace(seen, name=Path(flags.data).name, is_current=False)
 
+        if start.unproven:
+            run.ui.warn(f"it is unproven {start.unproven}")
         run.ui.step(f"Replay from {start}")
         seen = replay.to_look(source.sites, start.recording(source.wal), read)
     if start.snapshot and flags.base is None:

@@ -1,0 +1,99 @@
+"""Restores a snapshot as the cluster of a WAL was restored from it.
+
+A WAL records neither the snapshot nor --bump-revision. Only the revisions that clients
+have named in their requests show a wrong guess.
+"""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd_files.bbolt import NoDatabase
+from etcdops.formats.etcd_files.damaged_database import find_readable
+from etcdops.formats.etcd_files.protobuf import read_fields
+from etcdops.formats.etcd_files.schema import DecodeError
+from etcdops.formats.etcd_files.verify import seal
+from etcdops.formats.etcd_files.wal_entries import Request, parse_request
+from etcdops.formats.etcd_state.operations import DECODERS, Condition, parts_of, signed
+from etcdops.formats.etcd_state.users import Doubt
+from etcdops.recovery.data_folder.folder_wal import FolderWal
+from etcdops.recovery.replay.by_python import python_replayer
+from etcdops.recovery.replay.sites import EtcdFailed, Site
+from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.store.fetch_file import require_free_space
+from etcdops.remote.hosts.local_binaries import ENVIRONMENT
+
+# As in the command that we print, and in the manuals of etcd and Kubernetes. Clients
+# remember the revisions that they have seen, and Kubernetes caches by them.
+BUMP = 1_000_000_000
+BUMP_FLAGS = (f"--bump-revision={BUMP}", "--mark-compacted")
+
+
+def seems_bumped(snapshot: Snapshot, wal: FolderWal, database: Path | None) -> bool:
+    highest = max(map(_named_revision, _requests(wal)), default=0)
+    if database:
+        with suppress(NoDatabase):
+            highest = max(highest, find_readable(database).info.stored_revision)
+    return highest >= snapshot.info.stored_revision + BUMP
+
+
+def restore_again(site: Site, snapshot: Snapshot, *, bumps: bool) -> Snapshot:
+    """The database with which the restored cluster has begun."""
+    work = Path(site.folder)
+    require_free_space(work, snapshot.info.size)
+    tool = "etcdctl" if parse_version(site.version) < (3, 5) else "etcdutl"
+    folder = work / "restored"
+    argv = [f"{site.programs}/{tool}", "snapshot", "restore", snapshot.path.absolute()]
+    argv += [f"--data-dir={folder}", "--skip-hash-check"]
+    done = subprocess.run(
+        [*map(str, argv), *(BUMP_FLAGS if bumps else ())],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        env=ENVIRONMENT,
+    )
+    if done.returncode:
+        why = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        raise EtcdFailed(f"{site}: cannot restore {snapshot.name}: {why}")
+    path = (folder / "member/snap/db").rename(work / "restored.db")
+    shutil.rmtree(folder)
+    return Snapshot(snapshot.name, path, seal(path), None)
+
+
+def unreached_revision(restored: Snapshot, wal: FolderWal, work: Path) -> int:
+    """A revision that a client has named before a replay comes to it; 0 if none."""
+    if not any(map(_named_revision, _requests(wal))):
+        return 0
+    with python_replayer(restored, work) as replayer:
+        doubts = 0  # each may have made a revision
+        for request in _requests(wal):
+            if (named := _named_revision(request)) > replayer.revision + doubts:
+                return named
+            try:
+                replayer.state.apply(request)
+            except Doubt:
+                doubts += 1
+    return 0
+
+
+def _requests(wal: FolderWal) -> Iterator[Request]:
+    return filter(None, map(parse_request, wal.entries_from(wal.first)))
+
+
+def _named_revision(request: Request) -> int:
+    """The highest revision that the client must have seen."""
+    if request.kind == "compact":
+        return signed(read_fields(request.content)[0][1])
+    named = [0]
+    with suppress(DecodeError, Doubt):
+        if request.kind == "txn":
+            for part in parts_of(DECODERS["txn"](request.content)):
+                if isinstance(part, Condition):
+                    revision = max(signed(part.created), signed(part.changed))
+                    # "unchanged since 7" may be written as "less than 8"
+                    named.append(revision - 1 if part.relation else revision)
+    return max(named)
