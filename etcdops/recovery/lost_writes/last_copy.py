@@ -47,9 +47,13 @@ def _after_rollback(repository: Repository, name: str) -> Reason | None:
     view = views.get(name)
     if not view or (view.has_quorum and not rollback.of_members_ahead(views)):
         return None  # its host cannot be changed now, or it has the same as the others
-    data = run.fleet.try_all(rollback.data_of, [name]).get(name)
+    answers = rollback.read_data(run, [name])
+    data = answers.get(name)
     # an etcd that hangs does not tell what it has
-    missing = rollback.find(repository, views) if data or view.hangs else None
+    if not (data or view.hangs or answers.errors):
+        return None
+    # the revision of a member that answers may only be ahead of an earlier answer
+    missing = rollback.find(repository, views, read={} if view.status else {name: data})
     if not missing or (data and data.cluster_id != missing.furthest.cluster_id):
         return None
     reason = missing.reason
@@ -62,7 +66,7 @@ def _after_rollback(repository: Repository, name: str) -> Reason | None:
 
 def _beyond_backups(repository: Repository, name: str) -> str:
     """What the data of an older cluster has beyond its newest backup; '' if nothing."""
-    data = repository.run.fleet.try_all(rollback.data_of, [name]).get(name)
+    data = rollback.read_data(repository.run, [name]).get(name)
     if not data:
         return ""
     saved = 0

@@ -8,28 +8,32 @@ between. A restore begins another cluster, with another id, whatever its revisio
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from operator import attrgetter
 
 from etcdops import programs
-from etcdops.errors import OpsError, Reason
+from etcdops.answers import Answers
+from etcdops.errors import HostError, OpsError, Reason
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus, View
 from etcdops.formats.etcd.quorum_and_leader import Views, has_quorum, statuses_of
 from etcdops.recovery.plan.reached import Reached
 from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.seen_here import FellBehind, LastBackup
 from etcdops.recovery.snapshots.schedule_status import SCHEDULE
+from etcdops.recovery.snapshots.take_snapshot import DATABASE_SIZE
 from etcdops.recovery.store.manifest import Manifest, by_age
 from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.hosts.probe import Probe
 from etcdops.remote.hosts.script_report import Report, optional_time
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Host
+from etcdops.remote.ssh import Host, Limit, seconds_for
 
-# seconds to read the database of a member that does not run
-DATA_SECONDS = "5"
+# Seconds to read the database of a member that does not run: for a look at the cluster,
+# and before that data is given up. In the second case a large database gets more.
+QUICK_SECONDS = 5
+READ_SECONDS = 100
 
 
 @dataclass(frozen=True)
@@ -187,14 +191,18 @@ def _under_later_id(best: Reached, own: Iterable[Manifest]) -> Reached | None:
 
 
 def find(
-    repository: Repository, views: Views, backups: Sequence[Manifest] = ()
+    repository: Repository,
+    views: Views,
+    backups: Sequence[Manifest] = (),
+    read: Mapping[str, Reached | None] = {},
 ) -> ClusterRollback | None:
     """Compare the cluster with its ``backups``, the last one that this machine has
     made, the hosts' records, the data of members that do not serve, and what an earlier
     run has found.
 
     ``views`` must have the answers to ``PROBES``. Without ``backups``, the store is
-    read only if writes seem to be missing.
+    read only if writes seem to be missing. ``read``: what ``read_data`` has
+    said already.
     """
     run = repository.run
     last = LastBackup.read(run.config)
@@ -203,7 +211,8 @@ def find(
     reached = [
         *of_records(views),
         *of_members_ahead(views).values(),
-        *_silent_members(run, views),
+        *filter(None, read.values()),
+        *_silent_members(run, views, read),
         *([seen.furthest] if seen else []),
     ]
     if not compare(views, [*map(of_backup, known), *reached]):
@@ -235,19 +244,38 @@ def _remember(run: Run, missing: ClusterRollback) -> None:
     FellBehind(furthest=furthest).try_to_write(run.config)
 
 
-def _silent_members(run: Run, views: Views) -> list[Reached]:
-    names = [name for name, view in views.items() if not view.status]
+def _silent_members(run: Run, views: Views, read: Collection[str]) -> list[Reached]:
+    names = [name for name, view in views.items() if not (view.status or name in read)]
     if not names or not has_quorum(views):
         return []
-    return [answer for answer in run.fleet.try_all(data_of, names).values() if answer]
+    return [*filter(None, read_data(run, names, QUICK_SECONDS).values())]
 
 
-def data_of(host: Host) -> Reached | None:
+def read_data(
+    run: Run, names: Sequence[str], seconds: int = 0
+) -> Answers[Reached | None]:
+    """``data_of`` these members. Warns of each one for which that stays unknown."""
+    answers = run.fleet.try_all(lambda host: data_of(host, seconds), names)
+    for error in answers.errors.values():
+        run.ui.warn(f"{error}, so it is unknown whether only it has some writes")
+    return answers
+
+
+def data_of(host: Host, seconds: int = 0) -> Reached | None:
     """How far the data of the member on ``host`` goes, whether it serves or not; None
-    if that cannot be read."""
-    values = Report(
-        host.run_with_credentials(programs.DATA_REVISION, DATA_SECONDS).stdout
+    if it has none that etcd can read.
+
+    ``HostError`` if that takes more than these ``seconds``; without them, the size of
+    its database decides.
+    """
+    if not seconds:
+        seconds = READ_SECONDS + seconds_for(int(host.run(DATABASE_SIZE).stdout))
+    done = host.run_with_credentials(
+        programs.DATA_REVISION, str(seconds), timeout=Limit(seconds)
     )
+    values = Report(done.stdout)
+    if not values.get("revision") and done.seconds >= seconds:
+        raise HostError(f"its database was not read within {seconds} s", host=host.name)
     try:
         # metrics may have it as 1.2e+06
         revision = int(float(values["revision"]))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -29,6 +30,7 @@ from etcdops.recovery.repository.repository import Repository
 from etcdops.recovery.repository.seen_here import FellBehind
 from etcdops.recovery.repository.store_health import StoreHealth
 from etcdops.remote.runs.run import Run
+from etcdops.remote.ssh import Completed
 from etcdops.tasks.backup import backup as backup_task
 from tests.unit.build import CLUSTER_ID, NAMES, hanging, status, view
 from tests.unit.fake_host import FakeHosts
@@ -217,9 +219,46 @@ def test_data_that_nobody_can_read_is_not_set_aside(
         "etcdops.remote.cluster.ask_members.ask_member",
         lambda host, *_: views[host.name],
     )
-    monkeypatch.setattr(rollback, "data_of", lambda host: None)
+    monkeypatch.setattr(rollback, "data_of", lambda *_: None)
     with pytest.raises(Refused, match="its data may be all that is left"):
         last_copy.refuse_to_set_aside(run, "etcd03")
+
+
+@pytest.mark.parametrize("needs", [400, 9000])
+def test_a_large_database_gets_time_or_is_called_unknown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, needs: int
+) -> None:
+    """Only the 2 GiB of the stopped member show that writes are missing."""
+    views = {**at(*SAME), "etcd03": asked(View(), *PROBES)}
+
+    def read(script: object, seconds: str, **_: object) -> Completed:
+        revision = 200 if needs < int(seconds) else ""
+        said = f"cluster\t{CLUSTER_ID:x}\nrevision\t{revision}\n"
+        return Completed(0, said, "", min(needs, int(seconds)))
+
+    host = SimpleNamespace(
+        name="etcd03",
+        run=lambda script: Completed(0, str(2 << 30), "", 0),
+        run_with_credentials=read,
+    )
+    data_of = rollback.data_of
+    monkeypatch.setattr(rollback, "data_of", lambda _, limit: data_of(host, limit))
+    monkeypatch.setattr(
+        "etcdops.remote.cluster.ask_members.ask_member",
+        lambda host, *_: views[host.name],
+    )
+    run = run_with(tmp_path, views)
+    run._fleet = FakeFleet()
+    warnings: list[str] = []
+    monkeypatch.setattr(run.ui, "warn", warnings.append)
+    if needs == 400:
+        with pytest.raises(Refused, match="its data may be all that is left"):
+            last_copy.refuse_to_set_aside(run, "etcd03")
+        assert not warnings
+    else:
+        assert not last_copy._after_rollback(Repository(run), "etcd03")
+        (warning,) = warnings
+        assert "not read within 1124 s, so it is unknown" in warning
 
 
 def test_records_that_nobody_has_asked_for_are_no_empty_records(tmp_path: Path) -> None:
