@@ -190,6 +190,29 @@ def test_every_way_back(
 
 
 @pytest.mark.slow
+def test_a_restore_when_the_only_disk_is_full(
+    project: NewProject, tmp_path: Path
+) -> None:
+    """As by default, the backups are beside config.yaml."""
+    cluster = project(members=members("etcd01"))
+    cluster.inv("deploy").ok()
+    cluster.etcdctl("etcd01", "put /balance 100")
+    cluster.inv("backup").ok()
+    cluster.etcdctl("etcd01", "put /balance 80")
+    copy = shutil.copytree(cluster.folder, tmp_path / "copy", symlinks=True)
+    mount = ["mount", "-t", "tmpfs", "-o", "size=16M", "tmpfs", cluster.folder]
+    subprocess.run(mount, check=True)
+    try:
+        shutil.copytree(copy, cluster.folder, symlinks=True, dirs_exist_ok=True)
+        done = cluster.inv("restore", "latest", "--yes")
+        assert "no rescue backup has the old data of etcd01" in left_to_do(done)
+        assert kept.keys(cluster) == {"/balance": "100"}
+        assert "default.etcd" in cluster.inv("snapshot.list", "--set-aside").ok().stdout
+    finally:
+        subprocess.run(["umount", "-l", cluster.folder], check=True)
+
+
+@pytest.mark.slow
 def test_what_may_not_be_read_is_not_given_up(trouble: Trouble) -> None:
     """KMS denies single objects. After the repair, the restore has every write, and the
     archive goes on from the backup that the restore has made."""

@@ -193,7 +193,8 @@ class Executor:
                 manifest = create.snapshot_as_it_is(
                     run, Answers(timeline.running), path
                 )
-            except (HostError, HostsFailed) as error:  # the WAL may still lead there
+            except (HostError, HostsFailed, DiskFull) as error:
+                path.unlink(missing_ok=True)  # the WAL may still lead there
                 why = "; ".join(map(str, error.reasons or [error]))
                 run.ui.warn(f"no snapshot: {why}")
                 return None

@@ -71,7 +71,9 @@ def find(run: Run, views: Views, name: str) -> Reason | None:
         return None
     with workspace(run.config.resolve(".etcdops/work")) as work:
         try:
-            writes = run.fleet.on(name, partial(_newest_writes, wal=wal, work=work))
+            writes = run.fleet.on(
+                name, partial(_newest_writes, run, wal=wal, work=work)
+            )
         except HostsFailed as error:  # it may be replaced for just this reason
             raise_local(error.reasons)
             run.ui.warn(f"{cause(error)}; so its WAL is not compared with the others")
@@ -125,13 +127,13 @@ def _timeline(views: Views, name: str, wal: MemberWal) -> Timeline:
     return Timeline(wal.cluster_id, wals=wals, running=running)
 
 
-def _newest_writes(host: Host, wal: MemberWal, work: Path) -> Writes:
+def _newest_writes(run: Run, host: Host, wal: MemberWal, work: Path) -> Writes:
     """The committed writes in the newest file of the WAL that has any. Entries that are
     not committed do not count: a new leader may replace them."""
     for file in reversed(wal.files[-FILES:]):
         require_free_space(work, FILE_SIZE)
         path = work / "own.wal"
-        fetch_wal_file(host, wal, file.number, path)
+        fetch_wal_file(run.ui, host, wal, file.number, path)
         with path.open("rb") as stream:
             path.unlink()
             if writes := _writes_in(EntryReader().committed_in(stream)):

@@ -17,7 +17,7 @@ from typing import BinaryIO
 from etcdops import programs
 from etcdops.errors import OpsError, raise_local
 from etcdops.formats.etcd_files.wal_entries import EntryReader, WalEntry
-from etcdops.output import MIB
+from etcdops.output import MIB, Reporter
 from etcdops.recovery.plan.coverage import Gap
 from etcdops.recovery.plan.member_wal import MemberWal
 from etcdops.recovery.plan.timeline import Timeline
@@ -213,8 +213,10 @@ class WalReader:
         None if the host has failed."""
         require_free_space(self.work, FILE_SIZE)
         path.unlink(missing_ok=True)
-        fetch = partial(fetch_wal_file, member_wal=member_wal, number=number, path=path)
-        answers = self.run.fleet.try_all(fetch, [name])
+        answers = self.run.fleet.try_all(
+            lambda host: fetch_wal_file(self.run.ui, host, member_wal, number, path),
+            [name],
+        )
         raise_local(answers.errors.values())
         self.errors += answers.errors.values()
         return answers.get(name)
@@ -226,10 +228,19 @@ def _readable_indexes(archive: ArchiveReader, first: int) -> Iterator[int]:
             yield entry.index
 
 
-def fetch_wal_file(host: Host, member_wal: MemberWal, number: int, path: Path) -> bool:
+def fetch_wal_file(
+    ui: Reporter, host: Host, member_wal: MemberWal, number: int, path: Path
+) -> bool:
     """Copy a file of that WAL to ``path``. Returns whether another one follows it."""
     send = partial(host.run, programs.SEND_WAL_FILE, member_wal.folder, str(number))
-    return "goes_on" in fetch_file(host, send, path)
+    with ui.transfer("fetch a WAL file from") as progress:
+        report = fetch_file(
+            host,
+            send,
+            path,
+            lambda done: progress(host.name, done, max(done, FILE_SIZE)),
+        )
+    return "goes_on" in report
 
 
 def has_more(stream: BinaryIO) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.config.settings import Config
-from etcdops.errors import HostsFailed, Refused, Unreachable
+from etcdops.errors import HostsFailed, Reason, Refused, Unreachable
 from etcdops.formats.etcd.etcdctl_output import EndpointStatus
 from etcdops.formats.etcd.quorum_and_leader import leader_last, quorum, statuses_of
 from etcdops.formats.etcd.restore_state import RestoreState
@@ -80,6 +80,13 @@ class OldCluster:
     def revision(self) -> int:
         """The newest revision that a running member has, 0 if none runs."""
         return max((status.revision for status in self.statuses.values()), default=0)
+
+    @property
+    def database_size(self) -> int:
+        """Of the largest database, whether its member runs or not."""
+        running = [status.db_size for status in self.statuses.values()]
+        stopped = [fact.database_size for fact in self.facts.values()]
+        return max([0, *running, *stopped])
 
     def given_up(self, config: Config) -> list[str]:
         """The members that a new cluster on these hosts will not have, with their
@@ -200,6 +207,14 @@ def way_without_lost_hosts(config: Config, old: OldCluster) -> str:
     return (
         f"if they are lost for good, take them out of {config.path.name}, then the same"
         " command again"
+    )
+
+
+def only_on_hosts(names: str) -> Reason:
+    """What is left to do if the data of these members has not been saved."""
+    return Reason(
+        f"no rescue backup has the old data of {names}, which is only set aside there",
+        "inv snapshot.list --set-aside",
     )
 
 

@@ -24,6 +24,7 @@ from pathlib import Path
 
 from etcdops import paths, programs
 from etcdops.errors import (
+    DiskFull,
     HostError,
     HostsFailed,
     OpsError,
@@ -36,7 +37,7 @@ from etcdops.formats.etcd.quorum_and_leader import quorum
 from etcdops.formats.etcd.runtime import OWN, Runtime
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.verify import verify_snapshot
-from etcdops.output import format_size
+from etcdops.output import Progress, format_size
 from etcdops.recovery.execution.executor import Executor
 from etcdops.recovery.repository.find import Backups, open_backups
 from etcdops.recovery.repository.repository import Repository
@@ -64,7 +65,7 @@ from etcdops.tasks.restore import (
     swap_data,
 )
 from etcdops.tasks.restore.handover import Handover
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster, only_on_hosts
 from etcdops.tasks.restore.restore_refusals import (
     data_cannot_be_replaced,
     running_members_not_in_config,
@@ -239,7 +240,10 @@ class Recovery:
         if hosts.split:
             others = [name for name in hosts.survivors if name not in self.sources]
             for name in others:
-                _save_stopped(self.part, [name], backups)
+                try:
+                    _save_stopped(self.part, [name], backups)
+                except DiskFull as error:
+                    _go_on_without(self.part, name, error, backups.work)
             _, kept, _ = _save_stopped(self.part, self.sources, backups)
             return kept
         snapshot = self.from_wals
@@ -527,9 +531,10 @@ def _save_stopped(
     work = backups.work
     run.ui.step(f"Stop {', '.join(names)}, and save the data")
     run.fleet.all(lambda host: on_host.step(host, "halt", paths.RECOVERY), names)
-    wals = run.fleet.try_all(
-        lambda host: _read_wal(host, work / f"{host.name}.wal"), names
-    )
+    with run.ui.transfer("fetch the WAL from") as progress:
+        wals = run.fleet.try_all(
+            lambda host: _read_wal(host, work / f"{host.name}.wal", progress), names
+        )
     raise_local(wals.errors.values())
     wals.raise_errors()
     snapshots: dict[str, Snapshot] = {}  # the newest WAL comes first
@@ -547,8 +552,12 @@ def _save_stopped(
 
     for name in sorted(names, key=lambda name: wals[name][0].position, reverse=True):
         saved = run.fleet.try_all(save_host, [name])
+        error = saved.errors.get(name)
+        if snapshots and isinstance(error, DiskFull):
+            _go_on_without(run, name, error, work)
+            continue
         raise_local(saved.errors.values())
-        if error := saved.errors.get(name):
+        if error:
             # only this survivor is known to have everything that any survivor has
             if not snapshots:
                 raise HostsFailed(
@@ -584,6 +593,14 @@ def _save_stopped(
     return furthest, snapshots[furthest], wals[furthest][0].position
 
 
+def _go_on_without(run: Run, name: str, error: DiskFull, work: Path) -> None:
+    """This machine has no room for the data of a survivor that is not the source."""
+    for suffix in ("wal", "db"):
+        (work / f"{name}.{suffix}").unlink(missing_ok=True)
+    warning = f"the data of {name} is not saved: {error.message}"
+    run.go_on_despite(warning, only_on_hosts(name))
+
+
 def newest_survivor(
     revisions: Mapping[str, int], with_short_wal: Collection[str]
 ) -> str:
@@ -597,14 +614,14 @@ def newest_survivor(
     return max([by_wal, *with_short_wal], key=revisions.__getitem__)
 
 
-def _read_wal(host: Host, path: Path) -> tuple[wal.Wal, int]:
+def _read_wal(host: Host, path: Path, progress: Progress) -> tuple[wal.Wal, int]:
     """Read the write-ahead log on ``host``: the WAL, and at which byte of its last file
     it ends.
 
     It is copied to ``path`` first, as it may have hundreds of MB.
     """
     script = partial(host.run, programs.PACK.then(READ_WAL))
-    report = fetch_file(host, script, path)
+    report = fetch_file(host, script, path, lambda done: progress(host.name, done, 0))
     with path.open("rb") as stream:
         log = wal.read(stream)
     end = log.end - path.stat().st_size + int(report["last"])

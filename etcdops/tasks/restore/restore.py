@@ -12,6 +12,7 @@ from itertools import chain, filterfalse
 from etcdops import paths
 from etcdops.answers import Answers
 from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
+from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.restore_state import NO_RESTORE
 from etcdops.formats.etcd.runtime import KubeadmPods
 from etcdops.formats.etcd.separate_clusters import parts_of
@@ -54,7 +55,7 @@ from etcdops.tasks.restore import (
     swap_data,
 )
 from etcdops.tasks.restore.handover import Handover
-from etcdops.tasks.restore.hosts_with_old_data import OldCluster
+from etcdops.tasks.restore.hosts_with_old_data import OldCluster, only_on_hosts
 from etcdops.tasks.restore.old_folder import OldFolder
 from etcdops.tasks.restore.recover import restart_survivors, save_survivors
 from etcdops.tasks.restore.source import OfMember, Source, parse_source
@@ -443,13 +444,15 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
             manifest = create.snapshot_as_it_is(run, views, path)
             backups.repository.add_rescue(path, manifest)
         except OpsError as error:
-            # If the members' data differs, nobody can tell which is right: that must
-            # not stop the restore.
-            if create.is_backed_up_whole(views):
+            # A full disk or damaged data may be the very reason for the restore. But
+            # with a wrong password, it could not check the new cluster either.
+            if isinstance(error, Denied) and create.is_backed_up_whole(views):
                 raise
-            run.ui.warn(
-                f"no last snapshot: {error}; the restore goes on, and the old data"
-                " stays on each host"
+            why = "; ".join(map(str, error.reasons or [error]))
+            run.go_on_despite(
+                f"no last snapshot: {why}; the restore goes on, and the old data stays"
+                " on each host",
+                only_on_hosts(", ".join(sorted(part.names))),
             )
         finally:
             # this run may save another snapshot of the same cluster
@@ -471,7 +474,7 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
         try:
             facts = run.fleet.all(read_facts, list(undone))
             names = [name for name, fact in facts.items() if fact.has_data]
-            swap_data.start(run, names)
+            swap_data.start(run, names, OldCluster(facts).database_size)
         except OpsError as error:
             trouble = error
     if undone.errors and trouble:

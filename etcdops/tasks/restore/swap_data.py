@@ -342,7 +342,8 @@ class DataSwap:
         undone = put_old_data_back(run, self.id)
         slow: Sequence[OpsError] = ()
         try:
-            start(run, [name for name in old.running if name in undone])
+            names = [name for name in old.running if name in undone]
+            start(run, names, old.database_size)
         except OpsError as error:
             slow = error.reasons or [error]
         for failure in (*undone.errors.values(), *slow):
@@ -418,10 +419,10 @@ def set_old_data_aside(
     run.fleet.all(lambda host: on_host.step(host, "commit", id_), names)
 
 
-def start(run: Run, names: Sequence[str], size: int = 0) -> Views:
+def start(run: Run, names: Sequence[str], size: int) -> Views:
     """Start these members, which have data, and wait until every one has a quorum.
 
-    ``size``: of their database, if it is known.
+    ``size``: of their database.
     """
     start_members(run, dict.fromkeys(names, "start"), names, size)
     return wait_for_quorum(run, names)

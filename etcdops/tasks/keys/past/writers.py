@@ -128,10 +128,8 @@ def find_writers(
         if not status or f"{status.cluster_id:x}" != manifest.cluster_id:
             continue
         run.ui.step(f"Read the WAL of {name} to see who has written what")
-        answers = run.fleet.try_all(
-            lambda host: _read_wal(host, words, last, work / f"{host.name}.requests"),
-            [name],
-        )
+        read = partial(_read_wal, run, words, last, work / f"{name}.requests")
+        answers = run.fleet.try_all(read, [name])
         if not answers:
             why = answers.errors[name]
             continue
@@ -170,7 +168,7 @@ def one_for_each_client(writers: set[Writer]) -> set[Writer]:
 
 
 def _read_wal(
-    host: Host, words: tuple[int, ...], last: int, path: Path
+    run: Run, words: tuple[int, ...], last: int, path: Path, host: Host
 ) -> tuple[int, list[Request]]:
     """The requests in the WAL of the member on ``host``, from shortly before a revision
     to the entry ``last``; and the revision before the first of them.
@@ -179,7 +177,11 @@ def _read_wal(
     read.
     """
     script = partial(host.run, programs.WAL_SINCE, *map(str, words))
-    report = fetch_file(host, script, path)
+    with run.ui.transfer("fetch the WAL from") as progress:
+        # only the host knows how many files it sends
+        report = fetch_file(
+            host, script, path, lambda done: progress(host.name, done, 0)
+        )
     revision, before = map(int, report["start"].split())
     requests = []
     with path.open("rb") as stream:

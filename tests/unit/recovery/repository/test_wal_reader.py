@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.repository.wal_reader import WalReader
+from etcdops.recovery.repository.wal_reader import FILE_SIZE, WalReader
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, add_segment
 from etcdops.recovery.store.folder import FolderStore
 from tests.unit.fake_host import FakeHosts
@@ -100,6 +101,15 @@ def test_entries(logs, terms, has_trouble, fake_hosts: FakeHosts, tmp_path: Path
     assert entries == list(enumerate(terms, 1))
     assert bool(chain.trouble) is has_trouble
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_transfer_shows_how_far_it_is(fake_hosts: FakeHosts, tmp_path: Path) -> None:
+    write(fake_hosts["etcd01"], committed(1, 1))
+    run = fake_hosts.run()
+    shown = []
+    run.ui.transfer = lambda title: nullcontext(lambda *state: shown.append(state))
+    list(WalReader(run, timeline(fake_hosts), tmp_path, 1).entries())
+    assert {(name, total) for name, _, total in shown} == {("etcd01", FILE_SIZE)}
 
 
 def test_zeros_in_the_middle_are_not_taken_for_the_end(fake_hosts, tmp_path):

@@ -223,7 +223,7 @@ def test_members_with_restored_data_are_started_in_spite_of_ctrl_c(
             ctrl_c()
         return Answers(dict.fromkeys(NAMES))
 
-    def start(run: Run, names: list[str]) -> None:
+    def start(run: Run, names: list[str], size: int) -> None:
         assert run.operation
         run.operation.stop_if_interrupted()
         done.append("started")

@@ -12,8 +12,9 @@ from typing import Any
 import pytest
 
 from etcdops.answers import Answers
-from etcdops.errors import HostError, OpsError, Refused, Unreachable
+from etcdops.errors import DiskFull, HostError, OpsError, Refused, Unreachable
 from etcdops.formats.etcd.restore_state import RestoreState
+from etcdops.formats.etcd_files.wal import Position, Wal
 from etcdops.remote.hosts.facts import HostFacts
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import Fleet
@@ -29,6 +30,8 @@ from tests.unit.build import (
     view,
     with_restores,
 )
+from tests.unit.snapshots import info, manifest
+from tests.unit.tasks.restore.failing_hosts import Fleet as FakeFleet
 from tests.unit.tasks.restore.no_applications import NoApplications
 
 AWAY = Unreachable("no answer within 10 s", host="etcd01")
@@ -411,3 +414,27 @@ def test_a_half_done_swap_counts_more_than_a_recovery_that_had_not_begun_its_own
     assert OldCluster(with_restores(three(serving), restores)).unfinished == "ID"
     del restores["etcd02"]
     assert OldCluster(with_restores(three(serving), restores)).unfinished == "recover"
+
+
+def test_only_the_newest_survivor_needs_room_here(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def save(host: Any, cluster: str, folder: str, path: Path, *_: Any) -> Any:
+        path.touch()
+        if host.name != "etcd01":
+            raise DiskFull("No space left on device")
+        return manifest(), False
+
+    run = Run(tmp_path / "config.yaml")
+    run.config = config()
+    run._fleet = FakeFleet()
+    log = Wal(Position(), 0, 0, 0, 0, 0, 0)
+    monkeypatch.setattr(recover.on_host, "step", lambda *_: None)
+    monkeypatch.setattr(recover, "_read_wal", lambda *_: (log, 0))
+    monkeypatch.setattr(recover, "save_stopped_member", save)
+    monkeypatch.setattr(recover, "verify_snapshot", lambda path: info())
+    repository = SimpleNamespace(add_rescue=lambda path, saved: saved)
+    backups: Any = SimpleNamespace(work=tmp_path, repository=repository)
+    snapshot, _ = recover.save_survivors(run, NAMES[:2], backups)
+    assert [*tmp_path.glob("*.db")] == [snapshot.path]
+    assert "old data of etcd02" in run.left_to_do[0].message

@@ -289,6 +289,7 @@ def undo(
         def start_members(
             run: Run, verbs: Mapping[str, str], with_data: Sequence[str], size: int
         ) -> None:
+            assert size == 8 << 30
             output.append(f"started {list(verbs)}")
 
         run._fleet = Fleet(*broken)  # type: ignore[assignment]
@@ -303,7 +304,11 @@ def undo(
             "step",
             lambda host, name, id_: output.append(f"{host.name} {name}"),
         )
-        monkeypatch.setattr(restore, "read_facts", lambda host: serving(host.name))
+        monkeypatch.setattr(
+            restore,
+            "read_facts",
+            lambda host: serving(host.name, database_size=8 << 30),
+        )
         monkeypatch.setattr(swap_data, "start_members", start_members)
         monkeypatch.setattr(
             swap_data,

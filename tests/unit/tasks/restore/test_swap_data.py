@@ -105,6 +105,22 @@ def test_old_data_is_put_back_if_the_new_cluster_fails(
     assert caught.value.hint == "the old data is back, and the old cluster (c1) serves"
 
 
+def test_old_data_gets_time_by_its_size(
+    swap: DataSwap, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sizes = []
+    monkeypatch.setattr(
+        swap_data, "start_members", lambda *words: sizes.append(words[-1])
+    )
+    old = three(
+        lambda name: serving(
+            name, view=view(name, status=status(name, db_size=8 << 30))
+        )
+    )
+    replace(swap, old=OldCluster(old))._roll_back()
+    assert sizes == [8 << 30]
+
+
 def test_members_that_still_run_in_the_old_cluster_are_an_error(swap: DataSwap) -> None:
     old = three(
         lambda name: serving(

@@ -441,13 +441,9 @@ def test_a_backup_of_an_unknown_release_advises_an_update(monkeypatch, tmp_path)
     assert run.ui.said[-1].endswith("; update etcdops")
 
 
-@pytest.mark.parametrize(
-    ("answer", "ends"),
-    [(view, True), (full, True), (corrupt, False), (old_corrupt, False)],
-)
-def test_restore_needs_a_last_snapshot_unless_data_differs(
+@pytest.mark.parametrize("answer", [view, full, corrupt, old_corrupt])
+def test_a_restore_goes_on_without_a_last_snapshot(
     answer: Callable[[str], View],
-    ends: bool,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
 ) -> None:
@@ -465,11 +461,11 @@ def test_restore_needs_a_last_snapshot_unless_data_differs(
     )
     run = run_of(views)
     backups = Backups(Repository(run), tmp_path)
-    if ends:
-        with pytest.raises(HostError):
-            restore.save_last_snapshot(backups, state)
-    else:
-        restore.save_last_snapshot(backups, state)
-        assert run.ui.said[-1].startswith("no last snapshot: etcd02: no room")
+    left: list[tuple[str, Any]] = []
+    run.go_on_despite = lambda *words: left.append(words)
+    restore.save_last_snapshot(backups, state)
+    ((warning, to_do),) = left
+    assert warning.startswith("no last snapshot: etcd02: no room")
+    assert "--set-aside" in to_do.hint
     # it is taken once more where the old data had to be put back first
     assert not path.exists()
