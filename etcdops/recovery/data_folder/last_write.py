@@ -27,7 +27,7 @@ MOST_TRIED = 1000  # requests; they are held in memory
 LAST_PUTS = 20  # of a snapshot, among which one must be distinctive
 
 
-class Place(Enum):
+class PlaceInWal(Enum):
     """Whether a snapshot was taken at the entry of this WAL whose number it has."""
 
     PROVEN = auto()
@@ -35,7 +35,7 @@ class Place(Enum):
     REFUTED = auto()
 
 
-def place_of(wal: FolderWal, end: int, snapshot: Snapshot, work: Path) -> Place:
+def place_of(wal: FolderWal, end: int, snapshot: Snapshot, work: Path) -> PlaceInWal:
     """The snapshot's last put must be among the entries up to ``end``, and no write
     after it. If it is compacted, later puts may be gone: then the compaction must."""
     compacted = snapshot.info.compact_revision or 0
@@ -50,12 +50,12 @@ def place_of(wal: FolderWal, end: int, snapshot: Snapshot, work: Path) -> Place:
     # 3.4 records the number of an entry only when keys change
     later = takewhile(lambda entry: not _puts_in(entry), wal.entries_from(end + 1))
     if not any(map(is_last, chain(_up_to(wal, end), later))):
-        return Place.REFUTED if has_puts_up_to(wal, end) else Place.UNKNOWN
+        return PlaceInWal.REFUTED if has_puts_up_to(wal, end) else PlaceInWal.UNKNOWN
     if missed:
-        return Place.REFUTED
+        return PlaceInWal.REFUTED
     if puts and not _has_single_put(wal, end, puts):
-        return Place.UNKNOWN
-    return Place.PROVEN
+        return PlaceInWal.UNKNOWN
+    return PlaceInWal.PROVEN
 
 
 def _has_single_put(wal: FolderWal, end: int, puts: Sequence[KeyValue]) -> bool:

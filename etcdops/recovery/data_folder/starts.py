@@ -21,7 +21,7 @@ from etcdops.formats.etcd_files.wal_entries import last_entry_in
 from etcdops.recovery.data_folder.files import MemberFiles
 from etcdops.recovery.data_folder.folder_wal import FolderWal
 from etcdops.recovery.data_folder.last_write import (
-    Place,
+    PlaceInWal,
     has_last_put,
     has_puts_up_to,
     missed_entry,
@@ -115,13 +115,13 @@ def find_starts(
         ui.warn(f"{OWN_DATABASE} is not used: {damage.message}")
     if base and not is_forced:
         snapshot = read_file(ui, base, work, Tolerates.NO_SHA256)
-        found = _from_base(snapshot, folder, wal, sites)
-        if isinstance(found, ReplayStart):
-            starts.append(found)
+        outcome = _from_base(snapshot, folder, wal, sites)
+        if isinstance(outcome, ReplayStart):
+            starts.append(outcome)
         elif starts:
-            ui.warn(f"--base is not used: {found.message}")
+            ui.warn(f"--base is not used: {outcome.message}")
         else:
-            raise found
+            raise outcome
     if wal.beginning.is_empty and wal.first == 1 and not (is_forced and starts):
         starts.append(ReplayStart(None))
     if starts:
@@ -205,8 +205,8 @@ def _from_base(
         why = "it has other members"
     else:
         place = place_of(wal, base.entry, snapshot, sites.work)
-        why = "its last write is not in the WAL" if place is Place.REFUTED else ""
-        if place is Place.PROVEN:
+        why = "its last write is not in the WAL" if place is PlaceInWal.REFUTED else ""
+        if place is PlaceInWal.PROVEN:
             return base
     is_restored = wal.beginning.has_first_entry and not wal.beginning.is_empty
     if is_restored and (why or not _may_have_puts_of(wal, snapshot, base)):

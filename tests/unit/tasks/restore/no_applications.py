@@ -29,3 +29,6 @@ class NoApplications:
 
     def finish(self):
         return []
+
+    def lets_in(self, name):
+        return True
