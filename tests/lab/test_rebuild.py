@@ -28,7 +28,6 @@ from tests.lab.releases import unpack
 
 OWN = "from the folder's own database"
 FIRST = "from the first entry of the WAL"
-BASE = "from base.db"
 UNPROVEN = "it is unproven that this cluster was restored from"
 # as nobody and without any capability, but with root's files
 NOT_ROOT = "unshare", "--map-user=65534", "--map-group=65534"
@@ -61,7 +60,8 @@ def test_a_damaged_folder_becomes_a_snapshot(history: History, tmp_path: Path) -
     dead.zero_a_page(data)
     before = contents(data)
     done = history.rebuild(tmp_path, f"--base={history.base}")
-    assert BASE in done.stdout
+    # the random client repeats each put, so none proves the place of the base
+    assert FIRST in done.stdout
     assert "that the folder's database still has" in done.stdout
     assert "nothing is lost" in done.stdout
     assert contents(data) == before
@@ -278,7 +278,8 @@ def test_the_base_is_the_snapshot_that_was_restored(
         done = truth.rebuild(tmp_path, "--base=old.db")
         assert named_revision(done) == truth.last
         assert UNPROVEN in done.stderr and "nothing is lost" not in done.stdout
-        assert "nothing is lost" in truth.rebuild(tmp_path, "--base=own.db").stdout
+        said = truth.rebuild(tmp_path, "--base=own.db").stdout
+        assert "from own.db" in said and "nothing is lost" in said
 
     # a later snapshot was restored, or the revision was raised by another number
     restore(20 * can_bump, "old.db" if can_bump else "own.db")

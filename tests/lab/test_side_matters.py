@@ -191,7 +191,7 @@ def test_every_way_back(
 
 @pytest.mark.slow
 def test_a_restore_when_the_only_disk_is_full(
-    project: NewProject, tmp_path: Path
+    project: NewProject, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     """As by default, the backups are beside config.yaml."""
     cluster = project(members=members("etcd01"))
@@ -199,7 +199,8 @@ def test_a_restore_when_the_only_disk_is_full(
     cluster.etcdctl("etcd01", "put /balance 100")
     cluster.inv("backup").ok()
     cluster.etcdctl("etcd01", "put /balance 80")
-    copy = shutil.copytree(cluster.folder, tmp_path / "copy", symlinks=True)
+    copy = tmp_path_factory.mktemp("copy") / "folder"
+    shutil.copytree(cluster.folder, copy, symlinks=True)
     mount = ["mount", "-t", "tmpfs", "-o", "size=16M", "tmpfs", cluster.folder]
     subprocess.run(mount, check=True)
     try:
@@ -207,7 +208,7 @@ def test_a_restore_when_the_only_disk_is_full(
         done = cluster.inv("restore", "latest", "--yes")
         assert "no rescue backup has the old data of etcd01" in left_to_do(done)
         assert kept.keys(cluster) == {"/balance": "100"}
-        assert "default.etcd" in cluster.inv("snapshot.list", "--set-aside").ok().stdout
+        assert "etcd01" in cluster.inv("snapshot.list", "--set-aside").ok().stdout
     finally:
         subprocess.run(["umount", "-l", cluster.folder], check=True)
 
