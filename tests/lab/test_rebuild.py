@@ -80,7 +80,7 @@ CASES = [
     ([dead.zero_inside_a_value], FIRST, 0, "has zeros"),
     ([dead.change_a_value], FIRST, 0, "differs in 1 record"),
     ([dead.lose_last_record], FIRST, 0, "it lacks the write of entry"),
-    ([dead.cut_database], FIRST, 0, "nothing confirms"),
+    ([dead.cut_database], FIRST, 0, "own database is not used"),
     ([dead.lose_database, dead.tear_wal], FIRST, 1, "last record of the WAL is incom"),
     ([dead.damage_wal], OWN, 0, "nothing confirms"),
     ([dead.zero_a_page, dead.damage_wal], FIRST, 13, "are lost: the WAL is damaged"),
