@@ -103,7 +103,9 @@ def clock(cluster: Checkup) -> FindingsAndSummary:
             " it; in WSL: sudo hwclock --hctosys",
         )
     if len(offsets) > 1:
-        yield f"about {1000 * (max(offsets) - min(offsets)):.0f} ms apart"
+        # A slow answer makes a clock uncertain, so only this limit is known.
+        earliest = min(fact.clock[0] for fact in cluster.hosts.values())
+        yield f"at most {1000 * (max(offsets) - earliest):.0f} ms apart"
     elif offsets and len(cluster.config.members) == 1:
         yield "there is no other host to compare it with"
 

@@ -107,7 +107,7 @@ def reach(cluster: Checkup) -> FindingsAndSummary:
             yield Finding(
                 "note",
                 "its connections to the other hosts could not be tested: it does not"
-                " find them by name, or has no bash with /dev/tcp",
+                " find them by name, is too slow, or has no bash with /dev/tcp",
                 name,
                 f"test ports {ports} of the others from this host by hand",
             )

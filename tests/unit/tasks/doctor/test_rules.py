@@ -212,6 +212,13 @@ def test_what_is_not_known_yet_is_not_ok() -> None:
     assert result.lines == [("unseen", "disk", "too early")]
 
 
+def test_a_slow_answer_is_not_taken_for_a_clock_that_differs() -> None:
+    fast = [healthy(name, clock=(-0.1, 0.1)) for name in NAMES[1:]]
+    checkup = cluster(healthy(NAMES[0], clock=(-1.0, 5.0)), *fast)
+    (result,) = apply({"clock": DOCTOR["clock"]}, checkup)
+    assert result.lines == [("ok", "clock", "at most 6000 ms apart")]
+
+
 def test_doctor_finds_only_that_etcd_does_not_run_on_new_hosts() -> None:
     ill = {result.rule for result in apply(DOCTOR, hosts()) if result.findings}
     assert ill == {"service"}
@@ -589,8 +596,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         hosts(host(fresh("etcd02"), connections={})),
         [
             "note etcd02: its connections to the other hosts could not be tested: it"
-            " does not find them by name, or has no bash with /dev/tcp; test ports 2379"
-            " and 2380 of the others from this host by hand"
+            " does not find them by name, is too slow, or has no bash with /dev/tcp;"
+            " test ports 2379 and 2380 of the others from this host by hand"
         ],
     ),
     "bash without /dev/tcp": (
@@ -598,8 +605,8 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         hosts(connecting(2380, "unseen", "No such file or directory")),
         [
             "note etcd02: its connections to the other hosts could not be tested: it"
-            " does not find them by name, or has no bash with /dev/tcp; test ports 2379"
-            " and 2380 of the others from this host by hand"
+            " does not find them by name, is too slow, or has no bash with /dev/tcp;"
+            " test ports 2379 and 2380 of the others from this host by hand"
         ],
     ),
     "a route that drops all packets": (
