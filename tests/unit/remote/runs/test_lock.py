@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import IO, Any, cast
 
 import pytest
 
@@ -248,16 +248,14 @@ class Connection:
         self.processes.append(process)
         assert process.stdin and process.stdout and process.stderr
 
-        def feed() -> None:
-            try:
+        def feed(pipe: IO[bytes]) -> None:
+            # A broken pipe is closed here, too: else it fails again when it is freed.
+            with contextlib.suppress(OSError, ValueError), pipe:
                 for chunk in (stdin,) if isinstance(stdin, bytes) else stdin:
-                    process.stdin.write(chunk)  # type: ignore[union-attr]
-                    process.stdin.flush()  # type: ignore[union-attr]
-                process.stdin.close()  # type: ignore[union-attr]
-            except (OSError, ValueError):
-                pass
+                    pipe.write(chunk)
+                    pipe.flush()
 
-        threading.Thread(target=feed, daemon=True).start()
+        threading.Thread(target=feed, args=[process.stdin], daemon=True).start()
         while chunk := process.stdout.read1(4096):  # type: ignore[attr-defined]
             if process not in self.stuck:
                 relay[0](chunk)
