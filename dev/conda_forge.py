@@ -27,7 +27,14 @@ async def install(folder: Path, packages: Sequence[str]) -> None:
             gateway=rattler.Gateway(cache_dir=cache),
             virtual_packages=rattler.VirtualPackage.detect(),
         )
-        await rattler.install(records, new, cache_dir=cache, show_progress=False)
+        await rattler.install(
+            records,
+            new,
+            cache_dir=cache,
+            show_progress=False,
+            # some programs have their folder written into them
+            alternative_target_prefix=folder.absolute(),
+        )
         new.rename(folder)
 
 

@@ -332,6 +332,7 @@ class Project:
         self.env: dict[str, str] = {}  # for ./inv, beside what ``environment`` has
         # each run starts a Python of its own, which takes longer
         self.own_python = False
+        self.program = ROOT / "inv"  # what such a run starts
         self.config: dict[str, Any] = {
             "cluster": {"name": "test", "version": version, "tls": tls},
             "members": members(),
@@ -397,7 +398,7 @@ class Project:
         """./inv, running."""
         notes = self.hosts.folder / f"refusals-{time.monotonic_ns()}.json"
         if self.own_python:
-            process = Process([ROOT / "inv", *words], self.environment, stdin)
+            process = Process([self.program, *words], self.environment, stdin)
         else:
             environment = {**self.environment, REFUSALS: str(notes)}
             process = Process(words, environment, stdin, self.hosts.launcher)

@@ -109,7 +109,7 @@ def _lived_in(base: Path, second_address: str) -> dict[str, str | Path]:
 def _enterprise() -> dict[str, str | Path]:
     """A host with the defaults of RHEL. Its image has firewalld, and no tar."""
     return {
-        "usr/bin/sh": Path("bash"),
+        "bin/sh": Path("bash"),
         "etc/sudoers.d/path": "Defaults secure_path=/sbin:/bin:/usr/sbin:/usr/bin\n",
         **_at_boot("mount -o remount,nosuid,nodev,noexec /tmp"),
     }

@@ -128,7 +128,7 @@ ln -sfn /usr/lib/cargo/bin/sudo usr/bin/sudo
 _ENTERPRISE_PACKAGES = ",firewalld,netbase,ufw"
 # A minimal RHEL has no tar. This stand-in for its package manager installs only that.
 _ENTERPRISE_CUSTOMIZE = """\
-mv usr/bin/tar usr/lib/tar
+mv bin/tar usr/lib/tar
 cat > usr/bin/dnf <<'END'
 #!/bin/sh
 [ "$*" = '-y install tar' ] && exec cp /usr/lib/tar /usr/bin/tar

@@ -1,0 +1,83 @@
+"""SeaweedFS as the S3 server."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from typing import Any
+
+import boto3
+import pytest
+from botocore.exceptions import BotoCoreError, ClientError
+
+from tests.hosts import Hosts
+from tests.lab.conda import conda_programs
+from tests.lab.conftest import NewProject
+from tests.lab.main_job import encrypt_into_bucket, main_job
+from tests.stores.conftest import BUCKET, KEY, SECRET
+
+RELEASE = "4.18"
+# Its usual ports are free, because the hosts' network has a loopback of its own.
+ENDPOINT = "http://127.0.0.1:8333"
+FLAGS = (
+    "-ip=127.0.0.1",
+    "-dir=.",
+    "-master.telemetry=false",
+    "-master.volumeSizeLimitMB=64",
+    "-volume.max=50",
+    "-s3",
+    "-s3.config=s3.json",
+)
+IDENTITY = {
+    "name": "etcdops",
+    "credentials": [{"accessKey": KEY, "secretKey": SECRET}],
+    "actions": ["Admin", "Read", "Write", "List"],
+}
+
+pytestmark = pytest.mark.third_party
+
+
+@pytest.fixture
+def bucket(hosts: Hosts, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
+    """An empty bucket of a server that runs."""
+    programs = conda_programs(f"seaweedfs-{RELEASE}", f"seaweedfs=={RELEASE}")
+    folder = tmp_path_factory.mktemp("seaweedfs")
+    (folder / "s3.json").write_text(json.dumps({"identities": [IDENTITY]}))
+    session = boto3.Session(KEY, SECRET, region_name="us-east-1")
+    bucket = session.resource("s3", endpoint_url=ENDPOINT).Bucket(BUCKET)
+    command = [programs / "weed", "server", *FLAGS]
+    with subprocess.Popen(command, cwd=folder, env={"PATH": os.defpath}) as server:
+        try:
+            hosts.eventually(lambda: is_created(bucket), 120)
+            yield bucket
+        finally:
+            server.kill()
+
+
+def is_created(bucket: Any) -> bool:
+    try:
+        bucket.create()
+    except (BotoCoreError, ClientError):
+        return False
+    return True
+
+
+def test_the_main_job_and_retention(project: NewProject, bucket: Any) -> None:
+    def backups() -> dict[str, str]:
+        """The ETag of each."""
+        files = bucket.objects.all()
+        return {file.key: file.e_tag for file in files if ".db" in file.key}
+
+    new = project()
+    encrypt_into_bucket(new, ENDPOINT)
+    main_job(new)
+    assert any(tag.endswith('-2"') for tag in backups().values()), "not sent in parts"
+
+    new.inv("backup").ok()
+    new.inv("backup").ok()
+    before = backups()
+    new.inv("snapshot.prune", "--keep=1").ok()
+    assert backups().keys() < before.keys()
+    new.inv("snapshot.verify", "latest").ok()
