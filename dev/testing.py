@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 # The tiers are the folders of tests/. tests/conftest.py decides their order.
 WITHOUT_HOSTS = ("lint", "unit", "ssh", "stores", "cli")
-WITH_HOSTS = ("guide", "infra", "chaos", "lab", "vagrant", "selinux")
+WITH_HOSTS = ("guide", "infra", "chaos", "lab", "vagrant", "selinux", "arm64")
 QUICK = (*WITHOUT_HOSTS, "guide", "infra")  # what runs without a flag
 QUICK_MINUTES = 7
 # pyproject.toml says what each of these marks means
@@ -118,6 +118,7 @@ def test(run: Run, tier: str, part: str) -> int:
     run.ui.line(f"all other faults, in {PARTS} parts: inv test --part=1/{PARTS}")
     run.ui.line("the machines of the Vagrantfile: inv test --tier=vagrant")
     run.ui.line("a machine that enforces SELinux: inv test --tier=selinux")
+    run.ui.line("an emulated arm64 member: inv test --tier=arm64")
     return code
 
 

@@ -27,6 +27,7 @@ TIME_LIMITS = {
     **dict.fromkeys(WITH_HOSTS, 900),
     "vagrant": 2400,
     "selinux": 5400,
+    "arm64": 5400,
 }
 
 pytest_plugins = ["tests.parts_plugin"]

@@ -9,8 +9,6 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -21,15 +19,14 @@ from dev import go_modules
 from etcdops.paths import ROOT
 from etcdops.tasks.lab import image
 from etcdops.tasks.lab.cache import CACHE, make_once
-from etcdops.tasks.lab.machine import new_ssh_key
 from etcdops.tasks.lab.process import run
-from tests import hosts
+from tests import emulator, hosts
+from tests.emulator import SECONDS
 from tests.namespaces import Namespaces
 from tests.process import Done, Process
 
 OLD, NEW = "3.5.30", hosts.VERSION
 ADDRESS = "192.168.40.100"
-SECONDS = 1800  # for the boot, and for each task
 TOOLS = ("mmdebstrap", "qemu-system-x86", "policycoreutils", "e2fsprogs", "iproute2")
 PACKAGES = (
     "linux-image-cloud-amd64,systemd-sysv,udev,dbus,kmod,iproute2,procps,passwd,"
@@ -54,10 +51,7 @@ chroot . systemctl mask selinux-autorelabel-mark e2scrub_reap getty.target
 sed -i 's/^SELINUX=.*/SELINUX=enforcing/' etc/selinux/config
 rm -rf etc/update-motd.d
 """
-KERNEL_FLAGS = (
-    "root=/dev/vda rw console=ttyS0 net.ifnames=0 security=selinux mitigations=off"
-    " no_timer_check systemd.default_timeout_start_sec=900"
-)
+KERNEL_FLAGS = "console=ttyS0 security=selinux no_timer_check"
 NETWORK = """
 ip tuntap add tap0 mode tap
 ip address add 192.168.40.1/24 dev tap0
@@ -112,12 +106,7 @@ class Machine:
 
 def _build(work: Path) -> Path:
     """A folder with the disk, the kernel, and the key of the user ops."""
-    built = work / "machine"
-    built.mkdir()
-    private, public = new_ssh_key("selinux")
-    (built / "id").touch(0o600)
-    (built / "id").write_text(private)
-    (built / "id.pub").write_text(public)
+    built = emulator.new_folder(work)
     root = image.bootstrap("bookworm", PACKAGES, CUSTOMIZE, work)
     # setfiles needs no SELinux on this machine, and mke2fs keeps the labels
     policy = root / "etc/selinux/default"
@@ -130,25 +119,6 @@ def _build(work: Path) -> Path:
     return built
 
 
-def _qemu(built: Path, console: Path) -> list[str]:
-    return [
-        *("setpriv", "--pdeathsig", "KILL", "qemu-system-x86_64"),
-        *("-accel", "tcg", "-m", "1536", "-display", "none"),
-        *("-serial", f"file:{console}"),
-        *("-kernel", f"{built}/vmlinuz", "-initrd", f"{built}/initrd.img"),
-        *("-append", KERNEL_FLAGS),
-        *("-drive", f"file={built}/disk,format=raw,if=virtio,snapshot=on"),
-        *("-nic", "tap,ifname=tap0,script=no,downscript=no,model=virtio"),
-    ]
-
-
-def _wait_for_boot(qemu: subprocess.Popen[bytes], console: Path) -> None:
-    until = time.monotonic() + SECONDS
-    while b"Multi-User System" not in (said := console.read_bytes()):
-        assert qemu.poll() is None and time.monotonic() < until, said[-2000:]
-        time.sleep(1)
-
-
 @pytest.fixture
 def machine(tmp_path: Path) -> Iterator[Machine]:
     hosts.install(TOOLS)
@@ -158,12 +128,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
         go_modules.obtain_etcd(OLD, print)
         archives = str(go_modules.obtain_etcd(NEW, print)).replace(NEW, "{version}")
     console = tmp_path / "console.log"
-    console.touch()
     with closing(Namespaces()):
         run(["sh", "-ec", NETWORK])
-        with subprocess.Popen(_qemu(built, console), stdin=subprocess.DEVNULL) as qemu:
-            try:
-                _wait_for_boot(qemu, console)
-                yield Machine(tmp_path, built / "id", archives)
-            finally:
-                qemu.kill()
+        with emulator.booted(["qemu-system-x86_64"], built, KERNEL_FLAGS, console):
+            yield Machine(tmp_path, built / "id", archives)

@@ -1,0 +1,90 @@
+"""An emulated arm64 machine in the network of the tests' hosts."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from etcdops.tasks.lab import network
+from etcdops.tasks.lab.process import run
+from tests import emulator
+from tests.arm64 import debian
+from tests.emulator import SECONDS
+from tests.hosts import Hosts, Project, install
+from tests.process import Done
+
+ARM = {"name": "arm", "address": debian.ADDRESS}
+QEMU = ("qemu-system-aarch64", "-machine", "virt", "-cpu", "cortex-a72")
+# At fixed addresses, QEMU can use again the code that it has translated.
+KERNEL_FLAGS = "console=ttyAMA0 norandmaps"
+PLUG_IN = f"ip tuntap add tap0 mode tap && ip link set tap0 master {network.BRIDGE} up"
+
+
+class SlowProject(Project):
+    """A project whose tasks have much time."""
+
+    def inv(self, *words: str, stdin: bytes = b"") -> Done:
+        done = self.start(*words, stdin=stdin).end(SECONDS)
+        print(
+            f"inv {' '.join(words)[:80]}: {done.seconds:.0f} s\n{done.stderr}",
+            flush=True,
+        )
+        return done
+
+    def set_members(self, *members: dict[str, Any]) -> None:
+        self.config["members"] = members
+        self.write()
+
+    def on_arm(self, script: str) -> str:
+        """What a script prints on the emulated machine, as root."""
+        login = [
+            *("ssh", "-F", "none", "-i", self.config["ssh"]["key"]),
+            *("-o", f"UserKnownHostsFile={self.folder}/known_hosts"),
+            *("-o", "BatchMode=yes", f"ops@{debian.ADDRESS}"),
+        ]
+        return run([*login, shlex.join(["sudo", "sh", "-c", script])], seconds=SECONDS)
+
+
+@pytest.fixture
+def key(hosts: Hosts, tmp_path: Path) -> Iterator[Path]:
+    """The SSH key for the hosts and for the emulated machine, which runs."""
+    install(["qemu-system-arm", *debian.TOOLS])
+    with hosts.outside():
+        machine = debian.machine()
+    hosts.bare()
+    for host in hosts.lab.status():
+        host.admit((machine / "id.pub").read_text().strip())
+    run(["sh", "-c", PLUG_IN])
+    try:
+        with emulator.booted(QEMU, machine, KERNEL_FLAGS, tmp_path / "console"):
+            yield machine / "id"
+    finally:
+        run(["ip", "link", "delete", "tap0"])
+
+
+@pytest.fixture
+def project(hosts: Hosts, key: Path, tmp_path: Path) -> SlowProject:
+    """It has an archive of etcd for each processor. The test chooses the members."""
+    with hosts.outside():
+        arm64 = debian.etcd_archive()
+    for archive in (arm64, hosts.archive(debian.ETCD)):
+        (tmp_path / archive.name).symlink_to(archive)
+    return SlowProject(
+        hosts,
+        tmp_path,
+        version=debian.ETCD,
+        cluster={"settings": {"heartbeat-interval": 2000, "election-timeout": 20000}},
+        ssh={
+            "user": "ops",
+            "key": str(key),
+            "host_keys": "accept-new",
+            "known_hosts": "known_hosts",
+            "connect_timeout": 120,
+            "command_timeout": 900,
+        },
+        release={"archive": "etcd-v{version}-linux-{arch}.tar.gz"},
+    )

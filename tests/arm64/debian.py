@@ -1,0 +1,127 @@
+"""Debian and etcd for arm64, made on a machine that cannot run their programs.
+
+The packages are only unpacked. What their scripts would write into /etc does not depend
+on the processor, so it is copied from the lab's image.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+
+from etcdops.formats.etcd.releases import top_folder
+from etcdops.tasks.lab import archives, debian, image, network
+from etcdops.tasks.lab.cache import CACHE, make_once
+from etcdops.tasks.lab.process import run
+from tests import emulator
+from tests.emulator import SECONDS
+
+TOOLS = ("cpio", "e2fsprogs", "kmod")
+FOLDER = CACHE / "arm64"
+ADDRESS = network.address(4)
+RELEASE = "bookworm"
+ETCD = "3.5.16"
+ETCD_RELEASE = "trixie"  # the Debian that has this etcd
+PACKAGES = (
+    "?essential,mawk,systemd,systemd-sysv,dbus,openssh-server,iproute2,passwd,sudo,"
+    "procps,busybox-static,linux-image-cloud-arm64"
+)
+MERGE_USR = """
+for folder in bin sbin lib; do
+    mkdir -p "$1/usr/$folder"
+    ln -s "usr/$folder" "$1/$folder"
+done
+"""
+# The machine's first program. It sets the address, so udev and networkd can be off.
+INIT = f"""\
+#!/busybox sh
+/busybox mkdir -p /dev /root
+/busybox mount -t devtmpfs devtmpfs /dev
+for module in $(/busybox cat /modules); do /busybox insmod "$module"; done
+/busybox ip address add {ADDRESS}/24 dev eth0
+/busybox ip link set eth0 up
+/busybox mount -t ext4 /dev/vda /root
+exec /busybox switch_root /root /sbin/init
+"""
+# In a folder with root/ and machine/. Its arguments are the lab's image and INIT.
+ASSEMBLE = r"""
+cp -a "$1/etc" "$1/home" "$1/root" root/
+rm root/etc/ld.so.cache
+ln -s mawk root/usr/bin/awk
+mkdir -p root/usr/local/bin root/opt
+cp machine/id.pub root/home/ops/.ssh/authorized_keys
+echo arm >root/etc/hostname
+: >root/etc/machine-id # without this file, systemd takes it for a first boot
+echo '127.0.0.1 localhost arm' >root/etc/hosts
+ssh-keygen -q -t ed25519 -N '' -f root/etc/ssh/ssh_host_ed25519_key
+systemctl --root=root mask systemd-networkd.service systemd-networkd.socket \
+    systemd-udevd.service systemd-udev-trigger.service systemd-logind.service
+# This service runs every minute, and would take much of the emulator's time.
+drop_ins=root/usr/lib/systemd/system/etcdops-times.service.d
+mkdir "$drop_ins"
+printf '[Unit]\nConditionArchitecture=!arm64\n' >"$drop_ins/never.conf"
+
+kernel=$(ls root/lib/modules)
+depmod --basedir "$PWD/root" "$kernel"
+mkdir initrd
+modprobe --dirname "$PWD/root" --set-version "$kernel" --show-depends \
+    --all virtio_pci virtio_blk virtio_net | while read -r action module _; do
+    [ "$action" = insmod ] && [ ! -e "initrd/${module##*/}" ] || continue
+    cp "$module" initrd/
+    echo "/${module##*/}" >>initrd/modules
+done
+cp root/bin/busybox initrd/
+printf %s "$2" >initrd/init
+chmod 755 initrd/init
+ls initrd | cpio --directory=initrd --create --format=newc >machine/initrd.img
+
+mv "root/boot/vmlinuz-$kernel" machine/vmlinuz
+rm -r root/lib/modules root/usr/share/doc root/usr/share/locale root/usr/share/man
+mke2fs -q -t ext4 -d root machine/disk 4G
+"""
+
+
+def machine() -> Path:
+    """The folder of a machine for the emulator, with the user ops, who has sudo."""
+    base = image.ensure(print, RELEASE)
+
+    def build(work: Path) -> Path:
+        folder = emulator.new_folder(work)
+        _unpack(RELEASE, PACKAGES, work)
+        assemble = ["sh", "-ec", ASSEMBLE, "sh", base, INIT]
+        run(["env", f"--chdir={work}", *assemble], seconds=SECONDS)
+        return folder
+
+    recipe = "\n".join([base.name, PACKAGES, INIT, ASSEMBLE])
+    digest = hashlib.sha256(recipe.encode()).hexdigest()[:12]
+    return make_once(FOLDER / digest, SECONDS, "the disk", build)
+
+
+def etcd_archive() -> Path:
+    """Debian's etcd, packed like the official release."""
+
+    def build(work: Path) -> Path:
+        root = _unpack(ETCD_RELEASE, "etcd-server,etcd-client", work)
+        return archives.pack(ETCD, "arm64", root / "usr/bin", work)
+
+    archive = FOLDER / f"{top_folder(ETCD, 'arm64')}.tar.gz"
+    return make_once(archive, SECONDS, "an etcd archive", build)
+
+
+def _unpack(release: str, packages: str, work: Path) -> Path:
+    """A folder with the files of these packages, and of those that they need."""
+    (work / "arm64.list").write_text(debian.sources([release]))
+    (work / "apt.conf").write_text(debian.acquire_settings())
+    command: list[str | Path] = [
+        "mmdebstrap",
+        "--variant=extract",
+        "--architectures=arm64",
+        *(f"--include={package}" for package in packages.split(",")),
+        f"--aptopt={work}/apt.conf",
+        f"--setup-hook={MERGE_USR}",
+        release,
+        work / "root",
+        work / "arm64.list",
+    ]
+    run(command, log=FOLDER / "build.log", seconds=SECONDS)
+    return work / "root"

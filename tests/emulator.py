@@ -1,0 +1,64 @@
+"""Machines that QEMU emulates, for what a container cannot have: a kernel of its own,
+or another processor.
+
+A machine is a folder with the files ``vmlinuz``, ``initrd.img`` and ``disk``, and the
+key ``id`` that logs in to it.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from etcdops.tasks.lab.machine import new_ssh_key
+
+SECONDS = 1800  # for the boot, and for each task
+KERNEL_FLAGS = (
+    "root=/dev/vda rw net.ifnames=0 mitigations=off"
+    " systemd.default_timeout_start_sec=900"
+)
+
+
+def new_folder(work: Path) -> Path:
+    """The folder of a machine, with only the key and ``id.pub``."""
+    folder = work / "machine"
+    folder.mkdir()
+    private, public = new_ssh_key("emulator")
+    (folder / "id").touch(0o600)
+    (folder / "id").write_text(private)
+    (folder / "id.pub").write_text(public)
+    return folder
+
+
+@contextmanager
+def booted(
+    qemu: Sequence[str], folder: Path, kernel_flags: str, console: Path
+) -> Iterator[None]:
+    """Run the machine at the interface tap0. Its disk stays as it is."""
+    command = [
+        *("setpriv", "--pdeathsig", "KILL", *qemu),
+        *("-accel", "tcg", "-m", "1536", "-display", "none"),
+        *("-serial", f"file:{console}"),
+        *("-kernel", f"{folder}/vmlinuz", "-initrd", f"{folder}/initrd.img"),
+        *("-append", f"{KERNEL_FLAGS} {kernel_flags}"),
+        *("-drive", f"file={folder}/disk,format=raw,if=virtio,snapshot=on"),
+        *("-netdev", "tap,id=tap,ifname=tap0,script=no,downscript=no"),
+        *("-device", "virtio-net-pci,netdev=tap,romfile="),
+    ]
+    console.touch()
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process:
+        try:
+            _wait_for_boot(process, console)
+            yield
+        finally:
+            process.kill()
+
+
+def _wait_for_boot(qemu: subprocess.Popen[bytes], console: Path) -> None:
+    until = time.monotonic() + SECONDS
+    while b"Multi-User System" not in (said := console.read_bytes()):
+        assert qemu.poll() is None and time.monotonic() < until, said[-2000:]
+        time.sleep(1)
