@@ -19,6 +19,7 @@ from tests.lab.certificates import greet
 from tests.lab.conftest import NewProject
 from tests.lab.disks import BOTH, DISKS
 from tests.lab.every_task import failed_tasks
+from tests.lab.findings import findings
 from tests.lab.kept import keys
 from tests.lab.releases import archives
 from tests.lab.restarts import leader
@@ -87,6 +88,7 @@ def test_every_task_that_the_table_allows_before_the_first_deploy(
     ours.inv("adopt", f"--hosts={guide.ALL[0]}").ok()
     ours.inv("put", "/a", "1").ok()
     ours.inv("backup").ok()
+    assert findings(ours.inv("doctor", "--json"), "boot", "warning") == []
     # It asks for no client certificates, and upkeep may not replace its own.
     assert failed_tasks(ours, AdoptedUnit) == {"auth-enable": 3, "upkeep": 5}
 

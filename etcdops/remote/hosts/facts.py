@@ -95,6 +95,7 @@ class UnitFact:
 
     active: str = "inactive"
     enabled: str = ""
+    adopted_enabled: str = ""  # in its place, until deploy has taken the member over
     fragment: str = ""
     needs_reload: bool = False
     pid: int = 0
@@ -473,6 +474,7 @@ def parse(
             active=unit.get("ActiveState", "inactive"),
             # our own unit is not there yet
             enabled="" if adopted else unit.get("UnitFileState", ""),
+            adopted_enabled=unit.get("UnitFileState", "") if adopted else "",
             fragment=unit.get("FragmentPath", ""),
             needs_reload=unit.get("NeedDaemonReload") == "yes",
             pid=int(unit.get("MainPID") or 0),

@@ -95,7 +95,7 @@ def _member_row(member: Member, cluster: Checkup) -> Row:
     metrics = host.metrics
     row |= {
         "running": host.is_running,
-        "at_boot": host.unit.enabled == "enabled",
+        "at_boot": "enabled" in (host.unit.enabled, host.unit.adopted_enabled),
         "restarts": host.restarts,
     }
     if status := host.view.status:

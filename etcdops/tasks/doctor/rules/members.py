@@ -62,13 +62,13 @@ def restart(cluster: Checkup) -> FindingsAndSummary:
 def boot(cluster: Checkup) -> FindingsAndSummary:
     """Units that systemd does not start when the host does."""
     for name, fact in cluster.hosts.items():
-        if (fact.is_running or fact.has_data) and fact.unit.enabled != "enabled":
+        state = fact.unit.enabled or fact.unit.adopted_enabled or "missing"
+        if (fact.is_running or fact.has_data) and state != "enabled":
             yield Finding(
                 "warning",
-                "etcd does not start at boot: its unit is"
-                f" {fact.unit.enabled or 'missing'}",
+                f"etcd does not start at boot: its unit is {state}",
                 name,
-                "inv start",
+                "inv deploy" if fact.runtime.is_adopted else "inv start",
             )
     if any(fact.has_data for fact in cluster.hosts.values()):
         yield "etcd starts at boot"
