@@ -11,7 +11,16 @@ from itertools import chain, filterfalse
 
 from etcdops import paths
 from etcdops.answers import Answers
-from etcdops.errors import OpsError, Refused, Unhealthy, UsageError
+from etcdops.errors import (
+    CommandTimeout,
+    ConnectionLost,
+    LockLost,
+    OpsError,
+    Refused,
+    Unhealthy,
+    Unreachable,
+    UsageError,
+)
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.restore_state import NO_RESTORE
 from etcdops.formats.etcd.runtime import KubeadmPods
@@ -67,6 +76,8 @@ PUTTING_BACK = (
 )
 
 SAVE_LAST = "save a last snapshot of the cluster as it is"
+# After these, a healthy cluster is not replaced without its last snapshot.
+WORTH_ANOTHER_TRY = (Denied, Unreachable, ConnectionLost, CommandTimeout, LockLost)
 
 
 def restore(
@@ -444,11 +455,12 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
             manifest = create.snapshot_as_it_is(run, views, path)
             backups.repository.add_rescue(path, manifest)
         except OpsError as error:
-            # A full disk or damaged data may be the very reason for the restore. But
-            # with a wrong password, it could not check the new cluster either.
-            if isinstance(error, Denied) and create.is_backed_up_whole(views):
+            # A full disk or damaged data may be the very reason for the restore.
+            reasons = error.reasons or [error]
+            may_pass = all(isinstance(reason, WORTH_ANOTHER_TRY) for reason in reasons)
+            if may_pass and create.is_backed_up_whole(views):
                 raise
-            why = "; ".join(map(str, error.reasons or [error]))
+            why = "; ".join(map(str, reasons))
             run.go_on_despite(
                 f"no last snapshot: {why}; the restore goes on, and the old data stays"
                 " on each host",

@@ -8,11 +8,20 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from etcdops import paths
-from etcdops.errors import HostError, HostsFailed, Refused, Unhealthy, UsageError
+from etcdops.answers import Answers
+from etcdops.errors import (
+    ConnectionLost,
+    HostError,
+    HostsFailed,
+    Refused,
+    Unhealthy,
+    UsageError,
+)
 from etcdops.formats.etcd.restore_state import RestoreState
 from etcdops.formats.etcd_files.verify import verify_snapshot
 from etcdops.recovery.execution import executor, restored_snapshot
@@ -563,3 +572,19 @@ def test_latest_does_not_say_that_it_goes_on_without_the_store(
     with pytest.raises(HostError, match="the store is away"):
         restore_again({})
     assert output == []
+
+
+@pytest.mark.parametrize(
+    ("failure", "stops"),
+    [(ConnectionLost("is gone"), True), (HostError("has damaged pages"), False)],
+)
+def test_only_a_lasting_failure_does_without_the_last_snapshot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failure: HostError, stops: bool
+) -> None:
+    run = Run(tmp_path / "config.yaml")
+    backups = SimpleNamespace(run=run, work=tmp_path)
+    failing = Mock(side_effect=HostsFailed([failure]))
+    monkeypatch.setattr(restore.create, "snapshot_as_it_is", failing)
+    with pytest.raises(HostsFailed) if stops else nullcontext():
+        restore.save_last_snapshot(backups, OldCluster(Answers(three(serving))))
+    assert bool(run.left_to_do) != stops
