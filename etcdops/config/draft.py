@@ -51,6 +51,14 @@ class Draft:
         """None if it has mistakes."""
         return None if self._problems else check_values(self.values, self.path)
 
+    @property
+    def valid_part(self) -> Config | None:
+        """Without the settings that have mistakes; None if these are needed."""
+        left = self.values
+        for problem in self._problems:
+            left = values.without(left, problem.key)
+        return replace(self, values=left).config
+
     @cached_property
     def _problems(self) -> list[Problem]:
         try:

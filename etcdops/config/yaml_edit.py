@@ -231,8 +231,9 @@ def _change(text: str, node: Node, value: object) -> str:
     start = node.start_mark.index
     end = _end(text, node)
     has_quoted_text = isinstance(node.value, str) and node.value and node.style
-    if has_quoted_text and isinstance(value, str) and NEEDS_NO_ESCAPE.match(value):
-        new = text[start:end].replace(node.value, value)
+    is_simple = isinstance(value, str) and NEEDS_NO_ESCAPE.match(f"{node.value}{value}")
+    if has_quoted_text and is_simple:
+        new = text[start:end].replace(node.value, str(value))
     else:
         new = written(value)
     return text[:start] + new + text[end:]

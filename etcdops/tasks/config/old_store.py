@@ -28,9 +28,11 @@ def stays_behind(old: Config, new: Config) -> bool:
 
 
 def warning(old: Config, new: Config) -> str:
+    # an older scp needs a shell, which a store's account should not have
+    how = " with OpenSSH 9 or newer," if old.backup.sftp or new.backup.sftp else ""
     return (
         f"the old backups stay behind in {address_of(old)}, and the tasks use only"
-        f" {address_of(new)}; to copy them there:"
+        f" {address_of(new)};{how} to copy them there:"
     )
 
 

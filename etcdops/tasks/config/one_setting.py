@@ -184,13 +184,17 @@ def _report(run: Run, key: str, old: Draft, new: Draft, result: str) -> None:
             run.ui.line(f"this removes {name}: {keys.shown(name, before[name])}")
     for mistake in new.mistakes:
         run.ui.warn(f"{run.path.name} has another mistake: {mistake}")
-    if not old.config or not new.config:
+    _warn(run, key, old.valid_part, new.valid_part)
+
+
+def _warn(run: Run, key: str, old: Config | None, new: Config | None) -> None:
+    if not old or not new:
         return
-    for warning in _warnings(key, old.config, new.config):
+    for warning in _warnings(key, old, new):
         run.ui.warn(warning)
-    if old_store.stays_behind(old.config, new.config):
-        run.ui.warn(old_store.warning(old.config, new.config))
-        for command in old_store.copy_commands(old.config, new.config):
+    if old_store.stays_behind(old, new):
+        run.ui.warn(old_store.warning(old, new))
+        for command in old_store.copy_commands(old, new):
             run.ui.line(command)
 
 

@@ -360,6 +360,18 @@ def test_one_command_changes_the_store(
     assert f"the old backups stay behind in {old}," in said.err
 
 
+def test_a_value_with_quotes_can_be_replaced(user: User) -> None:
+    for command in ('echo "a"', "echo b"):
+        assert user.types("notify.command", command).code == 0
+        assert load_config(user.path).notify.command == command
+
+
+def test_another_mistake_hides_no_warning(user: User) -> None:
+    text = BASE + SFTP + "upkeep: {evry: 6h}\n"
+    said = user.types("backup.s3.bucket", "bbb", into=text)
+    assert "the old backups stay behind in sftp://" in said.err
+
+
 def test_no_backups_stay_behind_in_an_empty_folder_or_with_another_login(
     user: User,
 ) -> None:
