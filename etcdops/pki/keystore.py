@@ -27,7 +27,6 @@ from etcdops.pki.folder import (
 )
 from etcdops.pki.read_certificate import chain_of, inspect, to_pem
 from etcdops.pki.renewal import renew_from
-from etcdops.pki.serial_numbers import generation_of
 
 COMMON_NAMES = {CLIENT_CA: "etcd client CA", PEER_CA: "etcd peer CA"}
 MISSING = "there is none yet"
@@ -230,6 +229,9 @@ class Keystore(PkiFolder):
             self.take_answer(stem)
         leaves = self._leaves(requests, now)
         files: list[NewFile] = []
+        # of all members, because the folder of one may have been deleted
+        replaced = revocation.in_use(self.folder).union(on_hosts)
+        successors = set()
         for leaf in leaves:
             folder = self.certificate(leaf.stem).parent
             if leaf.items[0].action == "renew" and folder != self.folder:
@@ -242,16 +244,20 @@ class Keystore(PkiFolder):
                     self.settings.key,
                     self.settings.leaf_lifetime,
                     now,
-                    replaces=revocation.serials_in(folder).union(on_hosts),
+                    replaced,
                 )
-                serial = inspect(pair.certificate_pem).serial
-                # Before it exists: whenever the run is killed, it can be revoked. And
-                # it does not pass for another copy's when it is replaced by hand.
-                is_renewed = generation_of(serial) and folder != self.folder
-                if leaf.stem.startswith(f"{CLIENTS}/") or is_renewed:
-                    revocation.note_serials(folder, [serial])
+                if leaf.stem.startswith(f"{CLIENTS}/"):
+                    # Before it exists: whenever the run is killed, it can be revoked.
+                    serials = revocation.serials_of(pair.certificate_pem)
+                    revocation.note_serials(folder, serials)
+                elif replaced and folder != self.folder:
+                    successors.add(folder)
                 files += self.pair(leaf.stem, pair.certificate_pem, pair.key_pem)
-        return self._write(files, _actions(leaves))
+        actions = self._write(files, _actions(leaves))
+        # or they would pass for another copy's after somebody has replaced them by hand
+        for folder in successors:
+            revocation.note_serials(folder)
+        return actions
 
     def _write(
         self, files: Sequence[NewFile], items: list[FileAction]

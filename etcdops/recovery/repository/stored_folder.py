@@ -12,7 +12,7 @@ from typing import Self
 
 from etcdops.config.settings import Config
 from etcdops.errors import OpsError, Reason
-from etcdops.pki.folder import PkiFolder
+from etcdops.pki.folder import CLIENTS, PkiFolder
 from etcdops.pki.public_facts import PublicFacts
 from etcdops.recovery.repository.folder_files import Origin, files_to_store
 from etcdops.recovery.store import folder_record
@@ -89,9 +89,12 @@ class StoredFolder:
         names = self.own_facts.lacks_applications_of(self.facts)
         if not names:
             return None
+        clients = f"{self.config.pki.dir}/{CLIENTS}"
         return Reason(
-            f"{self.config.pki.dir} is an old copy: it lacks {', '.join(names)}",
-            f"{self.way_to_newest}; if no copy has the files: inv client.add NAME",
+            f"{clients} lacks {', '.join(names)}, so this may be an old copy",
+            f"if you have moved the files, copy them back; else {self.way_to_newest};"
+            " if they are lost, inv client.add NAME --prefix=PREFIX makes new ones,"
+            " with another password",
         )
 
     def _why_older_than(self, known: PublicFacts) -> Reason | None:

@@ -419,9 +419,9 @@ def record_plan(run: Run, plan: DeployPlan) -> None:
         run.announce(OnClients.RESTARTS, *([OnClients.CLOSED_PORT] if closes else []))
     if hosts := plan.with_newer_certificates:
         run.ui.warn(
-            f"the certificates on {', '.join(hosts)} stay, because another copy of"
-            f" {run.config.pki.dir} has issued them later; to replace them: inv"
-            " rotate-certs"
+            f"the certificates on {', '.join(hosts)} stay: they are of a later"
+            f" generation than those in {run.config.pki.dir}, which may be an old copy;"
+            " to replace them: inv rotate-certs"
         )
     for what in plan.not_compared:
         run.ui.warn(f"not compared with the hosts: {what}")

@@ -60,6 +60,17 @@ def test_the_later_one_stays_whatever_the_clock_says(
     assert stays(old, new) and not stays(new, old)
 
 
+def test_the_deleted_folder_of_a_member_does_not_make_a_copy_old(
+    tmp_path: Path,
+) -> None:
+    here, on_host = copies(tmp_path)
+    make_leaves(here.for_rotation(NOW - DAY), [MEMBER], NOW - DAY)
+    shutil.copytree(here.folder, on_host.folder, dirs_exist_ok=True)
+    shutil.rmtree(here.folder / "members")
+    make_leaves(here, [MEMBER], NOW)
+    assert not stays(on_host, here)
+
+
 def test_certificates_of_an_earlier_release(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -212,7 +212,7 @@ def test_an_application_that_only_the_store_knows_is_locked_out(machines) -> Non
         add(name)
     catch_up(machines.run("first"))
     machines.write("old/config.yaml", machines.text.replace("true", "false"))
-    assert "it lacks laptop, root, shop" in machines.stored("old").why_outdated.message
+    assert "lacks laptop, root, shop" in machines.stored("old").why_outdated.message
     serials = revocation.serials_in(first.folder / "clients/laptop")
     revocation.add(first.folder, serials, keystore.NOW, for_members=False)
     shutil.rmtree(first.folder / "clients/laptop")
