@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import socket
 import subprocess
 from collections.abc import Callable, Iterator
@@ -83,6 +84,31 @@ def test_the_latest_is_of_the_second_history(desk: Desk, sample: Path) -> None:
     assert document["revision"] == moments["last"]["revision"]
     newest = document["changes"][0]
     assert (newest["change"], newest["prefix"]) == ("deleted", "/shop/c")
+
+
+@each_sample("folder")
+def test_the_store_gives_the_folder_back(desk: Desk, tmp_path: Path) -> None:
+    new = tmp_path / "laptop"
+    new.mkdir()
+    flags = f"--from={desk.folder}/backups", f"--identity={desk.folder}/age.txt"
+    assert desk.run("init", *flags, cwd=new, config=new / "config.yaml").returncode == 0
+    assert files_in(new / "pki") == files_in(desk.folder / "pki")
+
+
+@each_sample("folder")
+def test_an_old_copy_of_the_folder_is_found_out(desk: Desk) -> None:
+    shutil.rmtree(desk.folder / "pki")
+    (desk.folder / "old").rename(desk.folder / "pki")
+    warnings = str(desk.inv("status", code=4)["warnings"])
+    assert "lacks the revocation of 1 certificate" in warnings
+    assert "has an old password of patroni" in warnings
+
+
+def files_in(folder: Path) -> dict[Path, bytes]:
+    """Without the file that says where a folder comes from."""
+    paths = {path for path in folder.rglob("[!.]*") if path.is_file()}
+    paths.remove(folder / "stored.json")
+    return {path.relative_to(folder): path.read_bytes() for path in paths}
 
 
 @each_sample("applications")

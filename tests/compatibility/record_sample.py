@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -70,9 +71,7 @@ def store(project: Project, sample: Path) -> None:
         archiver.catches_up()
         note("plain", archiver, "put /shop/a 1", "put /shop/b 2")
 
-    key = pyrage.x25519.Identity.generate()
-    (FOLDER / "age.txt").write_text(f"{key}\n")
-    append(settings, f"  age: {{recipients: [{key.to_public()}], identity: age.txt}}")
+    encrypt_backups()
     append(settings, "  compress: true")
     with ArchiverProcess(project) as archiver:
         lease = project.etcdctl(HOST, "lease grant 30000").split()[1]
@@ -132,6 +131,25 @@ def records(project: Project, sample: Path) -> None:
     stop_and_keep(project, sample, "/etc/shop")
 
 
+def folder(project: Project, sample: Path) -> None:
+    """The store has the folder. After the backup, a password was changed and a
+    certificate revoked; old/ is a copy from before that."""
+    encrypt_backups()
+    append(FOLDER / "config.yaml", "  include_folder: true")
+    project.inv("deploy").ok()
+    project.inv("auth-enable", "--yes").ok()
+    project.inv("client.add", "patroni").ok()
+    for name in ("shop", "laptop"):
+        project.inv("client.add", name, f"--prefix=/{name}/", "--for=env").ok()
+    project.inv("put", "/shop/name", "helios").ok()
+    project.inv("backup").ok()
+    shutil.copytree(FOLDER / "pki", FOLDER / "old")
+    project.inv("snapshot.schedule").ok()
+    project.inv("client.renew", "patroni", "--password").ok()
+    project.inv("client.revoke", "laptop", "--yes").ok()
+    project.inv("rotate-certs").ok()
+
+
 def kept_log(project: Project, sample: Path) -> None:
     """A value that only a file of the log has, which etcd itself has deleted."""
     for name, value in (("max-wals", "1"), ("snapshot-count", "10")):
@@ -186,6 +204,13 @@ def container(project: Project, sample: Path) -> None:
         keep_host(hosts, podman.HOST, sample, f"{ON_HOSTS} /opt/data")
 
 
+def encrypt_backups() -> None:
+    key = pyrage.x25519.Identity.generate()
+    (FOLDER / "age.txt").write_text(f"{key}\n")
+    age = f"  age: {{recipients: [{key.to_public()}], identity: age.txt}}"
+    append(FOLDER / "config.yaml", age)
+
+
 def append(path: Path, line: str) -> None:
     path.write_text(f"{path.read_text()}{line}\n")
 
@@ -226,7 +251,15 @@ def stop_and_keep(project: Project, sample: Path, more: str = "") -> None:
 
 KINDS = {
     record.__name__: record
-    for record in (store, applications, records, kept_log, missing_writes, container)
+    for record in (
+        store,
+        folder,
+        applications,
+        records,
+        kept_log,
+        missing_writes,
+        container,
+    )
 }
 
 

@@ -56,6 +56,21 @@ def test_the_store_alone_brings_the_cluster_back(desk: Project, sample: Path) ->
     assert kept.keys(desk) == moments["abandoned"]["keys"]
 
 
+@each_sample("folder")
+def test_the_store_and_its_key_bring_the_applications_back(
+    desk: Project, hosts: Hosts
+) -> None:
+    (desk.folder / "config.yaml").unlink()
+    lost = (desk.folder / "pki").rename(desk.folder / "lost")
+    desk.inv("init", "--from=backups", "--identity=age.txt").ok()
+    desk.inv("restore", "latest", "--yes").ok()
+    assert shop(desk, hosts, "get /shop/name", HOST) == "helios"
+    patroni = Gateway(lost / "clients/patroni")
+    patroni.log_in()
+    assert patroni.put("/service/a") == ""
+    assert hosts.sh(HOST, "systemctl is-active etcdops-backup.timer") == "active"
+
+
 @each_sample("applications")
 def test_applications_keep_their_access(old: Project, hosts: Hosts) -> None:
     process = hosts.sh(HOST, "pidof etcd")
