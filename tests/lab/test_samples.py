@@ -62,7 +62,8 @@ def test_the_store_and_its_key_bring_the_applications_back(
 ) -> None:
     (desk.folder / "config.yaml").unlink()
     lost = (desk.folder / "pki").rename(desk.folder / "lost")
-    desk.inv("init", "--from=backups", "--identity=age.txt").ok()
+    flags = f"--from={desk.folder}/backups", f"--identity={desk.folder}/age.txt"
+    desk.inv("init", *flags).ok()
     desk.inv("restore", "latest", "--yes").ok()
     assert shop(desk, hosts, "get /shop/name", HOST) == "helios"
     patroni = Gateway(lost / "clients/patroni")
