@@ -6,7 +6,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
-from os.path import commonprefix
+from itertools import takewhile
 from typing import NamedTuple
 
 from etcdops.errors import OpsError
@@ -75,7 +75,8 @@ class KeyTable:
         ends = self._db.execute("SELECT min(key), max(key) FROM changes").fetchone()
         if ends[0] is None:
             return None
-        return bytes(commonprefix(ends))  # noqa: RUF071 - keys are no paths
+        equal = takewhile(lambda pair: pair[0] == pair[1], zip(*ends, strict=False))
+        return bytes(byte for byte, _ in equal)
 
     def usage(self, group_of: Callable[[bytes], bytes]) -> Iterator[Usage]:
         """The largest group comes first."""

@@ -143,7 +143,7 @@ def _show_stored_config(run: Run, content: bytes) -> None:
     compare = shlex.join(["diff", str(run.path), str(path)])
     run.ui.warn(
         f"{run.path.name} stays, but the store has another one: {compare}; if yours is"
-        " right, inv deploy applies and stores it"
+        " right, apply and store it: inv deploy"
     )
 
 
