@@ -77,7 +77,8 @@ def steps(
         try:
             work()
         except OpsError as error:
-            run.go_on_despite(str(error), missing)
+            why = "; ".join(map(str, error.reasons or [error]))
+            run.go_on_despite(why, missing)
 
     def look_at_applications() -> None:
         run.left_to_do[:0] = hand_over()  # they are the most urgent

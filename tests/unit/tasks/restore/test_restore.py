@@ -588,3 +588,16 @@ def test_only_a_lasting_failure_does_without_the_last_snapshot(
     with pytest.raises(HostsFailed) if stops else nullcontext():
         restore.save_last_snapshot(backups, OldCluster(Answers(three(serving))))
     assert bool(run.left_to_do) != stops
+
+
+def test_a_failed_backup_of_the_new_cluster_names_its_cause(
+    run: Run, output: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    afterwards = restore.afterwards
+    failure = HostsFailed([HostError("etcd does not tell its status", host="etcd01")])
+    monkeypatch.setattr(afterwards, "ask_members", Mock(side_effect=failure))
+    stored = Mock(own_backups=[], followed=[])
+    _, back_up, *_ = afterwards.steps(Mock(run=run), three(serving), stored, list)
+    afterwards.do_all([back_up])
+    assert output == ["etcd01: etcd does not tell its status"]
+    assert run.left_to_do == [afterwards.NO_BACKUP]
