@@ -95,11 +95,11 @@ class UnitFact:
 
     active: str = "inactive"
     enabled: str = ""
-    adopted_enabled: str = ""  # in its place, until deploy has taken the member over
     fragment: str = ""
     needs_reload: bool = False
     pid: int = 0
     drop_ins: tuple[str, ...] = ()  # files with which somebody changes it
+    adopted_enabled: str = ""  # in the place of ``enabled``, until the first deploy
 
 
 @dataclass(frozen=True)

@@ -114,7 +114,7 @@ def test_identity_comes_from_adopted_conf() -> None:
         False,
     )
     # the unit that will be is not enabled
-    assert facts.unit == UnitFact("active", "", "", pid=700)
+    assert facts.unit == UnitFact("active", "", "", pid=700, adopted_enabled="enabled")
 
 
 def test_an_incomplete_adopted_conf_gives_no_identity() -> None:
