@@ -308,6 +308,22 @@ def test_an_alarm_is_named_and_the_result_can_be_tested(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+def test_a_needless_disarm_hides_no_writes_in_3_4(tmp_path: Path) -> None:
+    """It looks as if an alarm had kept the writes before it out of the base."""
+    etcd = Etcd(unpack(NEWEST["3.4"], tmp_path / "release"), tmp_path / "data")
+    with etcd.running():
+        member = etcd.ask("kv/put", put("/a"))["header"]["member_id"]
+        etcd.save(tmp_path / "base.db")
+        etcd.ask("kv/put", put("/b"))
+        disarm = {"action": "DEACTIVATE", "memberID": member, "alarm": "NOSPACE"}
+        etcd.ask("maintenance/alarm", disarm)
+        etcd.ask("kv/put", put("/c"))
+        truth = state_of(etcd)
+    dead.lose_database(etcd.data)
+    assert FIRST in truth.rebuild(tmp_path, "--base=base.db").stdout
+
+
+@pytest.mark.slow
 def test_a_closed_folder_is_named_as_that(tmp_path: Path) -> None:
     (tmp_path / "data/member/snap").mkdir(parents=True)
     (tmp_path / "data").chmod(0)

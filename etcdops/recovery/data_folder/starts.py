@@ -33,6 +33,7 @@ from etcdops.recovery.data_folder.restored_base import (
     seems_bumped,
     unreached_revision,
 )
+from etcdops.recovery.replay.first_entry import first_entries
 from etcdops.recovery.replay.recording import Recording
 from etcdops.recovery.replay.sites import Sites
 from etcdops.recovery.snapshots.snapshot import Snapshot
@@ -125,6 +126,7 @@ def find_starts(
     if wal.beginning.is_empty and wal.first == 1 and not (is_forced and starts):
         starts.append(ReplayStart(None))
     if starts:
+        starts = [_with_skipped_entries(start, wal) for start in starts]
         return sorted(starts, key=lambda start: bool(start.unproven))
     raise Refused(
         f"nothing sound is left to start from: {wal}, and does not begin with an empty"
@@ -134,6 +136,21 @@ def find_starts(
             " what is left: inv keys --snapshot=FOLDER/member/snap/db --allow-damage"
         ),
         kind="no-earlier-backup",
+    )
+
+
+def _with_skipped_entries(start: ReplayStart, wal: FolderWal) -> ReplayStart:
+    """The replay guesses where a database of etcd 3.4 ends, and a data folder has no
+    recorded revisions that would confirm it."""
+    last = first_entries(start.recording(wal))[0] - 1
+    if last <= start.entry or start.unproven:
+        return start
+    return replace(
+        start,
+        unproven=(
+            f"that etcd had refused all writes in the entries {start.entry + 1} to"
+            f" {last}, for an alarm or a lease; if not, they are missing"
+        ),
     )
 
 
