@@ -121,11 +121,11 @@ def _refuse_other_files(path: Path) -> None:
         if re.match(beginning, start, re.DOTALL):
             raise NoDatabase(f"{path}: {what}", hint=hint)
     first_line = file_encoding.decode(start).strip().partition("\n")[0]
-    # a script has saved an error message, for example
+    # The text is not shown, because it may be a key or a password.
     if first_line and first_line.isprintable():
         raise NoDatabase(
-            f"{path}: is a text, not a snapshot: {first_line[:100]}",
-            hint=DamagedData.HINT,
+            f"{path}: is a text, not a snapshot",
+            hint="look at it: a script may have saved an error message there",
         )
 
 
