@@ -37,6 +37,16 @@ class OpsError(Exception):
     def __str__(self) -> str:
         return f"{self.host}: {self.message}" if self.host else self.message
 
+    @property
+    def failures(self) -> tuple[OpsError, ...]:
+        """Its ``reasons``, or itself if it has none."""
+        return self.reasons or (self,)
+
+    @property
+    def why(self) -> str:
+        """All ``failures`` in one line."""
+        return "; ".join(map(str, self.failures))
+
 
 @dataclass(frozen=True)
 class Reason:

@@ -48,6 +48,8 @@ def put_after(pki: Path, name: str, count: int) -> None:
 
 
 def _others(pki: Path, name: str) -> int:
+    """A damaged number counts as 0. This copy then seems older than it is, so it gets
+    a warning, and cannot replace a newer password in the store."""
     try:
         return int((pki / CLIENTS / name / OF_OTHER_COPIES).read_bytes())
     except (FileNotFoundError, ValueError):

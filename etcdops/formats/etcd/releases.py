@@ -14,6 +14,10 @@ from etcdops.errors import Reason
 # on which raft-snapshot.sh and the raise_index of restore.sh depend.
 NEWEST = {"3.4": "3.4.23", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
 SUPPORTED_MINORS = tuple(NEWEST)
+# By how many revisions a restore goes ahead, because clients remember those that they
+# have seen. The manuals of etcd and Kubernetes advise this number: a week of 1500
+# writes a second.
+BUMP = 1_000_000_000
 
 _VERSION = re.compile(r"[0-9]+(\.[0-9]+)+(-.*)?")
 _MACHINES = {"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64"}
@@ -102,3 +106,14 @@ def adds_members_only_if_all_run(version: str) -> bool:
 def saves_index_too_early(version: str) -> bool:
     """Whether a snapshot may name an entry whose write it does not have yet."""
     return version in ("3.5.0", "3.5.1", "3.5.2")
+
+
+def can_bump_revision(version: str) -> bool:
+    """Whether its `snapshot restore` has --bump-revision."""
+    number = parse_version(version)
+    return number >= (3, 5, 10) or (3, 4, 27) <= number < (3, 5)
+
+
+def restore_tool(version: str) -> str:
+    """The program that has `snapshot restore`."""
+    return "etcdctl" if parse_version(version) < (3, 5) else "etcdutl"

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from etcdops.config.settings import ReleaseSection
 from etcdops.errors import OpsError, UsageError
-from etcdops.formats.etcd.releases import NEWEST, minor, parse_version
+from etcdops.formats.etcd.releases import NEWEST, minor, parse_version, restore_tool
 from etcdops.recovery.replay.sites import EtcdFailed, Site, Sites
 from etcdops.remote.hosts.local_binaries import ENVIRONMENT, local_binaries
 from etcdops.remote.hosts.release_archives import ReleaseArchives
@@ -75,7 +75,7 @@ class LocalSites(Sites):
                 hint="name the program itself, such as /usr/local/bin/etcd",
             )
         etcd = Path(program).absolute()
-        name = "etcdctl" if parse_version(version) < (3, 5) else "etcdutl"
+        name = restore_tool(version)
         folders = [str(etcd.parent), str(etcd.resolve().parent), *os.get_exec_path()]
         tool = shutil.which(name, path=os.pathsep.join(folders))
         if not tool:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd.releases import BUMP, restore_tool
 from etcdops.formats.etcd_files.bbolt import NoDatabase
 from etcdops.formats.etcd_files.damaged_database import find_readable
 from etcdops.formats.etcd_files.protobuf import read_fields
@@ -25,12 +25,11 @@ from etcdops.recovery.data_folder.folder_wal import FolderWal
 from etcdops.recovery.replay.by_python import python_replayer
 from etcdops.recovery.replay.sites import EtcdFailed, Site
 from etcdops.recovery.snapshots.snapshot import Snapshot
+from etcdops.recovery.snapshots.temporary_certificates import START_TIMEOUT
 from etcdops.recovery.store.fetch_file import require_free_space
 from etcdops.remote.hosts.local_binaries import ENVIRONMENT
+from etcdops.remote.ssh import seconds_for
 
-# As in the command that we print, and in the manuals of etcd and Kubernetes. Clients
-# remember the revisions that they have seen, and Kubernetes caches by them.
-BUMP = 1_000_000_000
 BUMP_FLAGS = (f"--bump-revision={BUMP}", "--mark-compacted")
 
 
@@ -46,22 +45,35 @@ def restore_again(site: Site, snapshot: Snapshot, *, bumps: bool) -> Snapshot:
     """The database with which the restored cluster has begun."""
     work = Path(site.folder)
     require_free_space(work, snapshot.info.size)
-    tool = "etcdctl" if parse_version(site.version) < (3, 5) else "etcdutl"
     folder = work / "restored"
-    argv = [f"{site.programs}/{tool}", "snapshot", "restore", snapshot.path.absolute()]
+    tool = f"{site.programs}/{restore_tool(site.version)}"
+    argv = [tool, "snapshot", "restore", str(snapshot.path.absolute())]
     argv += [f"--data-dir={folder}", "--skip-hash-check"]
-    done = subprocess.run(
-        [*map(str, argv), *(BUMP_FLAGS if bumps else ())],
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        env=ENVIRONMENT,
-    )
-    if done.returncode:
-        why = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+    argv += BUMP_FLAGS if bumps else ()
+    if why := _failure_of(argv, START_TIMEOUT + seconds_for(snapshot.info.size)):
         raise EtcdFailed(f"{site}: cannot restore {snapshot.name}: {why}")
     path = (folder / "member/snap/db").rename(work / "restored.db")
     shutil.rmtree(folder)
     return Snapshot(snapshot.name, path, seal(path), None)
+
+
+def _failure_of(argv: list[str], seconds: int) -> str:
+    """Run a program. Returns why it has failed, or ''."""
+    try:
+        subprocess.run(
+            argv,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            env=ENVIRONMENT,
+            timeout=seconds,
+            check=True,
+        )
+    except subprocess.TimeoutExpired:
+        return f"it has not ended within {seconds} s"
+    except subprocess.CalledProcessError as error:
+        said: str = error.stderr.decode(errors="replace").strip()
+        return said.rpartition("\n")[2] or f"exit status {error.returncode}"
+    return ""
 
 
 def unreached_revision(restored: Snapshot, wal: FolderWal, work: Path) -> int:

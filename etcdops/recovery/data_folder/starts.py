@@ -9,7 +9,7 @@ from pathlib import Path
 
 from etcdops.atomic_file import file_errors
 from etcdops.errors import DamagedData, Refused
-from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS, minor
+from etcdops.formats.etcd.releases import BUMP, NEWEST, SUPPORTED_MINORS, minor
 from etcdops.formats.etcd_files.bbolt import Database
 from etcdops.formats.etcd_files.damaged_database import (
     DamagedDatabase,
@@ -28,7 +28,6 @@ from etcdops.recovery.data_folder.last_write import (
     place_of,
 )
 from etcdops.recovery.data_folder.restored_base import (
-    BUMP,
     restore_again,
     seems_bumped,
     unreached_revision,

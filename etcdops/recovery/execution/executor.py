@@ -195,8 +195,7 @@ class Executor:
                 )
             except (HostError, HostsFailed, DiskFull) as error:
                 path.unlink(missing_ok=True)  # the WAL may still lead there
-                why = "; ".join(map(str, error.reasons or [error]))
-                run.ui.warn(f"no snapshot: {why}")
+                run.ui.warn(f"no snapshot: {error.why}")
                 return None
             info = verify_snapshot(path)
             taken[timeline.id] = Snapshot(manifest.name, path, info, manifest)

@@ -7,7 +7,7 @@ import shlex
 from pathlib import Path
 
 from etcdops.errors import UsageError
-from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd.releases import can_bump_revision, restore_tool
 from etcdops.formats.etcd_state.snapshots import alarms_in
 from etcdops.formats.etcd_state.state import NOSPACE
 from etcdops.output import Reporter, count
@@ -150,9 +150,7 @@ def _show_alarms(ui: Reporter, snapshot: Path) -> None:
 
 
 def _restore_command(file: Path, release: str, has_gone_back: bool) -> str:
-    version = parse_version(release)
-    tool = "etcdctl" if version < (3, 5) else "etcdutl"
-    can_bump = version >= (3, 5, 10) or (3, 4, 27) <= version < (3, 5)
-    bump = BUMP_FLAGS if has_gone_back and can_bump else ()
+    tool = restore_tool(release)
+    bump = BUMP_FLAGS if has_gone_back and can_bump_revision(release) else ()
     name = f"./{file}" if str(file).startswith("-") else str(file)
     return shlex.join([tool, "snapshot", "restore", name, "--data-dir=restored", *bump])

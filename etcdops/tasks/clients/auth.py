@@ -151,9 +151,8 @@ def _off_on_error(run: Run, rescue: Credentials) -> Iterator[None]:
     except BaseException as error:
         outcome = _turn_off_again(run, rescue)
         if isinstance(error, OpsError):
-            why = "; ".join(map(str, error.reasons or [error]))
             raise OpsError(
-                f"authentication was not turned on: {why}", hint=outcome
+                f"authentication was not turned on: {error.why}", hint=outcome
             ) from None
         run.ui.line(outcome)
         raise

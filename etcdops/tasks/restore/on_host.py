@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from etcdops import programs
-from etcdops.formats.etcd.releases import parse_version
+from etcdops.formats.etcd.releases import BUMP, can_bump_revision
 from etcdops.output import Progress
 from etcdops.recovery.snapshots.snapshot import Snapshot
 from etcdops.remote.hosts.script_report import Report
@@ -19,8 +19,6 @@ from etcdops.remote.ssh.packing import packed
 # restore.sh itself gives up after 100.
 STOP_TIMEOUT = 240
 READ_TIMEOUT = 100  # seconds to read a database; a large one gets more
-# revisions, as etcd's documentation advises: a week of 1500 writes a second
-BUMP = 1_000_000_000
 
 
 def first_revision(version: str, seen: int, now: float) -> int:
@@ -32,11 +30,10 @@ def first_revision(version: str, seen: int, now: float) -> int:
     ``seen``: the newest revision that anybody knows. It is higher only if a clock is or
     was wrong. 0 where the release cannot raise revisions.
     """
-    number = parse_version(version)
-    # see etcd's CHANGELOG
-    can_raise = number >= (3, 5, 10) or (3, 4, 27) <= number < (3, 5)
+    if not can_bump_revision(version):
+        return 0
     time = int(now * 1_000_000)
-    return 0 if not can_raise else time if time > seen else seen + BUMP
+    return time if time > seen else seen + BUMP
 
 
 def stored_revision(host: Host, size: int) -> int:

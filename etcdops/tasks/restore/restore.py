@@ -22,6 +22,7 @@ from etcdops.errors import (
     UsageError,
 )
 from etcdops.formats.etcd.credentials import Denied
+from etcdops.formats.etcd.releases import BUMP
 from etcdops.formats.etcd.restore_state import NO_RESTORE
 from etcdops.formats.etcd.runtime import KubeadmPods
 from etcdops.formats.etcd.separate_clusters import parts_of
@@ -59,7 +60,6 @@ from etcdops.tasks.applications.patroni import restore as patroni
 from etcdops.tasks.restore import (
     afterwards,
     hosts_with_old_data,
-    on_host,
     restore_refusals,
     swap_data,
 )
@@ -456,14 +456,12 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
             backups.repository.add_rescue(path, manifest)
         except OpsError as error:
             # A full disk or damaged data may be the very reason for the restore.
-            reasons = error.reasons or [error]
-            may_pass = all(isinstance(reason, WORTH_ANOTHER_TRY) for reason in reasons)
+            may_pass = all(isinstance(one, WORTH_ANOTHER_TRY) for one in error.failures)
             if may_pass and create.is_backed_up_whole(views):
                 raise
-            why = "; ".join(map(str, reasons))
             run.go_on_despite(
-                f"no last snapshot: {why}; the restore goes on, and the old data stays"
-                " on each host",
+                f"no last snapshot: {error.why}; the restore goes on, and the old data"
+                " stays on each host",
                 only_on_hosts(", ".join(sorted(part.names))),
             )
         finally:
@@ -490,7 +488,7 @@ def _undo(run: Run, id_: str) -> tuple[list[str], OpsError | None]:
         except OpsError as error:
             trouble = error
     if undone.errors and trouble:
-        for failure in trouble.reasons or [trouble]:
+        for failure in trouble.failures:
             run.ui.warn(str(failure))
     done = "no host has its old data"
     if undone:
@@ -642,7 +640,7 @@ def _show(repository: Repository, old: OldCluster, snapshot: Snapshot) -> None:
         and int(manifest.cluster_id, 16) not in old.cluster_ids
     )
     # a restore has raised them, so they do not count writes
-    if is_of_other or newer >= on_host.BUMP or _has_gone_back(repository):
+    if is_of_other or newer >= BUMP or _has_gone_back(repository):
         lost = "; everything that is not in this snapshot will be lost"
     run.ui.line(f"the running cluster: revision {old.revision}, {connected}{lost}")
 

@@ -22,6 +22,7 @@ from etcdops.errors import HostsFailed, OpsError, Reason, Unhealthy
 from etcdops.formats.etcd.credentials import Denied
 from etcdops.formats.etcd.etcdctl_output import View
 from etcdops.formats.etcd.quorum_and_leader import Views, statuses_of, without_quorum
+from etcdops.formats.etcd.releases import restore_tool
 from etcdops.formats.etcd.why_unhealthy import why_unhealthy
 from etcdops.formats.etcd_state.snapshots import users_in
 from etcdops.output import count
@@ -182,7 +183,7 @@ class DataSwap:
         """The program of etcd that restores the snapshot for this member, and its
         flags."""
         cluster = self.run.config.cluster
-        program = "etcdctl" if cluster.version.startswith("3.4.") else "etcdutl"
+        program = restore_tool(cluster.version)
         scheme = "https" if cluster.tls else "http"
         urls = {
             member.name: member.for_peers.url(scheme)
@@ -345,7 +346,7 @@ class DataSwap:
             names = [name for name in old.running if name in undone]
             start(run, names, old.database_size)
         except OpsError as error:
-            slow = error.reasons or [error]
+            slow = error.failures
         for failure in (*undone.errors.values(), *slow):
             run.ui.warn(str(failure))
         if undone.errors:

@@ -238,9 +238,9 @@ def _refusal_as_failure(step: VersionStep) -> Iterator[None]:
     try:
         yield
     except Refused as error:
-        why = "; ".join(map(str, error.reasons or [error]))
         raise OpsError(
-            f"all members run {step.start} now, and the next step was refused: {why}",
+            f"all members run {step.start} now, and the next step was refused:"
+            f" {error.why}",
             hint=error.hint,
         ) from None
 

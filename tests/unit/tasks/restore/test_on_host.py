@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from etcdops.formats.etcd.releases import BUMP
 from etcdops.tasks.restore import on_host
-from etcdops.tasks.restore.on_host import BUMP
 
 NOW = 1_800_000_000_000_000  # as a revision
 
