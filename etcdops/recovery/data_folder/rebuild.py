@@ -10,6 +10,7 @@ from etcdops.recovery.data_folder.comparison import (
     compare,
     have_same_state,
 )
+from etcdops.recovery.data_folder.folder_plan import plan_folder
 from etcdops.recovery.data_folder.source import FolderSource
 from etcdops.recovery.data_folder.starts import OWN_DATABASE, ReplayStart
 from etcdops.recovery.plan.recovery_target import END
@@ -45,16 +46,15 @@ class Rebuilt:
 def rebuild(source: FolderSource, revision: int | None) -> Rebuilt:
     """The cluster right after ``revision``, or as far as the WAL leads."""
     wanted = revision or END
+    plan = plan_folder(source.starts, source.wal, wanted)
     reached = 0
-    if earlier := [start for start in source.starts if start.revision <= wanted]:
-        result = _from_best(source, earlier, wanted)
+    if plan.to_replay:
+        result = _from_best(source, plan.to_replay, wanted)
         reached = result.saved.info.revision
         if revision in (None, reached):
             return result
-    for start in source.starts:
-        info = start.snapshot and start.snapshot.info
-        if info and (info.compact_revision or 0) <= wanted < info.revision:
-            return _rewind(source, start, wanted)
+    if plan.to_rewind:
+        return _rewind(source, plan.to_rewind[0], wanted)
     if reached:
         why = source.wal.trouble_after(result.saved.last_entry) or "it ends there"
         raise Refused(

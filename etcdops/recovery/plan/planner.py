@@ -1,7 +1,7 @@
 """Decides which backup and which WAL lead to a recovery target.
 
-Every restore, the test restore, retention and status ask ``plan``. It reads nothing but
-its arguments, so the same store gives the same plan on any machine.
+Every restore, the test restore, a rebuild, retention and status ask ``plan``. It reads
+nothing but its arguments, so the same store gives the same plan on any machine.
 """
 
 from __future__ import annotations

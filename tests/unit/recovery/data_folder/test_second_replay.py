@@ -8,13 +8,14 @@ from typing import Any
 
 import pytest
 
+from etcdops.formats.etcd_files.wal import Beginning
 from etcdops.output import Reporter
 from etcdops.recovery.data_folder import rebuild
 from etcdops.recovery.data_folder.folder_wal import FolderWal
 from etcdops.recovery.data_folder.source import FolderSource
 from etcdops.recovery.data_folder.starts import OWN_DATABASE, ReplayStart
 from etcdops.recovery.replay.sites import EtcdFailed
-from etcdops.recovery.snapshots.snapshot import Snapshot
+from tests.unit.recovery.data_folder.starts import start_at
 
 
 @pytest.mark.parametrize(
@@ -30,9 +31,8 @@ def test_the_start_with_which_etcd_works_is_used(
     own_fails: bool,
     warning: str,
 ) -> None:
-    info: Any = SimpleNamespace(revision=5)
-    own = ReplayStart(Snapshot(OWN_DATABASE, Path("db"), info, None), 8)
-    saved: Any = SimpleNamespace(info=info)
+    own = start_at(OWN_DATABASE, revision=5, entry=8)
+    saved: Any = SimpleNamespace(info=own.snapshot.info)
 
     def replay(
         source: FolderSource, start: ReplayStart, wanted: int
@@ -43,7 +43,7 @@ def test_the_start_with_which_etcd_works_is_used(
 
     monkeypatch.setattr(rebuild, "_replay", replay)
     sites: Any = SimpleNamespace(run=SimpleNamespace(ui=Reporter()))
-    wal = FolderWal([], stretches=[range(1, 10)])
+    wal = FolderWal([], Beginning(7, True, True), [range(1, 10)])
     source = FolderSource(Path("db"), wal, [own, ReplayStart(None)], sites)
     result = rebuild.rebuild(source, None)
     assert (result.start.is_own_database, result.same_from) == (not own_fails, None)
