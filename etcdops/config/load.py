@@ -162,7 +162,9 @@ def _parse(text: str, path: Path) -> tuple[Values, list[Problem]]:
         raise ConfigError(path, [Problem(line, "", what)]) from None
     if not isinstance(data, dict):
         problem = Problem(1, "", "the file must have the keys 'cluster' and 'members'")
-        raise ConfigError(path, _explained(text, [problem]))
+        # An explanation quotes the text, and another kind of file may be a password.
+        is_config = re.search(r"\b(cluster|members)\b", text)
+        raise ConfigError(path, _explained(text, [problem]) if is_config else [problem])
     return data, yaml.constructor.problems
 
 

@@ -14,9 +14,9 @@ from etcdops.errors import Reason
 # on which raft-snapshot.sh and the raise_index of restore.sh depend.
 NEWEST = {"3.4": "3.4.23", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
 SUPPORTED_MINORS = tuple(NEWEST)
-# By how many revisions a restore goes ahead, because clients remember those that they
-# have seen. The manuals of etcd and Kubernetes advise this number: a week of 1500
-# writes a second.
+# How far a restore raises the revision, because clients remember those that they have
+# seen. The manuals of etcd and Kubernetes advise this number: a week of 1500 writes a
+# second.
 BUMP = 1_000_000_000
 
 _VERSION = re.compile(r"[0-9]+(\.[0-9]+)+(-.*)?")

@@ -124,7 +124,7 @@ def _refuse_other_files(path: Path) -> None:
     # The text is not shown, because it may be a key or a password.
     if first_line and first_line.isprintable():
         raise NoDatabase(
-            f"{path}: is a text, not a snapshot",
+            f"{path}: is a text file, not a snapshot",
             hint="look at it: a script may have saved an error message there",
         )
 

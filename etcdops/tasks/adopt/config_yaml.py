@@ -63,6 +63,8 @@ class OldConfig:
     def parse(self) -> Config:
         """What the file says, with placeholders for 'cluster' and 'members' if it does
         not have them."""
+        if not isinstance(self._data, dict | None):  # another kind of file
+            return parse_config(self.text, self.path)
         missing = [
             text for section, text in PLACEHOLDERS.items() if not self.has(section)
         ]

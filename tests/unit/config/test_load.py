@@ -103,7 +103,11 @@ MISTAKES = {
         "- a\n- b\n",
         ["1: the file must have the keys 'cluster' and 'members'"],
     ),
-    "one word": ("etcd\n", ["1: write ':' after 'etcd'"]),
+    "one word": ("cluster\n", ["1: write ':' after 'cluster'"]),
+    "a password": (
+        "hunter2\n",
+        ["1: the file must have the keys 'cluster' and 'members'"],
+    ),
     "an empty mapping": ("{}", ["1: cluster: is missing", "1: members: is missing"]),
     "no members": (CLUSTER, ["1: members: is missing"]),
     # not YAML

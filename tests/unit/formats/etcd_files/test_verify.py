@@ -118,7 +118,7 @@ def test_a_truncated_file_is_found(whole: bytes, tmp_path: Path) -> None:
 @pytest.mark.parametrize("length", [1, 9999])
 def test_a_text_is_not_shown(tmp_path: Path, length: int) -> None:
     path = put(tmp_path / "a.db", b"AGE-SECRET-KEY-1QQQQ\r\n" + b"\n" * length)
-    assert complaint(path) == "is a text, not a snapshot"
+    assert complaint(path) == "is a text file, not a snapshot"
 
 
 FOLLOW = "bytes follow after its end, and not the 32 of its SHA-256"
