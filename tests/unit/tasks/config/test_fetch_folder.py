@@ -28,7 +28,7 @@ from etcdops.recovery.store.age_keys import AgeKeys
 from etcdops.recovery.store.folder import FolderStore
 from etcdops.recovery.store.folder_record import FolderRecord
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.backup.store_folder import catch_up
+from etcdops.tasks.backup.store_folder import catch_up, warn_of_newer_copy
 from etcdops.tasks.config.adapt_config import ConfigText
 from etcdops.tasks.config.fetch_folder import fetch_folder, report
 from etcdops.tasks.restore.handover import Handover
@@ -191,7 +191,9 @@ def test_status_has_the_address_of_a_store_without_a_copy(machines) -> None:
     assert _read_store(Repository(run)) == ("", None)
 
 
-def test_an_application_that_only_the_store_knows_is_locked_out(machines) -> None:
+def test_an_application_that_only_the_store_knows_is_locked_out(
+    machines, capsys
+) -> None:
     def restore(name: str, golden: str = "large") -> None:
         """Authentication is on only in 'large', whose one user is root."""
         run = machines.run(name)
@@ -223,6 +225,24 @@ def test_an_application_that_only_the_store_knows_is_locked_out(machines) -> Non
         Unhealthy, match=r"but shop is locked out.*shop --prefix=PREFIX$"
     ):
         restore("old")
+    assert "may be locked out" not in capsys.readouterr().err
+
+    machines.write("first/pki/clients/root/former-passwords", "one\n")
+    machines.write("first/pki/clients/root/password", "two")
+    catch_up(machines.run("first"))
+    with pytest.raises(Unhealthy):
+        restore("old")
+    assert "root may be locked out" in capsys.readouterr().err
+
+
+def test_a_copy_that_is_behind_is_warned_before_a_change(machines, capsys) -> None:
+    shutil.copytree(machines.root / "first", machines.root / "old")
+    machines.write("first/pki/clients/shop/password", "new")
+    catch_up(machines.run("first"))
+    warn_of_newer_copy(machines.run("first"))
+    assert capsys.readouterr().err == ""
+    warn_of_newer_copy(machines.run("old"))
+    assert "the store has a newer copy of this folder" in capsys.readouterr().err
 
 
 def test_a_revocation_counts_also_if_an_earlier_certificate_is_lost() -> None:
