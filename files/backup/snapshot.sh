@@ -43,6 +43,7 @@ client --command-timeout=5s member list --write-out=json >"$work/members" 2>/dev
 listing=$!
 GOMAXPROCS=1 $CLIENT snapshot save "$work/db" >"$work/said" 2>&1 3<&- 4>&- &
 saving=$! sent=0 still=0
+announce "${size:-0}"
 piece() { part_of /dev/fd/3 "$sent" "$new"; }
 pass_on() { # sends all new bytes
     has=$(stat -L -c %s /dev/fd/3)

@@ -1,4 +1,5 @@
 # Sends and receives files in blocks: a line "gzip SIZE" or "plain SIZE", and the bytes.
+# A host first says how many bytes it expects to send in all: "total SIZE".
 # A block is packed only if a sample of it shrinks to half. On data that does not, such
 # as encrypted Secrets, gzip is slower than a fast link.
 # etcdops/remote/ssh/packing.py is the other end.
@@ -28,7 +29,14 @@ pack_block() { # FILE OFFSET SIZE
 # An empty block, so that the other end goes on waiting.
 sign_of_life() { echo 'plain 0'; }
 
+announce() { echo "total $1"; } # SIZE
+
 pack() { # FILE...: sends them as one
+    total=0
+    for bytes in $(stat -L -c %s -- "$@" 2>/dev/null); do
+        total=$((total + bytes))
+    done
+    announce $total
     for whole; do
         # It stays open, because etcd may delete it meanwhile.
         pack_open_file 5<"$whole" || return

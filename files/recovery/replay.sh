@@ -54,6 +54,21 @@ start() {
     ! grep -q 'resume scheduled compaction' said || report resumes_compaction yes
 }
 
+# Gives etcd the raft message that follows the command, as its peer would.
+post() { # CLUSTER VERSION
+    unpack >message || exit 1
+    set -- --header "X-Etcd-Cluster-ID: $1" --header "X-Server-Version: $2" \
+        "https://127.0.0.1:$((port + 1))/raft"
+    if command -v curl; then
+        timeout "$seconds" curl --disable --fail --http1.1 --noproxy '*' \
+            --cacert ca.pem --cert ./pair.pem --data-binary @message "$@"
+    else
+        timeout "$seconds" wget --no-config --tries=1 --no-proxy --output-document=- \
+            --ca-certificate=ca.pem --certificate=pair.pem --post-file=message "$@"
+    fi </dev/null >/dev/null 2>&1 && report posted yes
+    rm message
+}
+
 # This etcd never starts again, so it needs only the WAL file that it writes to.
 tidy() {
     require_room 0
@@ -98,6 +113,7 @@ while read -r command first second; do
     room) require_room "$first" ;;
     receive) receive "$first" "$second" ;;
     start) start ;;
+    post) post "$first" "$second" ;;
     tidy) tidy ;;
     why) why_silent ;;
     copy) copy && report folder "${work##*/}" ;;

@@ -8,12 +8,15 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import pyrage
 import pytest
 
 from etcdops.tasks.lab.network import BRIDGE
-from tests.hosts import Hosts, Project, members
+from tests.hosts import VERSION, Hosts, Project, members
 from tests.lab import kept
+from tests.lab.archiver import CONTINUOUS, ArchiverProcess
 from tests.lab.conftest import NewProject
+from tests.lab.notifications import add_program
 from tests.lab.restores import nothing_staged
 
 NAME = "etcd01"
@@ -22,17 +25,21 @@ MB = 1_000_000
 # for values that do not pack, and for those that do
 NOISE = "head -c 1000000 /dev/urandom"
 TEXT = "yes 'phase: Running' | head -c 1000000"
-RATE_AND_TIME = r"etcd01: [\d.]+ MiB of [\d.]+ MiB, \d+ KiB/s, \d+ s left"
+RATE_AND_TIME = r"etcd01: [\d.]+ MiB of [\d.]+ MiB, [\d.]+ [KM]iB/s, \d+ s left"
 
 
 def one_member(project: NewProject, hosts: Hosts, source: str, count: int) -> Project:
     """With ``count`` values that the command ``source`` prints."""
     new = project(members=members(NAME))
     new.inv("deploy").ok()
+    put_values(new, hosts, source, count)
+    return new
+
+
+def put_values(project: Project, hosts: Hosts, source: str, count: int) -> None:
     for number in range(count):
         hosts.sh(NAME, f"{source} >/run/big")
-        new.etcdctl(NAME, f"put /big/{number} </run/big")
-    return new
+        project.etcdctl(NAME, f"put /big/{number} </run/big")
 
 
 def tc(hosts: Hosts, where: str, words: str) -> str:
@@ -99,3 +106,54 @@ def test_data_that_packs_takes_few_bytes(project: NewProject, hosts: Hosts) -> N
         new.inv("restore", name, "--yes").ok()
     assert kept.keys(new) == then
     assert 0 < up[0] + down[0] < 10 * MB  # of 80
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", ["3.4.23", VERSION])
+def test_a_replay_on_a_host_takes_few_bytes(
+    project: NewProject, hosts: Hosts, version: str
+) -> None:
+    """With a file in the place of the cache, no etcd runs on this machine."""
+    key = pyrage.x25519.Identity.generate()  # the archiver needs it for etcd 3.4
+    age = {"recipients": [str(key.to_public())], "identity": "age.txt"}
+    backup = {"continuous": CONTINUOUS, "age": age}
+    new = project(version=version, members=members(NAME), backup=backup)
+    (new.folder / "age.txt").write_text(f"{key}\n")
+    new.inv("deploy").ok()
+    with ArchiverProcess(new) as archiver:
+        archiver.catches_up()
+        put_values(new, hosts, TEXT, 20)
+        archiver.catches_up()
+    new.env["XDG_CACHE_HOME"] = str(new.folder / "config.yaml")
+
+    def bytes_of_test_restore() -> int:
+        with (
+            limited(hosts, "up", "1gbit") as up,
+            limited(hosts, "down", "1gbit") as down,
+        ):
+            said = new.inv("snapshot.verify", "latest", "--drill").ok()
+        assert f"with etcd {version} on {NAME}" in said.stderr, said
+        assert "confirmed by" in said.stderr, said
+        print(f"{up[0]:,} bytes up, {down[0]:,} down")
+        return up[0] + down[0]
+
+    assert bytes_of_test_restore() > 20 * MB
+    for program in ("curl", "wget"):
+        add_program(hosts, program)
+        try:
+            assert bytes_of_test_restore() < 2 * MB
+        finally:
+            hosts.each(f"rm -r /usr/local/bin/{program} /usr/local/lib/etcdops-test")
+
+
+@pytest.mark.slow
+def test_a_whole_wal_shows_the_time_that_is_left(
+    project: NewProject, hosts: Hosts
+) -> None:
+    new = project(members=members(NAME, "etcd02"), ssh={"connect_timeout": 1})
+    new.inv("deploy").ok()
+    put_values(new, hosts, NOISE, 12)
+    hosts.lab.off("etcd02")
+    with limited(hosts, "down", "12mbit"):
+        said = new.inv("recover", "--yes").ok()
+    assert re.search(f"fetch the WAL from {RATE_AND_TIME}", said.stderr), said

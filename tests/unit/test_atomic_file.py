@@ -70,7 +70,8 @@ def test_backup_on_macos(
         assert macos.wait(10)
         return Completed(0, "", "", 0.1)
 
-    fetch_file.fetch_file(SimpleNamespace(name="etcd01"), send, source)  # type: ignore[arg-type]
+    host: Any = SimpleNamespace(name="etcd01")
+    fetch_file.fetch_file(host, send, source, no_progress)
     stored = FolderStore(tmp_path / "backups").add(
         source, manifest(b"data"), no_progress
     )

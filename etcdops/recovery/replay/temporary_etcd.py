@@ -8,6 +8,7 @@ far it has come, and it tells its peers its HashKV.
 from __future__ import annotations
 
 import base64
+import gzip
 import http.client
 import json
 import re
@@ -36,7 +37,7 @@ from etcdops.recovery.snapshots.temporary_certificates import (
 from etcdops.recovery.store.fetch_file import fetch_file, require_free_space
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Host, seconds_for
-from etcdops.remote.ssh.packing import packed
+from etcdops.remote.ssh.packing import is_worth_packing, packed, packed_bytes
 
 # Seconds for one step, such as a compaction. A large database gets more.
 TIMEOUT = 1800
@@ -50,6 +51,8 @@ FIRST_INDEX = 2
 # entries before them. So as many empty ones keep its memory small.
 FLUSH = [b""] * 5001
 CHUNK = 8 * MIB  # bytes of requests between two of these flushes
+# Bytes; a smaller message is sent faster than curl starts.
+WORTH_POSTING = 32 << 10
 METRICS = {
     "applied": "server_proposals_applied_total",
     "revision": "debugging_mvcc_current_revision",
@@ -90,6 +93,7 @@ class _Script:
         self._site = site
         self._channel = channel
         self._ui = ui
+        self._can_post = site.host is not None
         self.give_time_for(0)
 
     def give_time_for(self, size: int) -> None:
@@ -119,12 +123,23 @@ class _Script:
             data = packed(path, lambda done: progress(host.name, done, size))
             self.ask(f"receive {name} {size}", data)
 
+    def post(self, message: bytes, cluster_id: str) -> bool:
+        """Let the host give a raft message to etcd, because nothing can be packed
+        inside our own TLS connection. False if that saves nothing, or has failed, as
+        it does without curl or GNU wget."""
+        is_large = len(message) >= WORTH_POSTING
+        if not (self._can_post and is_large and is_worth_packing(message)):
+            return False
+        command = f"post {cluster_id} {self._site.version}"
+        self._can_post = "posted" in self.ask(command, packed_bytes(message))
+        return self._can_post
+
     def fetch(self, host: Host, source: str, target: Path, size: int) -> None:
         """Move a file of at most ``size`` bytes to the control machine."""
         require_free_space(target.parent, size)
         send = partial(host.run, programs.PACK.then('pack "$1" && rm -- "$1"'), source)
         with self._ui.transfer("fetch from") as progress:
-            fetch_file(host, send, target, lambda done: progress(host.name, done, size))
+            fetch_file(host, send, target, progress)
 
     def failure(self, why: str) -> EtcdFailed:
         return EtcdFailed(
@@ -165,10 +180,14 @@ class _Port(http.client.HTTPConnection):
             "X-Etcd-Cluster-ID": self.cluster_id,
             "X-Server-Version": self._site.version,
         }
+        if self._site.host:  # the metrics are long, and are read after each batch
+            headers["Accept-Encoding"] = "gzip"
         self.request(method, path, body, headers)
         answer = self.getresponse()
         self.cluster_id = answer.getheader("X-Etcd-Cluster-ID", self.cluster_id)
         content = answer.read()
+        if answer.getheader("Content-Encoding") == "gzip":
+            content = gzip.decompress(content)
         self._last_use = time.monotonic()
         return answer.status, content
 
@@ -256,7 +275,10 @@ class TemporaryEtcd:
             add(term=TERM, index=index, data=data)
         self._index += len(requests)
         message.committed = self._index
-        if self._ask(self._peer, "POST", "/raft", message.SerializeToString()) is None:
+        body = message.SerializeToString()
+        if self._script.post(body, self._peer.cluster_id):
+            return
+        if self._ask(self._peer, "POST", "/raft", body) is None:
             raise self._script.failure("it does not take our entries")
 
     def _look(self) -> Gauges:

@@ -234,12 +234,7 @@ def fetch_wal_file(
     """Copy a file of that WAL to ``path``. Returns whether another one follows it."""
     send = partial(host.run, programs.SEND_WAL_FILE, member_wal.folder, str(number))
     with ui.transfer("fetch a WAL file from") as progress:
-        report = fetch_file(
-            host,
-            send,
-            path,
-            lambda done: progress(host.name, done, max(done, FILE_SIZE)),
-        )
+        report = fetch_file(host, send, path, progress)
     return "goes_on" in report
 
 

@@ -56,7 +56,7 @@ def copy(
 
     def fetch(host: Host) -> None:
         send = partial(host.run, programs.PACK.then('pack "$1"'), source)
-        fetch_file(host, send, path, lambda done: progress(name, done, manifest.size))
+        fetch_file(host, send, path, progress)
 
     with run.ui.transfer("fetch from") as progress:
         run.fleet.on(name, fetch)

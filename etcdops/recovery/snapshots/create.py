@@ -109,7 +109,7 @@ def snapshot_member(
                 run.config.cluster.name,
                 path,
                 quorum=quorum,
-                advance=lambda done: progress(name, done, max(done, size)),
+                progress=progress,
             ),
             [name],
         )

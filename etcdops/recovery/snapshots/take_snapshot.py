@@ -40,21 +40,21 @@ def take(
     target: Path,
     *,
     quorum: bool,
-    advance: Callable[[int], object],
+    progress: Progress,
 ) -> Manifest:
     """Save a snapshot of the running member on ``host`` to the new file ``target``.
 
     With ``quorum``, it contains everything that the cluster had committed when this
-    function was called; without, what this member has. ``advance``: as for
-    ``fetch_file``. ``HostError`` if the host failed, so that another member may
-    succeed; any other ``OpsError`` if the control machine failed.
+    function was called; without, what this member has. ``HostError`` if the host
+    failed, so that another member may succeed; any other ``OpsError`` if the control
+    machine failed.
     """
     script = partial(
         host.run_with_credentials,
         programs.SNAPSHOT,
         "l" if quorum else "s",
     )
-    report, info = fetch(host, script, target, advance)
+    report, info = fetch(host, script, target, progress)
     if info.revision < int(report["asked"]):
         raise HostError(
             f"its snapshot is stale: revision {info.revision}, while the cluster was at"
@@ -103,13 +103,7 @@ def save_stopped_member(
         program_folder,
     )
     script = partial(host.run, *arguments, stdin=temporary_certificates.certificates())
-    report, info = fetch(
-        host,
-        script,
-        target,
-        lambda done: progress(host.name, done, max(done, size)),
-        silent_seconds=seconds,
-    )
+    report, info = fetch(host, script, target, progress, silent_seconds=seconds)
     data = (
         compare_data.from_fields(report)
         if report["revision"] == str(info.revision)
@@ -126,7 +120,7 @@ def fetch(
     host: Host,
     script: Callable[..., Completed],
     target: Path,
-    advance: Callable[[int], object] = lambda done: None,
+    progress: Progress,
     silent_seconds: float = 0,
 ) -> tuple[dict[str, str], SnapshotInfo]:
     """Run a script that sends a snapshot, and write that to the new file ``target``, as
@@ -134,7 +128,7 @@ def fetch(
 
     Returns what the script reports, and what the verified snapshot contains.
     """
-    report = fetch_file(host, script, target, advance, silent_seconds)
+    report = fetch_file(host, script, target, progress, silent_seconds)
     try:
         return report, verify_snapshot(target)
     except DamagedData as error:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from etcdops.atomic_file import create_private, file_errors, sync_file
 from etcdops.errors import DiskFull, HostError
-from etcdops.output import MIB, format_size
+from etcdops.output import MIB, Progress, format_size
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.ssh import Completed, Host, Limit
 from etcdops.remote.ssh.background import in_background
@@ -39,15 +39,14 @@ def fetch_file(
     host: Host,
     script: Callable[..., Completed],
     path: Path,
-    advance: Callable[[int], object] = lambda done: None,
+    progress: Progress,
     silent_seconds: float = 0,
 ) -> dict[str, str]:
     """Run a script that sends a file with pack.sh, and write that to ``path`` in a
     workspace.
 
-    ``advance`` is told how many bytes of the file have arrived. ``silent_seconds``: how
-    long the script may work without sending anything. Returns what the script reports;
-    ``HostError`` with its last lines if it failed.
+    ``silent_seconds``: how long the script may work without sending anything. Returns
+    what the script reports; ``HostError`` with its last lines if it failed.
     """
     messages: list[bytes] = []
     ending = threading.Event()
@@ -61,7 +60,8 @@ def fetch_file(
         # else the connection would take an error of the disk for one of its own
         with file_errors(path):
             file.write(chunk)
-        advance(file.tell())
+        arrived = file.tell()
+        progress(host.name, arrived, max(arrived, unpacker.total))
 
     unpacker = Unpacker(write)
     limit = Limit(silent_seconds, is_transfer=True)

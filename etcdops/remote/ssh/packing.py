@@ -4,7 +4,8 @@ end.
 A file travels in blocks. Each begins with a line such as "gzip 4096" or "plain 4096".
 To a host, the number counts the bytes that follow, and the line "end" comes last. From
 a host, it counts the bytes of the file, because a script cannot know the other number
-before it has sent them.
+before it has sent them. A host also sends a line such as "total 8192", the size of the
+whole file, so that we can show the time that is left.
 """
 
 from __future__ import annotations
@@ -20,8 +21,9 @@ BLOCK = 4 << 20  # bytes; the host starts a program for each block
 SAMPLE = 32 << 10  # bytes
 LEVEL = 1  # higher levels take several times as long, and save little
 GZIP = 16 + zlib.MAX_WBITS  # zlib's name for the format of the program gzip
-HEADER = re.compile(rb"(gzip|plain) (\d{1,18})\n")
+HEADER = re.compile(rb"(gzip|plain|total) (\d{1,18})\n")
 LONGEST_HEADER = 25  # bytes
+END = b"end\n"
 
 
 def packed(path: Path, advance: Callable[[int], object]) -> Iterator[bytes]:
@@ -31,19 +33,24 @@ def packed(path: Path, advance: Callable[[int], object]) -> Iterator[bytes]:
     advance(done)
     for block in read_chunks(path, BLOCK):
         done += len(block)
-        if _is_worth_packing(block):
-            form = b"gzip"
-            content = zlib.compress(block, LEVEL, GZIP)
-        else:
-            form = b"plain"
-            content = block
-        yield b"%s %d\n" % (form, len(content))
-        yield content
+        yield from _with_header(block)
         advance(done)
-    yield b"end\n"
+    yield END
 
 
-def _is_worth_packing(block: bytes) -> bool:
+def packed_bytes(data: bytes) -> list[bytes]:
+    """The input for `unpack` on a host, in one block."""
+    return [*_with_header(data), END]
+
+
+def _with_header(block: bytes) -> tuple[bytes, bytes]:
+    if not is_worth_packing(block):
+        return b"plain %d\n" % len(block), block
+    content = zlib.compress(block, LEVEL, GZIP)
+    return b"gzip %d\n" % len(content), content
+
+
+def is_worth_packing(block: bytes) -> bool:
     start = max(0, (len(block) - SAMPLE) // 2)
     sample = block[start : start + SAMPLE]
     return len(zlib.compress(sample, LEVEL)) < len(sample) // 2
@@ -54,9 +61,11 @@ class Unpacker:
     to ``write``.
 
     It ignores all that follows a fault, so that the script can end and say why.
+    ``total``: how many bytes the host expects to send; 0 until it has said that.
     """
 
     def __init__(self, write: Callable[[bytes], object]) -> None:
+        self.total = 0
         self._write = write
         self._header = b""
         self._missing = 0  # bytes of the file that the present block still has to give
@@ -77,6 +86,13 @@ class Unpacker:
             else:
                 chunk = self._take_header(chunk)
 
+    def _begin(self, form: bytes, size: int) -> None:
+        if form == b"total":
+            self.total = size
+            return
+        self._missing = size
+        self._gzip = zlib.decompressobj(GZIP) if form == b"gzip" else None
+
     # Each of the following returns the part of the chunk that it has not used.
 
     def _take_header(self, chunk: bytes) -> bytes:
@@ -84,8 +100,7 @@ class Unpacker:
         self._header += text + newline
         if header := HEADER.fullmatch(self._header):
             self._header = b""
-            self._missing = int(header[2])
-            self._gzip = zlib.decompressobj(GZIP) if header[1] == b"gzip" else None
+            self._begin(header[1], int(header[2]))
         elif newline or len(self._header) > LONGEST_HEADER:
             self._is_damaged = True
         return rest

@@ -621,7 +621,7 @@ def _read_wal(host: Host, path: Path, progress: Progress) -> tuple[wal.Wal, int]
     It is copied to ``path`` first, as it may have hundreds of MB.
     """
     script = partial(host.run, programs.PACK.then(READ_WAL))
-    report = fetch_file(host, script, path, lambda done: progress(host.name, done, 0))
+    report = fetch_file(host, script, path, progress)
     with path.open("rb") as stream:
         log = wal.read(stream)
     end = log.end - path.stat().st_size + int(report["last"])

@@ -178,10 +178,7 @@ def _read_wal(
     """
     script = partial(host.run, programs.WAL_SINCE, *map(str, words))
     with run.ui.transfer("fetch the WAL from") as progress:
-        # only the host knows how many files it sends
-        report = fetch_file(
-            host, script, path, lambda done: progress(host.name, done, 0)
-        )
+        report = fetch_file(host, script, path, progress)
     revision, before = map(int, report["start"].split())
     requests = []
     with path.open("rb") as stream:

@@ -19,6 +19,7 @@ from etcdops.recovery.snapshots.take_snapshot import fetch
 from etcdops.remote.ssh import Completed, Host
 from etcdops.remote.ssh.packing import Unpacker
 from tests.unit import snapshots
+from tests.unit.snapshots import no_progress
 
 pytestmark = pytest.mark.linux
 
@@ -214,7 +215,7 @@ def fetched(
         return Completed(script(send, receive_messages), "", "", 0)
 
     host = cast(Host, type("", (), {"name": "etcd01"}))
-    return fetch(host, work, path)
+    return fetch(host, work, path, no_progress)
 
 
 def test_the_complete_file_is_verified(

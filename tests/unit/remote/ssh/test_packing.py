@@ -6,11 +6,13 @@ import gzip
 import random
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from etcdops import programs
-from etcdops.remote.ssh import packing
+from etcdops.recovery.store.fetch_file import fetch_file
+from etcdops.remote.ssh import Completed, packing
 from etcdops.remote.ssh.packing import Unpacker, packed
 
 pytestmark = pytest.mark.linux
@@ -62,9 +64,26 @@ def test_from_a_host(tmp_path: Path, content: bytes, most: int) -> None:
     file = tmp_path / "a file"
     file.write_bytes(content)
     wire = shell('pack "$1" "$1"', file)
-    assert len(wire) <= 2 * most
+    assert len(wire) <= 2 * most + len("total 1234567\n")
     for step in (7, 4096, 1 << 30):
         assert unpacked(wire, step) == content * 2
+
+
+def test_the_size_of_several_files_is_known_from_the_first_byte(tmp_path: Path) -> None:
+    files = [tmp_path / "0.wal", tmp_path / "1.wal"]
+    files[0].write_bytes(TEXT * 3)
+    files[1].write_bytes(NOISE)
+    size = 3 * len(TEXT) + len(NOISE)
+
+    def send(*, relay, **_) -> Completed:
+        relay[0](shell('pack "$@"', *files))
+        return Completed(0, "", "", 0.1)
+
+    told = []
+    host = SimpleNamespace(name="etcd01")
+    fetch_file(host, send, tmp_path / "copy", lambda *now: told.append(now))
+    assert told[0] == ("etcd01", BLOCK, size)
+    assert told[-1] == ("etcd01", size, size)
 
 
 def test_a_host_without_gzip_sends_all_plain(tmp_path: Path) -> None:
