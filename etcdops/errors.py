@@ -43,7 +43,7 @@ class OpsError(Exception):
         return self.reasons or (self,)
 
     @property
-    def why(self) -> str:
+    def summary(self) -> str:
         """All ``failures`` in one line."""
         return "; ".join(map(str, self.failures))
 

@@ -195,7 +195,7 @@ class Executor:
                 )
             except (HostError, HostsFailed, DiskFull) as error:
                 path.unlink(missing_ok=True)  # the WAL may still lead there
-                run.ui.warn(f"no snapshot: {error.why}")
+                run.ui.warn(f"no snapshot: {error.summary}")
                 return None
             info = verify_snapshot(path)
             taken[timeline.id] = Snapshot(manifest.name, path, info, manifest)

@@ -152,7 +152,7 @@ def _off_on_error(run: Run, rescue: Credentials) -> Iterator[None]:
         outcome = _turn_off_again(run, rescue)
         if isinstance(error, OpsError):
             raise OpsError(
-                f"authentication was not turned on: {error.why}", hint=outcome
+                f"authentication was not turned on: {error.summary}", hint=outcome
             ) from None
         run.ui.line(outcome)
         raise

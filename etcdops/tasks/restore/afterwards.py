@@ -77,7 +77,7 @@ def steps(
         try:
             work()
         except OpsError as error:
-            run.go_on_despite(error.why, missing)
+            run.go_on_despite(error.summary, missing)
 
     def look_at_applications() -> None:
         run.left_to_do[:0] = hand_over()  # they are the most urgent

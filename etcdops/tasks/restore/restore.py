@@ -460,8 +460,8 @@ def save_last_snapshot(backups: Backups, old: OldCluster) -> None:
             if may_pass and create.is_backed_up_whole(views):
                 raise
             run.go_on_despite(
-                f"no last snapshot: {error.why}; the restore goes on, and the old data"
-                " stays on each host",
+                f"no last snapshot: {error.summary}; the restore goes on, and the old"
+                " data stays on each host",
                 only_on_hosts(", ".join(sorted(part.names))),
             )
         finally:

@@ -240,7 +240,7 @@ def _refusal_as_failure(step: VersionStep) -> Iterator[None]:
     except Refused as error:
         raise OpsError(
             f"all members run {step.start} now, and the next step was refused:"
-            f" {error.why}",
+            f" {error.summary}",
             hint=error.hint,
         ) from None
 

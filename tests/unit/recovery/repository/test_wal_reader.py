@@ -16,7 +16,7 @@ from etcdops.formats.etcd_files.wal_entries import WalEntry
 from etcdops.recovery.plan.catalog import with_hosts
 from etcdops.recovery.plan.member_wal import FOREVER, TIMES, WALS
 from etcdops.recovery.plan.timeline import Timeline
-from etcdops.recovery.repository.wal_reader import FILE_SIZE, WalReader
+from etcdops.recovery.repository.wal_reader import WalReader
 from etcdops.recovery.store.archive.wal_archive import ArchiveReader, add_segment
 from etcdops.recovery.store.folder import FolderStore
 from tests.unit.fake_host import FakeHosts
@@ -109,7 +109,9 @@ def test_a_transfer_shows_how_far_it_is(fake_hosts: FakeHosts, tmp_path: Path) -
     shown = []
     run.ui.transfer = lambda title: nullcontext(lambda *state: shown.append(state))
     list(WalReader(run, timeline(fake_hosts), tmp_path, 1).entries())
-    assert {(name, total) for name, _, total in shown} == {("etcd01", FILE_SIZE)}
+    (file,) = fake_hosts["etcd01"].path(WAL).iterdir()
+    size = file.stat().st_size
+    assert shown[-1] == ("etcd01", size, size)
 
 
 def test_zeros_in_the_middle_are_not_taken_for_the_end(fake_hosts, tmp_path):

@@ -1388,3 +1388,9 @@ def test_limits_and_settings_that_config_yaml_changes_are_reported() -> None:
         "MemoryMax=4G of its unit: config.yaml has 2G",
         "max-request-bytes 9: will be added, because config.yaml has it",
     ]
+
+
+def test_a_key_that_is_named_as_the_config_is_not_quoted() -> None:
+    key = "-----BEGIN PRIVATE KEY-----\nMIIB\nsecret==\n-----END PRIVATE KEY-----\n"
+    with pytest.raises(UsageError, match="must have the keys 'cluster' and 'members'"):
+        OldConfig(FILE, key).parse()

@@ -153,9 +153,9 @@ def test_records_of_the_cluster_before_a_restore_do_not_count(tmp_path: Path) ->
     assert run(tmp_path, script, "7", "2", "39", "0", "9").split() == ["0-0.wal"]
 
 
-@pytest.mark.parametrize(("newest", "code"), [("20", 1), ("21", 0)])
+@pytest.mark.parametrize(("newest", "output"), [("20", "1\n"), ("21", "total 0\n0\n")])
 def test_a_log_is_sent_if_a_record_is_from_before_the_backup(
-    newest: str, code: int, tmp_path: Path
+    newest: str, output: str, tmp_path: Path
 ) -> None:
     wal = tmp_path / "member" / "wal"
     wal.mkdir(parents=True)
@@ -163,7 +163,7 @@ def test_a_log_is_sent_if_a_record_is_from_before_the_backup(
     (tmp_path / "times.applied").write_text("2026-12-20T14:30:00Z 20 15\n")
     (tmp_path / "times.cluster").write_text("7\n")
     script = f"({programs.WAL_SINCE.text}); echo $?"
-    assert run(tmp_path, script, "7", "2", "1", newest) == f"{code}\n"
+    assert run(tmp_path, script, "7", "2", "1", newest) == output
 
 
 # of etcd 3.6.16
