@@ -405,3 +405,22 @@ def test_importing_costs_nothing_until_a_host_is_used() -> None:
     subprocess.run(
         [sys.executable, "-c", code], check=True, cwd=Path(__file__).parents[2]
     )
+
+
+def test_an_end_of_input_that_is_late_does_not_end_the_connection(
+    host: Host, sshd: Sshd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As on a busy machine, its thread stands still between making and sending it."""
+
+    def shutdown_write(channel: Channel) -> None:
+        with channel.lock:
+            message = channel._send_eof()
+        channel.status_event.wait(10)
+        time.sleep(0.3)  # for sshd to forget the channel
+        if message:
+            channel.transport._send_user_message(message)
+
+    monkeypatch.setattr(Channel, "shutdown_write", shutdown_write)
+    for _ in range(2):
+        assert host.run("sleep 0.3; echo hello").stdout == "hello\n"
+    assert "nonexistent channel" not in sshd.log

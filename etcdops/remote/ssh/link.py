@@ -25,6 +25,7 @@ from paramiko.message import Message
 
 from etcdops.errors import CommandTimeout, ConnectionLost, HostError, NoForwarding
 from etcdops.remote.ssh.background import in_background
+from etcdops.remote.ssh.channel_order import keep_order
 from etcdops.remote.ssh.completed import Completed
 
 # Bytes that a host may send before we acknowledge them. sshd copies them around while
@@ -211,7 +212,7 @@ class Link:
     def _session_of(self, transport: Transport, limit: float) -> Channel:
         start = time.monotonic()
         try:
-            return transport.open_session(window_size=WINDOW, timeout=limit)
+            return keep_order(transport.open_session(window_size=WINDOW, timeout=limit))
         except ChannelException:
             raise
         except BROKEN:

@@ -1,0 +1,39 @@
+"""Keeps paramiko from sending anything on a channel that it has closed.
+
+paramiko makes a message and sends it in two steps. So on a busy machine, the input of
+one thread can follow the "close" of another (paramiko#1115). sshd then ends the whole
+connection, or takes that input for the next command's.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import Any
+
+from paramiko.channel import Channel
+from paramiko.common import cMSG_CHANNEL_CLOSE
+from paramiko.message import Message
+
+
+def keep_order(channel: Channel) -> Channel:
+    transport: Any = _UntilClosed(channel.transport)
+    channel.transport = transport
+    return channel
+
+
+class _UntilClosed:
+    """Stands in for the transport of one channel."""
+
+    def __init__(self, transport: Any) -> None:
+        self._transport = transport
+        self._sending = threading.Lock()
+        self._is_closed = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+    def _send_user_message(self, message: Message) -> None:
+        with self._sending:
+            if not self._is_closed:
+                self._is_closed = message.asbytes().startswith(cMSG_CHANNEL_CLOSE)
+                self._transport._send_user_message(message)
