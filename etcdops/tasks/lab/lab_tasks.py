@@ -168,12 +168,13 @@ def demo(run: Run, engine: str = "") -> None:
             # It replaces the cluster of an earlier lab, which may have left backups.
             with open_repository(cluster) as repository:
                 begin_timeline(repository, "lab.demo")
-        health.status(cluster)
         cluster.ui.step("Write a key, and read it")
         key_tasks.put(cluster, "/demo/hello", "world")
         key_tasks.get_all(cluster, "/demo/")
         backup(cluster)
         verify(cluster, "latest", with_drill=True)
+        # Last, because status fails while the store has backups only of an earlier lab.
+        health.status(cluster)
     run.ui.result(
         f"to try the cluster: {_command('status')}; to delete it: {_sudo()}inv lab.down"
     )
