@@ -125,7 +125,9 @@ class EtcdReplayer:
 
     def hash(self) -> int | None:
         # Without any key, a member also hashes what its compaction has yet to delete.
-        return self._etcd.hash() if self._etcd.gauges.keys else None
+        if self.compacted and not self._etcd.gauges.keys:
+            return None
+        return self._etcd.hash()
 
     def has_keys_of(self, snapshot: Path) -> bool:
         with self._copy() as path:
