@@ -125,4 +125,5 @@ def test_every_panel_has_an_answer(
             f"count(etcdops_backup_newest_timestamp_seconds) == {len(NAMES)}"
         )
         hosts.eventually(lambda: every_panel_answers(new, prometheus))
-        assert prometheus.pending_or_firing() == []
+        # The rules may have last run before each host was scraped for the first time.
+        hosts.eventually(lambda: prometheus.pending_or_firing() == [])
