@@ -29,6 +29,8 @@ def with_firewall(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
     """A project for one host with firewalld."""
     with hosts.more(4, kinds=[ENTERPRISE]):
         hosts.sh(NAME, "dnf -y install tar; systemctl start firewalld")
+        # It answers once it has started. If it is stopped before, its rules stay.
+        hosts.sh(NAME, "firewall-cmd --state")
         ssh = {"command_timeout": 120, "connect_timeout": 10}
         firewall = {"clients": [NETWORK]}
         yield Project(hosts, tmp_path, members=ONE, ssh=ssh, firewall=firewall)

@@ -117,6 +117,7 @@ def test_members_the_store_and_the_follower_fail(
     project: NewProject, hosts: Hosts, tmp_path: Path
 ) -> None:
     notifications = tmp_path / "notifications"
+    notifications.touch()
     cluster = deployed(project, notify={"command": f"cat >>{notifications}"})
     store = cluster.folder / "backups"
     with Writer(cluster, patience=1) as writer, ArchiverProcess(cluster) as archiver:
@@ -139,7 +140,7 @@ def test_members_the_store_and_the_follower_fail(
         archiver.catches_up()
 
         store.rename(tmp_path / "away")
-        hosts.eventually(notifications.exists, 120)
+        hosts.eventually(notifications.read_text, 120)
         assert "the continuous backup of" in notifications.read_text()
         writer.goes_on()
         (tmp_path / "away").rename(store)
