@@ -80,7 +80,7 @@ done
 rm -rf /etc/etcd /etc/systemd/system/etcd.service* /etc/systemd/system/multi-user.target.wants/etcd.service \
     /var/lib/etcd* /opt/.etcdops.* /usr/local/bin/* /usr/local/sbin/* /etc/sudoers.d/test* \
     /etc/systemd/system/etcdops-* /etc/systemd/system/timers.target.wants/etcdops-* /var/lib/systemd/timers/*etcdops-* \
-    /usr/local/lib/etcdops /var/backups/etcd /var/lib/prometheus \
+    /usr/local/lib/etcdops* /var/backups/etcd /var/lib/prometheus \
     /etc/systemd/system/var-lib-etcd.mount /etc/systemd/system/*/var-lib-etcd.mount
 userdel etcd 2>/dev/null
 if [ -d /srv/disk ]; then # the data disk of a lived-in host
