@@ -42,6 +42,9 @@ NAMES = ("etcd01", "etcd02", "etcd03")
 OLD, PATCH, NEW = (NEWEST[minor] for minor in ("3.5", "3.6", "3.7"))
 # of the cluster in tests/compatibility, too: to build one more takes a minute
 VERSION = "3.6.16"
+# firewall-cmd answers once firewalld has loaded its rules. If firewalld is stopped
+# before that, the rules stay behind.
+START_FIREWALLD = "systemctl start firewalld && firewall-cmd --state"
 
 
 def _place() -> Path:

@@ -12,7 +12,7 @@ import pytest
 
 from etcdops.tasks.lab import network
 from etcdops.tasks.lab.host_kind import ENTERPRISE
-from tests.hosts import Hosts, Project
+from tests.hosts import START_FIREWALLD, Hosts, Project
 
 pytestmark = pytest.mark.slow
 
@@ -28,9 +28,7 @@ LATE_SSHD = "[Service]\nExecStartPre=/bin/sleep 12"
 def with_firewall(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
     """A project for one host with firewalld."""
     with hosts.more(4, kinds=[ENTERPRISE]):
-        hosts.sh(NAME, "dnf -y install tar; systemctl start firewalld")
-        # It answers once it has started. If it is stopped before, its rules stay.
-        hosts.sh(NAME, "firewall-cmd --state")
+        hosts.sh(NAME, f"dnf -y install tar; {START_FIREWALLD}")
         ssh = {"command_timeout": 120, "connect_timeout": 10}
         firewall = {"clients": [NETWORK]}
         yield Project(hosts, tmp_path, members=ONE, ssh=ssh, firewall=firewall)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from etcdops.tasks.lab.host_kind import ENTERPRISE
-from tests.hosts import NAMES, Hosts, Project, members
+from tests.hosts import NAMES, START_FIREWALLD, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.archiver import hinted
 from tests.lab.conftest import NewProject
@@ -118,7 +118,7 @@ def test_only_our_firewall_rules_are_removed(hosts: Hosts, tmp_path: Path) -> No
     own_rule = 'rule port port="9100" protocol="tcp" accept'
     hosts.bare()
     with hosts.more(4, kinds=[ENTERPRISE]):
-        hosts.sh(name, "dnf -y install tar; systemctl start firewalld")
+        hosts.sh(name, f"dnf -y install tar; {START_FIREWALLD}")
         hosts.sh(name, f"firewall-cmd --add-rich-rule='{own_rule}'")
         new = Project(
             hosts,

@@ -11,7 +11,7 @@ import pytest
 from etcdops.config.load import load_config
 from etcdops.tasks.lab import network
 from etcdops.tasks.lab.host_kind import ENTERPRISE
-from tests.hosts import Hosts, Project
+from tests.hosts import START_FIREWALLD, Hosts, Project
 from tests.lab.addresses import CHANGE
 from tests.process import Done
 
@@ -30,8 +30,7 @@ def new(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
     """A project for three fresh hosts, on which only SSH is open."""
     hosts.bare()
     with hosts.more(6, kinds=[ENTERPRISE]):
-        # waits until it has loaded its rules
-        hosts.each("systemctl start firewalld && firewall-cmd --state", ALL)
+        hosts.each(START_FIREWALLD, ALL)
         ssh = {"user": "ops", "command_timeout": 120, "connect_timeout": 10}
         yield Project(hosts, tmp_path, members=members(*ALL), ssh=ssh)
 
@@ -238,7 +237,7 @@ def test_ipv6_a_dns_name_and_a_member_that_fails(new: Project, hosts: Hosts) -> 
     configure(new, members=two, firewall={"clients": []})
     new.inv("deploy").ok()
     new.inv("stop", "--yes").ok()  # a firewall that starts cuts older connections
-    hosts.sh(SECOND, "systemctl start firewalld && firewall-cmd --state")
+    hosts.sh(SECOND, START_FIREWALLD)
     new.inv("start").ok()
     new.inv("status").ok()
 

@@ -19,7 +19,7 @@ import pytest
 
 from etcdops.tasks.lab import network
 from etcdops.tasks.lab.host_kind import ENTERPRISE
-from tests.hosts import Hosts, Project
+from tests.hosts import START_FIREWALLD, Hosts, Project
 from tests.lab import kept, scheduled_backups
 from tests.lab.conda import conda_programs
 from tests.lab.main_job import main_job
@@ -55,8 +55,7 @@ def near_rhel8(hosts: Hosts, tmp_path: Path) -> Iterator[Project]:
                     programs.parent / folder, target / folder, symlinks=True
                 )
         hosts.each(REPLACE_PROGRAMS, BOTH)
-        # waits until it has loaded its rules
-        hosts.each("systemctl start firewalld && firewall-cmd --state", BOTH)
+        hosts.each(START_FIREWALLD, BOTH)
         hosts.each("dnf -y install tar", BOTH)
         yield Project(
             hosts,
