@@ -1,37 +1,42 @@
-"""The tasks of a checkout: those of an operator, which etcdops/cli/tasks/ lists, and
-those of a developer, in dev/."""
+"""The etcd cluster guide as Invoke tasks. Run `inv --list` to see all of them.
 
-from __future__ import annotations
+Each task below replaces the manual step in its comment. The README maps these steps to
+their templates, scripts and checks, and docs/invoke.md shows how to add your own task.
+"""
 
-import sys
-from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 
-from invoke.collection import Collection
+from etcdops.cli.developer_tasks import add_developer_tasks
+from etcdops.cli.tasks import build_collection
 
-from etcdops.cli.tasks import ns
+# isort: off
+# Set up the cluster
+from etcdops.cli.tasks.certificates import gen_ca  # cfssl gencert -initca
+from etcdops.cli.tasks.certificates import gen_server_cert  # cfssl gencert -ca=ca.pem
+from etcdops.cli.tasks.cluster import install  # curl, tar and scp the etcd binaries
+from etcdops.cli.tasks.cluster import distribute  # scp *.pem to /etc/etcd/ssl
+from etcdops.cli.tasks.cluster import configure  # write etcd.conf and etcd.service
+from etcdops.cli.tasks.cluster import start  # systemctl start and enable etcd
+from etcdops.cli.tasks.health import health  # etcdctl endpoint health
+from etcdops.cli.tasks.cluster import deploy  # all of the above, in one run
 
-# Not `import dev`: another Invoke project that loads this file may have a module of
-# this name.
-spec = spec_from_file_location(
-    "etcdops_dev", Path(__file__).with_name("dev") / "__init__.py"
-)
-assert spec
-assert spec.loader
-dev = sys.modules[spec.name] = module_from_spec(spec)
-spec.loader.exec_module(dev)
+# Back up and restore
+from etcdops.cli.tasks.backup import backup  # etcdctl snapshot save
+from etcdops.cli.tasks.restore import restore  # etcdctl snapshot restore, on each host
 
-ns.add_task(dev.test)
-ns.add_collection(
-    Collection(
-        "dev",
-        dev.bench,
-        dev.mutants,
-        dev.lock,
-        dev.format_,
-        dev.pictures_,
-        dev.releases_,
-    )
-)
+# Change the members
+from etcdops.cli.tasks.health import members  # etcdctl member list
+from etcdops.cli.tasks.members import remove_member  # etcdctl member remove
+from etcdops.cli.tasks.members import add_member  # etcdctl member add, then start it
 
-__all__ = ["ns"]
+# Everyday commands
+from etcdops.cli.tasks.keys import keys  # etcdctl get --prefix --keys-only
+from etcdops.cli.tasks.keys import put  # etcdctl put
+from etcdops.cli.tasks.keys import del_  # etcdctl del
+from etcdops.cli.tasks.health import status  # etcdctl endpoint status
+from etcdops.cli.tasks.members import move_leader  # etcdctl move-leader
+# isort: on
+
+# Every task above this line, plus those that go beyond the guide, such as `upgrade`
+ns = build_collection(globals())
+add_developer_tasks(ns, Path(__file__).parent)  # `test` and `dev.*`

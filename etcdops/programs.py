@@ -50,6 +50,7 @@ class ShellProgram:
     scripts: tuple[str, ...] = ()
     head: tuple[str, ...] = ()
     tail: tuple[str, ...] = ()
+    variables: tuple[str, ...] = ()  # the assignments in ``head``, for --echo
 
     @property
     def text(self) -> str:
@@ -72,8 +73,8 @@ class ShellProgram:
 
     def given(self, **variables: object) -> ShellProgram:
         """This program with shell variables set, whatever characters they have."""
-        words = (f"{name}={shlex.quote(str(text))}" for name, text in variables.items())
-        return self.after(" ".join(words))
+        words = [f"{name}={shlex.quote(str(text))}" for name, text in variables.items()]
+        return replace(self.after(" ".join(words)), variables=(*words, *self.variables))
 
     def including(self, *scripts: str) -> ShellProgram:
         """This program with more ``scripts`` before client.sh, each once."""

@@ -13,7 +13,7 @@ from pathlib import Path
 from invoke.parser import Argument, ParserContext
 
 from etcdops.cli import help_text
-from etcdops.cli.parser import TaskContext
+from etcdops.cli.parser import UNSUPPORTED_FLAGS, TaskContext
 from etcdops.errors import OpsError
 
 CONFIG_FLAGS = ("-f", "--config")
@@ -67,7 +67,11 @@ def offers(
     context = context_of(name) if name else core
     if word.startswith("-"):
         flags = [*context.flags, *context.inverse_flags]
-        return [flag for flag in flags if flag.startswith("--")]
+        return [
+            flag
+            for flag in flags
+            if flag.startswith("--") and flag[2:] not in UNSUPPORTED_FLAGS
+        ]
     if not isinstance(context, TaskContext):
         return [] if before and before[-1] in CONFIG_FLAGS else sorted(tasks)
     words = before[before.index(name) + 1 :]

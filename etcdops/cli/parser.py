@@ -1,12 +1,14 @@
-"""Invoke's parser, with words that stand for an argument without its flag.
+"""The parsing rules that our tasks add to Invoke's.
 
-Invoke knows only arguments that must be given (``positional``). A task of ours can have
-one more, after these, that may be left out, as in ``inv restart [etcd02]``.
+Invoke accepts only required arguments without their flags, and it takes any word for
+such an argument: ``inv del --help`` would delete a key named ``--help``. For our tasks,
+one optional argument may also be positional, as in ``inv restart [etcd02]``, and a flag
+is never taken for a positional argument. Other tasks are parsed as usual.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from typing import Any
 
 from invoke.parser import Argument, ParserContext
@@ -35,6 +37,15 @@ OTHER_FLAGS = {
 # Flags of the program. After a task, Invoke would ignore them and run it, or list the
 # tasks for `backup --list`.
 BEFORE_TASKS = {"--list", "--version", "-V"}
+# Global flags that configure Context.run(), which our tasks do not use, with hints
+UNSUPPORTED_FLAGS = {
+    "command-timeout": "set ssh.command_timeout in config.yaml instead",
+    "hide": "results go to stdout and messages to stderr, so redirect either",
+    "prompt-for-sudo-password": "omit it: the task prompts if sudo needs a password",
+    "pty": "omit it: the scripts on the hosts need no terminal",
+    "warn-only": "omit it: continuing after a failed step could harm the cluster",
+}
+DRY_FLAGS = {"--dry", "-R"}
 TEXT = ("prefix", str)
 # Tasks that do something else without a value: an empty one is typed by scripts whose
 # variable is not set.
@@ -45,11 +56,13 @@ _invoke_handle = ParseMachine.handle
 
 
 class TaskContext(ParserContext):
-    """What the command line may say of one task."""
+    """The arguments and parsing rules of one task."""
 
-    def __init__(self, name: str, task: Task[Any]) -> None:
-        super().__init__(name, args=task.get_arguments())
+    def __init__(self, name: str, task: Task[Any], aliases: Iterable[str] = ()) -> None:
+        super().__init__(name, aliases, task.get_arguments())
         ours = task if isinstance(task, OpsTask) else OpsTask
+        # Another project has added the task under a prefix, such as etcd.deploy.
+        self.is_nested = name != ours.full_name
         self.optional = ours.optional_positional
         if self.optional and self.args[self.optional].default is None:
             self.args[self.optional].default = NOT_GIVEN
@@ -64,6 +77,16 @@ class TaskContext(ParserContext):
                 for flag in set(flags.split()) - self.flags.keys():
                     self.flags.alias(flag, to=f"--{argument}")  # type: ignore
 
+    def names_for(self, flag: str) -> list[str]:
+        """Keep the aliases in ``OTHER_FLAGS`` out of Invoke's help."""
+        return [flag]
+
+    def rejects(self, word: str, core: ParserContext) -> bool:
+        """Return whether ``word`` is a global flag that must not follow this task."""
+        if self.is_nested or word in self.flags or word not in core.flags:
+            return False
+        return word in BEFORE_TASKS or core.flags[word].names[0] in UNSUPPORTED_FLAGS
+
     def argument_for(self, word: str, tasks: Container[str]) -> Argument | None:
         """The argument that a word without a flag is for, if no required one is
         missing.
@@ -77,7 +100,7 @@ class TaskContext(ParserContext):
         if self.works_alone:  # it takes any word, as a required argument does
             free = (one for one in self.positional_args if one.raw_value is None)
             return next(free, None)
-        if word in tasks and argument.name not in ANY_WORD:
+        if word in tasks and (self.is_nested or argument.name not in ANY_WORD):
             return None
         is_free = argument.raw_value is None or self.takes_several
         return argument if is_free else None
@@ -87,66 +110,64 @@ def _is_flag(word: str) -> bool:
     return word.startswith("-") and word != "-"
 
 
-def install() -> None:
-    """Let Invoke parse our way in this process: another Invoke project keeps its
-    own."""
-    ParseMachine.handle = _handle  # type: ignore
-
-
-def _handle(self: Any, word: str) -> None:
-    """Parse a word. One with a dash is a flag: Invoke would take ``--help`` for a value
-    and run the task."""
-    context = self.context
+def handle(machine: Any, word: str) -> None:
+    """Parse one word; this replaces Invoke's ``ParseMachine.handle``."""
     if word.startswith(AS_TEXT):
-        _handle_text(self, word.removeprefix(AS_TEXT))
+        _handle_text(machine, word.removeprefix(AS_TEXT))
         return
-    if (
-        word in ("--key", "--value")
-        and word in context.flags
-        and context.flags[word].got_value
-    ):
-        self.error(f"the {word.removeprefix('--')} is given twice")
-    if not word and context.name in TAKE_NOTHING_EMPTY:
-        self.error("the version is empty")
-    if isinstance(context, TaskContext) and not self.waiting_for_flag_value:
-        if word == "--yes" and word not in context.flags:
-            return  # this task asks nothing
-        if word in BEFORE_TASKS and word not in context.flags:
-            self.error(f"No idea what {word!r} is!")
-        if context.missing_positional_args and _is_flag(word):
-            if word in {"-h", "--help"}:
-                # to show the help, no arguments are needed
-                context.positional_args.clear()
-            elif word in INSTEAD_OF_PREFIX and word in context.flags:
-                context.positional_args.clear()
-            elif word in self.initial.flags:
-                self.switch_to_flag(word)
-                return
-            elif word not in context.flags and word not in context.inverse_flags:
-                self.error(f"No idea what {word!r} is!")
-        if argument := context.argument_for(word, self.contexts):  # always a text
-            before = f"{argument.raw_value}," if argument.raw_value else ""
-            argument.value = before + word
-            return
+    if isinstance(machine.context, TaskContext) and _consume(machine, word):
+        return
     try:
-        _invoke_handle(self, word)
+        _invoke_handle(machine, word)
     except ValueError:
-        self.error(f"{self.flag} takes a number, not {word!r}")
+        machine.error(f"{machine.flag} takes a number, not {word!r}")
 
 
-def _handle_text(self: Any, text: str) -> None:
+def _consume(machine: Any, word: str) -> bool:
+    """Apply our rules to ``word``. Return False to leave it to Invoke."""
+    context: TaskContext = machine.context
+    is_own_flag = word in context.flags
+    if word in ("--key", "--value") and is_own_flag and context.flags[word].got_value:
+        machine.error(f"the {word.removeprefix('--')} is given twice")
+    if not word and context.name in TAKE_NOTHING_EMPTY:
+        machine.error("the version is empty")
+    if machine.waiting_for_flag_value:
+        # With an unset variable, `--prefix $P --dry` would otherwise be a real run.
+        if word in DRY_FLAGS:
+            machine.error(f"{machine.flag} needs a value")
+        return False
+    if word == "--yes" and not is_own_flag:
+        return True  # this task asks for no confirmation
+    if context.rejects(word, machine.initial):
+        machine.error(f"No idea what {word!r} is!")
+    if context.missing_positional_args and _is_flag(word):
+        if word in {"-h", "--help"} or (word in INSTEAD_OF_PREFIX and is_own_flag):
+            context.positional_args.clear()
+        elif word in machine.initial.flags:
+            machine.switch_to_flag(word)
+            return True
+        elif not is_own_flag and word not in context.inverse_flags:
+            machine.error(f"No idea what {word!r} is!")
+    if argument := context.argument_for(word, machine.contexts):  # always a string
+        before = f"{argument.raw_value}," if argument.raw_value else ""
+        argument.value = before + word
+        return True
+    return False
+
+
+def _handle_text(machine: Any, text: str) -> None:
     """Parse a key or a value that may look like a flag."""
-    context = self.context
-    if self.waiting_for_flag_value:
+    context = machine.context
+    if machine.waiting_for_flag_value:
         try:
-            self.see_value(text)
+            machine.see_value(text)
         except ValueError:
-            self.error(f"{self.flag} takes a number, not {text!r}")
+            machine.error(f"{machine.flag} takes a number, not {text!r}")
     elif context.name not in TAKE_KEYS:
-        self.error(f"{context.name} accepts nothing after --")
+        machine.error(f"{context.name} accepts nothing after --")
     elif context.missing_positional_args:
-        self.see_positional_arg(text)
+        machine.see_positional_arg(text)
     elif argument := context.argument_for("", ()):
         argument.value = text
     else:
-        self.error(f"{text[:20]!r} is one word too many; write all flags before --")
+        machine.error(f"{text[:20]!r} is one word too many; write all flags before --")

@@ -9,11 +9,11 @@ import getpass
 import inspect
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from itertools import dropwhile
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from invoke.context import Context
 from invoke.exceptions import Exit
@@ -22,7 +22,7 @@ from invoke.tasks import Task
 from etcdops import paths, program_name
 from etcdops.cli.config_path import config_path
 from etcdops.errors import OpsError, UsageError
-from etcdops.output import discard, ignore_write_errors, sign_of_life
+from etcdops.output import Reporter, discard, ignore_write_errors, sign_of_life
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.effects import Effect
@@ -56,6 +56,7 @@ MAX_GAP = 5.0  # seconds
 GARBAGE = 50_000
 # a task with one of these changes something: it needs the cluster to itself
 CHANGING = {"dry_run", "yes"}
+DEVELOPER_PACKAGE = "etcdops_dev"  # the name under which dev/ is imported
 
 
 # Nobody can type it. An empty value is typed by scripts whose variable is not set.
@@ -65,21 +66,36 @@ NOT_GIVEN = "\0"
 class OpsTask(Task[Any]):
     """A task, and which argument may stand without its flag, or be left out."""
 
-    row = ""  # its name in hosts/task_table.py, whatever another project calls it
+    full_name = ""  # such as snapshot.list, whatever another project calls the task
     optional_positional = ""
     works_alone = False  # its required arguments may be left out, too
     takes_several = False  # this argument gets all further words
+
+    @property
+    def row(self) -> str:
+        """The task's name in hosts/task_table.py."""
+        return "lab.*" if self.full_name.startswith("lab.") else self.full_name
+
+    def __eq__(self, other: object) -> bool:
+        # Invoke compares short names and code objects. All of our tasks share one code
+        # object, so a chain would drop upkeep.unschedule as a duplicate of
+        # snapshot.unschedule.
+        return isinstance(other, OpsTask) and self.body is other.body
+
+    def __hash__(self) -> int:
+        return hash(self.body)
 
 
 def task(
     *flags: str,
     positional: str = "",
-    required_elsewhere: str = "",
     works_alone: bool = False,
     takes_several: bool = False,
     canary: bool | None = None,
     words: bool = False,
     makes_config: bool = False,
+    read_only: bool = False,
+    unless: Collection[str] = (),
     help: Mapping[str, str] = {},
 ) -> Callable[[Callable[..., None]], Task[Any]]:
     """Make a function of ``run`` a task.
@@ -92,16 +108,15 @@ def task(
 
     ``flags``: keys of ``FLAGS``; their values reach the function through ``run``.
     ``positional``: an argument that an earlier release required.
-    ``required_elsewhere``: that argument, if it is still required in another project.
-        Invoke's own parser takes only required ones without their flags.
-    ``works_alone``: arguments without a default are required only in another project.
-        Here they are None if they are left out.
+    ``works_alone``: arguments without a default may be omitted, and are then None.
     ``takes_several``: the first argument with a default gets all further words, with
         commas between them.
     ``canary``: the task changes a cluster while clients write. It has the flags
         ``--canary``, with this default, and ``--max-gap``.
     ``words``: it takes the words after ``--``.
     ``makes_config``: it can begin without a config.yaml, and writes one.
+    ``read_only``: it changes nothing, so it may run under Invoke's ``--dry``.
+    ``unless``: arguments with which a read-only task does change something.
     """
     defaults: dict[str, object] = dict.fromkeys(flags, False)
     if "without" in flags:
@@ -114,20 +129,24 @@ def task(
 
     def decorate(function: Callable[..., None]) -> Task[Any]:
         # the tasks for developers hand the terminal to pytest and other tools
-        is_product = not function.__module__.startswith("dev.")
+        is_product = function.__module__ != DEVELOPER_PACKAGE
 
         @functools.wraps(function)
-        def body(context: Context, **given: Any) -> None:
+        def body(context: Context, *args: Any, **kwargs: Any) -> None:
             complete_environment()
             # --list and completion must not wait for this module and all that it needs
             from etcdops.remote.runs.run import Run
+            from etcdops.remote.ssh import echo
 
             gc.freeze()
             gc.set_threshold(GARBAGE)
             gc.enable()
-            for name, value in given.items():
-                if value == NOT_GIVEN:
-                    given[name] = None
+            given = _bind(body, context, args, kwargs)
+            is_dry, is_echoed = context.config.run.dry, context.config.run.echo
+            if is_dry and "dry_run" in given:
+                given["dry_run"] = True
+            elif is_dry and (not read_only or any(given[name] for name in unless)):
+                _refuse_dry(task_.full_name)
             applications = _Applications()
             run = Run(
                 config_path(context.config._runtime_path, makes_config=makes_config),
@@ -140,10 +159,11 @@ def task(
             break_lock = given.pop("break_lock", False)
             # one that only looks changes nothing, and waits for nobody
             changing = changes and not (run.dry_run or given.get("plan"))
-            name = getattr(task_, "full_name", task_.name)
+            name = task_.full_name
             with (
                 ignore_write_errors() if changing else nullcontext(),
                 boundary(run),
+                echo.printing(run.ui.echo) if is_echoed else nullcontext(),
                 # TERM and HUP must not leave a plain database in a workspace
                 run.interrupts if is_product and not changing else nullcontext(),
                 sign_of_life.during(name) if is_product else nullcontext(),
@@ -176,9 +196,7 @@ def task(
         ]
         parameters = [
             # for Invoke, an argument whose default is None is required
-            item.replace(default=NOT_GIVEN)
-            if item.default is None and item.name != required_elsewhere
-            else item
+            item.replace(default=NOT_GIVEN) if item.default is None else item
             for item in (*signature.parameters.values(), *added)
         ]
         body.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
@@ -198,11 +216,38 @@ def task(
         first = next((item for item in own if item.default is not item.empty), None)
         if first and isinstance(first.default, str | None):
             task_.optional_positional = first.name
+        task_.full_name = task_.name
         task_.works_alone = works_alone
         task_.takes_several = takes_several
         return task_
 
     return decorate
+
+
+def _bind(
+    body: Callable[..., None],
+    context: Context,
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
+) -> dict[str, Any]:
+    """Return all arguments of a task by name, except for the context.
+
+    The parser passes every argument, but a pre-task or a direct call from another task
+    relies on the defaults.
+    """
+    bound = inspect.signature(body).bind(context, *args, **kwargs)
+    bound.apply_defaults()
+    _, *arguments = bound.arguments.items()
+    return {name: None if value == NOT_GIVEN else value for name, value in arguments}
+
+
+def _refuse_dry(name: str) -> NoReturn:
+    error = UsageError(
+        f"{name} can make changes and has no dry run, so it does not run with --dry",
+        hint="omit --dry to run it",
+    )
+    Reporter().error(error)
+    raise Exit(code=error.exit_code)
 
 
 def _storing_folder(
@@ -249,6 +294,8 @@ def boundary(run: Run) -> Iterator[None]:
     """Expected errors become lines on stderr and an exit code; Ctrl-C becomes 130."""
     try:
         yield
+        if sys.stdout:  # None if the program was started with it closed
+            sys.stdout.flush()
     except KeyboardInterrupt as error:
         run.ui.error(run.explain_interrupt(error))
         raise Exit(code=130) from None

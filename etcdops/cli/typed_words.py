@@ -27,6 +27,10 @@ def prepare(words: Sequence[str], argv: list[str]) -> list[str]:
     A task that takes keys also gets those after ``--``. That is removed from ``argv``
     then, because other tasks refuse it.
     """
+    if _passes_words_on(words, argv):
+        end = argv.index("--") if "--" in argv else len(argv)
+        argv.insert(end - len(words) + 1, "--")
+        return [words[0]]
     joined = _join_times(words)
     if not words or words[0] not in TAKE_KEYS:
         return joined
@@ -35,6 +39,18 @@ def prepare(words: Sequence[str], argv: list[str]) -> list[str]:
         prepared += [AS_TEXT + word for word in argv[argv.index("--") + 1 :]]
         argv[:] = [word for word in argv if word != "--"]
     return prepared
+
+
+def _passes_words_on(words: Sequence[str], argv: Sequence[str]) -> bool:
+    """Return whether all words after the task belong to etcdctl or ssh.
+
+    For these tasks the two dashes are optional: `inv etcdctl member list`.
+    """
+    if len(words) < 2 or words[0] not in ("etcdctl", "ssh"):
+        return False
+    # as in `inv etcdctl -f FILE -- member list`
+    has_own_flag = "--" in argv and words[1].startswith("-")
+    return not has_own_flag and words[1] not in ("-h", "--help")
 
 
 def _mark_text(word: str) -> list[str]:

@@ -75,6 +75,10 @@ class Reporter:
         for line in lines:
             self.line(line)
 
+    def echo(self, text: str) -> None:
+        """Print a line for --echo on stderr, verbatim except for control characters."""
+        self._print(one_line(text), sys.stderr)
+
     def warn(self, text: str) -> None:
         self._say(f"warning: {text}")
 

@@ -203,7 +203,7 @@ def test_any_folder_will_do(inv: Inv, config: Path) -> None:
         (["get", "--"], ["--key", "--json"], ["--limit"]),
         (["keys", "--"], ["--prefix", "--limit"], ["--key"]),
         (["put", "/a", "--"], ["--value"], ["--limit"]),
-        (["--"], ["--config", "--list"], ["--dry"]),
+        (["--"], ["--config", "--list"], ["--pty"]),
     ],
 )
 def test_completion(

@@ -365,7 +365,7 @@ def test_restore_takes_a_backup_or_a_moment(
         ["get", "--help"],
         ["nothing"],
         ["keys", "--limit=x"],
-        ["deploy", "--dry"],
+        ["deploy", "--pty"],
         ["-x"],
     ],
     ids=" ".join,
@@ -527,9 +527,9 @@ def test_a_reader_that_has_gone_is_no_failure(monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.parametrize(
-    "flag", ["--dry", "-R", "--echo", "-e", "--pty", "--hide=both", "--warn-only"]
+    "flag", ["--pty", "--hide=both", "--warn-only", "-T5", "--prompt-for-sudo-password"]
 )
-def test_flags_that_mean_nothing_here_are_unknown(line: Line, flag: str) -> None:
+def test_unsupported_global_flags_are_refused(line: Line, flag: str) -> None:
     assert line("deploy", flag) == 2
     assert line(flag, "deploy") == 2
     assert line.calls == []

@@ -91,7 +91,7 @@ def test_no_task_at_all_shows_them(inv: Inv, nowhere: Path) -> None:
         (["lab.de"], "lab.demo"),
         (["--help", "stauts"], "status"),
         (["deploy", "--dryrun"], "--dry-run"),
-        (["deploy", "--dry"], "--dry-run"),
+        (["deploy", "--dry-r"], "--dry-run"),
         (["get", "--kee"], "--key"),
         (["put", "/a", "--jsn"], "--json"),
         (["--versin"], "--version"),

@@ -73,7 +73,11 @@ def test_the_readme_leads_to_every_page() -> None:
     assert [page.name for page in pages if f"(docs/{page.name})" not in index] == []
 
 
-@pytest.mark.parametrize("page", MANUAL, ids=lambda page: page.name)
+@pytest.mark.parametrize(
+    "page",
+    [page for page in MANUAL if page.name != "invoke.md"],
+    ids=lambda page: page.name,
+)
 def test_the_program_has_one_spelling(page: Path) -> None:
     """There is no ``./inv`` before init or adopt, nor beside a snapshot file or a
     data folder."""
@@ -150,8 +154,9 @@ def test_a_task_that_is_named_exists(page: Path) -> None:
     named = re.findall(r"\binv(?: -f [^\s`]+)? ([a-z][\w.-]*)", text) + re.findall(
         r"`((?:lab|dev)\.[a-z]+)[` ]", text
     )
-    # the collection in another Invoke project
-    assert {name.removeprefix("etcd.") for name in named} <= {*TASKS, "help"}
+    # the nested collection and the custom task of docs/invoke.md
+    known = {*TASKS, "help", "disk-usage"}
+    assert {name.removeprefix("etcd.") for name in named} <= known
 
 
 def source_text() -> str:

@@ -1,17 +1,18 @@
-"""The tasks of an operator. ``GROUPS`` is their table of contents, and ``ns`` has all
-that are in the modules of this package.
+"""The operator's tasks. Each consists of its flags, its help and one call.
 
-Each task is its flags, its help and one call. An Invoke project can add them to its
-own: ``docs/install.md#init``.
+``ns`` is the Invoke collection of all of them, which other projects can import
+(docs/invoke.md). ``GROUPS`` is their table of contents.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from invoke.collection import Collection
 from invoke.tasks import Task
 
+from etcdops.cli import invoke_hooks
 from etcdops.cli.tasks import (
     access,
     backup,
@@ -33,6 +34,10 @@ from etcdops.cli.tasks import (
 # What `inv --list` shows, in this order.
 GROUPS = {
     "Start here": "lab.demo init config check deploy adopt",
+    "Step by step, as in the etcd cluster guide": (
+        "gen-ca gen-server-cert install distribute configure start health backup"
+        " restore members remove-member add-member keys put del status move-leader"
+    ),
     "Every day": (
         "status doctor logs ssh who upgrade downgrade restart reboot upkeep"
         " upkeep.schedule upkeep.unschedule history"
@@ -51,28 +56,41 @@ GROUPS = {
         " enable-tls disable-tls certs rotate-certs rotate-ca trust-ca"
     ),
     "If something is wrong": (
-        "start stop space alarms check-data verify recover snapshot.rebuild"
-        " restore-undo snapshot.drop"
+        "start stop space compact defrag alarms check-data verify recover"
+        " snapshot.rebuild restore-undo snapshot.drop"
     ),
     "For monitoring and scripts": "health monitoring export-metrics",
-    "Single steps of other tasks": (
-        "gen-ca gen-server-cert install distribute configure compact defrag"
-    ),
     "Practice hosts on this machine": (
         "lab.up lab.status lab.off lab.on lab.cut lab.heal lab.down lab.box"
     ),
 }
 
 
-class Tasks(Collection):
-    """A collection in which a group may have the name of a task, as in ``upkeep`` and
-    ``upkeep.schedule``."""
+class UpkeepGroup(Collection):
+    """The tasks ``upkeep.*``, whose group shares its name with the task ``upkeep``."""
 
-    def task_with_config(self, name: str | None) -> tuple[str, dict[str, Any]]:
-        """Invoke would look for the default task of the group."""
-        if name in self.tasks:
-            return self.tasks[name], self.configuration()
-        return super().task_with_config(name)
+    def task_with_config(self, name: str | None) -> tuple[Any, dict[str, Any]]:
+        """Resolve the name ``upkeep``, which Invoke passes to the group as ''."""
+        if name:
+            return super().task_with_config(name)
+        return upkeep.upkeep, self.configuration()
+
+
+def tasks_in(names: Mapping[str, object]) -> list[Task[Any]]:
+    """Return the tasks among the names that a module defines or imports."""
+    return [value for value in names.values() if isinstance(value, Task)]
+
+
+def build_collection(names: Mapping[str, object]) -> Collection:
+    """Return a collection of the tasks in ``names`` and all other operator's tasks."""
+    collection = Collection(
+        *(task for module in MODULES for task in tasks_in(vars(module))),
+        upkeep.upkeep,
+        *tasks_in(names),
+    )
+    # Not add_collection(), which rejects a name that a task already has.
+    collection.collections.update({group.name: group for group in SUBCOLLECTIONS})
+    return collection
 
 
 MODULES = (
@@ -88,20 +106,14 @@ MODULES = (
     monitoring,
     upgrade,
 )
-ns = Tasks(
-    *(
-        task
-        for module in MODULES
-        for task in vars(module).values()
-        if isinstance(task, Task)
-    ),
-    upkeep.upkeep,
-    # each of these is a collection: `inv snapshot.list`
-    snapshot,
-    client,
-    lab,
+SUBCOLLECTIONS = (
+    Collection.from_module(snapshot),
+    Collection.from_module(client),
+    Collection.from_module(lab),
+    UpkeepGroup("upkeep", upkeep.schedule, upkeep.unschedule),
 )
-# add_collection would refuse a name that a task has
-ns.collections["upkeep"] = Collection("upkeep", upkeep.schedule, upkeep.unschedule)
+
+ns = build_collection({})
 for name in ns.task_names:
-    ns[name].row = "lab.*" if name.startswith("lab.") else name
+    ns[name].full_name = name
+invoke_hooks.install()

@@ -105,7 +105,11 @@ def trust_ca(run: Run, source: str) -> None:
     trust_ca(run, source)
 
 
-@task("json", help={"days": "Only those that end within so many days [all]"})
+@task(
+    "json",
+    read_only=True,
+    help={"days": "Only those that end within so many days [all]"},
+)
 def certs(run: Run, days: int = 0) -> None:
     """Show until when each certificate is valid.
 

@@ -47,7 +47,7 @@ def add(
     add(run, name, prefix, for_, csr, read_only=rights)
 
 
-@task("json")
+@task("json", read_only=True)
 def list_(run: Run) -> None:
     """List the applications that have access.
 

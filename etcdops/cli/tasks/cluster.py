@@ -86,7 +86,6 @@ def init(
 @task(
     "json",
     positional="value",
-    required_elsewhere="value",
     works_alone=True,
     help={
         "key": "Which setting or section, such as backup.dir [list all]",

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from etcdops import paths
 from etcdops.cli.task import Run, end, task
 
 
-@task("json")
+@task("json", read_only=True)
 def health(run: Run) -> None:
     """Check that every member is healthy.
 
@@ -20,7 +19,7 @@ def health(run: Run) -> None:
     health(run)
 
 
-@task("json")
+@task("json", read_only=True)
 def status(run: Run) -> None:
     """Show the cluster: members, leader, backups, certificates.
 
@@ -35,7 +34,7 @@ def status(run: Run) -> None:
     status(run)
 
 
-@task("json")
+@task("json", read_only=True)
 def members(run: Run) -> None:
     """Show etcd's own list of members.
 
@@ -48,7 +47,7 @@ def members(run: Run) -> None:
     members(run)
 
 
-@task("json")
+@task("json", read_only=True)
 def doctor(run: Run) -> None:
     """Find problems in the cluster, and say what to do.
 
@@ -80,6 +79,7 @@ def ssh(run: Run) -> None:
 
 @task(
     takes_several=True,
+    read_only=True,
     help={
         "member": "Only this member, or these [all]",
         "lines": "How many lines of each member [100]",
@@ -112,6 +112,7 @@ def logs(
 
 @task(
     "json",
+    read_only=True,
     help={
         "prefix": "Only keys that begin with this text [all]",
         "since": "From this time on: 14:00, or 10m for ten minutes ago [1h]",
@@ -133,7 +134,7 @@ def who(run: Run, prefix: str = "", since: str = "1h", hex: bool = False) -> Non
     who(run, prefix, since, in_hex=hex)
 
 
-@task("json")
+@task("json", read_only=True)
 def check(run: Run) -> None:
     """Check that the hosts are ready for deploy.
 
@@ -149,7 +150,7 @@ def check(run: Run) -> None:
     check(run)
 
 
-@task("json")
+@task("json", read_only=True)
 def alarms(run: Run) -> None:
     """Show the alarms of etcd: NOSPACE and CORRUPT.
 
@@ -163,7 +164,7 @@ def alarms(run: Run) -> None:
     alarms(run)
 
 
-@task("json")
+@task("json", read_only=True)
 def check_data(run: Run) -> None:
     """Check that all members have the same data.
 
@@ -176,7 +177,7 @@ def check_data(run: Run) -> None:
     check_data(run)
 
 
-@task(words=True)
+@task(words=True, read_only=True)
 def verify(run: Run) -> None:
     """Test files, ports and TLS of every host.
 
@@ -189,16 +190,12 @@ def verify(run: Run) -> None:
     """
     from etcdops.tasks.doctor.start_verify import verify
 
-    run.config  # noqa: B018 - a mistake in it is said before anything is installed
-    if not paths.IS_INSTALLED:
-        from etcdops.tasks.doctor.dev_packages import install
-
-        install(run)
-    verify(run)
+    end(verify(run))
 
 
 @task(
     "json",
+    read_only=True,
     help={
         "which": "The id of a run, or a part of it, or latest [a table of all runs]",
         "limit": "How many runs the table shows; 0 shows all [20]",

@@ -23,6 +23,7 @@ def _refuse_flags(why: str, **flags: object) -> None:
 
 @task(
     "json",
+    read_only=True,
     help={
         "prefix": "Only keys that begin with this text [all]",
         "limit": "How many keys to list; 0 lists all [100]",
@@ -82,6 +83,7 @@ def keys(
 
 @task(
     "json",
+    read_only=True,
     help={
         "key": "The key",
         "prefix": "Print all keys that begin with KEY, and their values.",
@@ -220,7 +222,7 @@ def del_(
     delete(run, key, prefix=prefix, in_hex=hex)
 
 
-@task(help={"prefix": "Only keys that begin with this text [all]"})
+@task(read_only=True, help={"prefix": "Only keys that begin with this text [all]"})
 def watch(run: Run, prefix: str = "") -> None:
     """Show each change of the keys as it happens: inv watch /school/.
 

@@ -55,7 +55,7 @@ def down(run: Run) -> None:
     down(run)
 
 
-@task("json")
+@task("json", read_only=True)
 def status(run: Run) -> None:
     """Show which lab hosts are on, off or without network.
 

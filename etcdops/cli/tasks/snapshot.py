@@ -24,6 +24,7 @@ def _is_key_prefix(word: str) -> bool:
 
 @task(
     "json",
+    read_only=True,
     help={
         "set_aside": (
             "List the old data that was set aside on the hosts, instead of backups."
@@ -48,6 +49,7 @@ def list_(run: Run, set_aside: bool = False) -> None:
 
 @task(
     "json",
+    read_only=True,
     help={
         "snapshot": (
             "A file, a data folder, the name of a backup, or latest [the running"
@@ -106,6 +108,8 @@ def changes(
 @task(
     "json",
     positional="snapshot",
+    read_only=True,
+    unless=("drill", "to"),
     help={
         "snapshot": "A file, the name of a backup, or latest [latest]",
         "drill": "Also run a test restore into a temporary etcd, and compare the data.",
@@ -136,6 +140,7 @@ def verify(
 
 @task(
     "json",
+    read_only=True,
     help={
         "snapshot": "A file, the name of a backup, or latest [latest]",
         "prefix": "Only keys that begin with this text [all]",

@@ -30,7 +30,7 @@ from etcdops import programs
 from etcdops.errors import HostError, LockLost, OpsError
 from etcdops.remote.runs.lock_owner import Held, Owner, refusal
 from etcdops.remote.runs.record import RunRecord
-from etcdops.remote.ssh import Fleet, Host, Session, by_line
+from etcdops.remote.ssh import Fleet, Host, Session, by_line, echo
 from etcdops.remote.ssh.clock import steady
 
 BEAT = 5.0  # seconds between two signs of life
@@ -300,6 +300,7 @@ class HostLock:
     def _run(self, owner: Owner, how: str) -> None:
         args = (owner.run, f"{SILENCE:g}", f"{LINGER:g}", how)
         relay = (by_line(self._read_line), self._read_stderr)
+        echo.announce(self.host, programs.LOCK, args)
         try:
             self._session.execute(
                 programs.LOCK.text, args, self._stdin(owner), LONGEST, relay

@@ -15,7 +15,8 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -84,12 +85,13 @@ class Connector:
 
         ``HostError`` says why that is not possible.
         """
+        return Link(lambda: self._opened(self.connection_to(member)))
 
-        def describe() -> Connection:
-            return self._connection(member_address(member, self._ssh), self._gateway())
-
+    def connection_to(self, member: Member) -> Connection:
+        """Return a Fabric connection to ``member`` that is not open yet."""
         address = member.ssh or member.address
-        return self._link(describe, address, "'ssh' of the member, ssh.gateway")
+        with _checking_address(address, "'ssh' of the member, ssh.gateway"):
+            return self._connection(member_address(member, self._ssh), self._gateway())
 
     def connect_other(self, host: str, user: str, port: int) -> Link:
         """Connect to a host that is not a member, and log in. ``user`` may be '', and
@@ -98,8 +100,13 @@ class Connector:
         Here ~/.ssh/config overrides ssh.user. ssh.port and ssh.gateway are not used,
         because they are for members.
         """
-        describe = partial(self._connection, Address(user, host, port))
-        return self._link(describe, host, "the host's name in config.yaml")
+
+        def connect() -> Connection:
+            with _checking_address(host, "the host's name in config.yaml"):
+                connection = self._connection(Address(user, host, port))
+            return self._opened(connection)
+
+        return Link(connect)
 
     def close(self) -> None:
         """Close all connections at once, even while they are being opened, and refuse
@@ -110,28 +117,9 @@ class Connector:
         for transport in self._transports:
             close(transport)
 
-    def _link(
-        self, describe: Callable[[], Connection], address: str, keys: str
-    ) -> Link:
-        """Connect to what ``describe`` returns.
-
-        ``keys``: what in config.yaml leads to ``address``, for errors.
-        """
-
-        def connect() -> Connection:
-            try:
-                connection = describe()
-            except (ValueError, RecursionError) as error:
-                why = f"is not a valid address for SSH: {error}"
-                if isinstance(error, RecursionError):
-                    why = "its jump hosts lead to each other"
-                raise UsageError(
-                    f"{address}: {why}", hint=f"check {keys} and ~/.ssh/config"
-                ) from None
-            self._open(connection)
-            return connection
-
-        return Link(connect)
+    def _opened(self, connection: Connection) -> Connection:
+        self._open(connection)
+        return connection
 
     def _gateway(self) -> Connection | bool | None:
         """The jump host of config.yaml.
@@ -277,6 +265,20 @@ class Connector:
                         expected.retry_after = PAUSE
                     raise expected from None
             time.sleep(pause)
+
+
+@contextmanager
+def _checking_address(address: str, keys: str) -> Iterator[None]:
+    """Report an invalid ``address``; ``keys`` are its sources in config.yaml."""
+    try:
+        yield
+    except (ValueError, RecursionError) as error:
+        why = f"is not a valid address for SSH: {error}"
+        if isinstance(error, RecursionError):
+            why = "its jump hosts lead to each other"
+        raise UsageError(
+            f"{address}: {why}", hint=f"check {keys} and ~/.ssh/config"
+        ) from None
 
 
 class JumpHost:

@@ -16,6 +16,7 @@ from etcdops.config.settings import Member
 from etcdops.errors import CommandTimeout, ConnectionLost, HostError
 from etcdops.formats.etcd.credentials import Credentials
 from etcdops.programs import ShellProgram
+from etcdops.remote.ssh import echo
 from etcdops.remote.ssh.clock import Clock
 from etcdops.remote.ssh.completed import Completed, last_words, saying
 from etcdops.remote.ssh.limits import Limit, Timeout
@@ -141,6 +142,7 @@ class Host:
         program = ShellProgram().then(script) if isinstance(script, str) else script
         with self._name_in_errors():
             session = self.open()
+            echo.announce(self.name, program, args)
             execute = partial(
                 session.execute,
                 args=args,

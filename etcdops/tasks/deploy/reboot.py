@@ -39,6 +39,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, within
 from etcdops.remote.ssh import Host
 from etcdops.remote.ssh.background import in_background
+from etcdops.remote.ssh.echo import Secret
 
 BOOT = 1800.0  # seconds: a large server tests its memory first
 BEFORE = 7200.0  # seconds for the operator's command, such as an upgrade of packages
@@ -196,7 +197,9 @@ def _rest_of_earlier_run(run: Run, facts: Facts) -> list[str]:
 def _run_before(run: Run, name: str, command: str) -> None:
     run.ui.step(f"Run the command on {name}")
     try:
-        run.fleet.on(name, lambda host: host.run('sh -c "$1"', command, timeout=BEFORE))
+        run.fleet.on(
+            name, lambda host: host.run('sh -c "$1"', Secret(command), timeout=BEFORE)
+        )
     except HostsFailed as error:
         raise HostError(
             f"not rebooted, because the command failed: {cause(error).message}",

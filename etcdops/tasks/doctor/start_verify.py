@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import subprocess
 import sys
 from pathlib import Path
-from typing import NoReturn
 
+from etcdops import paths
 from etcdops.errors import Refused
 from etcdops.extras import extra_missing
 from etcdops.output import sign_of_life
@@ -15,14 +16,18 @@ from etcdops.pki.folder import CLIENT_CA
 from etcdops.remote.hosts.facts import read_facts
 from etcdops.remote.hosts.refusals.trusted_cas import NEWEST_COPY
 from etcdops.remote.runs.run import Run
+from etcdops.tasks.doctor import dev_packages
 
 
-def verify(run: Run) -> NoReturn:
-    """Check the cluster of this run's configuration; this process becomes pytest."""
+def verify(run: Run) -> int:
+    """Run the checks against the cluster, and return pytest's exit code."""
+    run.config  # noqa: B018 - report an error in it before installing anything
     if not all(map(importlib.util.find_spec, ("pytest", "testinfra"))):
-        raise extra_missing(
-            "verify", "verify needs the Python packages pytest and testinfra"
-        )
+        if paths.IS_INSTALLED:
+            raise extra_missing(
+                "verify", "verify needs the Python packages pytest and testinfra"
+            )
+        dev_packages.install(run)
     authority = run.config.resolve(run.config.pki.dir) / f"{CLIENT_CA}.pem"
     if run.config.cluster.tls and not authority.exists():
         raise Refused(
@@ -53,7 +58,6 @@ def verify(run: Run) -> NoReturn:
             kind="sudo-needs-password",
         )
     run.close()
-    os.environ["ETCDOPS_VERIFY"] = str(run.config.path)
     sys.stdout.flush()
     checks = str(Path(__file__).parent / "verify")
     # No configuration of pytest's but this: the current folder may be that of another
@@ -69,5 +73,10 @@ def verify(run: Run) -> NoReturn:
         "-q",
         checks,
     ]
+    # A child process rather than exec(): more tasks may follow on the command line.
     with sign_of_life.paused():
-        os.execv(sys.executable, [sys.executable, "-m", "pytest", *words, *run.words])  # noqa: S606
+        code = subprocess.call(
+            [sys.executable, "-m", "pytest", *words, *run.words],
+            env={**os.environ, "ETCDOPS_VERIFY": str(run.config.path)},
+        )
+    return code if code >= 0 else 128 - code

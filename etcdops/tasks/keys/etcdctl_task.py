@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from getpass import getpass
+from itertools import pairwise
 from typing import BinaryIO
 
 from etcdops.errors import (
@@ -24,6 +25,7 @@ from etcdops.remote.cluster.cluster_etcdctl import (
 )
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import endless_input
+from etcdops.remote.ssh.echo import Secret
 
 INTERACTIVE = {"-i", "--interactive"}
 # commands of etcdctl that read what their arguments do not have
@@ -31,6 +33,7 @@ READ_STDIN = {"put", "txn", "user", *INTERACTIVE}
 KEEP_ALIVE = ["lease", "keep-alive"]
 DAY = 86400.0  # seconds
 CHUNK = 1 << 16  # bytes
+PASSWORD_FLAGS = {"--user", "--password", "--new-user-password", "--auth-jwt-token"}
 
 
 def etcdctl(run: Run) -> int:
@@ -38,7 +41,22 @@ def etcdctl(run: Run) -> int:
     is returned."""
     if not run.words:
         raise UsageError("no command for etcdctl", hint="inv etcdctl member list")
-    return _pass_on(run, list(run.words))
+    return _pass_on(run, mark_secrets(run.words))
+
+
+def mark_secrets(words: Sequence[str]) -> list[str]:
+    """Wrap the passwords and values among etcdctl's arguments in ``Secret``."""
+    marked: list[str] = []
+    for previous, word in pairwise(["", *words]):
+        flag, has_value, _ = word.partition("=")
+        is_password = previous in PASSWORD_FLAGS or (
+            has_value and flag in PASSWORD_FLAGS
+        )
+        is_login = "user" in marked and ":" in word  # user add NAME:PASSWORD
+        # Flags may stand anywhere, so the key cannot be told from the value.
+        is_data = "put" in marked
+        marked.append(Secret(word) if is_password or is_login or is_data else word)
+    return marked
 
 
 def watch(run: Run, prefix: str) -> int:

@@ -1,0 +1,113 @@
+"""Make any Invoke program parse our tasks correctly, including the standard ``inv``.
+
+Invoke gives a task no say in how its arguments are parsed, and its defaults are unsafe
+for ours (see parser.py). ``install()`` therefore wraps three methods of ``Program`` and
+one of the parser. Tasks that are not ours keep Invoke's behavior.
+
+More applies when our tasks are at the top level of the collection, as in this project's
+tasks.py: ``-f`` names config.yaml, usage errors exit with 2, and global flags that our
+tasks cannot honor are refused. A project that nests our tasks under a prefix keeps its
+own meaning for all of these.
+"""
+
+from __future__ import annotations
+
+import atexit
+import functools
+import sys
+import threading
+import time
+
+from invoke.parser import Parser, ParserContext
+from invoke.parser.parser import ParseMachine
+from invoke.program import Program
+
+from etcdops import program_name
+from etcdops.cli import parser, typed_words, usage
+from etcdops.cli.task import OpsTask
+from etcdops.errors import UsageError
+
+THREAD_GRACE = 0.25  # seconds
+_invoke_parse_tasks = Program.parse_tasks
+_invoke_update_config = Program.update_config
+
+
+@functools.cache
+def install() -> None:
+    """Install the hooks for this process."""
+    ParseMachine.handle = parser.handle  # type: ignore
+    Program._make_parser = _make_parser  # type: ignore
+    Program.parse_tasks = _parse_tasks  # type: ignore
+    Program.update_config = _update_config  # type: ignore
+    atexit.register(_wait_for_threads)
+
+
+def _is_ours(program: Program) -> bool:
+    """Return whether our tasks are at the top level of the program's collection."""
+    return any(isinstance(task, OpsTask) for task in program.collection.tasks.values())
+
+
+def _make_parser(program: Program) -> Parser:
+    typed = " ".join(program.argv)
+    contexts: list[ParserContext] = []
+    for name, aliases in program.collection.task_names.items():
+        task = program.collection[name]
+        if not isinstance(task, OpsTask):
+            arguments = task.get_arguments(program.config.tasks.ignore_unknown_help)
+            contexts.append(ParserContext(name, aliases, arguments))
+        # Invoke deep-copies every context, which takes 17 ms for all of our tasks.
+        # This searches for substrings because of forms such as --help=deploy.
+        elif any(spelling in typed for spelling in (name, *aliases)):
+            contexts.append(parser.TaskContext(name, task, aliases))
+    return Parser(initial=program.initial_context, contexts=contexts)
+
+
+def _parse_tasks(program: Program) -> None:
+    if not _is_ours(program):
+        _invoke_parse_tasks(program)
+        return
+    program.core.unparsed = typed_words.prepare(program.core.unparsed, sys.argv)
+    _remember_config(program)  # for the hint of a usage error
+    with usage.reporting_errors(program):
+        _invoke_parse_tasks(program)
+        _remember_config(program)  # -f may also follow the task
+        if any(isinstance(task, parser.TaskContext) for task in program.tasks):
+            _refuse_unsupported_flags(program)
+
+
+def _remember_config(program: Program) -> None:
+    if path := program.args.config.value:
+        program_name.remember_config(path)
+
+
+def _refuse_unsupported_flags(program: Program) -> None:
+    for flag, hint in parser.UNSUPPORTED_FLAGS.items():
+        if program.args[flag].got_value:
+            raise UsageError(f"etcdops does not support --{flag}", hint=hint)
+
+
+def _update_config(program: Program, merge: bool = True) -> None:
+    """Keep Invoke from loading the file given with -f as its own configuration.
+
+    It would crash on a syntax error that we can report with its line number.
+    """
+    if not _is_ours(program):
+        _invoke_update_config(program, merge)
+        return
+    flag = program.args.config
+    path = flag.value
+    flag.set_value(None, cast=False)
+    _invoke_update_config(program, merge)
+    program.config.set_runtime_path(path)
+
+
+def _wait_for_threads() -> None:
+    """Give the threads of closed SSH connections a moment to finish.
+
+    If the interpreter shuts down while a thread is in cryptography's Rust code, glibc
+    aborts the process, which loses the exit code.
+    """
+    deadline = time.monotonic() + THREAD_GRACE
+    for thread in threading.enumerate():
+        if thread.daemon:
+            thread.join(max(0.0, deadline - time.monotonic()))

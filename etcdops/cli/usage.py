@@ -1,0 +1,148 @@
+"""Turn errors on the command line into one line, a hint and exit code 2."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from invoke.collection import Collection
+from invoke.exceptions import Exit, ParseError
+from invoke.parser import ParserContext
+from invoke.program import Program
+
+from etcdops.cli import guesses, typed_words
+from etcdops.cli.task import OpsTask, may_harm
+from etcdops.errors import UsageError
+from etcdops.output import Reporter
+
+# Patterns of Invoke's messages, and their replacements
+REWORDED: dict[str, str | Callable[[re.Match[str]], str]] = {
+    r"<Argument: (\S+).*?>": lambda match: f"--{match[1].replace('_', '-')}",
+    r"^Flag (\S+) needed value and was not given one": r"\1 needs a value",
+    r"^'.*' did not receive required positional arguments: ": "missing: ",
+    r"^Sub-collection '(.*)' not found": r"there is no group of tasks '\1'",
+}
+
+# Hints for a missing argument, by task
+EXAMPLES = {
+    "put": (
+        "inv put KEY - < FILE reads the value from a file; one that begins with a dash"
+        " stands after --"
+    ),
+}
+
+
+@contextmanager
+def reporting_errors(program: Program) -> Iterator[None]:
+    """Report any usage error raised while ``program`` parses, and exit with 2."""
+    try:
+        yield
+    except ParseError as caught:
+        context = caught.context or ParserContext()
+        error = _Explainer(program).error(str(caught), context)
+    except Exit as caught:
+        if not caught.message:
+            raise
+        error = _Explainer(program).error(caught.message, ParserContext())
+    except UsageError as caught:
+        error = caught
+    else:
+        return
+    Reporter().error(error)
+    raise Exit(code=error.exit_code)
+
+
+class _Explainer:
+    """Works out what the user meant by a command line that does not parse."""
+
+    def __init__(self, program: Program) -> None:
+        self._program = program
+        self._argv = program.argv
+        # Errors in the global flags occur before the tasks are loaded.
+        self._collection = getattr(program, "collection", Collection())
+
+    def error(self, message: str, context: ParserContext) -> UsageError:
+        """Reword Invoke's ``message``, and add a hint.
+
+        ``context`` has no name if the error is outside the arguments of a task.
+        """
+        for pattern, plain in REWORDED.items():
+            message = re.sub(pattern, plain, message)
+        task_name = context.name or ""
+        hint = f"inv {task_name} --help" if task_name else "inv --list shows the tasks"
+        if message.startswith("missing: "):
+            hint = EXAMPLES.get(task_name, hint)
+        if unknown := re.fullmatch(r"No idea what '(.*)' is!", message):
+            message, hint = self._explain_unknown(unknown[1], context, hint)
+        return UsageError(message.rstrip(".!"), hint=hint)
+
+    def _explain_unknown(
+        self, word: str, context: ParserContext, hint: str
+    ) -> tuple[str, str]:
+        """Return the message and the hint for an unrecognized word."""
+        task_name = context.name or ""
+        if word.startswith("-"):
+            # Invoke has cut a value such as -foo into letters
+            if task_name == "put" and not word.startswith("--"):
+                return f"unknown flag '{word}'", typed_words.DASH_HINT
+            if task_name in typed_words.TAKE_KEYS:
+                hint = typed_words.DASH_HINT
+            # of the program's flags, only these mean something after a task
+            flags = [*context.flags, "--config", "--help"]
+            known = flags if task_name else self._program.initial_context.flags
+            if meant := guesses.similar_flag(word, known):
+                hint = f"did you mean {', '.join(meant)}? {hint}"
+            instead = guesses.instead_of_flag(task_name, word, self._value_of(word))
+            instead = instead or self._task_with(task_name, word.lstrip("-"))
+            return f"unknown flag '{word}'", instead or hint
+        if task_name:
+            instead = self._task_with(task_name, word)
+            instead = instead or guesses.instead_of_word(task_name, word)
+            return f"unknown word '{word}'", instead or hint
+        return f"unknown task '{word}'", self._task_for(word) or hint
+
+    def _task_with(self, task_name: str, word: str) -> str:
+        """Suggest the task meant by a phrase such as ``backup --list``."""
+        if not task_name:
+            return ""
+        phrase = f"{task_name} {word}"
+        meant = guesses.same_words(phrase, self._collection.task_names)
+        answer = f"inv {meant[0]}" if meant else guesses.task_for(phrase)
+        return "" if answer == f"inv {task_name}" else answer
+
+    def _value_of(self, flag: str) -> str:
+        """Return the value typed for an unknown flag: '1h' in ``--every 1h``."""
+        for word, following in zip(self._argv, [*self._argv[1:], ""], strict=True):
+            if word == flag:
+                return "" if following.startswith("-") else following
+            if word.startswith(f"{flag}="):
+                return word.partition("=")[2]
+        return ""
+
+    def _task_for(self, word: str) -> str:
+        """Suggest a task for the unknown task name ``word``."""
+        after = self._argv[self._argv.index(word) + 1 :] if word in self._argv else []
+        names = list(self._collection.task_names)
+        meant = guesses.same_words(f"{word} {after[0]}", names) if after else []
+        if not meant and (answer := guesses.task_for(word, *after)):
+            is_phrase = after and guesses.task_for(f"{word} {after[0]}")
+            return self._with_words(answer, after[1:] if is_phrase else after)
+        harmful = [name for name in names if may_harm(self._collection[name])]
+        meant = meant or guesses.similar(word, names, harmful)
+        if not meant:
+            texts = {name: self._collection[name].__doc__ or "" for name in names}
+            meant = guesses.that_mention(word, texts)
+        if not meant:
+            return ""
+        return f"did you mean {', '.join(meant)}? inv --list shows the tasks"
+
+    def _with_words(self, answer: str, words: list[str]) -> str:
+        """Carry the typed argument over to a suggestion, if its task takes one."""
+        name = answer.removeprefix("inv ")
+        task = self._collection[name] if name in self._collection.task_names else None
+        takes_one = isinstance(task, OpsTask) and task.optional_positional
+        if takes_one and words and not words[0].startswith("-"):
+            return f"{answer} {shlex.quote(words[0])}"
+        return answer
