@@ -10,7 +10,7 @@ import inspect
 import os
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 from itertools import dropwhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -21,8 +21,10 @@ from invoke.tasks import Task
 
 from etcdops import paths, program_name
 from etcdops.cli.config_path import config_path
+from etcdops.cli.sync import synced
 from etcdops.errors import OpsError, UsageError
 from etcdops.output import Reporter, discard, ignore_write_errors, sign_of_life
+from etcdops.recovery.project_dir.policy import Sync
 
 if TYPE_CHECKING:
     from etcdops.remote.runs.effects import Effect
@@ -67,6 +69,7 @@ class OpsTask(Task[Any]):
     """A task, and which argument may stand without its flag, or be left out."""
 
     full_name = ""  # such as snapshot.list, whatever another project calls the task
+    sync: Sync | None = None
     optional_positional = ""
     works_alone = False  # its required arguments may be left out, too
     takes_several = False  # this argument gets all further words
@@ -96,6 +99,7 @@ def task(
     makes_config: bool = False,
     read_only: bool = False,
     unless: Collection[str] = (),
+    sync: Sync | None = None,
     help: Mapping[str, str] = {},
 ) -> Callable[[Callable[..., None]], Task[Any]]:
     """Make a function of ``run`` a task.
@@ -117,6 +121,8 @@ def task(
     ``makes_config``: it can begin without a config.yaml, and writes one.
     ``read_only``: it changes nothing, so it may run under Invoke's ``--dry``.
     ``unless``: arguments with which a read-only task does change something.
+    ``sync``: how it syncs the project directory with the store. Without it, a task
+        that changes something gets ``Sync.DEFAULT``, and other tasks do not sync.
     """
     defaults: dict[str, object] = dict.fromkeys(flags, False)
     if "without" in flags:
@@ -124,6 +130,7 @@ def task(
     changes = not CHANGING.isdisjoint(flags)
     if changes:
         defaults["break_lock"] = False
+        sync = sync or Sync.DEFAULT
     if canary is not None:
         defaults |= {"canary": canary, "max_gap": MAX_GAP}
 
@@ -181,7 +188,7 @@ def task(
                     if canary is not None:
                         run.set_canary(given.pop("canary"), given.pop("max_gap"))
                     try:
-                        with _storing_folder(run, given, changing=changing):
+                        with synced(run, sync, given):
                             function(run, **given)
                             if applications.watch:
                                 applications.watch.report(run)
@@ -217,6 +224,7 @@ def task(
         if first and isinstance(first.default, str | None):
             task_.optional_positional = first.name
         task_.full_name = task_.name
+        task_.sync = sync
         task_.works_alone = works_alone
         task_.takes_several = takes_several
         return task_
@@ -248,18 +256,6 @@ def _refuse_dry(name: str) -> NoReturn:
     )
     Reporter().error(error)
     raise Exit(code=error.exit_code)
-
-
-def _storing_folder(
-    run: Run, given: Mapping[str, Any], *, changing: bool
-) -> AbstractContextManager[None]:
-    """So no task that changes config.yaml or pki.dir can forget to tell the store."""
-    may_change = changing or run.task in {"backup", "config", "monitoring"}
-    if not may_change or given.get("follow") or run.task.startswith(("lab.", "dev.")):
-        return nullcontext()
-    from etcdops.tasks.backup import store_folder
-
-    return store_folder.afterwards(run)
 
 
 def may_harm(task: Task[Any]) -> bool:

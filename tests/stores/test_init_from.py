@@ -11,7 +11,7 @@ from etcdops.recovery.store.address import address_of
 from etcdops.recovery.store.choose import open_store
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.store_folder import catch_up
-from etcdops.tasks.config.fetch_folder import fetch_folder
+from etcdops.tasks.init.fetch import fetch_folder
 from tests.stores.conftest import SFTP_ONLY, age
 from tests.unit import keystore
 from tests.unit.snapshots import make, no_progress

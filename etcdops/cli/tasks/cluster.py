@@ -54,14 +54,14 @@ def init(
     With --of-cluster and another --name, the folder is for a copy on other hosts, which
     only reads that store: docs/rehearse.md.
     """
-    from etcdops.tasks.config.first_config import add_firewall
-    from etcdops.tasks.config.init import write_new
+    from etcdops.tasks.init.firewall import add_firewall
+    from etcdops.tasks.init.new_config import write_new
 
     script = run.path.with_name("inv")
     is_new = not os.path.lexists(script)
     is_terminal = os.isatty(0) and os.isatty(2)
     if from_ and not of_cluster:
-        from etcdops.tasks.config.fetch_folder import fetch_folder, report
+        from etcdops.tasks.init.fetch import fetch_folder, report
 
         source = fetch_folder(run, from_, identity, hosts, name)
         if is_new:
@@ -69,7 +69,7 @@ def init(
         report(run, source)
         return
     if of_cluster:
-        from etcdops.tasks.config.copy_config import write_copy
+        from etcdops.tasks.init.copy_config import write_copy
 
         result = write_copy(run, from_, identity, of_cluster, hosts, name)
     elif identity:

@@ -33,6 +33,7 @@ from etcdops.remote.runs import local_record
 from etcdops.remote.runs.effects import Effect
 from etcdops.remote.runs.interrupts import Interrupts
 from etcdops.remote.runs.operation import Operation
+from etcdops.remote.runs.sync_state import SyncState
 from etcdops.remote.runs.upkeep_record import forget_followed_advice
 from etcdops.remote.ssh import Clock, Fleet
 
@@ -73,6 +74,7 @@ class Run:
     # tells what a plan does to applications
     listener: EffectListener | None = None
     interrupts: Interrupts = field(default_factory=Interrupts)
+    sync: SyncState = field(default_factory=SyncState)
     # the lock and the record, if this run changes something
     operation: Operation | None = None
     # the passwords that somebody has typed, by their prompts
@@ -139,6 +141,7 @@ class Run:
                 self.ui.heading(f"Cluster {config.cluster.name}, described by {file}")
             operation.take_lock(fleet, self.names)
             local_record.delete_unfinished(config)
+            self.sync.on_lock()
             if self._loaded is config and not again:
                 self._refuse_changed_config(
                     "was changed while this run waited for the lock"

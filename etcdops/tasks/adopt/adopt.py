@@ -47,9 +47,9 @@ from etcdops.tasks.adopt.running_etcd import (
     parse_host,
     parse_member,
 )
-from etcdops.tasks.config.folder_script import missing_script
-from etcdops.tasks.config.init import is_practice
 from etcdops.tasks.deploy import deploy
+from etcdops.tasks.init.folder_script import missing_script
+from etcdops.tasks.init.new_config import is_practice
 
 OTHER_FILE = "use another file: inv -f FILE adopt --hosts=..., or set ETCDOPS_CONFIG"
 LOST_PKI = "put the pki folder back first; if it is lost, see docs/certificates.md"

@@ -1,1 +1,1 @@
-"""init and config: they write config.yaml."""
+"""config: lists and changes the settings in config.yaml."""

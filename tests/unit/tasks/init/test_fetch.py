@@ -29,8 +29,8 @@ from etcdops.recovery.store.folder import FolderStore
 from etcdops.recovery.store.folder_record import FolderRecord
 from etcdops.remote.runs.run import Run
 from etcdops.tasks.backup.store_folder import catch_up, warn_of_newer_copy
-from etcdops.tasks.config.adapt_config import ConfigText
-from etcdops.tasks.config.fetch_folder import fetch_folder, report
+from etcdops.tasks.init.adapt_config import ConfigText
+from etcdops.tasks.init.fetch import fetch_folder, report
 from etcdops.tasks.restore.handover import Handover
 from etcdops.tasks.restore.old_folder import OldFolder
 from etcdops.tasks.status.look import _read_store

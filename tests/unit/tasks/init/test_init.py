@@ -8,7 +8,7 @@ import pytest
 
 from etcdops.config.load import load_config
 from etcdops.errors import Refused, UsageError
-from etcdops.tasks.config.init import EXAMPLE, offered_name, write_new
+from etcdops.tasks.init.new_config import EXAMPLE, offered_name, write_new
 
 
 @pytest.mark.parametrize(

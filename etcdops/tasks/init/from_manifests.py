@@ -12,7 +12,7 @@ from etcdops.config.types import ON_EVERY_HOST
 from etcdops.config.yaml_edit import written
 from etcdops.formats.etcd_files.verify import RecordedMember
 from etcdops.recovery.store.manifest import Manifest
-from etcdops.tasks.config.init import EXAMPLE
+from etcdops.tasks.init.new_config import EXAMPLE
 
 HOUR = 3600  # seconds
 

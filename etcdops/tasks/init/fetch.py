@@ -22,10 +22,10 @@ from etcdops.pki.public_facts import PublicFacts
 from etcdops.recovery.repository.folder_files import Origin, fetched_config, read_files
 from etcdops.recovery.store.folder_record import CONFIG, PKI, Files, Seal, digests
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.config.adapt_config import ConfigText
-from etcdops.tasks.config.folder_script import missing_script
-from etcdops.tasks.config.from_store import FoundFolder, present_config, read_source
-from etcdops.tasks.config.init import logins_in
+from etcdops.tasks.init.adapt_config import ConfigText
+from etcdops.tasks.init.folder_script import missing_script
+from etcdops.tasks.init.from_store import FoundFolder, present_config, read_source
+from etcdops.tasks.init.new_config import logins_in
 
 
 def fetch_folder(

@@ -11,10 +11,10 @@ from etcdops.config.settings import Config
 from etcdops.errors import UsageError
 from etcdops.recovery.store.folder_record import CONFIG
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.config import copy_config
-from etcdops.tasks.config.adapt_config import ConfigText
-from etcdops.tasks.config.copy_config import copy_text, write_copy
-from etcdops.tasks.config.from_store import FoundFolder
+from etcdops.tasks.init import copy_config
+from etcdops.tasks.init.adapt_config import ConfigText
+from etcdops.tasks.init.copy_config import copy_text, write_copy
+from etcdops.tasks.init.from_store import FoundFolder
 
 RECIPIENT = "age190xgcznzk6md0qedst54dn8m7zne0qdu6pfa2gllq9s629j5wprse7g74t"
 PRODUCTION = f"""

@@ -26,8 +26,8 @@ from etcdops.recovery.store.folder_record import CONFIG, Files, Seal, StoredReco
 from etcdops.recovery.store.manifest import Manifest
 from etcdops.recovery.store.store import Store
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.config.from_manifests import config_text
-from etcdops.tasks.config.init import is_practice
+from etcdops.tasks.init.from_manifests import config_text
+from etcdops.tasks.init.new_config import is_practice
 
 # Their certificates are no CAs that the hosts will trust.
 NOT_TRUSTED = ("pki/members/", "pki/clients/", "pki/revoked/", "pki/client.pem")

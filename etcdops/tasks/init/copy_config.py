@@ -23,10 +23,10 @@ from etcdops.config.settings import (
 from etcdops.config.types import ON_EVERY_HOST
 from etcdops.errors import UsageError
 from etcdops.remote.runs.run import Run
-from etcdops.tasks.config import init
-from etcdops.tasks.config.adapt_config import ConfigText
-from etcdops.tasks.config.fetch_folder import warn_of_missing_files
-from etcdops.tasks.config.from_store import FoundFolder, read_source
+from etcdops.tasks.init import new_config
+from etcdops.tasks.init.adapt_config import ConfigText
+from etcdops.tasks.init.fetch import warn_of_missing_files
+from etcdops.tasks.init.from_store import FoundFolder, read_source
 
 # What a copy takes over; True: the whole section. It lists what may come along, so that
 # a new key never leads a copy to the applications, monitors or files of production.
@@ -56,8 +56,8 @@ def write_copy(
     ``address``: of the store of the cluster ``of_cluster``. ``hosts``: as for
     ``write_new``.
     """
-    init.refuse_existing(run.path)
-    logins = init.logins_in(hosts)
+    new_config.refuse_existing(run.path)
+    logins = new_config.logins_in(hosts)
     if not (address and logins and name) or name == of_cluster:
         raise UsageError(
             f"a copy needs the store of {of_cluster}, another name, and other hosts",
@@ -68,7 +68,7 @@ def write_copy(
         )
     source = read_source(run, address, identity, of_cluster, "--of-cluster")
     text = copy_text(run.path, source, logins, name)
-    wrote = init.write_folder(run.path, text)
+    wrote = new_config.write_folder(run.path, text)
     warn_of_missing_files(run)
     if keys := left_out(parse_config(source.text, run.path).cluster):
         run.ui.warn(
@@ -86,7 +86,7 @@ def write_copy(
 def copy_text(path: Path, source: FoundFolder, logins: Sequence[str], name: str) -> str:
     """The config.yaml of the copy."""
     original = parse_config(source.text, path)
-    copy = ConfigText(init.first_text(path, logins, name), path)
+    copy = ConfigText(new_config.first_text(path, logins, name), path)
     _refuse_hosts_of(original, copy.config)
     own = {"cluster.name"}
     if any("@" in login for login in logins):

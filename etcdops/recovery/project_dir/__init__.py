@@ -1,0 +1,1 @@
+"""Keeps the project directory (config.yaml and pki.dir) in sync with the store."""

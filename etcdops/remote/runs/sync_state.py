@@ -1,0 +1,32 @@
+"""What a run knows about its project directory after comparing it with the store."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from etcdops.errors import Reason
+
+
+@dataclass
+class SyncState:
+    """The result of the last comparison, shared by all runs derived from one run.
+
+    recovery/project_dir/ fills it in, and the layers below that package obey it.
+
+    Attributes:
+        stale: Why the directory is out of date and could not be updated.
+        has_removed_recipient: The store's newer copy no longer lists an age recipient
+            of this directory, so nothing may be encrypted with its settings.
+        is_unverified: The store could not be read.
+        refresh: Compares again, and updates the directory if it is behind.
+        on_lock: Called when the run has taken the cluster lock.
+        checkpoint: Stores what the task has changed in the directory so far.
+    """
+
+    stale: Reason | None = None
+    has_removed_recipient: bool = False
+    is_unverified: bool = False
+    refresh: Callable[[], object] = lambda: None
+    on_lock: Callable[[], object] = lambda: None
+    checkpoint: Callable[[], object] = lambda: None

@@ -1,0 +1,1 @@
+"""init: writes a new project directory, or fetches one from the store."""
