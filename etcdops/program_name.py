@@ -21,11 +21,12 @@ if not MANUAL.exists():
 SHORT_PATH = 24  # characters that a message spends on the folder of the manual
 # the script in the folder of a cluster, as it was typed; '' if it has not started us
 FOLDER_SCRIPT = os.environ.pop("ETCDOPS_CALLED_AS", "")
+# the ./inv of a clone, as it was typed; '' if it has not started us
+_CLONE_SCRIPT = os.environ.pop("ETCDOPS_PROGRAM", "")
 
 
 def _typed() -> str:
-    # ./inv starts another program, and says its own name by this
-    script = os.environ.pop("ETCDOPS_PROGRAM", "")
+    script = _CLONE_SCRIPT
     if FOLDER_SCRIPT:  # it has no slash after `sh inv`
         return FOLDER_SCRIPT if "/" in FOLDER_SCRIPT else f"./{FOLDER_SCRIPT}"
     # A whole path is only for people, who paste it. Logs and notifications keep `inv`.
@@ -86,9 +87,11 @@ def with_typed_name(text: str) -> str:
 def _as_typed(match: re.Match[str]) -> str:
     if match["program"]:
         program = [NAME]
-        if match["sudo"]:  # the PATH of sudo does not have ~/.local/bin
-            whole_path = str(Path(sys.argv[0]).absolute())
-            program = ["sudo", whole_path if NAME == INSTALLED else NAME]
+        if match["sudo"]:  # sudo's PATH has neither ~/.local/bin nor a virtualenv
+            executable = Path(sys.argv[0]).absolute()
+            is_invoke = not _CLONE_SCRIPT and executable.match(f"bin/{NAME}")
+            needs_path = NAME == INSTALLED or is_invoke
+            program = ["sudo", str(executable) if needs_path else NAME]
         options = [] if match["alone"] else _options
         return f"{shlex.join([*program, *options])} {match['key'] or ''}"
     if match["page"] and (MANUAL / match["page"]).exists():

@@ -18,14 +18,16 @@ import sys
 import threading
 import time
 
+from invoke.exceptions import Exit
 from invoke.parser import Parser, ParserContext
 from invoke.parser.parser import ParseMachine
 from invoke.program import Program
 
 from etcdops import program_name
-from etcdops.cli import parser, typed_words, usage
+from etcdops.cli import manual, parser, typed_words, usage
 from etcdops.cli.task import OpsTask
 from etcdops.errors import UsageError
+from etcdops.output import Reporter
 
 THREAD_GRACE = 0.25  # seconds
 _invoke_parse_tasks = Program.parse_tasks
@@ -69,10 +71,22 @@ def _parse_tasks(program: Program) -> None:
     program.core.unparsed = typed_words.prepare(program.core.unparsed, sys.argv)
     _remember_config(program)  # for the hint of a usage error
     with usage.reporting_errors(program):
+        _handle_help_command(program)
         _invoke_parse_tasks(program)
         _remember_config(program)  # -f may also follow the task
         if any(isinstance(task, parser.TaskContext) for task in program.tasks):
             _refuse_unsupported_flags(program)
+
+
+def _handle_help_command(program: Program) -> None:
+    """Treat `help TASK` as `--help TASK`, and print the page for `help PAGE.md`."""
+    command, *topic = program.core.unparsed or [""]
+    if command != "help" or "help" in program.collection:
+        return
+    if topic and manual.is_link(topic[0]):
+        Reporter().data(manual.read(topic[0]), keep_line_breaks=True)
+        raise Exit
+    program.core.unparsed = ["--help", *topic]
 
 
 def _remember_config(program: Program) -> None:

@@ -1,8 +1,7 @@
 """The program behind ``./inv`` and ``etcdops``: Invoke with the tasks built in.
 
-Unlike the standard ``inv``, it works in any directory, lists the tasks in groups, shows
-pages of the manual and completes values. Both parse and run the tasks in the same way;
-see invoke_hooks.py.
+Unlike the standard ``inv``, it works in any directory, lists the tasks in groups and
+completes values. Both parse and run the tasks in the same way; see invoke_hooks.py.
 """
 
 from __future__ import annotations
@@ -22,10 +21,10 @@ from invoke.program import Program
 from invoke.util import helpline
 
 from etcdops import __version__, paths, program_name
-from etcdops.cli import completion, help_text, invoke_hooks, manual, parser, usage
+from etcdops.cli import completion, help_text, invoke_hooks, parser, usage
 from etcdops.cli.config_path import config_path
 from etcdops.cli.task import OpsTask
-from etcdops.output import Reporter, discard, printable
+from etcdops.output import discard, printable
 from etcdops.output.screen import Screen
 
 
@@ -54,13 +53,7 @@ class Inv(Program):
             sys.exit(130)
 
     def parse_core_args(self) -> None:
-        """Invoke's, with `help TASK` for `--help TASK`, with `help PAGE` for a page of
-        the manual, and with our completion scripts."""
-        if self.argv[1:2] == ["help"]:
-            if self.argv[2:] and manual.is_link(self.argv[2]):
-                Reporter().data(manual.read(self.argv[2]), keep_line_breaks=True)
-                raise Exit
-            self.argv = [self.argv[0], "--help", *self.argv[2:]]
+        """Parse the global flags, and print our own completion scripts."""
         super().parse_core_args()
         if shell := self.args["print-completion-script"].value:
             if shell not in completion.SCRIPTS:

@@ -1,48 +1,76 @@
-"""Each step of the guide once, with its own task, and a backup that comes back."""
+"""The steps of the guide on real hosts, run by the unmodified Invoke in the clone."""
 
 from __future__ import annotations
 
+import re
+from functools import partial
+
+from tests.guide_table import links, table_rows
 from tests.hosts import NAMES, Hosts, Project
 from tests.lab import kept
 from tests.lab.members import is_whole, listed
+from tests.standard_invoke import documented_tasks_file, invoke
 
-SET_UP = ("gen-ca", "gen-server-cert", "install", "distribute", "configure", "start")
+SET_UP = "gen-ca gen-server-cert install distribute configure start health"
 
 
-def test_the_steps_make_a_cluster_whose_members_can_change(
+def assert_ran_the_scripts_in_the_readme(tasks, *runs):
+    """Compare the README's table with the scripts that --echo has printed."""
+    echoed = set(re.findall(r"[\w-]+", "".join(run.stderr for run in runs)))
+    for _, names, code, _ in table_rows():
+        if any(f"`{task}`" in names for task in tasks.split()):
+            scripts = {name[:-3] for name, _ in links(code) if name.endswith(".sh")}
+            assert scripts <= echoed, names
+
+
+def test_steps_build_a_cluster_whose_members_can_change(
     ready_made: Project, hosts: Hosts
 ) -> None:
-    for step in SET_UP:
-        ready_made.inv(step).ok()
+    inv = partial(invoke, env=ready_made.environment)
+    assert_ran_the_scripts_in_the_readme(SET_UP, inv("--echo", *SET_UP.split()).ok())
     ready_made.healthy()
     assert ready_made.inv("deploy", "--dry-run", "--json").ok().json()["plan"] == []
-    members = ready_made.inv("members", "--json").ok().json()
+    members = inv("members", "--json").ok().json()
     assert sorted(member["name"] for member in members) == list(NAMES)
 
     for name in ("etcd02", "etcd03"):  # one of them may lead already
-        ready_made.inv("move-leader", name).ok()
+        inv("move-leader", name).ok()
         status = kept.status(ready_made, name)
         assert status["leader"] == status["header"]["member_id"]
 
     address = ready_made.config["members"][-1]["address"]
-    ready_made.inv("remove-member", "etcd03", "--yes").ok()
+    inv("remove-member", "etcd03", "--yes").ok()
     assert listed(ready_made, "etcd01") == {"etcd01", "etcd02"}
-    ready_made.inv("add-member", "etcd03", f"--address={address}").ok()
+    inv("add-member", "etcd03", f"--address={address}").ok()
     is_whole(ready_made, hosts, *NAMES)
-    ready_made.inv("status").ok()
+    inv("status").ok()
 
 
-def test_keys_come_back_from_a_backup(ready_made: Project) -> None:
-    ready_made.inv("deploy").ok()
-    ready_made.inv("put", "/school/class/name", "helios").ok()
-    assert ready_made.inv("get", "/school/class/name").ok().lines == ["helios"]
-    backup = ready_made.inv("backup", "--json").ok().json()["name"]
+def test_restore_brings_back_the_keys_of_a_backup(
+    ready_made: Project, hosts: Hosts
+) -> None:
+    inv = partial(invoke, env=ready_made.environment)
+    before = hosts.listing(), ready_made.files()
+    assert inv("--dry", "deploy").ok().lines
+    assert (hosts.listing(), ready_made.files()) == before
 
-    ready_made.inv("del", "/school/class/name").ok()
-    ready_made.inv("put", "/later", "lost").ok()
-    assert ready_made.inv("keys", "/").ok().lines == ["/later"]
+    inv("deploy").ok()
+    put = inv("--echo", "put", "/school/class/name", "helios").ok()
+    assert "[etcd0" in put.stderr
+    assert "helios" not in put.stderr
+    assert inv("get", "/school/class/name").ok().lines == ["helios"]
+    backup = inv("--echo", "backup", "--json").ok()
 
-    ready_made.inv("restore", f"--snapshot={backup}", "--yes").ok()
+    inv("del", "/school/class/name", "put", "/later", "lost").ok()
+    assert inv("keys", "/").ok().lines == ["/later"]
+
+    snapshot = f"--snapshot={backup.json()['name']}"
+    restore = inv("--echo", "restore", snapshot, "--yes", "health").ok()
     for name in NAMES:
         assert kept.keys(ready_made, name) == {"/school/class/name": "helios"}
-    ready_made.inv("health").ok()
+    assert_ran_the_scripts_in_the_readme("backup restore", backup, restore)
+
+    example = documented_tasks_file("Add your own task")
+    (ready_made.folder / "tasks.py").write_text(example)
+    usage = inv("disk-usage", cwd=ready_made.folder).ok()
+    assert re.findall(r"(?m)^(\w+) \d+%$", usage.stdout) == list(NAMES)

@@ -204,3 +204,31 @@ def test_a_project_with_tasks_of_its_own_has_them_beside(
     assert (tmp_path / "config.yaml").exists()
     again = invoke("etcd.init")
     assert (again.returncode, again.stderr.startswith("refused: ")) == (3, True)
+
+
+@pytest.mark.slow
+def test_standard_inv_works_after_an_editable_install(
+    source: Path, project: NewProject, hosts: Hosts, tmp_path: Path
+) -> None:
+    clone, venv = tmp_path / "clone", tmp_path / "venv"
+    shutil.copytree(source, clone)
+    with hosts.outside():
+        subprocess.run([sys.executable, "-m", "venv", venv], check=True, timeout=120)
+        install = [venv / "bin/pip", "install", "--quiet", "-e", f"{clone}[verify]"]
+        subprocess.run(install, check=True, timeout=600)
+    packages = sorted(venv.glob("lib/*/site-packages/*"))
+    new = project()
+
+    def inv(*words: str) -> Done:
+        argv = [venv / "bin/inv", *words]
+        return Process(argv, new.environment, b"", folder=str(clone)).end()
+
+    inv("deploy", "put", "/key", "before").ok()
+    name = inv("backup", "--json").ok().json()["name"]
+    inv("put", "/key", "after").ok()
+    inv("restore", f"--snapshot={name}", "--yes").ok()
+    done = inv("verify", "get", "/key").ok()
+    assert " passed" in done.stdout
+    assert done.lines[-1] == "before"
+    assert sorted(venv.glob("lib/*/site-packages/*")) == packages
+    assert not (clone / ".venv").exists()

@@ -1,0 +1,180 @@
+"""The `inv` that pip installs, in the root of a clone and in other projects."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from functools import partial
+
+import pytest
+
+import tasks
+from tests.standard_invoke import ROOT, documented_tasks_file, invoke
+
+NAMES = sorted(tasks.ns.task_names)
+# One process for all tasks: a start of Python for each would take half a minute.
+RUN_EACH = """
+import json, sys
+from contextlib import redirect_stderr, redirect_stdout
+from io import StringIO
+from invoke import Program
+
+results = []
+for words in json.loads(sys.argv[1]):
+    sys.argv, code, output = ["inv", *words], 0, StringIO()
+    with redirect_stdout(output), redirect_stderr(output):
+        try:
+            Program(binary="inv").run()
+        except SystemExit as end:
+            code = end.code
+    results.append([code, output.getvalue()])
+print(json.dumps(results))
+"""
+# These can make changes, and have no --dry-run.
+REFUSED_UNDER_DRY = [
+    "backup",
+    "etcdctl member list",
+    "init",
+    "lab.cut etcd01",
+    "lab.down",
+    "monitoring",
+    "put /key value",
+    "snapshot.rebuild data to.db",
+    "snapshot.verify --to=plain.db",
+    "snapshot.verify --drill",
+    "ssh all true",
+]
+
+
+@pytest.fixture
+def standard(environment, config):
+    return partial(invoke, env={**environment, "ETCDOPS_CONFIG": str(config)})
+
+
+@pytest.fixture
+def run_each(environment, nowhere):
+    def run(commands):
+        argv = [sys.executable, "-c", RUN_EACH, json.dumps(commands)]
+        env = {**environment, "ETCDOPS_CONFIG": str(nowhere)}
+        return json.loads(subprocess.check_output(argv, cwd=ROOT, env=env, timeout=100))
+
+    return run
+
+
+@pytest.fixture
+def nested(standard, config):
+    own_task = "from invoke import task\n@task\ndef own(c, word='none'): print(word)\n"
+    example = documented_tasks_file("Nest the tasks in another project")
+    text = f"{own_task}{example}ns.add_task(own)\n"
+    (config.parent / "tasks.py").write_text(text)
+    return partial(standard, cwd=config.parent)
+
+
+def test_list_shows_every_task(standard):
+    listed = {line.split()[0] for line in standard("--list").ok().lines if line}
+    assert set(NAMES) <= listed
+    tree = standard("--list", "--list-format=json").ok().json()
+    assert "upkeep" in {task["name"] for task in tree["tasks"]}
+
+
+def test_help_explains_every_task_without_running_it(run_each):
+    results = run_each([[name, "--help"] for name in NAMES])
+    for name, (code, output) in zip(NAMES, results, strict=True):
+        assert code == 0, (name, output)
+        assert output.startswith(f"Usage: inv [--core-opts] {name} ")
+        assert f"Docstring:\n  {tasks.ns[name].__doc__[:12]}" in output
+
+
+def test_chain_runs_each_task_in_order(standard, config):
+    standard("gen-ca", "gen-server-cert").ok()
+    assert (config.parent / "pki/members/m1/server.pem").exists()
+
+
+def test_chain_keeps_tasks_that_share_a_short_name():
+    assert tasks.ns["snapshot.unschedule"] != tasks.ns["upkeep.unschedule"]
+
+
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [("deplyo", 2), ("keys --limit=many", 2), ("remove-member", 2), ("health", 4)],
+)
+def test_exit_codes_are_ours(standard, words, code):
+    standard(*words.split()).failed(code, "error: ")
+
+
+def test_help_command_in_hints_prints_the_manual(standard):
+    assert standard("help", "docs/invoke.md").ok().lines[0].startswith("# Invoke")
+
+
+def test_optional_arguments_need_no_flag(standard):
+    standard("config", "backup.keep.last", "7").ok()
+    assert standard("config", "backup.keep.last").ok().lines == ["7"]
+
+
+@pytest.mark.parametrize("name", ["broken.yaml", "broken.conf"])
+def test_invalid_config_file_is_reported_by_us(standard, tmp_path, name):
+    (tmp_path / name).write_text("cluster: [\n")
+    standard("-f", str(tmp_path / name), "health").failed(2, name)
+
+
+@pytest.mark.parametrize("words", ["--dry gen-ca", "gen-ca -R", "gen-ca --dry"])
+def test_dry_acts_as_dry_run(standard, config, words):
+    planned = standard("gen-ca", "--dry-run").ok().stdout
+    assert standard(*words.split()).ok().stdout == planned != ""
+    assert not (config.parent / "pki").exists()
+
+
+def test_dry_refuses_tasks_without_a_dry_run(run_each):
+    commands = [["--dry", *command.split()] for command in REFUSED_UNDER_DRY]
+    for command, (code, output) in zip(commands, run_each(commands), strict=True):
+        assert (code, "has no dry run" in output) == (2, True), (command, output)
+
+
+def test_dry_runs_a_read_only_task(standard):
+    assert standard("--dry", "history", "--json").ok().json() == []
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["etcd.put --dry /key value", "etcd.put /key --dry value", "--dry etcd.backup"],
+)
+def test_nested_task_without_a_dry_run_refuses_dry(nested, words):
+    nested(*words.split()).failed(2, "has no dry run")
+
+
+def test_nested_task_honors_dry(nested, config):
+    before = config.read_text()
+    nested("--dry", "etcd.gen-ca", "etcd.config", "backup.dir", "/mnt/b").ok()
+    assert not (config.parent / "pki").exists()
+    assert config.read_text() == before
+
+
+def test_dry_is_not_taken_for_a_missing_value(standard):
+    standard("client.add", "shop", "--prefix", "--dry").failed(2, "needs a value")
+
+
+def test_nesting_project_keeps_its_flags_and_parsing(nested):
+    done = nested("--pty", "etcd.history", "own", "--word", "--dry", "-w").ok()
+    assert done.lines[-1] == "--dry"
+    assert nested("no-such-task").failed(1).stderr.startswith("No idea what")
+
+
+def test_unsupported_flag_is_refused_before_any_prompt(standard, config):
+    standard("--prompt-for-sudo-password", "gen-ca").failed(2, "does not support")
+    assert not (config.parent / "pki").exists()
+
+
+def test_own_task_can_call_ours(standard, config):
+    (config.parent / "tasks.py").write_text(
+        "from invoke import task\n"
+        "from etcdops.cli.tasks import ns\n"
+        "@task(pre=[ns['gen-ca']])\n"
+        "def own(c): ns['config'](c, 'backup.dir', value='/mnt/b')\n"
+        "ns.add_task(own)\n"
+    )
+    standard("--dry", "own", cwd=config.parent).ok()
+    assert not (config.parent / "pki").exists()
+    standard("--pty", "own", cwd=config.parent).ok()
+    assert (config.parent / "pki/ca.pem").exists()
+    assert "/mnt/b" in config.read_text()

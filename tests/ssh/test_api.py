@@ -1,0 +1,68 @@
+"""``etcdops.api.connections`` with a real sshd."""
+
+from __future__ import annotations
+
+import json
+
+import fabric
+import pytest
+from invoke import Config, Context
+from invoke.exceptions import Exit
+
+from etcdops.api import connections
+from etcdops.errors import HostError
+
+
+@pytest.fixture
+def configure(ground, monkeypatch):
+    def write(port, **ssh):
+        member = {
+            "name": "m1",
+            "address": "192.0.2.1",
+            "ssh": "127.0.0.1",
+            "port": port,
+        }
+        login = {"user": "toor", "key": "key", "known_hosts": "known_hosts"}
+        config = {
+            "cluster": {"name": "test", "version": "3.6.14"},
+            "members": [member],
+            "ssh": {**login, **ssh},
+        }
+        (ground.folder / "config.yaml").write_text(json.dumps(config))
+        monkeypatch.setenv("ETCDOPS_CONFIG", str(ground.folder / "config.yaml"))
+
+    return write
+
+
+def test_connection_uses_the_configured_user_key_and_jump_host(ground, configure):
+    target, gateway = ground.sshd(), ground.sshd()
+    configure(target.port, gateway=f"127.0.0.1:{gateway.port}")
+    with connections(Context())["m1"] as host:
+        assert type(host) is fabric.Connection
+        assert host.run("echo hello", hide=True, in_stream=False).stdout == "hello\n"
+    assert "Accepted publickey for toor" in target.log
+    assert "direct-tcpip" in gateway.log
+    assert ground.known_hosts.read_text().count("ssh-ed25519") == 2
+
+
+def test_connection_rejects_an_unknown_host_key(ground, configure):
+    target = ground.sshd()
+    configure(target.port, host_keys="strict")
+    with connections(Context())["m1"] as host, pytest.raises(HostError):
+        host.run("true", in_stream=False)
+    assert "Accepted publickey" not in target.log
+
+
+def test_dry_applies_to_run(ground, configure, capsys):
+    configure(ground.sshd().port)
+    context = Context(Config(overrides={"run": {"dry": True}}))
+    with connections(context)["m1"] as host:
+        assert host.run("exit 7", in_stream=False).ok
+    assert "exit 7" in capsys.readouterr().out
+
+
+def test_invalid_config_exits_with_2(configure):
+    configure("not a port")
+    with pytest.raises(Exit) as raised:
+        connections(Context())
+    assert raised.value.code == 2

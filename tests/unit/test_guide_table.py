@@ -1,0 +1,40 @@
+"""tasks.py, the README's table and ``--list`` present the same steps of the guide."""
+
+from __future__ import annotations
+
+import re
+
+import tasks
+from etcdops.cli.tasks import GROUPS, tasks_in
+from etcdops.paths import ROOT
+from tests.guide_table import links, table_rows
+
+STEPS = [task.name for task in tasks_in(vars(tasks))]
+
+
+def test_table_has_the_steps_of_tasks_py_in_order():
+    cells = " ".join(row[1] for row in table_rows())
+    assert re.findall(r"`([^`]+)`", cells) == STEPS
+
+
+def test_second_group_of_the_list_has_the_same_steps():
+    # deploy is in the first group.
+    assert list(GROUPS.values())[1].split() == [s for s in STEPS if s != "deploy"]
+
+
+def test_each_import_in_tasks_py_names_its_manual_step():
+    source = (ROOT / "tasks.py").read_text()
+    commented = re.findall(
+        r"(?m)^from etcdops\.cli\.tasks\.\w+ import \w+  # \w", source
+    )
+    assert len(commented) == len(STEPS)
+
+
+def test_table_links_to_existing_files_and_checks():
+    for _, _, code, check in table_rows():
+        assert links(code)
+        for name, path in links(code):
+            assert (ROOT / path).is_file()
+            assert path.endswith(f"/{name}")
+        for name, path in links(check):
+            assert f"def {name}(" in (ROOT / path).read_text()
