@@ -163,6 +163,7 @@ def task(
                 listener=applications,
                 **{flag: given.pop(flag) for flag in flags},
             )
+            run.dry_run |= bool(is_dry)  # also for a read-only task
             break_lock = given.pop("break_lock", False)
             # one that only looks changes nothing, and waits for nobody
             changing = changes and not (run.dry_run or given.get("plan"))

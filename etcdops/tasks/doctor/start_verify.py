@@ -23,7 +23,7 @@ def verify(run: Run) -> int:
     """Run the checks against the cluster, and return pytest's exit code."""
     run.config  # noqa: B018 - report an error in it before installing anything
     if not all(map(importlib.util.find_spec, ("pytest", "testinfra"))):
-        if paths.IS_INSTALLED:
+        if paths.IS_INSTALLED or run.dry_run:
             raise extra_missing(
                 "verify", "verify needs the Python packages pytest and testinfra"
             )
