@@ -33,7 +33,16 @@ READ_STDIN = {"put", "txn", "user", *INTERACTIVE}
 KEEP_ALIVE = ["lease", "keep-alive"]
 DAY = 86400.0  # seconds
 CHUNK = 1 << 16  # bytes
-PASSWORD_FLAGS = {"--user", "--password", "--new-user-password", "--auth-jwt-token"}
+PASSWORD_FLAGS = {
+    "--auth-jwt-token",
+    "--dest-password",
+    "--dest-user",
+    "--new-user-password",
+    "--password",
+    "--user",
+}
+# These are followed by a value, or by a command that etcdctl runs.
+BEFORE_DATA = {"put", "elect", "lock", "--"}
 
 
 def etcdctl(run: Run) -> int:
@@ -54,7 +63,7 @@ def mark_secrets(words: Sequence[str]) -> list[str]:
         )
         is_login = "user" in marked and ":" in word  # user add NAME:PASSWORD
         # Flags may stand anywhere, so the key cannot be told from the value.
-        is_data = "put" in marked
+        is_data = not BEFORE_DATA.isdisjoint(marked)
         marked.append(Secret(word) if is_password or is_login or is_data else word)
     return marked
 

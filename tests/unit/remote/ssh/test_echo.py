@@ -28,6 +28,11 @@ def test_line_has_host_variables_script_and_arguments():
         ("user add bob:pw", "user add <hidden>"),
         ("user add bob --new-user-password=pw", "user add bob <hidden>"),
         ("put --lease 1 /a pw", "put <hidden> <hidden> <hidden> <hidden>"),
+        ("make-mirror --dest-user=bob:pw b:2379", "make-mirror <hidden> b:2379"),
+        ("make-mirror --dest-password pw", "make-mirror --dest-password <hidden>"),
+        ("elect job pw", "elect <hidden> <hidden>"),
+        ("lock job login pw", "lock <hidden> <hidden> <hidden>"),
+        ("watch /a -- login pw", "watch /a -- <hidden> <hidden>"),
     ],
 )
 def test_etcdctl_passwords_and_values_are_hidden(typed, shown):
