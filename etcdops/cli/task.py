@@ -149,7 +149,8 @@ def task(
             gc.set_threshold(GARBAGE)
             gc.enable()
             given = _bind(body, context, args, kwargs)
-            is_dry, is_echoed = context.config.run.dry, context.config.run.echo
+            is_dry = context.config.run.dry
+            is_echoed = context.config.run.echo
             if is_dry and "dry_run" in given:
                 given["dry_run"] = True
             elif is_dry and (not read_only or any(given[name] for name in unless)):

@@ -2,7 +2,7 @@
 
 Passwords, keys and values travel on standard input, which is never printed. Only text
 typed by the user can put a secret into an argument, so the tasks that forward such text
-wrap it in ``Secret``.
+wrap it in ``Hidden``.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ HIDDEN = "<hidden>"
 _printers: list[Callable[[str], None]] = []
 
 
-class Secret(str):
+class Hidden(str):
     """An argument that may contain a secret, and is therefore not printed."""
 
     __slots__ = ()
@@ -42,5 +42,5 @@ def announce(host: str, program: ShellProgram, args: Sequence[str]) -> None:
 
 def describe(host: str, program: ShellProgram, args: Sequence[str]) -> str:
     """Return a line such as ``[etcd01] WAIT=4 service start 120``."""
-    shown = (HIDDEN if isinstance(arg, Secret) else shlex.quote(arg) for arg in args)
+    shown = (HIDDEN if isinstance(arg, Hidden) else shlex.quote(arg) for arg in args)
     return " ".join((f"[{host}]", *program.variables, program.name, *shown))

@@ -39,7 +39,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, within
 from etcdops.remote.ssh import Host
 from etcdops.remote.ssh.background import in_background
-from etcdops.remote.ssh.echo import Secret
+from etcdops.remote.ssh.echo import Hidden
 
 BOOT = 1800.0  # seconds: a large server tests its memory first
 BEFORE = 7200.0  # seconds for the operator's command, such as an upgrade of packages
@@ -198,7 +198,7 @@ def _run_before(run: Run, name: str, command: str) -> None:
     run.ui.step(f"Run the command on {name}")
     try:
         run.fleet.on(
-            name, lambda host: host.run('sh -c "$1"', Secret(command), timeout=BEFORE)
+            name, lambda host: host.run('sh -c "$1"', Hidden(command), timeout=BEFORE)
         )
     except HostsFailed as error:
         raise HostError(

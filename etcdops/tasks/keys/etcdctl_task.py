@@ -25,7 +25,7 @@ from etcdops.remote.cluster.cluster_etcdctl import (
 )
 from etcdops.remote.runs.run import Run
 from etcdops.remote.ssh import endless_input
-from etcdops.remote.ssh.echo import Secret
+from etcdops.remote.ssh.echo import Hidden
 
 INTERACTIVE = {"-i", "--interactive"}
 # commands of etcdctl that read what their arguments do not have
@@ -54,7 +54,7 @@ def etcdctl(run: Run) -> int:
 
 
 def mark_secrets(words: Sequence[str]) -> list[str]:
-    """Wrap the passwords and values among etcdctl's arguments in ``Secret``."""
+    """Wrap the passwords and values among etcdctl's arguments in ``Hidden``."""
     marked: list[str] = []
     for previous, word in pairwise(["", *words]):
         flag, has_value, _ = word.partition("=")
@@ -64,7 +64,7 @@ def mark_secrets(words: Sequence[str]) -> list[str]:
         is_login = "user" in marked and ":" in word  # user add NAME:PASSWORD
         # Flags may stand anywhere, so the key cannot be told from the value.
         is_data = not BEFORE_DATA.isdisjoint(marked)
-        marked.append(Secret(word) if is_password or is_login or is_data else word)
+        marked.append(Hidden(word) if is_password or is_login or is_data else word)
     return marked
 
 

@@ -12,7 +12,7 @@ from etcdops.config.settings import Config, Member
 from etcdops.errors import UsageError
 from etcdops.output import sign_of_life
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh.echo import Secret
+from etcdops.remote.ssh.echo import Hidden
 from etcdops.remote.ssh.openssh import Address, member_address, split_address
 
 # what ~/.ssh/config says of a host
@@ -56,7 +56,7 @@ def _run_everywhere(run: Run, command: str) -> int:
     if not command:
         raise UsageError("no command for all hosts", hint="such as inv ssh all df -h")
     answers = run.fleet.try_all(
-        lambda host: host.run('exec sh -c "$1" etcdops', Secret(command), check=False)
+        lambda host: host.run('exec sh -c "$1" etcdops', Hidden(command), check=False)
     )
     exit_code = 0
     for name, done in answers.items():
