@@ -6,7 +6,7 @@ import re
 import shutil
 import signal
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
@@ -83,12 +83,12 @@ def paused(member: Member) -> Iterator[None]:
     member.process.send_signal(signal.SIGCONT)
 
 
-def read(member: Member, seconds: float) -> str:
+def read(member: Member, seconds: float, headers: Mapping[str, str] = {}) -> str:
     """One read over plain HTTP. Unlike etcdctl, it is sent at once, and not retried."""
     address = member.url.partition("//")[2]
     with closing(HTTPConnection(address, timeout=seconds)) as connection:
         try:
-            connection.request("POST", "/v3/kv/range", '{"key": "YQ=="}')
+            connection.request("POST", "/v3/kv/range", '{"key": "YQ=="}', headers)
             return connection.getresponse().read().decode()
         except OSError:
             return ""
@@ -102,6 +102,10 @@ def refused_requests(new_members: NewMembers) -> Iterator[str]:
     yield member.ctl("get", "/a", "--rev=2")
     yield member.ctl("get", "/a", "--rev=1000")
     yield member.ctl("put", "/a", stdin="x" * 1_800_000)
+    yield member.ctl("put", "/a", stdin="x" * 5_000_000)
+    yield member.ctl("put", "/a", "1", "--lease=1234")
+    puts = "".join(f"put /{number} x\n" for number in range(129))
+    yield member.ctl("txn", stdin=f"\n{puts}\n\n")
     yield until("Error", lambda: member.ctl("put", "/a", stdin="x" * 1_000_000))
     for name in ("root", "guest"):
         member.ctl("user", "add", f"{name}:secret")
@@ -110,6 +114,7 @@ def refused_requests(new_members: NewMembers) -> Iterator[str]:
     yield member.ctl("get", "/a")
     yield member.ctl("get", "/a", "--user=root:wrong", "--dial-timeout=20s")
     yield member.ctl("get", "/a", "--user=guest:secret", "--dial-timeout=20s")
+    yield read(member, 20, {"Authorization": "expired.1"})
 
 
 def lost_quorum(new_members: NewMembers) -> Iterator[str]:
