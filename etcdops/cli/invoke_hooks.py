@@ -27,7 +27,7 @@ from etcdops import program_name
 from etcdops.cli import manual, parser, typed_words, usage
 from etcdops.cli.task import OpsTask
 from etcdops.errors import UsageError
-from etcdops.output import Reporter
+from etcdops.output import Reporter, discard
 
 THREAD_GRACE = 0.25  # seconds
 _invoke_parse_tasks = Program.parse_tasks
@@ -84,9 +84,15 @@ def _handle_help_command(program: Program) -> None:
     if command != "help" or "help" in program.collection:
         return
     if topic and manual.is_link(topic[0]):
-        Reporter().data(manual.read(topic[0]), keep_line_breaks=True)
+        try:
+            Reporter().data(manual.read(topic[0]), keep_line_breaks=True)
+        except BrokenPipeError:  # the reader has exited, as in `inv help PAGE | head`
+            discard(sys.stdout)
         raise Exit
-    program.core.unparsed = ["--help", *topic]
+    # Set directly: the task parser rejects a task name after --help as ambiguous.
+    has_task = topic and not topic[0].startswith("-")
+    program.args.help.set_value(topic[0] if has_task else True, cast=False)
+    program.core.unparsed = []
 
 
 def _remember_config(program: Program) -> None:

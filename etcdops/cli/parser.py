@@ -8,6 +8,7 @@ is never taken for a positional argument. Other tasks are parsed as usual.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Container, Iterable
 from typing import Any
 
@@ -34,9 +35,19 @@ OTHER_FLAGS = {
     "to": "--version",
     "yes": "-y",
 }
-# Flags of the program. After a task, Invoke would ignore them and run it, or list the
-# tasks for `backup --list`.
-BEFORE_TASKS = {"--list", "--version", "-V"}
+# Global flags that must precede the tasks. After a task, Invoke would ignore them, so
+# `deploy -c other.yaml` would deploy the default cluster. For `backup --list`, it would
+# list the tasks.
+BEFORE_TASKS = {
+    "--collection",
+    "-c",
+    "--list",
+    "--print-completion-script",
+    "--search-root",
+    "-r",
+    "--version",
+    "-V",
+}
 # Global flags that configure Context.run(), which our tasks do not use, with hints
 UNSUPPORTED_FLAGS = {
     "command-timeout": "set ssh.command_timeout in config.yaml instead",
@@ -61,8 +72,9 @@ class TaskContext(ParserContext):
     def __init__(self, name: str, task: Task[Any], aliases: Iterable[str] = ()) -> None:
         super().__init__(name, aliases, task.get_arguments())
         ours = task if isinstance(task, OpsTask) else OpsTask
+        self.full_name = ours.full_name
         # Another project has added the task under a prefix, such as etcd.deploy.
-        self.is_nested = name != ours.full_name
+        self.is_nested = name != self.full_name
         self.optional = ours.optional_positional
         if self.optional and self.args[self.optional].default is None:
             self.args[self.optional].default = NOT_GIVEN
@@ -129,11 +141,12 @@ def _consume(machine: Any, word: str) -> bool:
     is_own_flag = word in context.flags
     if word in ("--key", "--value") and is_own_flag and context.flags[word].got_value:
         machine.error(f"the {word.removeprefix('--')} is given twice")
-    if not word and context.name in TAKE_NOTHING_EMPTY:
+    if not word and context.full_name in TAKE_NOTHING_EMPTY:
         machine.error("the version is empty")
     if machine.waiting_for_flag_value:
         # With an unset variable, `--prefix $P --dry` would otherwise be a real run.
-        if word in DRY_FLAGS:
+        # Invoke has split `--prefix=--dry` in the same way, but that is deliberate.
+        if word in DRY_FLAGS and word in sys.argv:
             machine.error(f"{machine.flag} needs a value")
         return False
     if word == "--yes" and not is_own_flag:

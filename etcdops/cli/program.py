@@ -15,7 +15,7 @@ import sys
 import threading
 from contextlib import suppress
 
-from invoke.exceptions import Exit
+from invoke.exceptions import Exit, UnexpectedExit
 from invoke.parser import Argument
 from invoke.program import Program
 from invoke.util import helpline
@@ -49,6 +49,10 @@ class Inv(Program):
             if end.message:
                 print(printable(end.message), file=sys.stderr)  # noqa: T201
             sys.exit(end.code)
+        except UnexpectedExit as failure:  # from run() in a user's own task
+            if failure.result.hide:
+                print(failure, file=sys.stderr, end="")  # noqa: T201
+            sys.exit(failure.result.exited)
         except KeyboardInterrupt:
             sys.exit(130)
 
@@ -146,6 +150,8 @@ def main() -> None:
     # a fifth of a second.
     gc.disable()  # a task enables it
     code: object = 1  # as after an exception that nobody has caught
+    # Exit handlers run in reverse order: _end() spares us the hooks' wait for threads.
+    invoke_hooks.install()
     atexit.register(lambda: _end(code))
     try:
         _run_program()

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import sys
 from functools import partial
 
 import pytest
+from invoke import Collection, task
 
 import tasks
+from etcdops.cli.program import Inv
 from tests.standard_invoke import ROOT, documented_tasks_file, invoke
+from tests.unit.only_parses import OnlyParses
 
 NAMES = sorted(tasks.ns.task_names)
 # One process for all tasks: a start of Python for each would take half a minute.
@@ -107,6 +111,28 @@ def test_help_command_in_hints_prints_the_manual(standard):
     assert standard("help", "docs/invoke.md").ok().lines[0].startswith("# Invoke")
 
 
+def test_help_command_explains_a_task(standard):
+    assert standard("help", "put").ok().lines[0].startswith("Usage: ")
+
+
+def test_help_command_tolerates_a_closed_pipe(environment):
+    reader, writer = os.pipe()
+    os.close(reader)
+    argv = [sys.executable, "-m", "invoke", "help", "docs/config.md"]
+    with open(writer, "wb") as pipe:
+        done = subprocess.run(
+            argv, cwd=ROOT, env=environment, stdout=pipe, stderr=subprocess.PIPE
+        )
+    assert (done.returncode, done.stderr) == (0, b"")
+
+
+def test_flags_that_invoke_would_ignore_after_a_task_are_refused(run_each):
+    flags = ["-c", "--collection", "-r", "--search-root", "--print-completion-script"]
+    results = run_each([["deploy", flag, "other.yaml"] for flag in flags])
+    for flag, (code, output) in zip(flags, results, strict=True):
+        assert (code, f"unknown flag '{flag}'" in output) == (2, True), output
+
+
 def test_optional_arguments_need_no_flag(standard):
     standard("config", "backup.keep.last", "7").ok()
     assert standard("config", "backup.keep.last").ok().lines == ["7"]
@@ -154,6 +180,17 @@ def test_dry_is_not_taken_for_a_missing_value(standard):
     standard("client.add", "shop", "--prefix", "--dry").failed(2, "needs a value")
 
 
+def test_dry_flag_can_be_an_explicit_value():
+    program = OnlyParses()
+    program.run(["inv", "client.add", "shop", "--prefix=-R"])
+    assert program.tasks[0].as_kwargs["prefix"] == "-R"
+    assert not program.config.run.dry
+
+
+def test_nested_upgrade_refuses_an_empty_version(nested):
+    nested("etcd.upgrade", "").failed(1, "the version is empty")
+
+
 def test_nesting_project_keeps_its_flags_and_parsing(nested):
     done = nested("--pty", "etcd.history", "own", "--word", "--dry", "-w").ok()
     assert done.lines[-1] == "--dry"
@@ -178,3 +215,15 @@ def test_own_task_can_call_ours(standard, config):
     standard("--pty", "own", cwd=config.parent).ok()
     assert (config.parent / "pki/ca.pem").exists()
     assert "/mnt/b" in config.read_text()
+
+
+def test_launcher_exits_with_the_code_of_a_failed_command(monkeypatch, capsys):
+    @task
+    def own(c):
+        c.run("echo the reason >&2; exit 7", hide=True, in_stream=False)
+
+    monkeypatch.setattr(tasks, "ns", Collection(own))
+    with pytest.raises(SystemExit) as raised:
+        Inv().run(["inv", "own"])
+    assert raised.value.code == 7
+    assert "Stderr:\n\nthe reason" in capsys.readouterr().err
