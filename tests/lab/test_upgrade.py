@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import signal
 import subprocess
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
-from tests.hosts import NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project
+from tests.hosts import NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project, members
 from tests.lab.conftest import NewProject
 from tests.lab.held_commands import AT_RESTART
 from tests.lab.releases import BREAK, MEND, RUNS, archives, goes, on, written
 from tests.lab.restarts import PROCESS, leader, left
 from tests.lab.writer import Writer
 
+ONLY = NAMES[0]  # in a cluster of one
 # etcd 3.5 leaves the second one out of its help.
 OLD_SETTINGS = {
     "experimental-compaction-batch-limit": 500,
@@ -297,3 +301,149 @@ def test_members_noted_as_removed_keep_3_6_away(
     new.inv("backup").ok()
     new.inv("restore", "latest", "--yes").ok()
     goes(new, hosts, "upgrade", VERSION)
+
+
+def call_v2(project: Project, method: str, path: str) -> None:
+    address = project.config["members"][0]["address"]
+    request = urllib.request.Request(f"http://{address}:2379{path}", method=method)
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    direct.open(request, timeout=10).close()
+
+
+@contextmanager
+def v2_enabled(project: Project) -> Iterator[None]:
+    with project.changed("cluster", settings={"enable-v2": True}):
+        project.inv("deploy").ok()
+        yield
+    project.inv("deploy").ok()
+
+
+def upgrade_keeps_writes(project: Project, hosts: Hosts) -> None:
+    """Upgrade to ``VERSION`` while a client writes, on any number of members."""
+    names = [member["name"] for member in project.config["members"]]
+    with Writer(project) as writer:
+        project.start("upgrade", VERSION).end(600).ok()
+        writer.goes_on()
+    assert writer.lost() == {}
+    assert all(VERSION in path for path in hosts.each(RUNS, names).values())
+    assert len(project.etcdctl(names[0], "member list").splitlines()) == len(names)
+    status = "endpoint status --write-out=json"
+    raised = '"storageVersion":"3.6.0"'
+    hosts.eventually(lambda: raised in project.etcdctl(names[0], status))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("old", "size"), [("3.5.30", 1), ("3.5.30", 3), (OLD, 1)], ids=str
+)
+def test_upgrade_to_3_6_succeeds_after_v2_health_checks(
+    project: NewProject, hosts: Hosts, old: str, size: int
+) -> None:
+    release = archives(hosts, old, VERSION)
+    new = project(
+        version=old, tls=False, release=release, members=members(*NAMES[:size])
+    )
+    with v2_enabled(new):
+        call_v2(new, "GET", "/health")
+    upgrade_keeps_writes(new, hosts)
+
+
+def single_member(project: NewProject, hosts: Hosts, old: str = OLD) -> Project:
+    release = archives(hosts, old, VERSION)
+    return project(version=old, tls=False, release=release, members=members(ONLY))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("old", ["3.5.30", OLD])
+def test_v2_keys_block_the_upgrade_until_they_are_deleted(
+    project: NewProject, hosts: Hosts, old: str
+) -> None:
+    new = single_member(project, hosts, old)
+    with v2_enabled(new):
+        call_v2(new, "PUT", "/v2/keys/app/a?value=1")
+    new.inv("upgrade", VERSION).failed(3, "it has keys of the v2 API")
+    assert old in hosts.sh(ONLY, RUNS)
+    with v2_enabled(new):
+        call_v2(new, "DELETE", "/v2/keys/app?recursive=true")
+    upgrade_keeps_writes(new, hosts)
+
+
+# The new release serves clients, but the task rejects it, as for an unknown setting.
+SERVES_BUT_FAILS = (
+    "mv {0} {0}.good && printf '#!/bin/sh\\nETCD_NO_SUCH_SETTING=1 exec {0}.good\\n'"
+    " >{0} && chmod 755 {0}"
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fault", [BREAK, SERVES_BUT_FAILS], ids=["does not start", "accepts writes"]
+)
+def test_failed_single_member_returns_to_the_old_release_with_its_writes(
+    project: NewProject, hosts: Hosts, fault: str
+) -> None:
+    new = single_member(project, hosts)
+    new.inv("deploy").ok()
+    program = f"/opt/etcd/{VERSION}/etcd"
+    held = hosts.hold(ONLY, "timeout", when=AT_RESTART)
+    with Writer(new) as writer:
+        run = new.start("upgrade", VERSION)
+        held.reached(180)
+        hosts.sh(ONLY, fault.format(program))
+        held.release()
+        run.end(300).failed(4, f"it is back to etcd {OLD}")
+        writer.goes_on()
+    assert writer.lost() == {}
+    assert OLD in hosts.sh(ONLY, RUNS)
+    assert len(new.etcdctl(ONLY, "member list").splitlines()) == 1
+    hosts.sh(ONLY, MEND.format(program))
+    upgrade_keeps_writes(new, hosts)
+
+
+def kill_upgrade_at_restart(project: Project, hosts: Hosts) -> None:
+    """Leave the only member running ``VERSION``, with the version still pinned."""
+    project.inv("deploy").ok()
+    held = hosts.hold(ONLY, "timeout", when=AT_RESTART)
+    run = project.start("upgrade", VERSION)
+    held.reached(180)
+    run.signal(signal.SIGKILL)
+    run.end()
+    held.release()
+    hosts.sh(ONLY, "rm -f /usr/local/sbin/timeout")
+    hosts.eventually(lambda: VERSION in hosts.sh(ONLY, RUNS, check=False))
+    hosts.eventually(lambda: project.inv("put", "/new", "kept").code == 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("stops", "task", "release"),
+    [(True, "downgrade", OLD), (True, "upgrade", VERSION), (False, "upgrade", VERSION)],
+)
+def test_interrupted_single_member_can_finish_or_return(
+    project: NewProject, hosts: Hosts, stops: bool, task: str, release: str
+) -> None:
+    new = single_member(project, hosts)
+    kill_upgrade_at_restart(new, hosts)
+    assert f"inv upgrade --to={VERSION}" in new.inv("status").stdout
+    if stops:
+        hosts.sh(ONLY, "systemctl stop etcd")
+    new.inv(task, release).ok()
+    assert release in hosts.sh(ONLY, RUNS)
+    assert written(new)["cluster"]["version"] == release
+    assert new.etcdctl(ONLY, "get /new --print-value-only") == "kept"
+    assert len(new.etcdctl(ONLY, "member list").splitlines()) == 1
+
+
+@pytest.mark.slow
+def test_single_member_keeps_the_new_release_once_the_cluster_version_has_risen(
+    project: NewProject, hosts: Hosts
+) -> None:
+    new = single_member(project, hosts)
+    new.inv("deploy").ok()
+    upgrade_keeps_writes(new, hosts)
+    new.inv("put", "/new", "kept").ok()
+    new.write()  # the old version, as if the run had been killed before its last step
+    hosts.sh(ONLY, "systemctl stop etcd")
+    new.inv("downgrade", OLD).failed(4, "the cluster version is already 3.6")
+    hosts.sh(ONLY, "systemctl restart etcd")
+    assert new.etcdctl(ONLY, "get /new --print-value-only") == "kept"

@@ -166,6 +166,17 @@ def way_to_finish(names: Collection[str], learner: ClusterMember) -> str:
     )
 
 
+def unfinished_upgrade(views: Mapping[str, View]) -> Reason | None:
+    """Report the version pin that an interrupted upgrade has left behind."""
+    for view in views.values():
+        if view.version_pin and view.status:
+            return Reason(
+                "an upgrade was interrupted, and the cluster version is still pinned",
+                f"to keep this release: inv upgrade --to={view.status.version}",
+            )
+    return None
+
+
 def unfinished_downgrade(views: Mapping[str, View]) -> Reason | None:
     """A downgrade that was enabled and is not finished, and the commands that end
     it.

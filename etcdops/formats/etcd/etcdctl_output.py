@@ -22,6 +22,9 @@ from etcdops.formats.etcd.why_down import ServiceFacts
 
 NOSPACE = "NOSPACE"
 CORRUPT = "CORRUPT"
+# The peer URL of the learner that `upgrade` adds to a single member, to keep the
+# cluster version from rising. Nothing listens there.
+VERSION_PIN_URL = "unix://etcdops-upgrade:0"
 
 
 @dataclass(frozen=True, order=True)
@@ -136,6 +139,7 @@ class View:
     status: EndpointStatus | None = None
     members: tuple[ClusterMember, ...] | None = None
     error: str = ""
+    version_pin: int = 0  # ID of the learner at VERSION_PIN_URL; not in ``members``
     restore: RestoreState = NO_RESTORE  # what restores have left on its host
     exports_metrics: bool = False  # its host writes files for node-exporter
     manager: str = ""  # the tool that runs its container
@@ -278,7 +282,9 @@ def parse_view(
         parse_object(answers.get(query, ""))
         for query in ("health", "status", "members")
     )
-    known = tuple(map(_member, members["members"])) if members.get("members") else None
+    listed = [_member(entry) for entry in members.get("members") or ()]
+    pins = [member for member in listed if member.peer_urls == (VERSION_PIN_URL,)]
+    known = tuple(member for member in listed if member not in pins) or None
     complaint = str(health.get("error", "")).strip()
     for query in ("health", "status", "members"):
         complaint = complaint or reason(complaints.get(query, ""))
@@ -289,6 +295,7 @@ def parse_view(
         took=milliseconds(str(health.get("took", ""))),
         status=_status(status["Status"], known) if "Status" in status else None,
         members=known,
+        version_pin=pins[0].id if pins else 0,
         error="" if health.get("health") and not health.get("error") else complaint,
         service=service,
     )

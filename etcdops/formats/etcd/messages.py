@@ -45,7 +45,9 @@ DAMAGE = (
 WAL_LACKS_ITS_END = r"tocommit\(\d+\) is out of range"
 HAS_OTHER_DATA = "data inconsistency with peers"
 MEMBER_LOST_ITS_DATA = "has already been bootstrapped"
-HAS_DATA_OF_API_V2 = "disallowed v2 WAL|disallowed custom content in v2"
+V2_REQUEST_IN_WAL = "disallowed v2 WAL"
+V2_KEYS = "disallowed custom content in v2"
+HAS_DATA_OF_API_V2 = f"{V2_REQUEST_IN_WAL}|{V2_KEYS}"
 DISK_IS_FULL = "no space left on device"
 # The kernel says these, and etcd or systemd repeats them.
 DISK_ERROR = "input/output error|structure needs cleaning"
@@ -77,6 +79,7 @@ IN_SCRIPTS = {
     ),
 }
 
+DELETE_V2_KEYS = "copy and delete them under etcd 3.5: docs/upgrade.md#the-v2-api"
 OTHER_HOST = "use another host: inv replace-member {name} ADDRESS"
 REPAIR_DISK = (
     "on the host, journalctl -k shows the errors of the disk; repair or change it, then"
@@ -102,10 +105,12 @@ HINTS = {
     MEMBER_LOST_ITS_DATA: (
         "the cluster knows this member, but its data is lost: inv replace-member {name}"
     ),
-    HAS_DATA_OF_API_V2: (
-        "it has data of the old API v2 (enable-v2): copy what you need of it; stop all"
-        " writers; inv backup; inv restore latest, which leaves it out"
+    V2_REQUEST_IN_WAL: (
+        "its WAL contains v2 API requests, which may be only health checks from the"
+        " time of enable-v2; to return to 3.5, write a Raft snapshot and try again: inv"
+        " upgrade VERSION"
     ),
+    V2_KEYS: f"it has keys of the v2 API; {DELETE_V2_KEYS}",
     DISK_IS_FULL: (
         "free some space for /var/lib/etcd on that host, or some inodes (df -i), then"
         " inv start"

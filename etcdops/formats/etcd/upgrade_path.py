@@ -57,6 +57,15 @@ class VersionStep:
         )
 
     @property
+    def raises_minor(self) -> bool:
+        return self.changes_minor and not self.is_downgrade
+
+    @property
+    def drops_api_v2(self) -> bool:
+        """Whether the new release is the first that rejects v2 keys and requests."""
+        return self.raises_minor and minor(self.end) == "3.6"
+
+    @property
     def how_to_return(self) -> str:
         """How to return once every member runs the new release."""
         if data_loss_bug(self.start):

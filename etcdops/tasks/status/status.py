@@ -13,6 +13,7 @@ from etcdops.errors import (
 from etcdops.formats.etcd import quota_and_defrag
 from etcdops.formats.etcd.cluster_health import (
     unfinished_downgrade,
+    unfinished_upgrade,
 )
 from etcdops.formats.etcd.etcdctl_output import NOSPACE
 from etcdops.formats.etcd.quorum_and_leader import (
@@ -125,6 +126,7 @@ def _show(
         rotation and f"{rotation}; {rotation.hint}",
         document["transport"] and f"transport: {document['transport']}",
         document["downgrade"],
+        unfinished_upgrade(situation.views),
     ):
         if note:
             run.ui.result(str(note))

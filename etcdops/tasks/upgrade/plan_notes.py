@@ -45,6 +45,17 @@ def _notes(config: Config, step: VersionStep) -> Iterator[str]:
             "before that, each member with an old WAL restarts once with its old"
             " release, to begin a new one"
         )
+    if step.drops_api_v2:
+        yield (
+            "before that, each member whose WAL may contain v2 API requests restarts"
+            " once with its old release, to write a Raft snapshot"
+        )
+    if step.raises_minor and len(config.members) == 1:
+        yield (
+            f"a temporary learner keeps the cluster version at {minor(step.start)}"
+            f" until the member is healthy, so that it can return to {step.start} with"
+            " all its writes"
+        )
     if step.is_downgrade and step.changes_minor:
         yield f"etcdctl downgrade enable {minor(step.end)}"
     yield from translate_settings(config, step.end).lines

@@ -10,12 +10,17 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 
 from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.errors import Reason, Refused
+from etcdops.formats.etcd.messages import DELETE_V2_KEYS
+from etcdops.formats.etcd.releases import minor, parse_version
+from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.remote.cluster import health_gate
 from etcdops.remote.cluster.rolling_restart import one_by_one, restart_member
+from etcdops.remote.hosts import refusals
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, within
@@ -24,6 +29,11 @@ from etcdops.remote.ssh import Host
 # seconds; the hosts tell ages, and a slow one may have been asked that much later
 ASKED_WITHIN = 60
 VERSION_TIMEOUT = 30.0  # seconds; the leader compares the members' versions every 4 s
+CHECK_V2 = (
+    "readlink /opt/etcd/current &&"
+    " etcdutl check v2store --data-dir=/var/lib/etcd/default.etcd"
+)
+CHECKS_WAL = (3, 5, 32)  # older releases of etcdutl read only the last Raft snapshot
 
 
 @dataclass(frozen=True)
@@ -65,16 +75,20 @@ def without_new_snapshot(logs: Mapping[str, RaftLog]) -> list[str]:
     ]
 
 
-def after_new_snapshots(run: Run, names: Sequence[str], steps: Sequence[Step]) -> Step:
+def after_new_snapshots(
+    run: Run, step: VersionStep, names: Sequence[str], steps: Sequence[Step]
+) -> Step:
     """``new_snapshots`` for these members, and then the ``steps`` that restart them."""
     change = "systemctl restart etcd  (to begin a new WAL, if it has an old one)"
     lines = [f"{name}  {change}" for name in names]
-    step = within(new_snapshots(run, names), steps)
-    return Step([*lines, *step.lines], step.do)
+    restarts = within(new_snapshots(run, step, names), steps)
+    return Step([*lines, *restarts.lines], restarts.do)
 
 
 @contextlib.contextmanager
-def new_snapshots(run: Run, restarted: Collection[str]) -> Iterator[None]:
+def new_snapshots(
+    run: Run, step: VersionStep, restarted: Collection[str]
+) -> Iterator[None]:
     """Restart each member that needs a new snapshot, with the release that it has.
 
     Until its next restart, such a member writes a snapshot after each entry. So only
@@ -83,11 +97,7 @@ def new_snapshots(run: Run, restarted: Collection[str]) -> Iterator[None]:
     """
     changed: list[str] = []
     try:
-        names = [
-            name
-            for name in without_new_snapshot(run.fleet.all(read))
-            if name in restarted
-        ]
+        names = [name for name in _need_snapshot(run, step) if name in restarted]
         for name, rest in one_by_one(run, names):
 
             def prepare(name: str = name) -> None:
@@ -103,6 +113,9 @@ def new_snapshots(run: Run, restarted: Collection[str]) -> Iterator[None]:
             run.fleet.on(
                 name, lambda host: host.run_with_credentials(programs.RAFT_LOG, "wait")
             )
+        if step.drops_api_v2:
+            # Only now is every v2 write and deletion in the snapshot.
+            refusals.refuse(members_with_v2_keys(run, V2Content.KEYS_OR_DELETED))
         yield
     except BaseException:
         if changed:
@@ -112,6 +125,13 @@ def new_snapshots(run: Run, restarted: Collection[str]) -> Iterator[None]:
                 " soon, or inv restart"
             )
         raise
+
+
+def _need_snapshot(run: Run, step: VersionStep) -> list[str]:
+    if not step.drops_api_v2:
+        return without_new_snapshot(run.fleet.all(read))
+    contents = run.fleet.all(_v2_content)
+    return [name for name, found in contents.items() if found is not V2Content.NONE]
 
 
 def members_noted_as_removed(run: Run, ids: Collection[int]) -> list[Refused]:
@@ -134,28 +154,46 @@ def members_noted_as_removed(run: Run, ids: Collection[int]) -> list[Refused]:
     ]
 
 
-# etcdutl can do this since 3.5.18. It reads the newest raft snapshot, and since 3.5.32
-# also the log entries after it.
-CHECK_V2 = "etcdutl check v2store --data-dir=/var/lib/etcd/default.etcd"
+class V2Content(Enum):
+    """What a member's data contains of the v2 API, according to ``CHECK_V2``."""
+
+    NONE = auto()
+    # Possibly requests in the WAL. With enable-v2, every /health probe is one.
+    UNKNOWN = auto()
+    # Keys in the last Raft snapshot, which a later request may have deleted.
+    KEYS_OR_DELETED = auto()
+    KEYS = auto()
 
 
-def members_with_v2_data(run: Run) -> list[Refused]:
-    """Members with data from etcd's old API v2 (enable-v2), with which etcd 3.6 does
-    not start."""
-    answers = run.fleet.all(lambda host: host.run(CHECK_V2, check=False))
+def parse_v2_check(output: str, version: str) -> V2Content:
+    """Interpret the output of ``CHECK_V2`` from etcd ``version``."""
+    if "No custom content found in both" in output or minor(version) != "3.5":
+        return V2Content.NONE
+    if "detected custom content in v2store" in output:
+        has_read_wal = parse_version(version) >= CHECKS_WAL
+        return V2Content.KEYS if has_read_wal else V2Content.KEYS_OR_DELETED
+    if "detected custom v2 content in both" in output:
+        return V2Content.KEYS_OR_DELETED
+    return V2Content.UNKNOWN
+
+
+def _v2_content(host: Host) -> V2Content:
+    done = host.run(CHECK_V2, check=False)
+    version, _, output = done.stdout.partition("\n")
+    return parse_v2_check(output + done.stderr, version)
+
+
+def members_with_v2_keys(run: Run, *doubtful: V2Content) -> list[Refused]:
+    """Return a refusal for each member that has v2 keys or ``doubtful`` content."""
     return [
         Refused(
-            "it has data of the old API v2 (enable-v2), and etcd 3.6 does not start"
-            " with that",
+            "it has keys of the v2 API, with which etcd 3.6 does not start",
             host=name,
-            hint=(
-                "copy what you need of it; then stop all writers; inv backup; inv"
-                " restore latest, which leaves it out"
-            ),
+            hint=DELETE_V2_KEYS,
             kind="v2-data",
         )
-        for name, done in answers.items()
-        if done.rc != 0 and "detected custom" in done.stderr
+        for name, found in run.fleet.all(_v2_content).items()
+        if found in (V2Content.KEYS, *doubtful)
     ]
 
 

@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 
 from etcdops.config.settings import Config
-from etcdops.errors import HostError, Refused
+from etcdops.errors import HostError, OpsError, Refused, cause
 from etcdops.formats.etcd import quorum_and_leader
 from etcdops.formats.etcd.cluster_health import check_health
 from etcdops.formats.etcd.etcdctl_output import View
+from etcdops.formats.etcd.messages import DATA_IS_NEWER
 from etcdops.formats.etcd.quorum_and_leader import Views
-from etcdops.formats.etcd.releases import minor
+from etcdops.formats.etcd.releases import minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.recovery.repository import new_backup
 from etcdops.recovery.repository.repository import open_repository
@@ -36,13 +37,29 @@ from etcdops.remote.hosts.resources import Change
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, host_lines
 from etcdops.tasks.deploy.start_stop_restart import require_running
-from etcdops.tasks.upgrade import downgrade_state, raft_log
+from etcdops.tasks.upgrade import downgrade_state, raft_log, version_pin
 from etcdops.tasks.upgrade.other_release import (
     changes_for_release,
     config_for,
     facts_with_release,
     write_version,
 )
+
+
+def failed_step(config: Config, facts: Facts) -> VersionStep | None:
+    """Return the unfinished upgrade that has left the only member down, if any.
+
+    No other member shows the old release then. config.yaml does, because a step
+    changes it last.
+    """
+    if len(facts) != 1:
+        return None
+    (fact,) = facts.values()
+    old = config.cluster.version
+    is_newer = parse_version(fact.installed_version) > parse_version(old)
+    if is_newer and old in fact.releases and not fact.view.has_quorum:
+        return VersionStep(old, fact.installed_version)
+    return None
 
 
 @dataclass(frozen=True)
@@ -77,6 +94,8 @@ class RollingUpgrade:
         A full quota does not count as down. If two members are down, neither is
         touched.
         """
+        if failed_step(self.config, self.facts):
+            return [*self.facts]
         down = [
             fact
             for fact in self.facts.values()
@@ -115,6 +134,11 @@ class RollingUpgrade:
         ]
         return quorum_and_leader.leader_last(names, views_of(self.facts))
 
+    @property
+    def pins_version(self) -> bool:
+        """Whether the step needs a ``version_pin`` to have a way back."""
+        return len(self.facts) == 1 and self.step.raises_minor
+
     def following(self, step: VersionStep) -> RollingUpgrade:
         """The plan for the ``step`` after this one."""
         facts = facts_with_release(self.new, self.before)
@@ -129,20 +153,33 @@ class RollingUpgrade:
         has_begun = any(map(self._has_new_minor, self.before))
         if step.is_downgrade and step.changes_minor and not has_begun:
             restarts.insert(0, downgrade_state.enable(run, step))
-        if step.needs_new_wal:
-            restarts = [raft_log.after_new_snapshots(run, self.due, restarts)]
-        put_back = f"is down with {step.end}, and first returns to {step.start}"
+        if self.pins_version:
+            restarts.insert(0, version_pin.add(run))
+        if step.needs_new_wal or step.drops_api_v2:
+            restarts = [raft_log.after_new_snapshots(run, step, self.due, restarts)]
+        pinned = self.facts if self.pins_version else ()
         return [
             Step([], lambda: run.ui.step(f"etcd {step}")),
-            Step.on(self.failed, put_back, self._restore_failed),
+            self.return_failed_member(),
             Step([], self._require_ready),
             Step(host_lines(self.releases), self._install),
             Step([], self._require_safe),
             Step(["here  inv backup"], self._back_up),
             *restarts,
-            Step([], self._check_cluster),
+            Step([], self._check_members),
+            Step.on(pinned, version_pin.REMOVAL, lambda: version_pin.remove(run)),
+            Step([], self._check_cluster_version),
             write_version(run, self.config.cluster.version, step.end),
         ]
+
+    def return_failed_member(self) -> Step:
+        """Return the step that gives the ``failed`` member its old release again."""
+        lines = [
+            f"{name}  is down with {self.facts[name].installed_version}, and first"
+            f" returns to {self.step.start}"
+            for name in self.failed
+        ]
+        return Step(lines, self._restore_failed if lines else lambda: None)
 
     def check_start(self) -> None:
         """For a dry run: refuse as the run would, unless it repairs a member first."""
@@ -174,9 +211,21 @@ class RollingUpgrade:
 
     def _restore_failed(self) -> None:
         (name,) = self.failed
-        step = self.step
-        self.run.ui.step(f"{name} is down with {step.end}: return it to {step.start}")
-        self._put_back(name)
+        old = self.step.start
+        new = self.facts[name].installed_version
+        self.run.ui.step(f"{name} is down with {new}: return it to {old}")
+        try:
+            self._put_back(name)
+        except OpsError as error:
+            if DATA_IS_NEWER not in cause(error).message:
+                raise
+            self._install_on(name, self.run.with_config(config_for(self.config, new)))
+            raise HostError(
+                f"cannot return to etcd {old}, because the cluster version is already"
+                f" {minor(new)}; {new} is installed again, and the data is unchanged",
+                host=name,
+                hint=f"to find out why {new} does not run: inv logs {name}",
+            ) from None
 
     def _require_ready(self) -> None:
         """The cluster must be healthy, and the hosts need space for the release."""
@@ -246,7 +295,7 @@ class RollingUpgrade:
                 " it afterwards"
             )
             raise Refused(unsafe, host=due[0], hint=hint, kind="would-lose-quorum")
-        if step.is_downgrade or not step.changes_minor:
+        if not step.raises_minor:
             return
         if minor(step.start) == "3.4" and auth_state.is_on(run):
             raise Refused(
@@ -258,8 +307,8 @@ class RollingUpgrade:
                 ),
                 kind="auth-blocks-upgrade",
             )
-        if minor(step.end) == "3.6":
-            refusals.refuse(raft_log.members_with_v2_data(run))
+        if step.drops_api_v2:
+            refusals.refuse(raft_log.members_with_v2_keys(run))
         if minor(step.end) in {"3.6", "3.7"}:
             ids = {
                 status.member_id for status in quorum_and_leader.voters(views).values()
@@ -328,8 +377,8 @@ class RollingUpgrade:
         run = self.run
         step = self.step
         if (
-            step.is_downgrade
-            or not step.changes_minor
+            not step.raises_minor
+            or self.pins_version
             or self._can_commit(name, step.start)
         ):
             return ""
@@ -340,7 +389,7 @@ class RollingUpgrade:
         )
         logs = run.fleet.try_all(raft_log.read, others)
         all_old = all(log.cluster_version == minor(step.start) for log in logs.values())
-        if others and all_old and not logs.errors and not stopped.errors:
+        if all_old and not logs.errors and not stopped.errors:
             return ""
         run.fleet.try_all(
             lambda host: apply.control_etcd(host, "start", seconds=run.timeout), [name]
@@ -350,21 +399,27 @@ class RollingUpgrade:
     def _put_back(self, name: str) -> None:
         """Give one member its old release and configuration."""
         run = self.old
-        facts = run.fleet.all(read_facts)
-        changes = {name: changes_for_release(run, facts)[name]}
-        host_changes.push(run, changes, facts)
+        self._install_on(name, run)
         # if it can, it was not restarted yet
         if not self._can_commit(name, self.step.start):
             restart_and_wait(run, name)
+        version_pin.remove(run)
 
-    def _check_cluster(self) -> None:
-        """Wait until all members are healthy, have the same data, and agree on the
-        version of the cluster."""
+    @staticmethod
+    def _install_on(name: str, run: Run) -> None:
+        """Give one member the release and the settings of ``run``."""
+        facts = run.fleet.all(read_facts)
+        host_changes.push(run, {name: changes_for_release(run, facts)[name]}, facts)
+
+    def _check_members(self) -> None:
+        """Wait until all members are healthy and have the same data."""
+        compare_data.check_same(
+            self.run, health_gate.wait_healthy(self.new, settle=health_gate.SETTLE)
+        )
+
+    def _check_cluster_version(self) -> None:
         run = self.run
         step = self.step
-        compare_data.check_same(
-            run, health_gate.wait_healthy(self.new, settle=health_gate.SETTLE)
-        )
         if step.changes_minor:
             raft_log.wait_for_cluster_version(run, minor(step.end))
         if step.is_downgrade:

@@ -30,12 +30,12 @@ from etcdops.remote.runs.effects import OnClients
 from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.steps import Step, carry_out, lines_of, within
 from etcdops.tasks.deploy.start_stop_restart import require_running
-from etcdops.tasks.upgrade import downgrade_state, plan_notes
+from etcdops.tasks.upgrade import downgrade_state, plan_notes, version_pin
 from etcdops.tasks.upgrade.other_release import (
     edit_version,
     write_version,
 )
-from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade
+from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade, failed_step
 
 NEWER = f"as in --to={NEWEST[SUPPORTED_MINORS[-1]]}"
 OLDER = f"as in --to={NEWEST[SUPPORTED_MINORS[-2]]}"
@@ -51,9 +51,7 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
         )
     target = _version(to or _next_release(run), NEWER)
     facts = _look(run)
-    running = sorted(
-        (fact.installed_version for fact in facts.values()), key=parse_version
-    )
+    running = _releases(run, facts)
     oldest = running[0]
     newest = running[-1]
     # with a release in between, an upgrade that was interrupted could not be finished
@@ -73,8 +71,17 @@ def downgrade(run: Run, to: str, *, plan: bool) -> None:
         raise UsageError(f"'{to}' is no version", hint=_release_before(run))
     target = _version(to, OLDER if to else _release_before(run))
     facts = _look(run)
-    start = max((fact.installed_version for fact in facts.values()), key=parse_version)
+    start = _releases(run, facts)[-1]
     _change(run, facts, target, downgrade_path(start, target), plan=plan)
+
+
+def _releases(run: Run, facts: Facts) -> list[str]:
+    """Return the releases from which the members start, the oldest first."""
+    if failed := failed_step(run.config, facts):
+        return [failed.start]
+    return sorted(
+        (fact.installed_version for fact in facts.values()), key=parse_version
+    )
 
 
 def _next_release(run: Run) -> str:
@@ -185,6 +192,11 @@ def _change(
     views = views_of(facts)
     cancelled = downgrade_state.in_the_way(views, target)
     steps = [downgrade_state.cancel(run, views, cancelled)] if cancelled else []
+    failed = failed_step(run.config, facts)
+    if not failed:
+        steps += version_pin.remove_leftover(run, facts)
+    elif not path:
+        steps += [RollingUpgrade(run, failed, run.config, facts).return_failed_member()]
     if plan:
         lines = lines_of(steps)
         document = {"hops": hops, "plan": lines} if lines else {"hops": hops}
@@ -194,12 +206,13 @@ def _change(
     checks = []
     if path:
         steps += _steps_of_path(run, facts, path)
-    else:
+    elif not failed:
         checks = _finish_interrupted(run, facts, target)
     if run.dry_run and not run.json:
         for line in plan_notes.lines(hops):
             run.ui.result(line)
-    steps = [*checks, within(running_canary(run), steps)]
+    if not failed:  # the canary needs a member that runs
+        steps = [*checks, within(running_canary(run), steps)]
     seconds = carry_out(
         run, steps, effects=[OnClients.RESTARTS], document={"hops": hops}
     )
@@ -209,6 +222,8 @@ def _change(
     if path:
         releases = [path[0].start, *(step.end for step in path)]
         what = f"etcd {' -> '.join(releases)}"
+    elif failed:
+        what = f"etcd {failed.end} -> {failed.start}"
     elif cancelled:
         what = f"the downgrade to {cancelled} is cancelled: {target} runs"
     run.emit(

@@ -37,6 +37,8 @@ def version(cluster: Checkup) -> FindingsAndSummary:
                 name,
                 way,
             )
+    if upgrade := cluster_health.unfinished_upgrade(cluster.views):
+        yield from findings([upgrade], level="warning")
     if downgrade := cluster_health.unfinished_downgrade(cluster.views):
         yield from findings([downgrade], level="warning")
     elif len(set(running.values())) > 1 and not any(

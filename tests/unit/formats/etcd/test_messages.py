@@ -168,7 +168,7 @@ WAYS: dict[str, tuple[str, str]] = {
             "execute job failed: detected disallowed v2 WAL for stage"
             " --v2-deprecation=write-only"
         ),
-        "copy what you need of it",
+        "write a Raft snapshot and try again: inv upgrade",
     ),
     "full disk": (
         "failed to commit tx: write db: no space left on device",

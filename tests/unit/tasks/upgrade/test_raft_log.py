@@ -16,9 +16,9 @@ import pytest
 from etcdops import programs
 from etcdops.answers import Answers
 from etcdops.errors import HostError, HostsFailed
+from etcdops.formats.etcd.upgrade_path import VersionStep
 from etcdops.remote.cluster import compare_data, health_gate, rolling_restart
 from etcdops.remote.hosts import apply
-from etcdops.remote.ssh.host import Completed
 from etcdops.tasks.upgrade import raft_log
 from etcdops.tasks.upgrade.raft_log import RaftLog
 from tests.unit.build import NAMES, config, view
@@ -26,6 +26,7 @@ from tests.unit.fleet import Answering, FakeFleet
 
 pytestmark = pytest.mark.linux
 
+STEP = VersionStep("3.6.16", "3.7.3")
 USUAL = RaftLog(
     started=1000, snapshot=None, removed=(), cluster_version="3.5", unknown_settings=""
 )
@@ -64,21 +65,24 @@ def test_current_member_that_is_noted_as_removed_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rc", "stderr", "refused"),  # as etcdutl prints them
+    ("version", "output", "expected"),  # as etcdutl prints them
     [
-        (0, "No custom content found in v2store.", False),
-        (1, "Error: detected custom content in v2store\n", True),
-        (1, "Error: detected custom v2 content in WAL records\n", True),
-        (1, 'Error: unknown command "check" for "etcdutl"\n', False),  # before 3.5.18
+        ("3.5.30", "No custom content found in v2store.", "UNKNOWN"),
+        ("3.5.30", "Error: detected custom content in v2store", "KEYS_OR_DELETED"),
+        ("3.5.37", "No custom content found in both v2store and WAL records.", "NONE"),
+        ("3.5.37", "Error: detected custom v2 content in WAL records", "UNKNOWN"),
+        ("3.5.37", "Error: detected custom content in v2store", "KEYS"),
+        (
+            "3.5.37",
+            "Error: detected custom v2 content in both v2store and WAL records",
+            "KEYS_OR_DELETED",
+        ),
+        ("3.5.37", "Error: failed to read WAL: unexpected EOF", "UNKNOWN"),
+        ("3.6.16", 'Error: unknown command "check" for "etcdutl"', "NONE"),
     ],
 )
-def test_data_of_the_old_api_is_refused(rc: int, stderr: str, refused: bool) -> None:
-    run: Any = SimpleNamespace(
-        fleet=Answering({"etcd01": Completed(rc, "", stderr, 0.1)})
-    )
-    assert [reason.host for reason in raft_log.members_with_v2_data(run)] == [
-        "etcd01"
-    ] * refused
+def test_v2_check_is_interpreted(version: str, output: str, expected: str) -> None:
+    assert raft_log.parse_v2_check(output, version).name == expected
 
 
 class Hosts(FakeFleet):
@@ -155,7 +159,7 @@ def test_restart_first_resets_the_snapshot_count_of_a_killed_upgrade(work: Any) 
 def test_new_snapshot_takes_one_restart(work: Any) -> None:
     hosts = Hosts()
     run = work(hosts)
-    with raft_log.new_snapshots(run, NAMES):
+    with raft_log.new_snapshots(run, STEP, NAMES):
         pass
     assert hosts.done == ["etcd02 end", "etcd02 begin", "etcd02 restart", "etcd02 wait"]
     assert run.said == []
@@ -167,7 +171,7 @@ def test_member_that_is_not_restarted_afterwards_writes_no_new_snapshot(
 ) -> None:
     """Without a later restart it would write a snapshot for each entry for ever."""
     hosts = Hosts()
-    with raft_log.new_snapshots(work(hosts), ["etcd01", "etcd03"]):
+    with raft_log.new_snapshots(work(hosts), STEP, ["etcd01", "etcd03"]):
         pass
     assert hosts.done == []
 
@@ -179,7 +183,7 @@ def test_interrupted_run_warns_about_members_that_write_a_snapshot_for_each_entr
     run = work(Hosts(fails))
     with (
         pytest.raises((HostsFailed, KeyboardInterrupt)),
-        raft_log.new_snapshots(run, NAMES),
+        raft_log.new_snapshots(run, STEP, NAMES),
     ):
         raise KeyboardInterrupt
     (line,) = run.said

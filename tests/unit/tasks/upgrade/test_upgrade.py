@@ -225,6 +225,7 @@ def test_dry_run_has_the_changes_of_every_step(
     document = json.loads(capsys.readouterr().out)
     assert [hop["to"] for hop in document["hops"]] == ["3.6.16", "3.7.3"]
     lines = [line for line in document["plan"] if line.startswith(("etcd02", "here"))]
+    assert "to begin a new WAL" in lines.pop(1)
     assert lines[1] == "etcd02  /opt/etcd/current -> 3.6.16  (pointed to 3.5.35)"
     assert "(compaction-batch-limit 500, " in lines[2]
     assert lines[5:] == [
