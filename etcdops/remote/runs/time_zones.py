@@ -55,8 +55,9 @@ class Zone:
             return self._with_short_name(wall, moments)
         if len(moments) == 1:
             return moments[0]
+        precision = "auto" if wall.second or wall.microsecond else "minutes"
         ways = [
-            repr(moment.astimezone(self.rules).isoformat(" ", "minutes"))
+            repr(moment.astimezone(self.rules).isoformat(" ", precision))
             for moment in moments
         ]
         raise UsageError(
