@@ -42,10 +42,10 @@ OTHER_WORDS = {
     ),
     "inv restore-keys PREFIX --snapshot=FILE.json --overwrite, with a file as inv get "
     "PREFIX --prefix --json writes it": "import, load, upload, seed",
-    "inv config log-level debug, then inv deploy; for all members": (
+    "inv config log-level LEVEL, then inv deploy; for all members": (
         "log-level, loglevel, debug-log"
     ),
-    "inv doctor >REPORT; inv logs --since=1d >LOGS": (
+    "inv doctor >REPORT; inv logs --since=TIME >LOGS": (
         "support-bundle, support, bundle, sosreport, report, collect-logs"
     ),
     "inv backup; as text: inv get / --prefix": "dump, export",
@@ -253,7 +253,7 @@ OTHER_WORDS = {
     "inv space frees space and ends the alarm": (
         "alarm-disarm, disarm, clear-alarm, alarm-clear, nospace"
     ),
-    "inv compact drops old revisions; --keep=1000 says how many of the newest stay": (
+    "inv compact drops old revisions; --keep=N says how many of the newest stay": (
         "compaction, compact-revision, delete-revisions, revision, revisions"
     ),
 }
@@ -276,7 +276,7 @@ EQUAL = {"node": "member", "host": "member", "server": "member", "machine": "mem
 IN_CONFIG: Mapping[str, Mapping[str, str]] = {
     "snapshot.schedule": {
         "backup.schedule.every VALUE": "interval cron schedule",
-        "backup.schedule.keep VALUE": "retention last",
+        "backup.schedule.keep VALUE": "last",
         "backup.schedule.dir VALUE": "dir folder path to target",
     },
     "upkeep.schedule": {
@@ -288,12 +288,12 @@ IN_CONFIG: Mapping[str, Mapping[str, str]] = {
     "backup": {
         "backup.dir VALUE": "dir folder path",
         "backup.s3.bucket VALUE": "s3 bucket",
-        "backup.sftp {host: VALUE, path: /backups}": "sftp remote",
+        "backup.sftp {host: VALUE, path: PATH}": "sftp remote",
         "backup.age.recipients [VALUE]": "encrypt age recipient",
-        "backup.keep.last VALUE": "keep retention last",
+        "backup.keep.last VALUE": "keep last",
     },
     "snapshot.prune": {
-        "backup.keep.daily VALUE": "days daily age older-than since",
+        "backup.keep.daily VALUE": "daily",
     },
     "": {
         "ssh.user VALUE": "user ssh-user",
@@ -308,6 +308,11 @@ IN_CONFIG: Mapping[str, Mapping[str, str]] = {
 }
 
 
+NO_AGE_LIMIT = (
+    "retention counts backups, not their age, and backup.keep.daily keeps only the"
+    " newest one of each day: inv config backup.keep.daily N; then inv snapshot.prune"
+    " --dry-run"
+)
 ONE_MEMBER = {
     "write the member without a flag: inv TASK VALUE": "limit only member node",
     "leave it out: without a member, inv TASK takes all": "all",
@@ -323,9 +328,15 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
             "nagios icinga quiet q silent s"
         ),
     },
-    "snapshot.schedule": {"inv snapshot.schedule VALUE": "time hour when"},
+    "snapshot.schedule": {
+        "inv snapshot.schedule VALUE": "time hour when",
+        "each host keeps a number of backups: inv snapshot.schedule --keep=N": (
+            "retention"
+        ),
+    },
+    "snapshot.prune": {NO_AGE_LIMIT: "days age older-than since"},
     "logs": {
-        "inv logs --since=1h | grep 'VALUE'": "grep filter search",
+        "inv logs --since=TIME | grep 'VALUE'": "grep filter search",
         "inv logs --errors": "p err level priority severity",
         "inv logs --follow": "live watch",
         "inv logs --lines=VALUE": "last limit count",
@@ -337,7 +348,7 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         ),
         "write the folder without a flag: inv monitoring VALUE": "folder path target",
     },
-    "put": {"inv put KEY VALUE --ttl=1h": "expire expires expiry timeout for lease"},
+    "put": {"write --ttl=VALUE": "expire expires expiry timeout for lease"},
     "certs": {"inv certs --days=N": "expiring until within"},
     "restore": {
         "to restore into another cluster, type this in its folder: inv restore BACKUP"
@@ -352,6 +363,7 @@ INSTEAD_OF_FLAG: Mapping[str, Mapping[str, str]] = {
         "write it without a flag: inv restore-keys VALUE": "key keys",
     },
     "backup": {
+        NO_AGE_LIMIT: "retention",
         "inv backup ./ also writes a copy into this folder": "download local copy",
         "every backup is verified; inv snapshot.verify --drill also restores it": (
             "verify check test"
@@ -458,17 +470,26 @@ INTERVALS = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
 def instead_of_flag(task: str, flag: str, value: str) -> str:
     """What to do instead of a flag that does not exist, '' if nobody knows."""
     wanted = flag.strip("-").replace("_", "-")
-    if value.startswith("s3://"):
-        return _set(task, setting_for(task, wanted, value))
+    if value.startswith("s3://") and (setting := setting_for(task, wanted, value)):
+        return _set(task, setting)
     if wanted == "user" and ":" in value:  # etcdctl's, with the password
         name = shlex.quote(value.partition(":")[0])
         return f"inv config auth.user {name}; then you are asked for the password"
     if answer := _look_up(wanted, INSTEAD_OF_FLAG.get(task, {}), INSTEAD_OF_FLAG[""]):
-        return answer.replace("VALUE", value or "...").replace("TASK", task)
+        return _with_value(answer.replace("TASK", task), value)
     setting = setting_for(task, wanted, value)
     if not setting and flags.is_setting(wanted):
         setting = f"cluster.settings.{wanted} {shlex.quote(value or '...')}"
     return _set(task, setting) if setting else ""
+
+
+def _with_value(answer: str, value: str) -> str:
+    """Put ``value``, quoted for the shell, in the place of VALUE."""
+    if not value:
+        return answer
+    in_quotes = value.replace("'", "'\\''")
+    quoted = {"'VALUE'": f"'{in_quotes}'", "VALUE": shlex.quote(value)}
+    return re.sub("'VALUE'|VALUE", lambda match: quoted[match[0]], answer)
 
 
 def _look_up(word: str, *tables: Mapping[str, str]) -> str:
@@ -483,6 +504,8 @@ def _look_up(word: str, *tables: Mapping[str, str]) -> str:
 def _set(task: str, setting: str) -> str:
     """What sets a key of config.yaml, and then uses it."""
     following = "deploy" if setting.startswith("cluster.") else task
+    if setting.startswith("backup.keep."):  # the task itself would delete at once
+        following = "snapshot.prune --dry-run"
     key, typed = shlex.split(setting)
     if "..." in typed:  # no value was given
         return f"inv config {setting}; then inv {following}"
@@ -563,7 +586,6 @@ def setting_for(task: str, flag: str, value: str) -> str:
     wanted = flag.strip("-").replace("_", "-")
     if value.startswith("s3://"):
         wanted = "s3"
-        value = value.removeprefix("s3://").partition("/")[0]
     setting = _look_up(wanted, IN_CONFIG.get(task, {}), IN_CONFIG[""])
     if not setting:
         return ""

@@ -13,7 +13,7 @@ from pydantic.fields import FieldInfo
 
 from etcdops.config.settings import Config, Section
 from etcdops.config.types import Secret
-from etcdops.config.values import Values, as_text, is_within, leaves, plain
+from etcdops.config.values import Values, as_text, is_within, plain
 from etcdops.formats.etcd import flags
 
 ETCD_SETTINGS = "cluster.settings"
@@ -79,16 +79,6 @@ def required_in(section: str) -> Values:
         for name, field in FIELDS.items()
         if field.is_required() and name.rpartition(".")[0] == section
     }
-
-
-def examples(section: str) -> dict[str, list[Any]]:
-    """Values for each key that is ``section``, or belongs to it."""
-    by_key: dict[str, list[Any]] = {}
-    for name in FIELDS:
-        for example in _examples_of(name):
-            for key, value in leaves({name: example}).items():
-                by_key.setdefault(key, []).append(value)
-    return {key: values for key, values in by_key.items() if is_within(key, section)}
 
 
 def _examples_of(name: str) -> list[Any]:

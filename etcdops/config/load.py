@@ -21,7 +21,7 @@ from ruamel.yaml.constructor import (
 from ruamel.yaml.error import YAMLError
 
 from etcdops import file_encoding, paths
-from etcdops.config import typing_mistakes
+from etcdops.config import security, typing_mistakes
 from etcdops.config.keys import section_in
 from etcdops.config.settings import (
     MANAGED_SETTINGS,
@@ -427,7 +427,12 @@ def _wrong_setting(cluster: dict[str, Any], key: str, value: Any) -> str:
     if re.fullmatch(r"\d+\.\d+\.\d+", version):
         known = flags.known(version)
         if known and key not in known:
-            meant = _suggest(key, known, "etcd --help lists all settings")
+            safe = [
+                flag
+                for flag in known
+                if not security.can_weaken(flag) or security.is_named(flag, key)
+            ]
+            meant = _suggest(key, safe, "etcd --help lists all settings")
             return f"etcd {version} has no such setting; {meant}"
     return (
         flag_values.wrong_value(key, value)

@@ -11,7 +11,8 @@ import re
 from functools import cache
 from typing import NamedTuple
 
-from etcdops.config.keys import all_keys
+from etcdops.config import security
+from etcdops.config.keys import ETCD_SETTINGS, all_keys
 from etcdops.program_name import MANUAL
 
 ROW = re.compile(r"^\| `([\w.]+)` \| (.*?) \| .*? \| (.*) \|$", re.MULTILINE)
@@ -31,6 +32,10 @@ class Setting(NamedTuple):
     description: str = "A flag of etcd"
 
     @property
+    def is_flag(self) -> bool:
+        return self.key.startswith(f"{ETCD_SETTINGS}.")
+
+    @property
     def summary(self) -> str:
         """The first sentence of the description, and what the setting takes."""
         sentence = self.description.partition(". ")[0]
@@ -40,7 +45,8 @@ class Setting(NamedTuple):
 def search(version: str, typed: str) -> list[Setting]:
     """The few settings that fit ``typed``, such as backup.retention; the best first.
 
-    ``version``: the release of etcd, whose flags are settings too.
+    The flags of etcd ``version`` are settings too. They come after our own, unless
+    ``typed`` is the name of one.
     """
     words = _words(typed)
     # The section alone is no reason to name a setting.
@@ -50,8 +56,18 @@ def search(version: str, typed: str) -> list[Setting]:
         for setting in map(described, all_keys(version))
         if any(_score(word, setting) for word in own_words)
     }
-    best = sorted(scores, key=lambda setting: -scores[setting])[:MOST]
-    return [one for one in best if scores[one] >= NEAR_THE_BEST * scores[best[0]]]
+    ranked = sorted(scores, key=lambda setting: -scores[setting])
+    ours = [setting for setting in ranked if not setting.is_flag]
+    ours = [one for one in ours if scores[one] >= NEAR_THE_BEST * scores[ours[0]]]
+    flags = [setting for setting in ranked if setting.is_flag]
+    named = [flag for flag in flags if security.is_named(flag.key, typed)]
+    partly_named = [
+        flag
+        for flag in flags
+        if not security.can_weaken(flag.key)
+        and all(_score(word, flag) >= IN_DESCRIPTION for word in own_words)
+    ]
+    return [*dict.fromkeys([*named, *ours, *partly_named])][:MOST]
 
 
 def described(key: str) -> Setting:

@@ -1,6 +1,7 @@
 """The sections and keys of config.yaml.
 
-`inv config` suggests the ``examples`` of a key, or else its default.
+`inv config` checks a suggestion with the ``examples`` of the other required keys. It
+never puts an example into a command.
 """
 
 from __future__ import annotations

@@ -62,7 +62,7 @@ def restore(
     if {snapshot, at, revision} == {None}:
         raise UsageError(
             "missing: 'snapshot'",
-            hint="such as latest, or a time such as --at=14:31; inv restore --help",
+            hint="pass latest, or --at=TIME; inv restore --help",
         )
     from etcdops.tasks.restore.restore import restore
 

@@ -105,7 +105,7 @@ def target_of(one: Object) -> Target:
 def parse_target(namespace: str | None, object_: str | None) -> Target:
     """``UsageError`` also for '': a script may have set no name."""
     if namespace == "":
-        raise UsageError("--namespace is empty", hint="such as --namespace=shop")
+        raise UsageError("--namespace is empty", hint="write --namespace=NAME")
     if object_ is None:
         return Target(NAMESPACES, "", namespace or "")
     type_, _, name = object_.partition("/")

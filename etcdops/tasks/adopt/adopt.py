@@ -251,7 +251,7 @@ def _first_config(old: OldConfig, hosts: str) -> tuple[Config, str]:
     if not words:
         raise UsageError(
             "--hosts is missing",
-            hint="inv adopt --hosts=192.0.2.1,192.0.2.2,192.0.2.3; one is enough",
+            hint="inv adopt --hosts=ADDRESS,ADDRESS,ADDRESS; one is enough",
         )
     users = {word.rpartition("@")[0] for word in words}
     user = users.pop() if len(users) == 1 and not old.text.strip() else ""

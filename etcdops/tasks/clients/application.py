@@ -141,6 +141,11 @@ def choose(
 
     What is not given is as before, or as usual for the program.
     """
+    if name == PROMETHEUS:
+        raise UsageError(
+            f"{name} is not added as an application",
+            hint="to write its certificate, rules and dashboard: inv monitoring",
+        )
     if read_only is None:
         read_only = known is not None and known.read_only
     if not program and known:
@@ -161,7 +166,7 @@ def choose(
     if not prefix:
         raise UsageError(
             "--prefix is missing",
-            hint=f"how the keys of {name} begin, as in --prefix=/{name}/",
+            hint=f"pass how the keys of {name} begin: --prefix=PREFIX",
         )
     if why := why_unfit(kind, prefix):
         raise UsageError(f"--prefix={prefix} does not fit {program}", hint=why)
@@ -175,7 +180,7 @@ def choose(
             f"{wrong['input']!r} cannot be the {wrong['loc'][0]} of an application",
             hint=wrong["msg"].removeprefix("Value error, "),
         ) from None
-    ours = {ROOT, PROMETHEUS, config.auth.user, *config.names}
+    ours = {ROOT, config.auth.user, *config.names}
     if name in ours or name.startswith("etcdops"):
         raise UsageError(
             f"{name} is the name of a member or of a user of etcdops",

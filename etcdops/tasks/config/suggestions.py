@@ -1,21 +1,23 @@
 """What to type instead of a key or a value that `config` has refused.
 
-Each value is tried on the user's own settings before it is suggested.
+A command contains only values that the user typed, and that their settings accept.
+Any other value is a placeholder in capitals, because operators paste what we print.
 """
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from etcdops.config import keys, yaml_edit
+from etcdops.config import keys, security, yaml_edit
 from etcdops.config.draft import Draft, value_of
 from etcdops.config.load import MISSING
 from etcdops.config.search import described, search
-from etcdops.config.values import as_text, find
+from etcdops.config.values import as_text, find, is_within
 from etcdops.errors import UsageError
 from etcdops.formats.etcd.releases import NEWEST
 from etcdops.recovery.store.address import settings_of
@@ -42,33 +44,50 @@ def for_unknown_key(
     """``typed``: the value that it was to get."""
     version = draft.config.cluster.version if draft.config else max(NEWEST.values())
     meant = [setting.key for setting in search(version, key)]
-    if typed is None:
-        flag = " --unset" if unset else ""
-        lines = [_explained(f"inv config{flag} {name}", name) for name in meant]
-    else:
-        lines = _to_store(draft, typed) or [_line(draft, one, typed) for one in meant]
+    lines = _to_store(draft, typed or "") or [
+        _for_guessed_key(draft, name, key, typed, unset=unset) for name in meant
+    ]
     hint = f"{ALL}; did you mean:" if lines else ALL
     return WrongSetting(f"{key}: there is no such setting", hint, lines)
+
+
+def _for_guessed_key(
+    draft: Draft, key: str, typed_key: str, typed: str | None, *, unset: bool
+) -> str:
+    """Return the line for ``key``, which only shows it if a change could be unsafe."""
+    is_safe = not security.can_weaken(key) or security.is_named(key, typed_key)
+    if is_safe and unset:
+        return _explained(f"inv config --unset {key}", key)
+    if is_safe and typed is not None:
+        return _line(draft, key, typed)
+    return _explained(f"inv config {key}", key)
 
 
 def for_wrong_value(draft: Draft, key: str, typed: str, why: str) -> UsageError:
     """A section gets a command for each of its keys. Its first key is the main one, so
     that is tried with the value ``typed``."""
-    if not (examples := keys.examples(key)):
+    if not (names := [name for name in keys.FIELDS if is_within(name, key)]):
         return UsageError(why)
-    first, *others = examples
-    is_section = key not in (first, *keys.FIELDS)
-    if is_section and not isinstance(value_of(typed), dict):
+    first, *others = names
+    if key != first and not isinstance(value_of(typed), dict):
         why = f"{key} is a section, and cannot have the value {typed!r}"
-    # the first key of a mapping, such as cluster.unit, is only an example
-    main_value = typed if first in (key, *keys.FIELDS) else None
-    lines = [*_to_store(draft, typed), _line(draft, first, main_value)]
+    lines = [*_to_store(draft, typed), _line(draft, first, typed)]
     lines += [_line(draft, name) for name in others]
-    if SWITCHES.get(typed.lower()) is False and find(draft.values, key) is not None:
-        with suppress(UsageError):
-            draft.without(key)
-            lines.insert(0, f"inv config --unset {key}  # Remove it")
-    return WrongSetting(why, "for example:", lines)
+    if SWITCHES.get(typed.lower()) is False and _can_turn_off(draft, key):
+        lines.insert(0, f"inv config --unset {key}  # Remove it")
+    return WrongSetting(why, "use one of these:", lines)
+
+
+def _can_turn_off(draft: Draft, key: str) -> bool:
+    """Return whether ``key`` can be removed without a security setting inside it."""
+    inside = [name for name in security.SETTINGS if name.startswith(f"{key}.")]
+    if any(find(draft.values, name) is not None for name in inside):
+        return False
+    try:
+        draft.without(key)
+    except UsageError:
+        return False
+    return find(draft.values, key) is not None
 
 
 def for_needed_key(draft: Draft, key: str, why: str) -> UsageError:
@@ -84,29 +103,33 @@ def for_needed_key(draft: Draft, key: str, why: str) -> UsageError:
 
 
 def command(draft: Draft, key: str, typed: str | None = None) -> str:
-    """A command that sets ``key`` to the first value that is accepted: the ``typed``
-    one, the present one, or an example. Without any, it only shows the setting."""
-    present = find(draft.values, key)
-    values = [] if typed is None else list(_readings(typed))
-    if present is not None and keys.without_secrets(key, present) == present:
-        values.append(present)
-    examples = keys.examples(key)
-    for value in (*values, *examples.get(key, ())):
-        for name, whole in _with_new_sections(draft, key, value):
-            if _accepts(draft, name, whole):
-                return _setting(name, whole)
-    if examples and key not in examples:  # a section, whose first key is the main one
-        return command(draft, next(iter(examples)), typed)
-    return f"inv config {key}"
+    """Return a command that sets ``key`` to the ``typed`` value or to a placeholder."""
+    for value in () if typed is None else _readings(typed):
+        for name, trial, shown in _with_new_sections(draft, key, value, value):
+            if _accepts(draft, name, trial):
+                return _setting(name, shown)
+    if inside := [name for name in keys.FIELDS if name.startswith(f"{key}.")]:
+        return command(draft, inside[0], typed)  # the main key of a section
+    *_, (name, _, shown) = _with_new_sections(draft, key, None, _placeholder(key))
+    return _setting(name, shown)
 
 
-def without_file(key: str, typed: str) -> str:
+def without_file(key: str, typed: str | None) -> str:
     """``command`` for those who have not read config.yaml: the value is tried on a
     cluster that has only the required settings."""
     member = {"name": "etcd01", "address": "10.0.0.11"}
     values = {"cluster": keys.required_in("cluster"), "members": [member]}
-    suggested = command(Draft(Path("config.yaml"), values), key, typed)
-    return f"{suggested} ..." if suggested == f"inv config {key}" else suggested
+    draft = Draft(Path("config.yaml"), values)
+    return _store_command(draft, typed or "") or command(draft, key, typed)
+
+
+def _placeholder(key: str) -> str:
+    takes = described(key).takes
+    if takes == "number":
+        return "N"
+    if re.search("seconds|hours", takes):
+        return "DURATION"
+    return "PATH" if takes == "path" else "VALUE"
 
 
 def _readings(typed: str) -> Iterator[Any]:
@@ -117,24 +140,46 @@ def _readings(typed: str) -> Iterator[Any]:
         yield [item.strip() for item in typed.split(",")]
 
 
-def _with_new_sections(draft: Draft, key: str, value: Any) -> Iterator[tuple[str, Any]]:
-    """The key with its value, and then each section around it that the file does not
-    have: a new section needs all its required keys at once."""
-    yield key, value
+def _with_new_sections(
+    draft: Draft, key: str, trial: Any, shown: Any
+) -> Iterator[tuple[str, Any, Any]]:
+    """Yield ``key``, then each new section around it that has other required keys.
+
+    Such a section must be set at once. Its other keys have examples in the value to
+    validate (``trial``), and placeholders in the value to print (``shown``).
+    """
+    yield key, trial, shown
     section, _, name = key.rpartition(".")
-    if section and find(draft.values, section) is None:
-        whole = {**keys.required_in(section), name: value}
-        yield from _with_new_sections(draft, section, whole)
+    required = keys.required_in(section)
+    if _needs_other_keys(draft, key):
+        placeholders = {other: other.upper() for other in required}
+        yield from _with_new_sections(
+            draft, section, {**required, name: trial}, {**placeholders, name: shown}
+        )
+
+
+def _needs_other_keys(draft: Draft, key: str) -> bool:
+    """Return whether a section around ``key`` is new and has other required keys."""
+    section, _, name = key.rpartition(".")
+    if not section or find(draft.values, section) is not None:
+        return False
+    others = keys.required_in(section).keys() - {name}
+    return bool(others) or _needs_other_keys(draft, section)
 
 
 def _to_store(draft: Draft, typed: str) -> list[str]:
-    """The command for an address such as s3://bucket/prod."""
+    suggested = _store_command(draft, typed)
+    return [f"{suggested}  # Store backups there"] if suggested else []
+
+
+def _store_command(draft: Draft, typed: str) -> str:
+    """Return the command for an address such as s3://bucket/prod, or ''."""
     if typed.startswith(("s3://", "sftp://")):
         with suppress(UsageError):
             ((kind, place),) = settings_of(typed)[0].items()
             draft.with_value(f"backup.{kind}", place)
-            return [f"{_setting(f'backup.{kind}', place)}  # Store backups there"]
-    return []
+            return _setting(f"backup.{kind}", place)
+    return ""
 
 
 def _accepts(draft: Draft, key: str, value: object) -> bool:

@@ -28,7 +28,7 @@ from etcdops.tasks.monitoring import export_metrics
 NOT_HANDED_OVER = Reason("nobody has looked at the applications", "inv doctor")
 NO_BACKUP = Reason("the new cluster has no backup", "inv backup")
 NO_ARCHIVE = Reason(
-    "the WAL is not archived any more", "inv config backup.continuous.keep 7d"
+    "the WAL is not archived any more", "inv config backup.continuous.keep DURATION"
 )
 NO_METRICS = Reason("the hosts export no metrics", "inv export-metrics")
 NO_SCHEDULE = Reason("not all hosts make backups again", "inv snapshot.schedule")

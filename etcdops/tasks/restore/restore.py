@@ -268,7 +268,7 @@ def _refuse_other_time(old: OldCluster, source: Source) -> None:
         raise UsageError(
             f"restore {old.unfinished_swap} was interrupted, and --at={at} means a"
             " later time now than it did then",
-            hint="use the time that was shown then, as in --at=14:31",
+            hint="use the time that was shown then: --at=TIME",
         )
 
 

@@ -126,8 +126,8 @@ def restore_keys(
         else:
             run.ui.warn(
                 f"{source} has nothing that was written later, and the cluster no"
-                " longer has these keys in its history; --at=10m takes them from ten"
-                " minutes ago"
+                " longer has these keys in its history; --at=TIME takes them from an"
+                " earlier time"
             )
     if not differences.missing and not differences.changed:
         run.ui.line(f"if keys are missing, they were deleted before that; {elsewhere}")

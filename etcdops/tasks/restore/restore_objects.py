@@ -33,7 +33,7 @@ END_SECONDS = 120  # for a deletion that is under way; pods usually get 30
 POLL_SECONDS = 2
 NAME_THE_TIME = (
     "inv snapshot.changes shows what was deleted, and in which namespace; or name a"
-    " time at which it was there: --at=14:31, or --snapshot=NAME"
+    " time at which it was there: --at=TIME, or --snapshot=NAME"
 )
 ONLY_OBJECTS = (
     "etcd has only the objects: pods start anew, and what was deleted elsewhere stays"

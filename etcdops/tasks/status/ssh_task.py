@@ -54,7 +54,7 @@ def _run_everywhere(run: Run, command: str) -> int:
     Returns the first exit code that is not 0.
     """
     if not command:
-        raise UsageError("no command for all hosts", hint="such as inv ssh all df -h")
+        raise UsageError("no command for all hosts", hint="inv ssh all COMMAND")
     answers = run.fleet.try_all(
         lambda host: host.run('exec sh -c "$1" etcdops', Hidden(command), check=False)
     )

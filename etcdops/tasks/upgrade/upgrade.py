@@ -14,7 +14,7 @@ from etcdops import paths
 from etcdops.config.settings import Config
 from etcdops.config.types import Version
 from etcdops.errors import OpsError, Refused, UsageError
-from etcdops.formats.etcd.releases import NEWEST, SUPPORTED_MINORS, minor, parse_version
+from etcdops.formats.etcd.releases import NEWEST, minor, parse_version
 from etcdops.formats.etcd.upgrade_path import VersionStep, downgrade_path, upgrade_path
 from etcdops.output import count
 from etcdops.remote.cluster import (
@@ -37,8 +37,7 @@ from etcdops.tasks.upgrade.other_release import (
 )
 from etcdops.tasks.upgrade.rolling_upgrade import RollingUpgrade, failed_step
 
-NEWER = f"as in --to={NEWEST[SUPPORTED_MINORS[-1]]}"
-OLDER = f"as in --to={NEWEST[SUPPORTED_MINORS[-2]]}"
+HOW_TO_WRITE = "write --to=MAJOR.MINOR.PATCH"
 
 
 def upgrade(run: Run, to: str, *, plan: bool) -> None:
@@ -47,9 +46,9 @@ def upgrade(run: Run, to: str, *, plan: bool) -> None:
     if to in ("latest", "newest"):
         raise UsageError(
             f"'{to}' is no version: inv upgrade alone takes the newest patch release",
-            hint=_newer(run) or NEWER,
+            hint=_newer(run) or HOW_TO_WRITE,
         )
-    target = _version(to or _next_release(run), NEWER)
+    target = _version(to or _next_release(run), HOW_TO_WRITE)
     facts = _look(run)
     running = _releases(run, facts)
     oldest = running[0]
@@ -69,7 +68,7 @@ def downgrade(run: Run, to: str, *, plan: bool) -> None:
     ``plan`` only show how."""
     if to in ("previous", "last"):
         raise UsageError(f"'{to}' is no version", hint=_release_before(run))
-    target = _version(to, OLDER if to else _release_before(run))
+    target = _version(to, HOW_TO_WRITE if to else _release_before(run))
     facts = _look(run)
     start = _releases(run, facts)[-1]
     _change(run, facts, target, downgrade_path(start, target), plan=plan)
@@ -90,7 +89,7 @@ def _next_release(run: Run) -> str:
     try:
         wanted = run.config.cluster.version
     except OpsError:
-        raise UsageError("--to is missing", hint=NEWER) from None
+        raise UsageError("--to is missing", hint=HOW_TO_WRITE) from None
     newest = NEWEST[minor(wanted)]
     facts = run.fleet.try_all(read_facts).values()
     installed = [fact.installed_version or wanted for fact in facts]
@@ -129,8 +128,7 @@ def _newer(run: Run, than: str = "") -> str:
 
 
 def _release_before(run: Run) -> str:
-    """How to name the release that the hosts had before this one; an example if nobody
-    knows."""
+    """Return a hint with the release that the hosts had before, if that is known."""
     with suppress(OpsError):
         facts = run.fleet.all(read_facts).values()
         newest = max((fact.installed_version for fact in facts), key=parse_version)
@@ -143,18 +141,18 @@ def _release_before(run: Run) -> str:
         if older:
             before = max(older, key=parse_version)
             return f"the hosts had {before} before: inv downgrade {before}"
-    return OLDER
+    return HOW_TO_WRITE
 
 
-def _version(text: str, example: str) -> str:
+def _version(text: str, way: str) -> str:
     if not text:
-        raise UsageError("--to is missing", hint=example)
+        raise UsageError("--to is missing", hint=way)
     try:
         version: str = TypeAdapter(Version).validate_python(text)
     except ValidationError as error:
         reason = error.errors()[0]["msg"].removeprefix("Value error, ")
         # it names the newest release of a version such as 3.6
-        hint = "" if "such as" in reason else example
+        hint = "" if "such as" in reason else way
         raise UsageError(f"--to={text}: {reason}", hint=hint) from None
     return version
 

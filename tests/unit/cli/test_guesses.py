@@ -146,6 +146,19 @@ def test_no_answer_leads_around_the_checks_of_our_tasks(typed: str) -> None:
         ("deploy", "--limit", "etcd02", ""),  # as Ansible has it
         ("get", "--user", "root:secret", "inv config auth.user root; then"),
         ("deploy", "--bogus", "", ""),
+        (
+            "snapshot.prune",
+            "--older-than",
+            "90d",
+            "daily N; then inv snapshot.prune --d",
+        ),
+        ("backup", "--keep", "90d", "keep.last N; then inv snapshot.prune --dry-run"),
+        ("backup", "--sftp", "nas", "'{host: nas, path: PATH}'"),
+        ("backup", "--to", "s3://mine/a", "'{bucket: mine, prefix: a}'"),
+        ("restore", "--source", "s3://mine/a", ""),
+        ("put", "--expire", "30s", "write --ttl=30s"),
+        ("restore", "--from", "a b;c.db", "inv restore 'a b;c.db'"),
+        ("logs", "--grep", "it's", "grep 'it'\\''s'"),
     ],
 )
 def test_a_flag_that_people_know_is_answered(
@@ -161,7 +174,7 @@ def test_a_flag_that_people_know_is_answered(
     [
         ("upkeep.schedule", "daily", "upkeep.every 1d"),
         ("upkeep.schedule", "12h", "upkeep.every 12h"),
-        ("backup", "s3://mine", "backup.s3.bucket mine"),
+        ("backup", "s3://mine", "backup.s3 '{bucket: mine}'"),
         ("check", "perf", "inv doctor"),
         ("status", "etcd02", "all members"),
         ("members", "xyzzy", ""),
@@ -185,8 +198,6 @@ def test_a_word_that_a_task_does_not_take_is_answered(
             "it's@a",
             """notify.command 'mail -s etcd it'"'"'s@a'""",
         ),
-        ("backup", "--to", "s3://mine/etcd", "backup.s3.bucket mine"),
-        ("backup", "", "s3://mine", "backup.s3.bucket mine"),
         (
             "upkeep.schedule",
             "--url",
@@ -246,7 +257,9 @@ def test_a_flag_is_not_answered_with_a_value_that_inv_config_refuses(
     assert len(commands) > 15
     for command in commands:
         _, _, key, *_, typed = shlex.split(command)
-        assert Draft.read(path).with_typed(key, typed).config
+        if not re.search("[A-Z]", typed):  # else it is a placeholder
+            assert value in typed
+            assert Draft.read(path).with_typed(key, typed).config
 
 
 def test_a_word_in_the_explanation_of_a_task() -> None:

@@ -87,7 +87,7 @@ def test_names_that_differ_in_capitals_only_are_one_folder_on_a_mac(
         (("shop", "/a/", "postgres"), "unknown program"),
         (("root", "/a/"), "name of a member or of a user"),
         (("etcd01", "/a/"), "name of a member or of a user"),
-        (("prometheus", "/a/"), "name of a member or of a user"),
+        (("prometheus", ""), "prometheus is not added as an application"),
         (("../x", "/a/"), "cannot be the name"),
         (("", "/a/"), "cannot be the name"),
         (("shop", "/a\n/"), r"'/a\\n/' cannot be the prefix"),

@@ -280,14 +280,14 @@ NAMES = "pki: {names: [a.example, b.example]}\n"
         ("", "cluster.name.x 1", "there is no such setting"),
         ("", "xyzzy", "there is no such setting; inv config lists all settings\n"),
         ("", "backup.dir=/mnt", "inv config backup.dir /mnt\n"),
-        ("", "backup.keep.last=90d", "inv config backup.keep.last 7\n"),
+        ("", "backup.keep.last=90d", "inv config backup.keep.last N\n"),
         ("", "backup.compress no", "inv config backup.compress false "),
-        ("", "cluster.unit 1", "inv config cluster.unit.Service.MemoryMax 8G "),
-        ("", "backup.keep 90d", "inv config backup.keep.weekly 8  # Retention"),
-        ("", "firewall true", """inv config firewall.clients '["10.0.0.0/24"]'"""),
+        ("", "cluster.unit 1", "inv config cluster.unit VALUE "),
+        ("", "backup.keep 90d", "inv config backup.keep.weekly N  # Retention"),
+        ("", "firewall true", "inv config firewall.clients VALUE "),
         ("firewall: {clients: []}\n", "firewall off", "inv config --unset firewall "),
         ("", "pki.names a.example,b.example", """'["a.example", "b.example"]'"""),
-        ("", "backup.sftp.host nas", "backup.sftp '{host: nas, path: prod}'"),
+        ("", "backup.sftp.host nas", "backup.sftp '{host: nas, path: PATH}'"),
         ("", "backup.store s3://mine/a", "backup.s3 '{bucket: mine, prefix: a}'"),
     ],
 )
@@ -390,6 +390,9 @@ def test_no_backups_stay_behind_in_an_empty_folder_or_with_another_login(
         ("cert.expiry", "pki.leaf_lifetime"),
         ("keep", "backup.keep.last"),
         ("bastion", "ssh.gateway"),
+        ("pki.sans", "pki.names"),
+        ("dns", "pki.names"),
+        ("hostname", "pki.names"),
         ("backup.drectory", "backup.dir"),
         ("quota", "cluster.settings.quota-backend-bytes"),
         ("tls.min-version", "cluster.settings.tls-min-version"),
@@ -405,9 +408,33 @@ def test_the_meant_key_is_among_the_first_two(
 
 
 @pytest.mark.parametrize("key", KEYS)
-def test_every_key_has_an_example(user: User, key: str) -> None:
-    """For a new key without a default, write ``examples`` in config/settings.py."""
-    ((_, _),) = user.types(key, "a\tb", into=BASE).commands
+def test_rejected_value_becomes_a_placeholder(user: User, key: str) -> None:
+    ((_, value),) = user.types(key, "a\tb", into=BASE).commands
+    assert re.fullmatch(r"[A-Z\W]+", re.sub(r"\w+:", "", value))
+
+
+@pytest.mark.parametrize(
+    ("typed", "unsafe"),
+    [
+        ("pki.sans a.example", "skip"),
+        ("peer-client-san-verification true", "skip"),
+        ("tls.verify false", "cluster.tls false"),
+        ("certificates off", "cluster.tls false"),
+        ("profile true", "pprof"),
+        ("--unset encryption", "--unset backup.age"),
+        ("backup off", "--unset backup "),
+    ],
+)
+def test_guess_never_weakens_security(user: User, typed: str, unsafe: str) -> None:
+    said = user.types(*typed.split(), into=BASE + AGE)
+    assert said.code == 2
+    assert unsafe not in said.err
+
+
+def test_unsafe_setting_is_suggested_if_it_was_named(user: User) -> None:
+    assert ["cluster.tls", "false"] in user.types("tls", "off").commands
+    flag = "cluster.settings.peer-skip-client-san-verification"
+    assert [flag] in user.types("peer-skip-client-san-verificaton").commands
 
 
 @pytest.mark.parametrize("section", SECTIONS)
@@ -420,7 +447,7 @@ def test_a_section_lists_all_its_keys_for_a_plain_value(
     assert [len(command) for command in said.commands] == [2] * len(own)
 
 
-def test_every_suggested_command_is_accepted(user: User) -> None:
+def test_every_suggestion_without_a_placeholder_is_accepted(user: User) -> None:
     """Each key and each section gets a value, also with a slip in its name."""
     text = BASE + SFTP
     values = cycle(["90d", "true", "-7"])
@@ -431,6 +458,8 @@ def test_every_suggested_command_is_accepted(user: User) -> None:
             commands |= {tuple(command) for command in said.commands}
     assert len(commands) > len(KEYS)
     for command in commands:
+        if re.search("[A-Z]", command[-1]):
+            continue
         said = user.types(*command, into=text)
         assert said.code == 0, (command, said.err)
         load_config(user.path)
