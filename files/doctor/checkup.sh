@@ -3,6 +3,7 @@
 read -r hostname </proc/sys/kernel/hostname
 report hostname "$hostname"
 ! command -v kubeadm >/dev/null || report kubeadm yes
+{ command -v curl || wget --version; } >/dev/null 2>&1 || report no_http_client yes
 read -r _ load _ </proc/loadavg # of the last five minutes
 report load "$load"
 report processors "$(grep -c '^cpu[0-9]' /proc/stat)"

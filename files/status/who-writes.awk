@@ -1,6 +1,6 @@
 # Reads a member's write-ahead log, in the format of etcdops/formats/etcd_files/wal_entries.py, and skips the values. Prints a line for
 # each client, member that took its requests, and folder of keys: how many writes there were, and their bytes.
-#   first   the first entry that counts   wanted   how the keys begin, in hexadecimal
+#   first   the first entry that counts   wanted   how the keys begin, in hexadecimal   total   the size of the files
 # It also says which entry is missing, if a member has got a snapshot of the data instead.
 # NUL ends a line here, because the rest of the newest file is full of it.
 BEGIN {
@@ -14,8 +14,15 @@ BEGIN {
     for (number = 1; number < length(wanted); number += 2) prefix = prefix from_hexadecimal[substr(wanted, number, 2)]
     PUT = 4; DELETE = 5; TXN = 6; HEADER = 100
     next_entry = first
-    while ((size = frame()) > 0) read_record(position + size)
+    while ((size = frame()) > 0) {
+        read_record(position + size)
+        if (position - reported >= 2 ^ 20) report_progress()
+    }
     exit
+}
+function report_progress() {
+    printf "progress\t%.0f\t%.0f\n", reported = position, total
+    fflush()
 }
 # The next bytes of the WAL. $position counts them.
 function fill() {

@@ -80,7 +80,10 @@ def test_all_well(patient: Project, hosts: Hosts) -> None:
         }
         assert days <= {363, 364, 365}
         assert row["leader_changes"] >= 1
-    table = patient.inv("doctor")
+    brief = patient.inv("doctor").lines
+    assert not any(line.startswith("ok") for line in brief)
+    assert brief[-1].endswith("doctor --all")
+    table = patient.inv("doctor", "--all")
     assert (table.stderr == "") == (table.code == 0)
     assert [rule for rule in DOCTOR if rule not in table.stdout.split()] == []
     assert hosts.listing() == before

@@ -50,7 +50,7 @@ def test_a_name_and_a_command_can_be_copied(cluster: Project, hosts: Hosts) -> N
 def test_colours_users_text_and_completion(cluster: Project, tmp_path: Path) -> None:
     for variables, has_colours in (({}, True), ({"NO_COLOR": "1"}, False)):
         cluster.env = {"TERM": "xterm", "COLUMNS": "80", **variables}
-        shown = cluster.terminal("doctor", answers={}).stdout
+        shown = cluster.terminal("doctor", "--all", answers={}).stdout
         assert bool(re.search(r"\x1b\[[\d;]*3\dm", shown)) is has_colours
     print(*visible_lines(shown), sep="\n")
     cluster.env = {}

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+import signal
+
 import pytest
 
-from tests.hosts import NAMES, Hosts, Project
+from tests.hosts import NAMES, Hosts, Project, members
 from tests.lab import kept
 from tests.lab.application import FILES
 from tests.lab.conftest import NewProject
@@ -74,3 +77,33 @@ def test_every_write_has_the_right_client(
     check(new, hosts)
     new.inv("restore", "latest", "--yes").ok()
     check(new, hosts)
+
+
+# Stands in for an awk that needs minutes: it reports progress, and never finishes.
+SLOW_AWK = r"""#!/bin/sh
+case $* in *total=*) ;; *) exec /usr/bin/awk "$@" ;; esac
+/usr/bin/awk "$@" | grep ^progress | while read -r line; do echo "$line"; sleep 1; done
+exec sleep 171
+"""
+
+
+@pytest.mark.slow
+def test_who_reports_progress_and_leaves_no_process_when_interrupted(
+    project: NewProject, hosts: Hosts
+) -> None:
+    name = NAMES[0]
+    new = project(members=members(name))
+    new.inv("deploy").ok()
+    for _ in range(12):
+        new.inv("put", "/large", "-", stdin=b"x" * 1_100_000).ok()
+    assert "root" in new.inv("who").ok().stdout
+    hosts.put(name, "/usr/local/sbin/awk", SLOW_AWK)
+    try:
+        run = new.start("who")
+        hosts.eventually(lambda: hosts.sh(name, "pgrep -fx 'sleep 171' || :"))
+        run.signal(signal.SIGINT)
+        assert re.search(rf"read the WAL of {name}: .* MiB of", run.end().stderr)
+        left = "pgrep -f '[s]leep 171|[w]ho-writes' || :"
+        hosts.eventually(lambda: not hosts.sh(name, left), 10)
+    finally:
+        hosts.sh(name, "rm -f /usr/local/sbin/awk")

@@ -47,8 +47,8 @@ def members(run: Run) -> None:
     members(run)
 
 
-@task("json", read_only=True)
-def doctor(run: Run) -> None:
+@task("json", read_only=True, help={"all": "Also list the checks that passed"})
+def doctor(run: Run, all_: bool = False) -> None:
     """Find problems in the cluster, and say what to do.
 
         inv doctor
@@ -59,7 +59,7 @@ def doctor(run: Run) -> None:
     """
     from etcdops.tasks.doctor.doctor import doctor
 
-    doctor(run)
+    doctor(run, show_all=all_)
 
 
 @task(words=True)

@@ -8,6 +8,7 @@ not every host has a program that speaks HTTP or TLS.
 
 from __future__ import annotations
 
+import os
 import re
 import time
 from collections.abc import Mapping, Sequence
@@ -58,6 +59,7 @@ from etcdops.remote.runs.run import Run
 from etcdops.remote.runs.upkeep_record import LastRun
 from etcdops.remote.ssh import Host
 from etcdops.tasks.applications import own_keys
+from etcdops.tasks.applications.kubernetes import Kubernetes
 from etcdops.tasks.applications.patroni.postgres import Postgres, clusters_in
 from etcdops.tasks.certificates.rotate_ca import CaRotation, find_missing
 from etcdops.tasks.clients import certificate
@@ -75,6 +77,7 @@ class HostCheckup(HostFacts):
     hostname: str = ""
     account: str = ""  # of etcd, as in /etc/passwd
     has_kubeadm: bool = False
+    can_call_urls: bool = True  # it has curl or GNU wget
     filesystem: str = ""
     restarts: int = 0
     load: float = 0.0
@@ -134,6 +137,7 @@ def parse(report: Report, facts: HostFacts) -> HostCheckup:
         hostname=report.get("hostname", ""),
         account=report.get("account", ""),
         has_kubeadm="kubeadm" in report,
+        can_call_urls="no_http_client" not in report,
         filesystem=report.get("filesystem", ""),
         restarts=int(report.get("restarts") or 0),
         load=float(report.get("load") or 0),
@@ -221,11 +225,13 @@ class Checkup:
     store_error: OpsError | None = None
     folder_warning: Reason | None = None  # this folder or its stored copy is old
     lingering: Reason | None = None
+    has_upkeep_timer: bool = False
     rollback: ClusterRollback | None = None
     diverged_members: Sequence[Reason] = ()  # those that were thrown out
     unused_settings: Sequence[Unused] = ()
     release_errors: Sequence[OpsError] = ()
     postgres: Sequence[Postgres] | None = None  # None: no member has told
+    kubernetes: Kubernetes | None = None
 
     @property
     def answers(self) -> Answers[View]:
@@ -341,13 +347,17 @@ def _with_pki(run: Run, state: Checkup) -> Checkup:
     )
 
 
-def with_patroni(run: Run, state: Checkup) -> Checkup:
-    """Add the PostgreSQL clusters that Patroni describes in etcd."""
+def with_applications(run: Run, state: Checkup) -> Checkup:
+    """Add what Patroni and Kubernetes record about themselves in etcd."""
     serving = [name for name, view in state.views.items() if view.has_quorum]
     reading = own_keys.in_cluster(run.only(serving[:1])) if serving else None
     if reading is None:
         return state
-    return replace(state, postgres=[*clusters_in(reading.keys).values()])
+    return replace(
+        state,
+        postgres=[*clusters_in(reading.keys).values()],
+        kubernetes=Kubernetes.find(reading.keys),
+    )
 
 
 def with_store(repository: Repository, state: Checkup) -> Checkup:
@@ -387,6 +397,7 @@ def with_newest_backup(run: Run, state: Checkup) -> Checkup:
         newest_backup=max(backups, key=attrgetter("taken"), default=None),
         rollback=missing,
         lingering=Units.of(run.config).lingering_is_off(),
+        has_upkeep_timer=os.access(Units.of(run.config).timer, os.F_OK),
         diverged_members=[*diverged_member.of_former_members(run, state.answers)],
     )
 

@@ -1,7 +1,7 @@
 """doctor checks a cluster like an expert would.
 
-Each host is asked in one round trip, all at the same time. Then each rule gets a line
-of the table.
+Each host is asked in one round trip, all at the same time. Then the rules judge the
+answers.
 """
 
 from __future__ import annotations
@@ -70,20 +70,20 @@ DOCTOR = HOSTS | named(
 OF_DEPLOY = {"machine", "boot", "config", "trust", "pki"}
 
 
-def doctor(run: Run) -> None:
+def doctor(run: Run, *, show_all: bool = False) -> None:
     """Check everything about the cluster; ``Unhealthy`` when something needs care."""
     cluster = checkup.collect(
         run, *rollback.PROBES, WALS, SLOW_REQUESTS, REJECTIONS, API_SERVER, CONNECTED
     )
     cluster = replace(cluster, unused_settings=unused_settings.find(run, cluster.hosts))
-    cluster = checkup.with_patroni(run, cluster)
+    cluster = checkup.with_applications(run, cluster)
     cluster = checkup.with_newest_backup(run, cluster)
     health = cluster.store_health
     if lost := cluster.is_new and health and lost_cluster(health.catalog):
         run.ui.warn(lost.text)
     skipped = OF_DEPLOY if cluster.is_managed else set()
     rules = {name: rule for name, rule in DOCTOR.items() if name not in skipped}
-    report(run, rules, cluster, _member_row)
+    report(run, rules, cluster, _member_row, show_all=show_all)
 
 
 def _member_row(member: Member, cluster: Checkup) -> Row:

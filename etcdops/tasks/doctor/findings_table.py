@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -17,6 +17,7 @@ from etcdops.tasks.doctor.rules.rule import LEVELS, Finding, NotKnownYet, Rule
 
 Row = dict[str, Any]  # of a JSON document
 SERIOUS = ("error", "warning")
+STATES = (*LEVELS, "unseen", "ok")  # in the order of the table
 
 
 def named(*rules: Rule) -> dict[str, Rule]:
@@ -26,9 +27,19 @@ def named(*rules: Rule) -> dict[str, Rule]:
 
 
 def report(
-    run: Run, rules: Mapping[str, Rule], cluster: Checkup, row: Callable[..., Row]
+    run: Run,
+    rules: Mapping[str, Rule],
+    cluster: Checkup,
+    row: Callable[..., Row],
+    *,
+    show_all: bool = True,
 ) -> None:
-    """``row``: what the document has about a member."""
+    """Apply the ``rules``, and print the findings, the worst first.
+
+    Args:
+        row: Returns what the JSON document has about a member.
+        show_all: Whether to list the checks without findings, or only count them.
+    """
     results = apply(rules, cluster)
     lines = [line for result in results for line in result.lines]
     # as in the table, where one finding on three hosts is one line
@@ -54,9 +65,7 @@ def report(
         ],
         "members": [row(member, cluster) for member in run.config.members],
     }
-    run.emit(
-        document, lambda: run.ui.table(("state", "check", "result; what to do"), lines)
-    )
+    run.emit(document, lambda: _show(run, results, show_all=show_all))
     cluster.hosts.raise_errors()
     if troubles:
         where = [result.rule for result in results if result.state in SERIOUS]
@@ -65,6 +74,22 @@ def report(
             f"{' and '.join(troubles)}: {', '.join(where)}",
             hint="each line of the table says what to do",
         )
+
+
+def _show(run: Run, results: Sequence[RuleResult], *, show_all: bool) -> None:
+    counted = [] if show_all else [result for result in results if result.is_quiet]
+    lines = [
+        line for result in results if result not in counted for line in result.lines
+    ]
+    if lines:
+        lines.sort(key=lambda line: STATES.index(line[0]))
+        run.ui.table(("state", "check", "result; what to do"), lines)
+    if counted:
+        passed = sum(result.state == "ok" for result in counted)
+        summary = f"{count(passed, 'check')} passed"
+        if unseen := len(counted) - passed:
+            summary += f", {unseen} could not run"
+        run.ui.result(f"{summary}; to list them: inv doctor --all")
 
 
 @dataclass(frozen=True)
@@ -84,6 +109,11 @@ class RuleResult:
             key=LEVELS.index,
             default="ok" if is_seen else "unseen",
         )
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether the check passed, or could not run and has no reason to show."""
+        return self.state == "ok" or not (self.findings or self.summary)
 
     @property
     def lines(self) -> list[tuple[str, str, str]]:

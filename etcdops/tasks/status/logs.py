@@ -46,7 +46,13 @@ case $2 in
 esac
 while_connected follow_pod_log "$lines"
 """)
-USUAL = '"level":"[id]'  # info and debug
+# What --errors omits. Each pattern means the same to grep and to Python.
+HARMLESS = (
+    '"level":"[id]',  # info and debug
+    # port probes, by doctor, upkeep or a load balancer
+    '"msg":"rejected connection.*"error":"EOF"',
+    '"msg":"rejected connection.*"error":"tls: unsupported SSLv2 ',
+)
 NOTHING = "^$"
 ALL = 1_000_000  # lines
 SECONDS = len("2026-12-22T05:17:38")
@@ -79,7 +85,7 @@ def logs(
         with suppress(KeyboardInterrupt), sign_of_life.paused():
             run.fleet.all(partial(_follow, run, which, errors), names)
         return
-    left_out = USUAL if errors else NOTHING
+    left_out = "\n".join(HARMLESS) if errors else NOTHING
     most = ALL if since else lines
 
     def newest(host: Host) -> str:
@@ -109,7 +115,7 @@ def _unit(host: Host) -> str:
 
 def _follow(run: Run, which: str, errors: bool, host: Host) -> None:
     def show(line: str) -> None:
-        if not (errors and re.search(USUAL, line)):
+        if not (errors and re.search("|".join(HARMLESS), line)):
             run.ui.data(readable(as_in_journal(line), host.name))
 
     relay = by_line(show), None  # for standard output, and for standard error

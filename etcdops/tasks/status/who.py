@@ -7,6 +7,7 @@ took a request says that it was slow, and that names only the client's address.
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -32,7 +33,7 @@ from etcdops.remote.cluster.ask_members import ask_members
 from etcdops.remote.hosts.script_report import Report
 from etcdops.remote.runs import typed_times
 from etcdops.remote.runs.run import Run
-from etcdops.remote.ssh import Host
+from etcdops.remote.ssh import Host, by_line, endless_input
 from etcdops.tasks.keys.past.writers import (
     Writer,
     followers_first,
@@ -43,6 +44,14 @@ from etcdops.tasks.status import slow_requests
 
 TIMEOUT = 1800  # seconds to sum up a WAL, where others need the processor
 FOLDERS = 3  # that are shown for each client
+# Standard input ends with the connection. `timeout` has given the script a process
+# group of its own, so `kill 0` stops its entire pipeline and nothing else.
+EXIT_ON_DISCONNECT = """
+exec 3<&0 </dev/null
+{ cat <&3; kill 0; } >/dev/null 2>&1 &
+trap "kill $! 2>/dev/null" EXIT
+exec 3<&-
+"""
 
 
 @dataclass
@@ -104,21 +113,39 @@ def who(run: Run, prefix: str, since: str, *, in_hex: bool = False) -> None:
         run.ui.line("if etcd is slow, inv doctor looks at its disks and its network")
 
 
+def wal_program() -> programs.ShellProgram:
+    """Return who-writes.sh, together with the awk program that it runs."""
+    source = paths.script("who-writes.awk").read_text(encoding="utf-8")
+    return programs.WHO_WRITES.after(f"program={shlex.quote(source)}")
+
+
 def _sum_wal(
     run: Run, views: Answers[View], since: datetime, prefix: bytes
 ) -> tuple[str, Report]:
     """The first member whose WAL can be read, and what who-writes.sh reports
     there."""
     time = f"{since:%Y-%m-%dT%H:%M:%SZ}"
-    program = paths.script("who-writes.awk").read_bytes()
+    program = wal_program().after(EXIT_ON_DISCONNECT)
 
     def sum_log(host: Host) -> Report:
         status = views[host.name].status
         assert status, "only members that have told their status are asked"
         words = str(status.cluster_id), time, prefix.hex()
-        report = Report(
-            host.run(programs.WHO_WRITES, *words, stdin=program, timeout=TIMEOUT).stdout
-        )
+        lines = []
+        with run.ui.transfer("read the WAL of") as advance:
+
+            def take(line: str) -> None:
+                match line.split("\t"):
+                    case ["progress", done, total]:
+                        advance(host.name, int(done), int(total))
+                    case _:
+                        lines.append(line)
+
+            relay = by_line(take), None
+            host.run(
+                program, *words, stdin=endless_input(), relay=relay, timeout=TIMEOUT
+            )
+        report = Report("\n".join(lines))
         if missing := report.get("missing"):
             raise HostError(f"its WAL has no entry {missing}", host=host.name)
         return report
@@ -143,8 +170,10 @@ def _slow_requests(
     text = prefix.replace(b"\0", b"\xff").decode(errors="replace")
     script = programs.SLOW_REQUESTS.given(
         SLOW_SINCE=f"@{since.timestamp():.0f}", SLOW_PREFIX=text
+    ).after(EXIT_ON_DISCONNECT)
+    answers = run.fleet.try_all(
+        lambda host: host.run(script, stdin=endless_input(), timeout=TIMEOUT)
     )
-    answers = run.fleet.try_all(lambda host: host.run(script, timeout=TIMEOUT))
     known = {}
     for name, done in answers.items():
         requests = slow_requests.parse(Report(done.stdout))

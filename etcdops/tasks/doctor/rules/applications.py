@@ -12,21 +12,35 @@ from etcdops.tasks.doctor.rules import certificates
 from etcdops.tasks.doctor.rules.rule import Finding, FindingsAndSummary, findings
 
 MANY_WATCHERS = 10_000  # as in the alert EtcdWatchersMany
+NO_NODE = (
+    "start Patroni on its nodes, and read its log; if this database is retired, see"
+    " docs/applications.md#doctor"
+)
+NO_API_SERVER = "read the log of each API server, and see docs/applications.md#doctor"
 
 
 def applications(cluster: Checkup) -> FindingsAndSummary:
-    """Patroni that is paused or has no primary, and certificates of API servers that
-    end soon."""
+    """Patroni or Kubernetes that is down, Patroni that is paused or has no primary, and
+    certificates of API servers that expire soon."""
     seen = []
     for postgres in cluster.postgres or ():
         state = judge(postgres, postgres.nodes, is_renewed=True)
         seen.append(state.words)
         if state.to_do and not state.works:
             yield Finding("error", state.words, hint=postgres.patronictl("list"))
+        elif not state.works:
+            yield Finding("error", f"{postgres}: no node is running", hint=NO_NODE)
         yield from findings(state.to_do, level="warning")
+    if kubernetes := cluster.kubernetes:
+        seen.append(str(kubernetes))
+        if not kubernetes.servers:
+            message = "Kubernetes: no API server renews its lease in etcd"
+            yield Finding("warning", message, hint=NO_API_SERVER)
     for name, host in cluster.hosts.items():
         if not (server := API_SERVER.of(host.view)):
             continue
+        if not server.pid:
+            yield Finding("note", "its API server is not running", name, "read its log")
         renew = (
             api_server.RENEW_IN_POD if host.runtime.in_container else api_server.RENEW
         )
@@ -38,7 +52,10 @@ def applications(cluster: Checkup) -> FindingsAndSummary:
         else:
             yield Finding("error", f"{what} cannot be read", name, renew)
     if cluster.postgres is not None and cluster.hosts:
-        yield "; ".join(seen) or "no Patroni, and no API server on these hosts"
+        yield (
+            "; ".join(seen)
+            or "neither Patroni nor Kubernetes found; others are not checked"
+        )
 
 
 def watchers(cluster: Checkup) -> FindingsAndSummary:

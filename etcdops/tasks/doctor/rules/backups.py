@@ -65,6 +65,14 @@ def backup(cluster: Checkup) -> FindingsAndSummary:
         yield Finding("warning", unreadable.message, "", unreadable.hint)
     script = backup_units.program()
     for name, fact in cluster.hosts.items():
+        reports_backups = cluster.config.notify.url and paths.BACKUP in fact.paths
+        if reports_backups and not fact.can_call_urls:
+            yield Finding(
+                "warning",
+                "its scheduled backups cannot call notify.url",
+                name,
+                "install curl or GNU wget on that host",
+            )
         if script.why(fact) == "changed":
             yield Finding(
                 "note",
@@ -152,4 +160,6 @@ def upkeep(cluster: Checkup) -> FindingsAndSummary:
             shown += health.reasons(cluster.config.backup.continuous)
         yield from findings(last.reasons(cluster.now, shown), "inv upkeep", "warning")
         yield str(last).removeprefix("upkeep: ")
+    if cluster.has_upkeep_timer:
+        yield "its timer is installed, and has not run it yet"
     yield "has not run from here yet; inv upkeep.schedule makes a timer for it"

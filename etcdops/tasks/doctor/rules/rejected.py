@@ -19,6 +19,7 @@ STILL_TRYING = timedelta(minutes=3)
 REPEATED = 3  # connections; fewer may be somebody's try by hand
 SHOWN = 10  # findings
 EXPIRED = "x509: certificate has expired"
+UNLISTED_ADDRESS = "does not match any of"
 COPY = "copy the files of inv client.add NAME to that client, and restart it"
 # What helps, by etcd's words. "remote error" means that the other side has refused.
 CURES = {
@@ -35,8 +36,14 @@ CURES = {
     "didn't provide a certificate": f"it has none, or one of another CA: {COPY}",
     "unknown authority|incompatible key usage": COPY,
     "revoked": f"it was shut out on purpose: stop that client, or {COPY}",
-    "does not match any of": "add that address to 'names' of its member; inv deploy",
+    UNLISTED_ADDRESS: "add that address to 'names' of its member; inv deploy",
 }
+NOT_A_MEMBER = (
+    "only members use the peer port; if that host was replaced or removed, run there:"
+    " systemctl disable --now etcd"
+)
+OF_MEMBER = "that is a member; to compare its files with pki.dir: inv deploy --dry-run"
+OWN_FILE = "open "  # etcd cannot read its own key or CA, which `service` reports
 OTHERWISE = "check that client's TLS settings: docs/etcd-errors.md#tls-fails"
 
 
@@ -65,6 +72,8 @@ def of_all_members(cluster: Checkup) -> Iterator[Finding]:
     for name, host in cluster.running.items():
         rejections = REJECTIONS.of(host.view)
         for one in () if isinstance(rejections, str) else rejections:
+            if one.why.startswith(OWN_FILE):
+                continue
             is_local = one.address in host.addresses
             kind = (f"{one.address} ({name})" if is_local else one.address, one.why)
             same[kind].append(one)
@@ -83,10 +92,18 @@ def _finding(
     total = sum(one.count for one in rejections)
     age = max(timedelta(), cluster.now - max(one.last for one in rejections))
     is_shut_out = age < STILL_TRYING and (total >= REPEATED or EXPIRED in why)
-    cures = (cure for words, cure in CURES.items() if re.search(words, why))
     return Finding(
         "warning" if is_shut_out else "note",
         f"rejected {count(total, 'connection')} from {source}, the last"
         f" {format_duration(age)} ago: {why}",
-        hint=next(cures, OTHERWISE),
+        hint=_hint(cluster, rejections[0]),
     )
+
+
+def _hint(cluster: Checkup, rejection: Rejection) -> str:
+    if rejection.is_at_peer_port and UNLISTED_ADDRESS not in rejection.why:
+        hosts = cluster.hosts.values()
+        is_member = any(rejection.address in host.addresses for host in hosts)
+        return OF_MEMBER if is_member else NOT_A_MEMBER
+    cures = (cure for words, cure in CURES.items() if re.search(words, rejection.why))
+    return next(cures, OTHERWISE)

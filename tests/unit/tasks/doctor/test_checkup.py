@@ -238,7 +238,7 @@ def test_every_key_of_json_is_documented(
         emit=lambda value, show: seen.append(value),
     )
     monkeypatch.setattr(checkup, "with_newest_backup", lambda run, cluster: cluster)
-    monkeypatch.setattr(checkup, "with_patroni", lambda run, cluster: cluster)
+    monkeypatch.setattr(checkup, "with_applications", lambda run, cluster: cluster)
     monkeypatch.setattr(checkup, "with_release_errors", lambda run, cluster: cluster)
     with pytest.raises(OpsError):
         step(run)

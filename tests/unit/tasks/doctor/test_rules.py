@@ -35,6 +35,7 @@ from etcdops.remote.hosts.facts import HostFacts, UnitFact
 from etcdops.remote.hosts.next_start import NextStart
 from etcdops.remote.hosts.tls_stage import TlsStage
 from etcdops.remote.runs.upkeep_record import LastRun
+from etcdops.tasks.applications.kubernetes import Kubernetes
 from etcdops.tasks.applications.patroni.postgres import Postgres
 from etcdops.tasks.deploy.unused_settings import Unused
 from etcdops.tasks.doctor.check_hosts import CHECK
@@ -43,6 +44,7 @@ from etcdops.tasks.doctor.doctor import DOCTOR
 from etcdops.tasks.doctor.etcd_metrics import Metrics
 from etcdops.tasks.doctor.findings_table import apply
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
+from etcdops.tasks.doctor.rules.applications import NO_API_SERVER, NO_NODE
 from etcdops.tasks.doctor.rules.rule import Finding, NotKnownYet, Rule
 from tests.unit import snapshots, stored_log
 from tests.unit.build import (
@@ -1413,6 +1415,24 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
             " newest commits; then, or if a node is lost for good, inv doctor says what"
             " follows; ",
         ],
+    ),
+    "Patroni without a node": (
+        "applications",
+        cluster(postgres=[Postgres("/a/b/", {"config": KeyValue(b"", b"{}", 1)})]),
+        [f"error -: Patroni /a/b: no node is running; {NO_NODE}"],
+    ),
+    "Kubernetes without an API server": (
+        "applications",
+        cluster(postgres=[], kubernetes=Kubernetes("/registry/", ())),
+        [
+            "warning -: Kubernetes: no API server renews its lease in etcd;"
+            f" {NO_API_SERVER}"
+        ],
+    ),
+    "a member cannot read its own key": (
+        "rejected",
+        cluster(*on_all(rejecting(replace(PLAIN_HTTP, why="open /etc/etcd/ssl/a")))),
+        [],
     ),
     "a client leaks watchers": (
         "watchers",

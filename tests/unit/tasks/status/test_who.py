@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from etcdops import paths, programs
+from etcdops import programs
 from etcdops.formats.etcd_files import wal
 from etcdops.formats.etcd_files.protobuf import read_fields
 from etcdops.formats.etcd_files.wal_entries import parse_request
 from etcdops.remote.hosts.script_report import Report
 from etcdops.tasks.status import slow_requests
-from etcdops.tasks.status.who import Client, waiting, writing
+from etcdops.tasks.status.who import Client, waiting, wal_program, writing
 from tests.unit.build import config
 from tests.unit.shell import functions_of
 from tests.unit.wal_files import CLIENTS, NAMES, ZEROS, log, read, requests
@@ -44,9 +44,7 @@ def sum_log(folder: Path, name: str, prefix: str = "") -> str:
     wal = folder / "member" / "wal"
     wal.mkdir(parents=True)
     (wal / "0-0.wal").write_bytes(log(name) + ZEROS)
-    script = programs.WHO_WRITES.text
-    program = paths.script("who-writes.awk").read_text()
-    return run(folder, script, "1", SINCE, prefix.encode().hex(), stdin=program)
+    return run(folder, wal_program().text, "1", SINCE, prefix.encode().hex())
 
 
 def sums(folder: Path, name: str, prefix: str = "") -> dict[str, Client]:
