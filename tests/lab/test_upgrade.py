@@ -44,9 +44,9 @@ def test_from_3_4_to_3_7_and_back(project: NewProject, hosts: Hosts) -> None:
     assert len(list((new.folder / "backups").glob("*.db"))) == 6
 
 
-def of_3_5(project: NewProject, hosts: Hosts) -> Project:
+def of_3_5(project: NewProject, hosts: Hosts, old: str) -> Project:
     """A cluster with settings that have another name in 3.6."""
-    new = project(version="3.5.30", release=archives(hosts, "3.5.30", VERSION))
+    new = project(version=old, release=archives(hosts, old, VERSION))
     new.config["cluster"]["settings"] = dict(OLD_SETTINGS)
     new.write()
     new.inv("deploy").ok()
@@ -54,8 +54,8 @@ def of_3_5(project: NewProject, hosts: Hosts) -> Project:
 
 
 def test_to_the_next_minor(project: NewProject, hosts: Hosts) -> None:
-    new = of_3_5(project, hosts)
-    one_member_gets_the_old_release_again(new, hosts, "3.5.30", VERSION)
+    new = of_3_5(project, hosts, OLD)
+    one_member_gets_the_old_release_again(new, hosts, OLD, VERSION)
     goes(new, hosts, "upgrade", VERSION)
     assert written(new)["cluster"]["settings"] == {
         "compaction-batch-limit": 500,
@@ -66,7 +66,7 @@ def test_to_the_next_minor(project: NewProject, hosts: Hosts) -> None:
 
 @pytest.mark.slow
 def test_to_the_next_minor_and_back(project: NewProject, hosts: Hosts) -> None:
-    new = of_3_5(project, hosts)
+    new = of_3_5(project, hosts, "3.5.30")
     goes(new, hosts, "upgrade", VERSION)
     goes(new, hosts, "downgrade", "3.5.30")
     assert written(new)["cluster"]["settings"] == OLD_SETTINGS
@@ -322,7 +322,7 @@ def upgrade_keeps_writes(project: Project, hosts: Hosts) -> None:
     """Upgrade to ``VERSION`` while a client writes, on any number of members."""
     names = [member["name"] for member in project.config["members"]]
     with Writer(project) as writer:
-        project.start("upgrade", VERSION).end(600).ok()
+        project.as_planned("upgrade", VERSION)
         writer.goes_on()
     assert writer.lost() == {}
     assert all(VERSION in path for path in hosts.each(RUNS, names).values())
