@@ -322,7 +322,9 @@ def upgrade_keeps_writes(project: Project, hosts: Hosts) -> None:
     """Upgrade to ``VERSION`` while a client writes, on any number of members."""
     names = [member["name"] for member in project.config["members"]]
     with Writer(project) as writer:
-        project.as_planned("upgrade", VERSION)
+        planned = project.inv("upgrade", VERSION, "--dry-run", "--json").ok().json()
+        project.start("upgrade", VERSION).end(600).ok()
+        project.has_done(planned["plan"])
         writer.goes_on()
     assert writer.lost() == {}
     assert all(VERSION in path for path in hosts.each(RUNS, names).values())
