@@ -26,12 +26,13 @@ def upkeep(run: Run) -> None:
 
 @task("dry_run")
 def schedule(run: Run) -> None:
-    r"""Run upkeep from a timer on the control machine.
+    r"""Run upkeep and the WAL archiver on this machine.
 
         inv upkeep.schedule
 
     Installs a systemd timer, for root or for you, whoever calls it, with upkeep.every
-    of config.yaml. On a machine without systemd, it prints the line for cron.
+    of config.yaml. With backup.continuous, it also installs the WAL archiver as a
+    service. On a machine without systemd, it prints the line for cron.
 
     To post each failure to a chat such as Slack or Mattermost, put the address of its
     webhook in the place of URL. This needs jq and curl: here, and for
@@ -49,12 +50,11 @@ def schedule(run: Run) -> None:
 
 @task("dry_run")
 def unschedule(run: Run) -> None:
-    """Remove the timer of upkeep from the control machine.
+    """Stop upkeep and the WAL archiver on this machine.
 
         inv upkeep.unschedule
 
-    This also stops the WAL archiver. The members go on with their own backups until
-    inv snapshot.unschedule.
+    The members continue with their own backups until inv snapshot.unschedule.
     """
     from etcdops.tasks.upkeep.schedule import unschedule
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
 from cryptography import x509
 
 from etcdops.errors import UsageError
+from etcdops.output import count
+from etcdops.pki import revocation
 from etcdops.pki.folder import CLIENT_CA, OLD
 from etcdops.pki.pem_file import CERTIFICATE, explain, fill, readable
 from etcdops.pki.read_certificate import UNREADABLE, inspect, to_pem
@@ -23,9 +26,13 @@ MARK = b"BEGIN CERTIFICATE-"  # also in a file with a key, but not in a revocati
 
 
 def certs(run: Run, days: int = 0) -> None:
-    """Show each certificate once, also where several files have it. ``days``: only
-    those that end so soon."""
+    """Show each certificate once, the first to expire at the top.
+
+    Args:
+        days: Only show those that expire within this many days; 0 for all.
+    """
     certificates.require_tls(run)
+    revoked = revocation.read(run.keystore.folder)
     rows: dict[x509.Certificate, dict[str, Any]] = {}
     for file, path, content in chain(_in_pki(run), _of_api_servers(run)):
         try:
@@ -40,12 +47,20 @@ def certs(run: Run, days: int = 0) -> None:
                 "name": info.common_name,
                 "valid_until": f"{info.not_after:%Y-%m-%d}",
                 "days_left": info.days_left(run.now()),
+                "revoked": certificate.serial_number in revoked,
             }
             rows.setdefault(certificate, row)
     document = [row for row in rows.values() if not days or row["days_left"] <= days]
-    cells = [[*map(str, row.values())] for row in document]
-    columns = ("file", "name", "valid until", "days left")
-    run.emit(document, lambda: run.ui.table(columns, cells))
+    document.sort(key=itemgetter("days_left"))
+    run.emit(document, lambda: _show(run, document))
+
+
+def _show(run: Run, rows: Sequence[Mapping[str, Any]]) -> None:
+    fields = itemgetter("file", "name", "valid_until", "days_left")
+    valid = [[*map(str, fields(row))] for row in rows if not row["revoked"]]
+    run.ui.table(("file", "name", "valid until", "days"), valid)
+    if omitted := len(rows) - len(valid):
+        run.ui.line(f"not shown: {count(omitted, 'revoked certificate')}")
 
 
 def _in_pki(run: Run) -> Iterator[tuple[str, Path, bytes]]:

@@ -81,9 +81,14 @@ def schedule(run: Run) -> None:
 def unschedule(run: Run) -> None:
     """Stop the units and delete their files. An upkeep that is under way comes to its
     end."""
-    steps = Units.of(run.config).removing_all()
-    if carry_out(run, steps, effects=()) is not None:
-        run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING)
+    units = Units.of(run.config)
+    had_archiver = units.archiver.exists()
+    steps = units.removing_all()
+    if carry_out(run, steps, effects=()) is None:
+        return
+    run.ui.result("done: upkeep runs only when you call it" if steps else NOTHING)
+    if had_archiver:
+        run.ui.warn("the WAL archiver is stopped, so new writes are not archived")
 
 
 def needs_archiver(config: Config) -> bool:
@@ -193,7 +198,13 @@ def _try_without_terminal(run: Run, program: Sequence[str], units: Units) -> Non
         )
         run.interrupts.stop_if_interrupted()  # Ctrl-C has ended that run, too
         if done.returncode != 0:
-            raise OpsError(
-                f"the timer is there, but its runs fail now: {done.stderr.strip()}",
-                hint=WITHOUT_TERMINAL,
-            )
+            raise OpsError(_explain_failed_test(done.stderr), hint=WITHOUT_TERMINAL)
+
+
+def _explain_failed_test(stderr: str) -> str:
+    """Return the cause from the output of a failed test run, without its own hints."""
+    errors = re.findall(r"(?m)^(?:error|refused): (.*?)(?:; |$)", stderr)
+    cause = "; ".join(errors) or stderr.strip()
+    # Only the dry run fails for this. A real run warns, and does its work.
+    effect = "cannot notify you" if cause.startswith("notify.url:") else "will fail"
+    return f"the timer is installed, but its runs {effect}: {cause}"
