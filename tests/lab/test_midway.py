@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.hosts import NAMES, NEW, PATCH, VERSION, Hosts, Project
+from tests.hosts import NAMES, NEW, OLD, PATCH, VERSION, Hosts, Project
 from tests.lab.conftest import NewProject
 from tests.lab.deployment import settled
 from tests.lab.held_commands import AT_RESTART
@@ -193,7 +193,8 @@ def crash(end: str) -> Fault:
     )
 
 
-WAYS = {"upgrade": ("3.5.30", VERSION), "downgrade": (VERSION, "3.5.30")}
+# An older 3.5 would restart once more before its upgrade, to write a Raft snapshot.
+WAYS = {"upgrade": (OLD, VERSION), "downgrade": (VERSION, "3.5.30")}
 
 
 @pytest.mark.parametrize("fault", ["it crashes", *list(FAULTS)[1:]])
@@ -213,7 +214,7 @@ def test_another_release(
 def test_half_a_downgrade_is_called_off(project: NewProject, hosts: Hosts) -> None:
     """Killed at the second member, and not wanted any more: as long as etcd knows of
     it, it keeps the older version."""
-    end, start = WAYS["upgrade"]
+    start, end = WAYS["downgrade"]
     new = project(version=start, release=archives(hosts, start, end))
     new.inv("deploy").ok()
     led = leader(new)
@@ -245,7 +246,7 @@ def test_killed_at_the_last_member_of_a_stop_in_between(
 ) -> None:
     """config.yaml says the release from before still, so that `inv start` would
     refuse."""
-    new = project(version="3.5.30", release=archives(hosts, "3.5.30", PATCH, NEW))
+    new = project(version=OLD, release=archives(hosts, OLD, PATCH, NEW))
     new.inv("deploy").ok()
     led, program = leader(new), CRASH.format(end=PATCH)
     with Writer(new) as writer:
