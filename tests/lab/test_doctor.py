@@ -87,6 +87,8 @@ def test_all_well(patient: Project, hosts: Hosts) -> None:
     assert (table.stderr == "") == (table.code == 0)
     assert [rule for rule in DOCTOR if rule not in table.stdout.split()] == []
     assert hosts.listing() == before
+    assert "SSLv2" in patient.inv("logs", "--since=10m").ok().stdout
+    assert "SSLv2" not in patient.inv("logs", "--since=10m", "--errors").ok().stdout
 
 
 @contextmanager

@@ -449,3 +449,47 @@ def test_single_member_keeps_the_new_release_once_the_cluster_version_has_risen(
     new.inv("downgrade", OLD).failed(4, "the cluster version is already 3.6")
     hosts.sh(ONLY, "systemctl restart etcd")
     assert new.etcdctl(ONLY, "get /new --print-value-only") == "kept"
+
+
+@pytest.mark.slow
+def test_single_member_that_is_down_with_v2_requests_in_its_wal_is_repaired(
+    project: NewProject, hosts: Hosts
+) -> None:
+    """Earlier releases of etcdops left a member in this state, without a pin."""
+    new = single_member(project, hosts, "3.5.30")
+    with v2_enabled(new):
+        call_v2(new, "GET", "/health")
+    new.inv("put", "/old", "kept").ok()
+    hosts.sh(ONLY, f"rm -rf /opt/etcd/{VERSION} && mkdir /opt/etcd/{VERSION}")
+    enter = ["nsenter", "--target", str(hosts.pid(ONLY)), "--mount"]
+    tar = ["tar", "-xz", "-C", f"/opt/etcd/{VERSION}", "--strip-components=1"]
+    with hosts.archive(VERSION).open("rb") as archive:
+        subprocess.run([*enter, *tar], stdin=archive, check=True, timeout=60)
+    hosts.sh(ONLY, f"ln -sfn {VERSION} /opt/etcd/current")
+    hosts.sh(ONLY, "systemctl restart --no-block etcd")
+
+    def status_advises_the_upgrade() -> bool:
+        status = new.inv("status")
+        return "try again: " in status.stdout + status.stderr
+
+    hosts.eventually(status_advises_the_upgrade)
+    new.inv("upgrade", VERSION).ok()
+    assert VERSION in hosts.sh(ONLY, RUNS)
+    assert new.etcdctl(ONLY, "get /old --print-value-only") == "kept"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("old", "target"), [("3.4.23", OLD), (VERSION, NEW)])
+def test_single_member_with_tls_reaches_the_next_minor(
+    project: NewProject, hosts: Hosts, old: str, target: str
+) -> None:
+    release = archives(hosts, old, target)
+    new = project(version=old, release=release, members=members(ONLY))
+    new.inv("deploy").ok()
+    if old == VERSION:  # with 3.4, authentication blocks the upgrade
+        new.inv("auth-enable", "--yes").ok()
+    new.inv("put", "/old", "kept").ok()
+    new.start("upgrade", target).end(600).ok()
+    assert target in hosts.sh(ONLY, RUNS)
+    assert len(new.etcdctl(ONLY, "member list").splitlines()) == 1
+    assert new.etcdctl(ONLY, "get /old --print-value-only") == "kept"

@@ -131,7 +131,7 @@ def _need_snapshot(run: Run, step: VersionStep) -> list[str]:
     if not step.drops_api_v2:
         return without_new_snapshot(run.fleet.all(read))
     contents = run.fleet.all(_v2_content)
-    return [name for name, found in contents.items() if found is not V2Content.NONE]
+    return [name for name, content in contents.items() if content is not V2Content.NONE]
 
 
 def members_noted_as_removed(run: Run, ids: Collection[int]) -> list[Refused]:
@@ -192,8 +192,8 @@ def members_with_v2_keys(run: Run, *doubtful: V2Content) -> list[Refused]:
             hint=DELETE_V2_KEYS,
             kind="v2-data",
         )
-        for name, found in run.fleet.all(_v2_content).items()
-        if found in (V2Content.KEYS, *doubtful)
+        for name, content in run.fleet.all(_v2_content).items()
+        if content in (V2Content.KEYS, *doubtful)
     ]
 
 

@@ -45,6 +45,7 @@ from etcdops.tasks.doctor.etcd_metrics import Metrics
 from etcdops.tasks.doctor.findings_table import apply
 from etcdops.tasks.doctor.rejections import REJECTIONS, Rejection
 from etcdops.tasks.doctor.rules.applications import NO_API_SERVER, NO_NODE
+from etcdops.tasks.doctor.rules.rejected import NOT_A_MEMBER
 from etcdops.tasks.doctor.rules.rule import Finding, NotKnownYet, Rule
 from tests.unit import snapshots, stored_log
 from tests.unit.build import (
@@ -1433,6 +1434,14 @@ FOUND: dict[str, tuple[str, Checkup, list[str]]] = {
         "rejected",
         cluster(*on_all(rejecting(replace(PLAIN_HTTP, why="open /etc/etcd/ssl/a")))),
         [],
+    ),
+    "a replaced host knocks at the peer port": (
+        "rejected",
+        cluster(rejecting(replace(PLAIN_HTTP, is_at_peer_port=True))("etcd01")),
+        [
+            "note -: rejected 1 connection from 10.0.0.7, the last 5 s ago:"
+            f" {PLAIN_HTTP.why}; {NOT_A_MEMBER}"
+        ],
     ),
     "a client leaks watchers": (
         "watchers",
