@@ -88,7 +88,9 @@ def test_all_well(patient: Project, hosts: Hosts) -> None:
     assert [rule for rule in DOCTOR if rule not in table.stdout.split()] == []
     assert hosts.listing() == before
     assert "SSLv2" in patient.inv("logs", "--since=10m").ok().stdout
-    assert "SSLv2" not in patient.inv("logs", "--since=10m", "--errors").ok().stdout
+    errors = patient.inv("logs", "--since=10m", "--errors").ok().lines
+    rejections = [line for line in errors if "rejected connection" in line]
+    assert not any("SSLv2" in line or "read tcp" in line for line in rejections)
 
 
 @contextmanager

@@ -51,6 +51,7 @@ HARMLESS = (
     '"level":"[id]',  # info and debug
     # port probes, by doctor, upkeep or a load balancer
     '"msg":"rejected connection.*"error":"EOF"',
+    '"msg":"rejected connection.*"error":"[a-z]* tcp ',  # read or write: it hung up
     '"msg":"rejected connection.*"error":"tls: unsupported SSLv2 ',
 )
 NOTHING = "^$"
