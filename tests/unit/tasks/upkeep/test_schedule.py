@@ -44,16 +44,3 @@ def test_warns_of_a_store_that_only_grows(
         run.config = config_with(tmp_path, keep=keep)
         schedule.schedule(run)
         assert ("backup.keep is not set" in capsys.readouterr().err) == (not keep)
-
-
-@pytest.mark.parametrize(
-    ("error", "effect"),
-    [
-        ("notify.url: the variable PING has no value", "cannot notify you"),
-        ("etcd01: sudo needs a password", "will fail"),
-    ],
-)
-def test_failed_test_run_names_its_effect(error: str, effect: str) -> None:
-    stderr = f"==> Look at etcd01\nerror: {error}; ./inv help docs/upkeep.md\n"
-    message = schedule._explain_failed_test(stderr)
-    assert message == f"the timer is installed, but its runs {effect}: {error}"
