@@ -83,6 +83,6 @@ def test_what_a_failed_command_says_is_shown_of_each_host(capsys: Any) -> None:
     assert "etcd02  inactive" in capsys.readouterr().out.splitlines()
 
 
-def answer(script: str, check: bool) -> Completed:
-    assert (script, check) == ("systemctl is-active x", False)
+def answer(script: str, command: str, check: bool) -> Completed:
+    assert (command, check) == ("systemctl is-active x", False)
     return Completed(3, "inactive\n", "", 0.0)
